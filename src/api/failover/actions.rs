@@ -52,17 +52,14 @@ const SHIFT: Action = Action {
     route: &ShiftRegion::ROUTE,
     perform: |input| {
         Box::pin(async {
-            let (region, to, percent) = (input.subject(), input.text("to"), input.number("percent")?);
-            let (duration, reason) = (input.text("duration"), input.text("reason"));
-            input
-                .write(ShiftRegion {
-                    region,
-                    to,
-                    percent,
-                    duration,
-                    reason,
-                })
-                .await
+            let shift = ShiftRegion {
+                region: input.subject(),
+                to: input.text("to"),
+                percent: input.number("percent")?,
+                duration: input.text("duration"),
+                reason: input.text("reason"),
+            };
+            input.write(shift).await
         })
     },
 };
@@ -100,15 +97,13 @@ const DRILL: Action = Action {
     route: &DrillRegion::ROUTE,
     perform: |input| {
         Box::pin(async {
-            let (region, to, percent) = (input.subject(), input.text("to"), input.number("percent")?);
-            input
-                .write(DrillRegion {
-                    region,
-                    to,
-                    percent,
-                    duration: input.text("duration"),
-                })
-                .await
+            let drill = DrillRegion {
+                region: input.subject(),
+                to: input.text("to"),
+                percent: input.number("percent")?,
+                duration: input.text("duration"),
+            };
+            input.write(drill).await
         })
     },
 };
@@ -173,10 +168,8 @@ pub(crate) fn region_action_buttons(page: &PageContext, region: &str, is_shifted
 
 /// Returns the buttons for a pool.
 pub(crate) fn pool_action_buttons(page: &PageContext, pool: &PoolView) -> Markup {
-    let (can_scale, applied) = (
-        page.can_change() && pool.pool.scaling.is_some(),
-        page.dashboard.handles.catalog.applied(),
-    );
+    let can_scale = page.can_change() && pool.pool.scaling.is_some();
+    let applied = page.dashboard.handles.catalog.applied();
     let has_started = pool.nodes.iter().any(|node| applied.is_started(&node.node.id));
     page.action_buttons(
         &[(SCALE_UP, can_scale), (SCALE_DOWN, can_scale && has_started)],

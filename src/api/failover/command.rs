@@ -85,6 +85,7 @@ pub(crate) async fn failover(args: &FailoverArgs, color: bool) -> Result<(), Cli
             .show(&GetFailover {}, |status| status_text(&status, color))
             .await;
     };
+
     match command {
         FailoverCommand::Move {
             args,
@@ -92,39 +93,48 @@ pub(crate) async fn failover(args: &FailoverArgs, color: bool) -> Result<(), Cli
             immediate,
         } => {
             let mut operation = args.operation.clone();
-            operation.mode = graceful
-                .then_some(FailoverMode::Graceful)
-                .or(immediate.then_some(FailoverMode::Immediate));
+            operation.mode = if *graceful {
+                Some(FailoverMode::Graceful)
+            } else if *immediate {
+                Some(FailoverMode::Immediate)
+            } else {
+                None
+            };
             args.request.show(&operation, |plan| plan_text(&plan)).await
         }
         FailoverCommand::Scale(args) => args.show(|_, plan| plan_text(&plan)).await,
         FailoverCommand::Resolve(args) => args.show(|_, plan| plan_text(&plan)).await,
         FailoverCommand::Trigger(args) => {
-            write(args, |of| format!("Traffic is shifted away from region {}", of.region)).await
+            write(args, |request| {
+                format!("Traffic is shifted away from region {}", request.region)
+            })
+            .await
         }
         FailoverCommand::Drill(args) => {
-            let shown = format!("`evenkeel events --region {}` shows its result", args.operation.region);
-            write(args, |of| {
-                format!("A drill of region {} is running; {shown}", of.region)
+            let hint = format!("`evenkeel events --region {}` shows its result", args.operation.region);
+            write(args, |request| {
+                format!("A drill of region {} is running; {hint}", request.region)
             })
             .await
         }
         FailoverCommand::Restore(args) => {
-            write(args, |of| {
-                format!("No traffic is shifted away from region {}", of.region)
+            write(args, |request| {
+                format!("No traffic is shifted away from region {}", request.region)
             })
             .await
         }
         FailoverCommand::Blacklist(args) => {
-            write(args, |of| {
+            write(args, |request| {
                 format!(
                     "Server {} is blacklisted: no node is moved to it or started on it",
-                    of.server
+                    request.server
                 )
             })
             .await
         }
-        FailoverCommand::Allow(args) => write(args, |of| format!("Server {} is not blacklisted", of.server)).await,
+        FailoverCommand::Allow(args) => {
+            write(args, |request| format!("Server {} is not blacklisted", request.server)).await
+        }
     }
 }
 
@@ -134,7 +144,7 @@ fn plan_text(plan: &PlanResponse) -> String {
     };
     let candidates: String = candidates
         .iter()
-        .map(|of| format!("  {}: {}\n", of.server, of.found))
+        .map(|candidate| format!("  {}: {}\n", candidate.server, candidate.found))
         .collect();
     format!("{plan}; `evenkeel failover` shows its progress\n{candidates}")
 }
@@ -144,8 +154,11 @@ async fn write<O: Args + Callable<Response = WriteReceipt>>(
     args: &OperationArgs<O>,
     describe: impl FnOnce(&O) -> String,
 ) -> Result<(), CliError> {
-    args.show(|of, written| describe(of) + if written.changed { "\n" } else { " (no change)\n" })
-        .await
+    args.show(|request, written| {
+        let ending = if written.changed { "\n" } else { " (no change)\n" };
+        describe(request) + ending
+    })
+    .await
 }
 
 const PLANS: [Column<PlanStatus>; 8] = [
@@ -232,6 +245,7 @@ fn status_text(status: &FailoverStatus, color: bool) -> String {
             format!("\n{title}\n{}", format_table(columns, rows, color))
         }
     }
+
     let leader = match &status.leader {
         Some(leader) => format!("Leader: {leader}, term {}\n", status.term),
         None => "No leader known to this peer: no node is moved, no region is shifted and no pool is scaled\n".into(),

@@ -55,7 +55,8 @@ fn find_server(handles: &Handles, id: &str) -> Result<ServerId, ApiError> {
 }
 
 pub(crate) fn find_region(handles: &Handles, name: &str) -> Result<RegionName, ApiError> {
-    let (applied, view) = (handles.catalog.applied(), handles.view.load());
+    let applied = handles.catalog.applied();
+    let view = handles.view.load();
     let mut regions = list_regions(&applied.catalog);
     // Nodes without a region of their own are in the region of the peers.
     regions.extend(view.members().iter().map(|member| &member.region));

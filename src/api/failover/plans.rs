@@ -89,19 +89,12 @@ impl Operation for ScalePool {
     type Response = PlanResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (pool, region) = (
-            find_catalog_pool(&call.handles, &self.pool)?,
-            find_region(&call.handles, &self.region)?,
-        );
-        request_plan(
-            call,
-            OperationAction::Scale {
-                pool,
-                region,
-                up: self.direction == ScaleDirection::Up,
-            },
-        )
-        .await
+        let action = OperationAction::Scale {
+            pool: find_catalog_pool(&call.handles, &self.pool)?,
+            region: find_region(&call.handles, &self.region)?,
+            up: self.direction == ScaleDirection::Up,
+        };
+        request_plan(call, action).await
     }
 }
 
@@ -173,17 +166,13 @@ pub(crate) async fn request_plan(call: &mut Call, action: OperationAction) -> Re
             hint,
         ));
     }
-    let by = headers.into_unconditional_author()?.as_str().to_owned();
-    match call
-        .handles
-        .failover
-        .operate(ManualOperation {
-            what: action,
-            by,
-            evidence: None,
-        })
-        .await
-    {
+
+    let operation = ManualOperation {
+        what: action,
+        by: headers.into_unconditional_author()?.as_str().to_owned(),
+        evidence: None,
+    };
+    match call.handles.failover.operate(operation).await {
         OperationResponse::Planned {
             intent,
             node,

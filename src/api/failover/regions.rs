@@ -45,9 +45,11 @@ impl Operation for ShiftRegion {
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (handles, percent) = (&call.handles, check_percent(self.percent.unwrap_or(100), 100)?);
+        let handles = &call.handles;
+        let percent = check_percent(self.percent.unwrap_or(100), 100)?;
         let default = handles.catalog.applied().catalog.region_failover_policy().manual;
         let duration = parse_duration_field("duration", self.duration.as_deref(), DAYS_30)?.unwrap_or(default);
+
         let shift = ShiftChange::Begin {
             to: self.to.map(|to| find_region(handles, &to)).transpose()?,
             region: require_nodes_elsewhere(handles, find_region(handles, &self.region)?)?,
@@ -62,11 +64,13 @@ impl Operation for ShiftRegion {
 
 /// Returns the region, or an error if none of its traffic could go to another one.
 fn require_nodes_elsewhere(handles: &Handles, region: RegionName) -> Result<RegionName, ApiError> {
-    let (applied, view) = (handles.catalog.applied(), handles.view.load());
+    let applied = handles.catalog.applied();
+    let view = handles.view.load();
     let peer_regions = view.members().iter().map(|member| &member.region).collect();
     if can_shift(&region, applied.catalog.pools(), &peer_regions) {
         return Ok(region);
     }
+
     Err(ApiError::new(
         StatusCode::CONFLICT,
         "refused",
@@ -103,18 +107,25 @@ impl Operation for DrillRegion {
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (handles, applied) = (&call.handles, call.handles.catalog.applied());
+        let handles = &call.handles;
+        let applied = handles.catalog.applied();
         let region = find_region(handles, &self.region)?;
-        let written = applied.catalog.regions().iter().find(|written| written.name == region);
-        let scheduled = written
-            .and_then(|written| Some(written.drill.as_ref()?.drill.clone()))
+        let settings = applied
+            .catalog
+            .regions()
+            .iter()
+            .find(|settings| settings.name == region);
+        let scheduled = settings
+            .and_then(|settings| Some(settings.drill.as_ref()?.drill.clone()))
             .unwrap_or_default();
+
         let percent = check_percent(self.percent.unwrap_or(scheduled.percent), Drill::PERCENT_MAX)?;
         let duration = parse_duration_field(
             "duration",
             self.duration.as_deref(),
             Drill::LASTS_MIN..=Drill::LASTS_MAX,
         )?;
+
         let drill = DrillChange::Begin {
             region: require_nodes_elsewhere(handles, region)?,
             to: self

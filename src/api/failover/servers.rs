@@ -37,7 +37,8 @@ impl Operation for BlacklistServer {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let duration_ms = parse_duration_field("duration", self.duration.as_deref(), DAYS_30)?.map(whole_ms);
-        let (server, reason) = (find_server(&call.handles, &self.server)?, check_reason(self.reason)?);
+        let server = find_server(&call.handles, &self.server)?;
+        let reason = check_reason(self.reason)?;
         call.write(CatalogChange::Blacklist {
             server,
             duration_ms,
@@ -84,12 +85,11 @@ impl Operation for GetBlacklisting {
     type Response = BlacklistStatus;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (server, applied) = (
-            find_server(&call.handles, &self.server)?,
-            call.handles.catalog.applied(),
-        );
+        let server = find_server(&call.handles, &self.server)?;
+        let applied = call.handles.catalog.applied();
         let entry = applied.managed().and_then(|managed| managed.servers.get(&server));
         let entry = entry.filter(|entry| entry.is_blacklisted(sys::wall_now_ms()));
+
         let since = entry.map(|entry| rfc3339_from_ms(entry.at_ms));
         Ok(BlacklistStatus {
             blacklisted: entry.is_some(),

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evenkeel_cluster::catalog::{Intent, ManagedDrill, ManagedShift, ManagedState, NodeMove, PlanAttempt};
+use evenkeel_cluster::catalog::{Intent, ManagedDrill, ManagedShift, ManagedState, PlanAttempt};
 use evenkeel_core::model::{
     Catalog, DrillCounts, DrillOutcome, FailoverDriver, FailoverMode, NodeId, PeerId, PlanId, PlanKind, PlanOutcome,
     PlanStep, PlanStepRecord, Pool, PoolName, RegionName, ScheduledDrill, ServerCandidate, ServerId, ShiftKind, Term,
@@ -26,48 +26,40 @@ impl Operation for GetFailover {
     type Response = FailoverStatus;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (applied, election, none) = (
-            call.handles.catalog.applied(),
-            call.handles.election_status(),
-            ManagedState::default(),
-        );
-        let (catalog, managed, now_ms) = (&applied.catalog, applied.managed().unwrap_or(&none), sys::wall_now_ms());
+        let applied = call.handles.catalog.applied();
+        let election = call.handles.election_status();
+        let catalog = &applied.catalog;
+        let unmanaged = ManagedState::default();
+        let managed = applied.managed().unwrap_or(&unmanaged);
+        let now_ms = sys::wall_now_ms();
+
         let ended = |attempt: &PlanAttempt| EndedPlan {
             plan: PlanStatus::new(attempt.id, attempt.intent.clone()),
             outcome: attempt.outcome.into(),
             ended: rfc3339_from_ms(attempt.ended_ms),
         };
         let moved = managed.nodes.iter().filter_map(|(id, node)| {
-            let NodeMove {
-                server,
-                address,
-                intent,
-                ..
-            } = node.moved.clone()?;
+            let moved = node.moved.clone()?;
             Some(MovedNodeStatus {
                 node: id.clone(),
-                server,
-                address,
-                intent,
+                server: moved.server,
+                address: moved.address,
+                intent: moved.intent,
             })
         });
         let started = managed.started.iter().map(|(id, started)| {
             let (address, peer) = managed.locate_started_node(id, started);
-            let (pool, region, at) = (
-                started.pool.clone(),
-                started.region.clone(),
-                rfc3339_from_ms(started.at_ms),
-            );
             StartedNodeStatus {
                 node: id.clone(),
-                pool,
-                region,
+                pool: started.pool.clone(),
+                region: started.region.clone(),
                 address: address.to_owned(),
                 peer: peer.clone(),
-                at,
+                at: rfc3339_from_ms(started.at_ms),
             }
         });
         let blacklisted = managed.servers.iter().filter(|(_, entry)| entry.is_blacklisted(now_ms));
+
         Ok(FailoverStatus {
             leader: election.leader(&call.handles.id).cloned(),
             term: election.term,
@@ -268,13 +260,13 @@ fn list_drills(catalog: &Catalog, managed: &ManagedState, now_ms: u64) -> Vec<Dr
         .filter_map(|region| Some((&region.name, region.drill.as_ref()?)))
         .collect();
     let names: BTreeSet<&RegionName> = scheduled.keys().copied().chain(managed.drills.keys()).collect();
-    let next = |name: &RegionName| {
+
+    let next_time = |name: &RegionName| {
         let now = jiff::Timestamp::from_millisecond(i64::try_from(now_ms).ok()?).ok()?;
-        u64::try_from(scheduled.get(name)?.at.next(now)?.as_millisecond())
-            .ok()
-            .map(rfc3339_from_ms)
+        let next = scheduled.get(name)?.at.next(now)?;
+        u64::try_from(next.as_millisecond()).ok().map(rfc3339_from_ms)
     };
-    let last = |drill: &ManagedDrill| LastDrill {
+    let describe_last = |drill: &ManagedDrill| LastDrill {
         began: drill.begun.map(|_| rfc3339_from_ms(drill.at_ms)),
         by: drill.by.clone(),
         outcome: drill.ended.as_ref().map(|end| end.outcome.into()),
@@ -284,10 +276,11 @@ fn list_drills(catalog: &Catalog, managed: &ManagedState, now_ms: u64) -> Vec<Dr
             counts: end.counts,
         }),
     };
+
     let describe = |name: &RegionName| DrillStatus {
         region: name.clone(),
-        next: next(name),
-        last: managed.drills.get(name).map(last),
+        next: next_time(name),
+        last: managed.drills.get(name).map(describe_last),
     };
     names.into_iter().map(describe).collect()
 }
@@ -352,7 +345,11 @@ impl PoolAutomation {
             min_nodes: scaling.min_nodes,
             max_nodes: scaling.max_nodes,
         });
-        (failover.is_some() || scaling.is_some()).then(|| Self {
+
+        if failover.is_none() && scaling.is_none() {
+            return None;
+        }
+        Some(Self {
             pool: pool.name.clone(),
             failover,
             scaling,
