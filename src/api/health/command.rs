@@ -147,6 +147,7 @@ fn status_text(report: &DetailedHealthResponse, color: bool) -> String {
     if report.pools.iter().any(|pool| pool.nodes.down > 0) {
         text += "  To find out why a node is down, run `evenkeel check-node NODE`.\n";
     }
+
     for table in [
         format_list(&LISTENER_COLUMNS, &report.listeners, "No listeners", color),
         pools_table(&report.pools, color),
@@ -161,7 +162,8 @@ fn status_text(report: &DetailedHealthResponse, color: bool) -> String {
 /// Formats the components of a peer: a table of the parts of the control plane and of all that have a problem or were
 /// restarted, and the number of the others.
 fn components_text(components: &[ChildStatus], color: bool) -> String {
-    let is_shown = |of: &&ChildStatus| of.events.is_some() || of.state != ChildState::Running || of.restarts != 0;
+    let is_shown =
+        |child: &&ChildStatus| child.events.is_some() || child.state != ChildState::Running || child.restarts != 0;
     let shown: Vec<&ChildStatus> = components.iter().filter(is_shown).collect();
     let running = components.len() - shown.len();
     if shown.is_empty() {
@@ -185,6 +187,7 @@ fn cluster_line(cluster: Option<&ClusterResponse>, leader: &LeaderResponse) -> S
     else {
         return String::new();
     };
+
     let counts = peers.by_state().map(|(state, count)| (state.name(), count));
     let unknown = leader.electors.iter().filter(|elector| elector.state.is_none()).count();
     let counts = counts.into_iter().chain([("unreachable", unknown)]);
@@ -192,6 +195,7 @@ fn cluster_line(cluster: Option<&ClusterResponse>, leader: &LeaderResponse) -> S
         .filter(|(_, count)| *count > 0)
         .map(|(state, count)| format!("{count} {state}"))
         .collect();
+
     let doubtful = match join_values(doubtful) {
         doubtful if doubtful.is_empty() => doubtful,
         doubtful => format!("; doubtful: {doubtful}"),
@@ -215,6 +219,7 @@ fn leader_and_catalog_lines(election: &LeaderResponse, catalog: &CatalogStatusRe
     } else {
         ", not the latest"
     };
+
     format!(
         "  {leader}, term {}; {revision}{behind}\n{}",
         election.term,

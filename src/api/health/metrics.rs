@@ -11,38 +11,41 @@ use crate::api::metrics::writer::{EncodeResult, MetricsWriter};
 use crate::api::operation::ApiState;
 
 pub(crate) fn write_metrics(state: &ApiState, page: &mut MetricsWriter<'_>) -> EncodeResult {
-    let (handles, started) = (state.problems.handles(), state.started);
+    let handles = state.problems.handles();
+    let start_time = state.started.duration_since(UNIX_EPOCH).unwrap_or_default();
     page.write_metric(metrics::BUILD_INFO, [([env!("CARGO_PKG_VERSION")], true)])?;
-    page.write_single(
-        metrics::START_TIME,
-        [started.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()],
-    )?;
+    page.write_single(metrics::START_TIME, [start_time.as_secs_f64()])?;
     page.write_single(metrics::READY, [handles.ready().is_ok()])?;
+
     let own = ProcessUsage::read_current();
     page.write_single(metrics::PROCESS_CPU, own.iter().map(|own| own.cpu_s))?;
     page.write_single(metrics::PROCESS_MEMORY, own.iter().map(|own| own.memory_bytes))?;
     page.write_single(metrics::PROCESS_DESCRIPTORS, own.iter().map(|own| own.descriptors))?;
+
     let children = handles.children.children();
     page.write_metric(
         metrics::CHILD_RESTARTS,
-        children.iter().map(|of| ([of.name.as_str()], of.restarts)),
+        children.iter().map(|child| ([child.name.as_str()], child.restarts)),
     )?;
     let given_up = children
         .iter()
-        .map(|of| ([of.name.as_str()], of.state == ChildState::GivenUp));
+        .map(|child| ([child.name.as_str()], child.state == ChildState::GivenUp));
     page.write_metric(metrics::CHILD_GIVEN_UP, given_up)?;
+
     let figures = |read: fn(&ChildStatus) -> Option<f64>| {
         children
             .iter()
-            .filter_map(move |of| Some(([of.name.as_str()], read(of)?)))
+            .filter_map(move |child| Some(([child.name.as_str()], read(child)?)))
     };
     page.write_metric(
         metrics::CHILD_EVENTS,
-        children.iter().filter_map(|of| Some(([of.name.as_str()], of.events?))),
+        children
+            .iter()
+            .filter_map(|child| Some(([child.name.as_str()], child.events?))),
     )?;
-    page.write_metric(metrics::CHILD_QUEUE, figures(|of| Some(of.queue? as f64)))?;
+    page.write_metric(metrics::CHILD_QUEUE, figures(|child| Some(child.queue? as f64)))?;
     page.write_metric(
         metrics::CHILD_LONGEST_STEP,
-        figures(|of| Some(of.longest_step_ms? / 1e3)),
+        figures(|child| Some(child.longest_step_ms? / 1e3)),
     )
 }

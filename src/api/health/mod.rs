@@ -96,16 +96,19 @@ impl Operation for GetDetailedHealth {
     type Response = DetailedHealthResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (view, children) = (call.handles.view.load(), call.handles.children.children());
+        let view = call.handles.view.load();
+        let children = call.handles.children.children();
         let leader = LeaderResponse::from_handles(&call.handles);
         let problems = call.api.problems.current();
         let health = HealthResponse::new(&call.handles, &problems);
         let uptime = sys::now().saturating_duration_since(call.handles.started);
+
         let mut pools: Vec<_> = view
             .pools()
             .map(|pool| PoolResponse::from_view(pool, &call.handles))
             .collect();
         pools.sort_by(|a, b| a.name.cmp(&b.name));
+
         let bound = call.handles.listeners.now();
         let listeners = bound.iter().map(|listener| ListenerResponse {
             name: listener.name.clone(),
@@ -115,6 +118,7 @@ impl Operation for GetDetailedHealth {
             role: listener.role.map(|role| role.name().to_owned()),
             counts: ListenerTotals::new(&listener.counts),
         });
+
         call.status = http_status(health.status());
         Ok(DetailedHealthResponse {
             peer: PeerInfoResponse {
@@ -166,19 +170,23 @@ impl Operation for GetWebSocketHealth {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         /// Share of the connection limit above which the status is `degraded`.
         const CROWDED: f64 = 0.9;
+
         let listeners = call.handles.listeners.now();
-        let of_http = || {
+        let http_listeners = || {
             listeners
                 .iter()
                 .filter(|listener| matches!(listener.protocol, "http" | "https"))
         };
-        let active_connections: u64 = of_http()
+        let active_connections: u64 = http_listeners()
             .map(|listener| listener.counts.upgrades_open.load(Relaxed))
             .sum();
-        let open: u64 = of_http()
+        let open: u64 = http_listeners()
             .map(|listener| listener.counts.connections_open.load(Relaxed))
             .sum();
-        let max: u64 = of_http().map(|listener| u64::from(listener.connections_max)).sum();
+        let max: u64 = http_listeners()
+            .map(|listener| u64::from(listener.connections_max))
+            .sum();
+
         #[expect(clippy::cast_precision_loss, reason = "fewer than 2^52 connections")]
         let ratio = if max == 0 { 0.0 } else { open as f64 / max as f64 };
         let status = match call.handles.ready() {
@@ -187,13 +195,13 @@ impl Operation for GetWebSocketHealth {
             Ok(()) => HealthStatus::Healthy,
         };
         call.status = http_status(status);
-        let (connection_ratio, timestamp) = (round_to_thousandths(ratio), now_rfc3339());
+
         Ok(WebSocketHealth {
             status,
             active_connections,
             max_connections: max,
-            connection_ratio,
-            timestamp,
+            connection_ratio: round_to_thousandths(ratio),
+            timestamp: now_rfc3339(),
         })
     }
 }

@@ -92,13 +92,11 @@ pub(crate) fn status_by_area(problems: &[Problem]) -> BTreeMap<String, AreaHealt
                 .filter(|problem| problem.health.is_some() && HealthArea::of(problem.code) == area)
         };
         let messages: Vec<&str> = reasons().map(|reason| reason.message.as_str()).collect();
-        (
-            Open::from(area).to_string(),
-            AreaHealth {
-                status: health_status(reasons()).into(),
-                error: (!messages.is_empty()).then(|| messages.join(" ")),
-            },
-        )
+        let health = AreaHealth {
+            status: health_status(reasons()).into(),
+            error: (!messages.is_empty()).then(|| messages.join(" ")),
+        };
+        (Open::from(area).to_string(), health)
     };
     HealthArea::ALL.map(result).into()
 }
@@ -135,22 +133,19 @@ impl HealthResponse {
             .map(|pool| pool.pool.name.clone())
             .collect();
         empty.sort();
-        let listed = |is_reason: bool| {
-            problems
-                .iter()
-                .filter(|problem| problem.health.is_some() == is_reason)
-                .map(ProblemResponse::new)
-                .collect()
-        };
+
+        let reasons = problems.iter().filter(|problem| problem.health.is_some());
+        let other_problems = problems.iter().filter(|problem| problem.health.is_none());
         let given_up = problems
             .iter()
             .filter(|problem| problem.code == ProblemCode::ChildGivenUp);
+
         Self {
             status: health_status(problems).into(),
             timestamp: now_rfc3339(),
             ready: handles.ready().is_ok(),
-            reasons: listed(true),
-            other_problems: listed(false),
+            reasons: reasons.map(ProblemResponse::new).collect(),
+            other_problems: other_problems.map(ProblemResponse::new).collect(),
             pools_total: view.pools().count(),
             pools_without_usable_nodes: empty,
             children_given_up: given_up.map(|problem| problem.name.clone()).collect(),
