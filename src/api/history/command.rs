@@ -60,20 +60,20 @@ async fn samples(args: &OperationArgs<ListSamples>, color: bool) -> Result<(), C
 }
 
 const SAMPLE_COLUMNS: [Column<SampleResponse>; 12] = [
-    ("TIME", |of| of.at.to_string()),
-    ("INTERVAL", |of| {
-        format_duration(Duration::from_secs(of.sample.interval_s.into()))
+    ("TIME", |row| row.at.to_string()),
+    ("INTERVAL", |row| {
+        format_duration(Duration::from_secs(row.sample.interval_s.into()))
     }),
-    ("NODE", |of| of.sample.node.to_string()),
-    ("REGION", |of| of.sample.region.to_string()),
-    (">REQUESTS", |of| of.sample.requests.to_string()),
-    (">ERRORS", |of| of.sample.errors.to_string()),
-    (">CONN MEAN", |of| format_number(of.sample.connections_mean, "")),
-    (">CONN MAX", |of| or_dash(of.sample.connections_max.as_ref())),
-    (">LATENCY", |of| format_number(of.sample.latency_ms, " ms")),
-    (">RESPONSE", |of| format_number(of.sample.response_ms, " ms")),
-    (">SCORE", |of| format_number(of.sample.health_score, "")),
-    (">UP %", |of| format_number(of.sample.up_percent, "")),
+    ("NODE", |row| row.sample.node.to_string()),
+    ("REGION", |row| row.sample.region.to_string()),
+    (">REQUESTS", |row| row.sample.requests.to_string()),
+    (">ERRORS", |row| row.sample.errors.to_string()),
+    (">CONN MEAN", |row| format_number(row.sample.connections_mean, "")),
+    (">CONN MAX", |row| or_dash(row.sample.connections_max.as_ref())),
+    (">LATENCY", |row| format_number(row.sample.latency_ms, " ms")),
+    (">RESPONSE", |row| format_number(row.sample.response_ms, " ms")),
+    (">SCORE", |row| format_number(row.sample.health_score, "")),
+    (">UP %", |row| format_number(row.sample.up_percent, "")),
 ];
 
 #[cfg(test)]

@@ -38,7 +38,7 @@ impl HistoryScope {
     /// Creates the query for a page. Without `since`, the period is the last `since_ms`.
     pub(crate) fn to_query(&self, call: &Call, kind: HistoryKind, since_ms: u64) -> Result<HistoryQuery, ApiError> {
         let now_ms = sys::wall_now_ms();
-        let at = |name: &str, text: &Option<TimeText>| {
+        let parse_bound = |name: &str, text: &Option<TimeText>| {
             let hint = "Use a time such as 2026-11-21T03:00:00Z, milliseconds since 1970, or -2h for two hours ago.";
             let invalid =
                 |text, why| ApiError::bad_query(format!("Invalid value {text:?} for \"{name}\": {why}"), hint);
@@ -46,8 +46,10 @@ impl HistoryScope {
                 .map(|text| parse_time(text, now_ms).map_err(|why| invalid(text.to_owned(), why)))
                 .transpose()
         };
-        let until_ms = at("until", &self.until)?.unwrap_or(now_ms + AHEAD_MS);
-        let from_ms = at("since", &self.since)?.unwrap_or_else(|| until_ms.min(now_ms).saturating_sub(since_ms));
+
+        let until_ms = parse_bound("until", &self.until)?.unwrap_or(now_ms + AHEAD_MS);
+        let from_ms =
+            parse_bound("since", &self.since)?.unwrap_or_else(|| until_ms.min(now_ms).saturating_sub(since_ms));
         if from_ms >= until_ms {
             let message = format!(
                 "The start time {} is not before the end time {}",
@@ -59,12 +61,14 @@ impl HistoryScope {
                 "Use an earlier start (since), or a later end (until).",
             ));
         }
+
         let only = HistoryFilter {
             kind: None,
             node: parse_node_filter(&call.handles, self.node.as_deref())?,
             pool: parse_pool_filter(&call.handles, self.pool.as_deref())?,
             region: parse_name("region", self.region.as_deref())?,
         };
+
         let invalid =
             |after| ApiError::bad_parameter("after", after, "Use the value of `next` from the previous page.");
         let page = &call.page;
@@ -72,6 +76,7 @@ impl HistoryScope {
             .after
             .as_deref()
             .map(|after| after.parse().map_err(|_| invalid(after)));
+
         Ok(HistoryQuery {
             what: kind,
             from_ms,
@@ -97,14 +102,20 @@ impl HistoryScope {
         } else {
             format!(" in the last {default_period}")
         };
-        let times = [("since", since), ("until", until)].map(|(name, time)| (name, time.as_deref()));
-        let names = [("node", node), ("pool", pool), ("region", region)].map(|(name, of)| (name, of.as_deref()));
-        let filters = times
+
+        let options = [
+            ("since", since.as_deref()),
+            ("until", until.as_deref()),
+            ("node", node.as_deref()),
+            ("pool", pool.as_deref()),
+            ("region", region.as_deref()),
+        ];
+        let given = options
             .into_iter()
-            .chain(names)
             .filter_map(|(name, value)| Some((name, value?)))
             .chain(more);
-        let filters: String = filters.map(|(name, value)| format!(" --{name} {value}")).collect();
+        let filters: String = given.map(|(name, value)| format!(" --{name} {value}")).collect();
+
         if filters.is_empty() {
             format!("No {items}{period}")
         } else {

@@ -65,14 +65,16 @@ impl Operation for ListSamples {
         let mut query = self.scope.to_query(call, HistoryKind::Events, SINCE_MS)?;
         let resolution = parse_resolution(&call.handles, self.resolution.as_deref(), &query)?;
         query.what = HistoryKind::Samples(resolution);
-        let of = self
+
+        let peer = self
             .peer
             .as_deref()
             .map(|id| find_peer(&call.handles, id))
             .transpose()?;
-        let (page, missing) = call.handles.samples(query, of.as_ref()).await;
+        let (page, missing) = call.handles.samples(query, peer.as_ref()).await;
+
         let now_ms = sys::wall_now_ms();
-        let shown = |sample: NodeSample| {
+        let describe = |sample: NodeSample| {
             let sample = if resolution == Resolution::Whole {
                 end_at_latest(sample, now_ms)
             } else {
@@ -80,11 +82,11 @@ impl Operation for ListSamples {
             };
             SampleResponse {
                 at: rfc3339_from_ms(sample.at_ms),
-                peer: of.clone(),
+                peer: peer.clone(),
                 sample,
             }
         };
-        Ok(page_response(page, shown, missing))
+        Ok(page_response(page, describe, missing))
     }
 }
 
@@ -131,6 +133,7 @@ impl Operation for ListRegionSamples {
                 "Use measured, 5m or 1h.",
             ));
         }
+
         query.what = HistoryKind::Regions(resolution);
         let (page, missing) = call.handles.region_samples(query).await;
         Ok(page_response(page, RegionSampleResponse::from_sample, missing))

@@ -40,6 +40,7 @@ pub(crate) fn traffic_plots(history: Option<&TrafficHistory>, period: &Range<u64
     let Some(history) = history else {
         return pending_notice("history");
     };
+
     let plot = |title, unit, value: fn(&TrafficPoint) -> Option<f64>| {
         let point = |point: &TrafficPoint| PlottedValue {
             at_ms: point.at_ms,
@@ -53,6 +54,7 @@ pub(crate) fn traffic_plots(history: Option<&TrafficHistory>, period: &Range<u64
             values: history.points.iter().map(point).collect(),
         })
     };
+
     html! {
         div.plots {
             (plot("Requests", "/s", |point| per_second(point.requests, point.interval_s)))
@@ -88,9 +90,11 @@ pub(crate) fn history_section(history: Option<&TrafficHistory>, range: TimeRange
 /// Shows the links that select the length of the period, and the ones to the period before and after.
 pub(crate) fn range_links(range: TimeRange, page: &PageContext) -> Markup {
     let PageContext { query, now_ms, .. } = page;
-    let (path, now_ms) = (page.path(), *now_ms);
+    let path = page.path();
+    let now_ms = *now_ms;
     let period = range.bounds(now_ms);
     let earlier = range.previous_until_ms(now_ms).to_string();
+
     html! {
         nav.range aria-label="Period" {
             ul {

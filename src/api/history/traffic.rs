@@ -55,13 +55,14 @@ impl NodeTraffic {
     pub(crate) fn plus(self, other: Self) -> Self {
         let mean = |value: fn(&Self) -> Option<f64>| {
             let mut mean = WeightedMean::default();
-            [self, other].iter().for_each(|of| mean.add(value(of), of.per_second));
+            mean.add(value(&self), self.per_second);
+            mean.add(value(&other), other.per_second);
             mean.get()
         };
         Self {
             per_second: self.per_second + other.per_second,
-            errors_percent: mean(|of| of.errors_percent),
-            response_ms: mean(|of| of.response_ms),
+            errors_percent: mean(|traffic| traffic.errors_percent),
+            response_ms: mean(|traffic| traffic.response_ms),
         }
     }
 }
@@ -77,7 +78,9 @@ pub(crate) async fn load_traffic(
     period: Range<u64>,
     previous: Option<Arc<TrafficHistory>>,
 ) -> TrafficHistory {
-    let (now_ms, resolution) = (sys::wall_now_ms(), handles.history.resolution(period.start, period.end));
+    let now_ms = sys::wall_now_ms();
+    let resolution = handles.history.resolution(period.start, period.end);
+
     // If a peer is back whose data was missing, everything is read again.
     let dead = handles.dead_peers();
     let previous = previous.filter(|previous| previous.missing.iter().all(|peer| dead.contains(peer)));
@@ -87,23 +90,26 @@ pub(crate) async fn load_traffic(
     let from_ms = points
         .last()
         .map_or(period.start, |last| last.at_ms + u64::from(last.interval_s) * 1_000);
+
     let (nodes, regions) = count_nodes_and_regions(&handles, &only);
+    let intervals_per_query = (SAMPLES_PER_QUERY / nodes.max(1)).max(1);
     let mut query = HistoryQuery {
         what: HistoryKind::Regions(resolution),
         from_ms,
         until_ms: period.end,
         after: None,
-        limit: (SAMPLES_PER_QUERY / nodes.max(1))
-            .max(1)
+        limit: intervals_per_query
             .saturating_mul(regions.max(1))
             .min(HISTORY_ITEMS_MAX),
         only,
     };
-    let (mut samples, mut missing) = (Vec::new(), Vec::new());
+
+    let mut samples = Vec::new();
+    let mut missing = Vec::new();
     for _ in 0..QUERIES_MAX {
-        let (HistoryPage { items, next }, without) = handles.region_samples(query.clone()).await;
+        let (HistoryPage { items, next }, missing_in_page) = handles.region_samples(query.clone()).await;
         samples.extend(items);
-        missing.extend(without);
+        missing.extend(missing_in_page);
         query.after = next;
         if query.after.is_none() {
             break;
@@ -111,11 +117,9 @@ pub(crate) async fn load_traffic(
     }
     missing.sort_unstable();
     missing.dedup();
-    points.extend(
-        add_up_regions(&samples)
-            .into_iter()
-            .filter(|point| is_written(point, now_ms)),
-    );
+
+    let new_points = add_up_regions(&samples).into_iter();
+    points.extend(new_points.filter(|point| is_written(point, now_ms)));
     TrafficHistory { points, missing }
 }
 
@@ -153,33 +157,26 @@ fn count_nodes_and_regions(handles: &Handles, only: &HistoryFilter) -> (usize, u
 fn add_up_regions(samples: &[RegionSample]) -> Vec<TrafficPoint> {
     let mut intervals: BTreeMap<u64, (TrafficPoint, WeightedMean)> = BTreeMap::new();
     for RegionSample { sample, .. } in samples {
-        let NodeSample {
-            at_ms,
-            interval_s,
-            requests,
-            errors,
-            connections_mean,
-            response_ms,
-            ..
-        } = *sample;
         let empty = TrafficPoint {
-            at_ms,
-            interval_s,
+            at_ms: sample.at_ms,
+            interval_s: sample.interval_s,
             requests: 0,
             errors: 0,
             connections: None,
             response_ms: None,
         };
         let (point, response) = intervals
-            .entry(at_ms)
+            .entry(sample.at_ms)
             .or_insert_with(|| (empty, WeightedMean::default()));
-        point.requests += requests;
-        point.errors += errors;
-        if let Some(connections) = connections_mean {
+
+        point.requests += sample.requests;
+        point.errors += sample.errors;
+        if let Some(connections) = sample.connections_mean {
             *point.connections.get_or_insert(0.0) += connections;
         }
-        response.add(response_ms, requests as f64);
+        response.add(sample.response_ms, sample.requests as f64);
     }
+
     let points = intervals.into_values();
     points
         .map(|(point, response)| TrafficPoint {
@@ -195,24 +192,23 @@ pub(crate) async fn load_node_traffic(handles: Handles, only: HistoryFilter, now
     let Some(interval_ms) = handles.history.interval_ms() else {
         return NodeTrafficList::new();
     };
+
     let period = last_complete_minute(interval_ms, now_ms);
-    let what = HistoryKind::Samples(Resolution::Whole);
     let mut query = HistoryQuery {
-        what,
+        what: HistoryKind::Samples(Resolution::Whole),
         from_ms: period.start,
         until_ms: period.end,
         after: None,
         limit: HISTORY_ITEMS_MAX,
         only,
     };
+
     let mut nodes = NodeTrafficList::new();
     for _ in 0..QUERIES_MAX {
         let (HistoryPage { items, next }, _) = handles.samples(query.clone(), None).await;
-        nodes.extend(
-            items
-                .into_iter()
-                .map(|sample| (sample.node.clone(), node_traffic(&sample, &period))),
-        );
+        for sample in items {
+            nodes.insert(sample.node.clone(), node_traffic(&sample, &period));
+        }
         query.after = next;
         if query.after.is_none() {
             break;
