@@ -34,6 +34,7 @@ impl App {
             .id()
             .and_then(|id| Pid::from_raw(id.try_into().ok()?))
             .ok_or(io::ErrorKind::NotFound)?;
+
         // With an earlier handler, the app would not inherit that `nohup` ignores this signal.
         Ok(Self {
             child,

@@ -69,6 +69,7 @@ fn parse_time(text: &str) -> Result<Duration, String> {
 /// Runs `evenkeel register`.
 pub(crate) async fn register(args: &RegisterArgs) -> Result<(), CliError> {
     let mut signals = StopSignals::install()?;
+
     // A wrong token or pool needs a person. A peer that does not respond must not keep the app from starting.
     args.request
         .api
@@ -79,37 +80,45 @@ pub(crate) async fn register(args: &RegisterArgs) -> Result<(), CliError> {
     {
         return Err(error);
     }
+
     let mut app = match args.start_app() {
         Ok(app) => app,
         Err(error) => return args.deregister().await.and(Err(error)),
     };
-    let ended = tokio::select! {
+    let early_exit = tokio::select! {
         () = args.keep_registered() => None,
         () = signals.next() => None,
         status = wait_for_app(&mut app) => Some(status?),
     };
-    if ended.is_none() {
+
+    if early_exit.is_none() {
         report_progress("Draining the node");
         tokio::select! {
-            drained = timeout(args.drain_timeout, args.drain()) => drained.unwrap_or_else(|_| {
-                report_progress("The drain has not ended within --drain-timeout");
-            }),
+            drained = timeout(args.drain_timeout, args.drain()) => {
+                if drained.is_err() {
+                    report_progress("The drain has not ended within --drain-timeout");
+                }
+            }
             () = signals.next_deliberate() => {}
         }
     }
+
     let removed = args.deregister().await;
     let Some(mut app) = app else { return removed };
-    removed
-        .unwrap_or_else(|error| report_progress(format!("The node may stay or return until its lease ends: {error}")));
-    let status = match ended {
+    if let Err(error) = removed {
+        report_progress(format!("The node may stay or return until its lease ends: {error}"));
+    }
+
+    let status = match early_exit {
         Some(status) => status,
         None => app.stop(&mut signals).await?,
     };
     if timeout(args.drain_timeout, app.stop_orphans()).await.is_err() {
         report_progress("Processes of the app have not ended within --drain-timeout");
     }
+
     // An app without a handler ends by the signal that it was asked to end with.
-    let is_stopped = ended.is_none() && status.signal() == Some(Signal::TERM.as_raw());
+    let is_stopped = early_exit.is_none() && status.signal() == Some(Signal::TERM.as_raw());
     let code = status
         .code()
         .or(status.signal().map(|signal| 128 + signal))
@@ -139,91 +148,80 @@ impl RegisterArgs {
         let mut has_worked = None;
         loop {
             let result = self.renew(false).await;
-            let is_news = has_worked.replace(result.is_ok()) != Some(result.is_ok());
+            let has_changed = has_worked != Some(result.is_ok());
+            has_worked = Some(result.is_ok());
             match &result {
-                Ok(lease) if is_news => {
+                Ok(lease) if has_changed => {
                     // The lease matters more than the output.
-                    let _ = self
-                        .request
-                        .print_reply(lease, |of| format!("Registered {} at {}\n", of.node, of.address));
+                    let _ = self.request.print_reply(lease, |lease| {
+                        format!("Registered {} at {}\n", lease.node, lease.address)
+                    });
                 }
-                Err((CliError::Failed { message, hint }, _)) if is_news => {
+                Err((CliError::Failed { message, hint }, _)) if has_changed => {
                     report_progress(format!("Cannot renew the lease, trying again: {message}\n  {hint}"));
                 }
                 _ => {}
             }
-            sleep(if result.is_ok() {
+
+            let pause = if result.is_ok() {
                 self.ttl / 3
             } else {
                 RETRY_INTERVAL.min(self.ttl / 3)
-            })
-            .await;
+            };
+            sleep(pause).await;
         }
     }
 
     /// Waits until no peer has a request at the node.
     async fn drain(&self) {
-        while !self
-            .renew(true)
-            .await
-            .is_ok_and(|lease| lease.read().is_ok_and(|of| of.active_requests == Some(0)))
-        {
+        loop {
+            if let Ok(reply) = self.renew(true).await
+                && let Ok(lease) = reply.read()
+                && lease.active_requests == Some(0)
+            {
+                return;
+            }
             sleep(DRAIN_CHECK_INTERVAL).await;
         }
     }
 
     async fn renew(&self, draining: bool) -> Result<Reply<LeaseResponse>, (CliError, Option<StatusCode>)> {
-        let (pool, region, ttl) = (
-            self.pool.to_string(),
-            self.region.clone(),
-            Some(format!("{}ms", self.ttl.as_millis())),
-        );
-        let Self {
-            port, address, weight, ..
-        } = *self;
-        self.call(&RegisterInstance {
-            pool,
-            port,
-            address,
-            weight,
-            region,
-            ttl,
+        let operation = RegisterInstance {
+            pool: self.pool.to_string(),
+            port: self.port,
+            address: self.address,
+            weight: self.weight,
+            region: self.region.clone(),
+            ttl: Some(format!("{}ms", self.ttl.as_millis())),
             draining,
-        })
-        .await
+        };
+        self.call(&operation).await
     }
 
     async fn deregister(&self) -> Result<(), CliError> {
-        let (pool, address) = (self.pool.to_string(), self.address.map(|ip| ip.to_string()));
-        self.call(&Deregister {
-            pool,
+        let operation = Deregister {
+            pool: self.pool.to_string(),
             port: Some(self.port),
-            address,
-        })
-        .await
-        .map(drop)
-        .map_err(|(error, _)| error)
+            address: self.address.map(|ip| ip.to_string()),
+        };
+        self.call(&operation).await.map_err(|(error, _)| error)?;
+        Ok(())
     }
 
     /// Calls an operation about this instance. An error has the status of the response, if there is one.
     async fn call<O: Callable>(&self, operation: &O) -> Result<Reply<O::Response>, (CliError, Option<StatusCode>)> {
-        let late = |_| {
-            (
-                CliError::new("The API does not respond", "Check the address in --api."),
-                None,
-            )
+        let Ok(result) = timeout(REQUEST_TIMEOUT, self.request.api.try_call(operation)).await else {
+            let error = CliError::new("The API does not respond", "Check the address in --api.");
+            return Err((error, None));
         };
-        timeout(REQUEST_TIMEOUT, self.request.api.try_call(operation))
-            .await
-            .map_err(late)?
-            .map_err(|error| {
-                let status = if let ApiCallError::Rejected(status, _) = error {
-                    Some(status)
-                } else {
-                    None
-                };
-                (error.into_cli_error(&self.request.api, O::ROUTE.path), status)
-            })
+
+        result.map_err(|error| {
+            let status = match error {
+                ApiCallError::Rejected(status, _) => Some(status),
+                _ => None,
+            };
+            (error.into_cli_error(&self.request.api, O::ROUTE.path), status)
+        })
     }
 }
 

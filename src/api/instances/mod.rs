@@ -41,10 +41,9 @@ pub(crate) struct SourceResponse {
 
 impl SourceResponse {
     fn from_instance(instance: &InstanceStatus) -> Self {
-        let (kind, peer) = (instance.source.kind().to_owned(), Some(instance.peer.clone()));
         Self {
-            kind,
-            peer,
+            kind: instance.source.kind().to_owned(),
+            peer: Some(instance.peer.clone()),
             local: instance.is_local,
             until: instance.until.map(format_instant),
         }
@@ -121,20 +120,26 @@ impl Operation for ListInstances {
     type Response = ListResponse<InstanceResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let show = |of: InstanceStatus| InstanceResponse {
-            source: SourceResponse::from_instance(&of),
-            id: of.id,
-            pool: of.pool,
-            address: of.address.map(Open::from),
-            refusal: of.refusal,
+        let show = |instance: InstanceStatus| InstanceResponse {
+            source: SourceResponse::from_instance(&instance),
+            id: instance.id,
+            pool: instance.pool,
+            address: instance.address.map(Open::from),
+            refusal: instance.refusal,
         };
-        Ok(call.paginate(call.handles.discovery.instances(), |of| of.id.to_string(), show))
+        Ok(call.paginate(
+            call.handles.discovery.instances(),
+            |instance| instance.id.to_string(),
+            show,
+        ))
     }
 }
 
 /// Formats a time in the past or the future by the wall clock.
 pub(crate) fn format_instant(at: Instant) -> String {
-    let (now, now_ms) = (sys::now(), sys::wall_now_ms());
-    let (ahead, behind) = (at.saturating_duration_since(now), now.saturating_duration_since(at));
+    let now = sys::now();
+    let now_ms = sys::wall_now_ms();
+    let ahead = at.saturating_duration_since(now);
+    let behind = now.saturating_duration_since(at);
     rfc3339_from_ms(now_ms.saturating_add(whole_ms(ahead)).saturating_sub(whole_ms(behind)))
 }

@@ -86,7 +86,9 @@ impl Operation for RegisterInstance {
         let weight =
             weight.ok_or_else(|| ApiError::bad_field("weight", format_args!("it must be 1 to {}", Weight::MAX)))?;
         let ttl = parse_duration_field("ttl", ttl.as_deref(), TTL)?.unwrap_or(TTL_DEFAULT);
-        let (discovery, until) = (&call.handles.discovery, format_instant(sys::now() + ttl));
+
+        let discovery = &call.handles.discovery;
+        let until = format_instant(sys::now() + ttl);
         let registration = Registration {
             pool,
             address,
@@ -96,6 +98,7 @@ impl Operation for RegisterInstance {
             is_draining: draining,
         };
         let node = discovery.register(registration).map_err(to_api_error)?;
+
         let active_requests = if draining {
             discovery.active_requests(&node).await
         } else {
@@ -153,20 +156,19 @@ fn find_permitted_pool(call: &Call, name: &str) -> Result<PoolName, ApiError> {
         .as_ref()
         .and_then(|caller| caller.registers.as_ref())
         .map(|scope| &scope.pool);
-    if let Some(own) = own.filter(|own| own.as_str() != name) {
+    if let Some(own) = own
+        && own.as_str() != name
+    {
         return Err(forbidden(
             format!("This token registers instances only in pool {own}"),
             "Correct the pool.",
         ));
     }
+
     let view = call.handles.view.load();
-    find_name(
-        "pool",
-        name,
-        view.pools()
-            .map(|pool| &pool.pool.name)
-            .filter(|pool| own.is_none_or(|own| own == *pool)),
-    )
+    let pools = view.pools().map(|pool| &pool.pool.name);
+    let permitted = pools.filter(|pool| own.is_none_or(|own| own == *pool));
+    find_name("pool", name, permitted)
 }
 
 /// Returns the address of an instance, if the caller may register it.
