@@ -10,7 +10,6 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use evenkeel_core::model::GrpcStatus;
 use evenkeel_core::telemetry::metrics;
-use evenkeel_proxy::access_log::AccessLog;
 use evenkeel_proxy::traces::Tracer;
 
 use super::metrics::writer::{EncodeResult, MetricsWriter};
@@ -26,76 +25,98 @@ fn write_listeners(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeRes
     let listeners = handles.listeners.now();
     for (name, metric) in metrics::OF_LISTENER {
         let values = listeners.iter().filter_map(|listener| {
-            let value = listener.counts.all().find(|(of, _)| of == name)?.1;
+            let value = listener.counts.all().find(|(counter, _)| counter == name)?.1;
             Some(([listener.name.as_str()], value))
         });
         page.write_metric(*metric, values)?;
     }
+
     let with_calls = listeners
         .iter()
-        .filter(|of| of.counts.grpc_calls.iter().any(|calls| calls.load(Relaxed) > 0));
-    let calls = with_calls.flat_map(|of| {
-        let by_code = of.counts.grpc_calls.iter().enumerate();
-        by_code.filter_map(|(code, calls)| Some(([of.name.as_str(), GrpcStatus::name_of(code)?], calls.load(Relaxed))))
+        .filter(|listener| listener.counts.grpc_calls.iter().any(|calls| calls.load(Relaxed) > 0));
+    let calls = with_calls.flat_map(|listener| {
+        let by_code = listener.counts.grpc_calls.iter().enumerate();
+        by_code.filter_map(|(code, calls)| {
+            Some((
+                [listener.name.as_str(), GrpcStatus::name_of(code)?],
+                calls.load(Relaxed),
+            ))
+        })
     });
     page.write_metric(metrics::LISTENER_GRPC_CALLS, calls)?;
+
     let failures: Vec<_> = listeners
         .iter()
-        .flat_map(|of| of.failures.all().map(move |(name, n)| (of, name, n)))
+        .flat_map(|listener| {
+            listener
+                .failures
+                .all()
+                .map(move |(name, count)| (listener, name, count))
+        })
         .collect();
-    let timeouts = failures
-        .iter()
-        .filter_map(|(of, name, value)| Some(([of.name.as_str(), name.strip_prefix("timeouts_")?], *value)));
+    let timeouts = failures.iter().filter_map(|(listener, name, value)| {
+        Some(([listener.name.as_str(), name.strip_prefix("timeouts_")?], *value))
+    });
     page.write_metric(metrics::TIMEOUTS, timeouts)?;
+
     let other_failures = failures.iter().filter(|(_, name, _)| !name.starts_with("timeouts_"));
     page.write_metric(
         metrics::FAILURES,
-        other_failures.map(|(of, kind, value)| ([of.name.as_str(), *kind], *value)),
+        other_failures.map(|(listener, kind, value)| ([listener.name.as_str(), *kind], *value)),
     )
 }
 
 fn write_logs_and_traces(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     let listeners = handles.listeners.now();
     let mut logs = BTreeMap::new();
-    for (to, counts) in listeners
-        .iter()
-        .filter_map(|listener| listener.log.as_deref())
-        .map(AccessLog::counts)
-    {
+    for log in listeners.iter().filter_map(|listener| listener.log.as_deref()) {
+        let (to, counts) = log.counts();
         // Listeners with the same destination share a writer.
         logs.insert(to.to_string(), Arc::clone(counts));
     }
-    let written = logs.iter().map(|(to, of)| ([to.as_str()], of.written.load(Relaxed)));
+
+    let written = logs
+        .iter()
+        .map(|(to, counts)| ([to.as_str()], counts.written.load(Relaxed)));
     page.write_metric(metrics::ACCESS_LOG_LINES, written)?;
-    let dropped = logs.iter().flat_map(|(to, of)| {
-        let why = [("full", &of.dropped_full), ("unwritable", &of.dropped_unwritable)];
-        why.map(|(why, lines)| ([to.as_str(), why], lines.load(Relaxed)))
+    let dropped = logs.iter().flat_map(|(to, counts)| {
+        let by_reason = [
+            ("full", &counts.dropped_full),
+            ("unwritable", &counts.dropped_unwritable),
+        ];
+        by_reason.map(|(reason, lines)| ([to.as_str(), reason], lines.load(Relaxed)))
     });
     page.write_metric(metrics::ACCESS_LOG_DROPPED, dropped)?;
+
     let spans = handles.traces.as_deref().map(Tracer::counts);
-    page.write_single(metrics::TRACES_SPANS, spans.iter().map(|of| of.sent.load(Relaxed)))?;
+    page.write_single(
+        metrics::TRACES_SPANS,
+        spans.iter().map(|counts| counts.sent.load(Relaxed)),
+    )?;
     let dropped = spans
         .iter()
-        .flat_map(|of| [("full", &of.dropped_full), ("refused", &of.dropped_refused)]);
+        .flat_map(|counts| [("full", &counts.dropped_full), ("refused", &counts.dropped_refused)]);
     page.write_metric(
         metrics::TRACES_DROPPED,
-        dropped.map(|(why, spans)| ([why], spans.load(Relaxed))),
+        dropped.map(|(reason, spans)| ([reason], spans.load(Relaxed))),
     )
 }
 
 fn write_limits(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     let view = handles.view.load();
     let refused = view.routes().entries().iter().flat_map(|entry| {
-        let (then, limited) = (&entry.route.then, &entry.limited);
+        let then = &entry.route.then;
+        let limited = &entry.limited;
         let rate = then.rate_limit.as_ref().map(|_| ("rate", &limited.by_rate));
         let connections = then
             .connection_limit
             .as_ref()
             .map(|_| ("connections", &limited.by_connections));
-        let of = |(limit, refused): (_, &AtomicU64)| ([entry.route.name.as_str(), limit], refused.load(Relaxed));
-        [rate, connections].into_iter().flatten().map(of)
+        let to_sample = |(limit, refused): (_, &AtomicU64)| ([entry.route.name.as_str(), limit], refused.load(Relaxed));
+        [rate, connections].into_iter().flatten().map(to_sample)
     });
     page.write_metric(metrics::REQUESTS_LIMITED, refused)?;
+
     page.write_single(metrics::LIMIT_MEMORY, [handles.limits.limiter.bytes()])?;
     page.write_single(metrics::LIMIT_FORGOTTEN, [handles.limits.limiter.forgotten()])?;
     page.write_single(metrics::LIMIT_UNCOUNTED, [handles.limits.limiter.uncounted()])

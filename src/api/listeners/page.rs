@@ -23,8 +23,10 @@ const COLUMNS: [Column; 7] = [
 /// `GET /ui/listeners`: the listeners.
 pub(crate) async fn show(page: PageContext) -> Response {
     let handles = &page.dashboard.handles;
-    let (listeners, view) = (handles.listeners.now(), handles.view.load());
+    let listeners = handles.listeners.now();
+    let view = handles.view.load();
     let sum = |counts: &[&AtomicU64]| format_number(counts.iter().map(|count| count.load(Relaxed)).sum::<u64>() as f64);
+
     let content = html! {
         h1 #listeners { "Listeners" }
         (page.own_settings_notice())
