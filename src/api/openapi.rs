@@ -44,12 +44,14 @@ pub(crate) fn document() -> Value {
     });
     let mut response_schemas = settings.clone().into_generator();
     let mut request_schemas = settings.for_deserialize().into_generator();
+
     let mut paths = Map::new();
     for endpoint in public_endpoints() {
         let ApiRoute { method, path, .. } = &endpoint.route;
-        let of_path = paths.entry(*path).or_insert_with(|| json!({}));
-        of_path[method.as_str().to_lowercase()] = describe(&endpoint, &mut request_schemas, &mut response_schemas);
+        let operations = paths.entry(*path).or_insert_with(|| json!({}));
+        operations[method.as_str().to_lowercase()] = describe(&endpoint, &mut request_schemas, &mut response_schemas);
     }
+
     let mut schemas = response_schemas.take_definitions(true);
     schemas.extend(request_schemas.take_definitions(true));
     schemas.insert("Refusal".to_owned(), error_schema());
@@ -63,6 +65,7 @@ pub(crate) fn document() -> Value {
             )
         })
         .collect();
+
     json!({
         "openapi": "3.1.0",
         "info": {
@@ -99,6 +102,7 @@ fn describe(endpoint: &Endpoint, requests: &mut SchemaGenerator, responses: &mut
         let description = description.unwrap_or_else(|| "".into());
         json!({ "name": name, "in": "query", "description": description, "schema": schema })
     });
+
     let mut content = json!({ route.media_type: { "schema": (endpoint.response_schema)(responses) } });
     if let Some(stream_type) = route.stream_type {
         content[stream_type] = json!({ "schema": { "type": "string" } });
@@ -114,29 +118,33 @@ fn describe(endpoint: &Endpoint, requests: &mut SchemaGenerator, responses: &mut
             .entry(status.to_string())
             .or_insert(json!({ "$ref": format!("#/components/responses/{status}") }));
     }
-    let mut shown = json!({
+
+    let mut operation = json!({
         "summary": endpoint.summary,
         "operationId": format!("{} {path}", method.as_str().to_lowercase()),
         "tags": [tag(path)],
         "parameters": in_path.chain(in_query).collect::<Vec<_>>(),
         "responses": statuses,
     });
+
     let layout = InputLayout::from_schema(route, (endpoint.input_schema)(requests).to_value());
     if let Some(mut schema) = layout.body {
         if !layout.is_whole_body {
             let reference = json!({ "$ref": format!("#/components/schemas/{}", endpoint.input_name) });
+            let definition = replace(&mut schema, reference);
             requests
                 .definitions_mut()
-                .insert(endpoint.input_name.to_string(), replace(&mut schema, reference));
+                .insert(endpoint.input_name.to_string(), definition);
         }
-        shown["requestBody"] =
+        operation["requestBody"] =
             json!({ "required": layout.needs_body, "content": { "application/json": { "schema": schema } } });
     }
+
     match route.access {
-        RequiredAccess::Role(role) => shown["x-role"] = role.name().into(),
-        RequiredAccess::Nothing | RequiredAccess::CommandSocket => shown["security"] = json!([]),
+        RequiredAccess::Role(role) => operation["x-role"] = role.name().into(),
+        RequiredAccess::Nothing | RequiredAccess::CommandSocket => operation["security"] = json!([]),
     }
-    shown
+    operation
 }
 
 /// Description of each HTTP error status in the OpenAPI document.
@@ -167,8 +175,9 @@ const REFUSALS: [(u16, &str); 13] = [
 
 /// Returns the error statuses that an operation can have.
 fn error_statuses(route: &ApiRoute) -> impl Iterator<Item = u16> + use<> {
-    let (is_open, is_read) = (route.access == RequiredAccess::Nothing, route.method.is_safe());
-    let may_be = move |status: u16| match status {
+    let is_open = route.access == RequiredAccess::Nothing;
+    let is_read = route.method.is_safe();
+    let is_possible = move |status: u16| match status {
         400 | 403 | 503 => true,
         401 | 429 => !is_open,
         404 => !is_open,
@@ -178,7 +187,7 @@ fn error_statuses(route: &ApiRoute) -> impl Iterator<Item = u16> + use<> {
     REFUSALS
         .into_iter()
         .map(|(status, _)| status)
-        .filter(move |status| may_be(*status))
+        .filter(move |status| is_possible(*status))
 }
 
 /// Returns the tag of an API path, which groups the operations in the OpenAPI document.
