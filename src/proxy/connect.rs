@@ -137,11 +137,9 @@ impl UpstreamTls {
         if transport == Transport::Plain {
             return Ok(None);
         }
-        let found = worker
-            .shared
-            .tls
-            .load()
-            .of(&transport, inner_protocol, &node.address.host)?;
+
+        let profiles = worker.shared.tls.load();
+        let found = profiles.of(&transport, inner_protocol, &node.address.host)?;
         Ok(found.map(|(config, name)| Self { config, name }))
     }
 }
@@ -189,13 +187,15 @@ pub(crate) async fn reuse_or_connect(
     }: ConnectionNeeds,
     alternatives: Option<(&PickRequest<'_>, &Attempts)>,
 ) -> Result<(NodeConnection, Option<Duration>), ConnectError> {
-    let (node, settings) = (picked.node(), &worker.shared.settings.idle);
+    let node = picked.node();
+    let settings = &worker.shared.settings.idle;
     let protocol = if node_version.is_http2() {
         InnerProtocol::Http2
     } else {
         InnerProtocol::Http
     };
     let tls = UpstreamTls::for_picked_node(worker, picked, protocol)?;
+
     let config = tls.as_ref().map(|tls| &tls.config);
     let header = proxy_header.as_deref();
     let may_share = head_bytes <= SHARED_HEAD_BYTES_MAX && header.is_none();
@@ -204,33 +204,35 @@ pub(crate) async fn reuse_or_connect(
             worker.idle.borrow_mut().open_stream(node, config, sys::now(), settings)
         }
         (HttpVersion::Http1, false) => {
-            worker
-                .idle
-                .borrow_mut()
-                .take_reusable(node, (config, header), sys::now(), is_replayable, settings)
+            let mut idle = worker.idle.borrow_mut();
+            idle.take_reusable(node, (config, header), sys::now(), is_replayable, settings)
         }
         _ => None,
     };
     if let Some((connection, idle_time)) = reused {
-        return Ok((connection, (!fresh_only).then_some(idle_time)));
+        let idle_time = if fresh_only { None } else { Some(idle_time) };
+        return Ok((connection, idle_time));
     }
+
     // On the heap, so that requests over open connections do not need the memory.
     let mut connecting = Box::pin(async {
-        let within = picked.pool().pool.connect_timeout;
+        let connect_timeout = picked.pool().pool.connect_timeout;
         if node_version.is_http2() {
-            let opening = open_http2_connection(worker, node, within, tls.as_ref(), header, may_share);
-            return timeout(opening_timeout(node, within), opening)
+            let opening = open_http2_connection(worker, node, connect_timeout, tls.as_ref(), header, may_share);
+            return timeout(opening_timeout(node, connect_timeout), opening)
                 .await
-                .unwrap_or(Err(ConnectError::Timeout(within)));
+                .unwrap_or(Err(ConnectError::Timeout(connect_timeout)));
         }
+
         increment(&node.live.counts.connections);
-        let connection = begin_connection(node, within, (tls.as_ref(), header), &worker.scratch).await?;
+        let connection = begin_connection(node, connect_timeout, (tls.as_ref(), header), &worker.scratch).await?;
         if may_go_ahead {
             Ok(connection)
         } else {
-            confirm(connection, within).await
+            confirm(connection, connect_timeout).await
         }
     });
+
     let connection = match alternatives {
         Some(alternatives) => {
             Box::pin(connect_or_fail_early(
@@ -257,32 +259,40 @@ async fn open_http2_connection(
     proxy_header: Option<&[u8]>,
     may_share: bool,
 ) -> Result<NodeConnection, ConnectError> {
+    // Other requests wait for this one for as long as it holds `_opening`.
     let mut waits = 0;
     let _opening = loop {
-        let opening = may_share.then(|| worker.idle.borrow_mut().begin_opening(&node.live));
-        match opening {
-            Some(Err(mut other)) if waits < OPENING_WAITS_MAX => drop(other.changed().await),
-            opening => break opening,
+        if !may_share {
+            break None;
         }
+        let opening = worker.idle.borrow_mut().begin_opening(&node.live);
+        match opening {
+            Err(mut other) if waits < OPENING_WAITS_MAX => drop(other.changed().await),
+            opening => break Some(opening),
+        }
+
         waits += 1;
-        let (config, settings) = (tls.map(|tls| &tls.config), &worker.shared.settings.idle);
+        let config = tls.map(|tls| &tls.config);
+        let settings = &worker.shared.settings.idle;
         if let Some((stream, _)) = worker.idle.borrow_mut().open_stream(node, config, sys::now(), settings) {
             return Ok(stream);
         }
     };
+
     increment(&node.live.counts.connections);
     let NodeConnection { stream, setup } =
         begin_connection(node, connect_timeout, (tls, proxy_header), &worker.scratch).await?;
-    let stream = SharedConnection::handshake(worker, stream).await.map_err(|error| {
-        setup.carry_error().map_or(ConnectError::Http2(error), |error| {
-            ConnectError::from_carrier(error, connect_timeout)
-        })
+    let handshake = SharedConnection::handshake(worker, stream).await;
+    let stream = handshake.map_err(|error| match setup.carry_error() {
+        Some(carry_error) => ConnectError::from_carrier(carry_error, connect_timeout),
+        None => ConnectError::Http2(error),
     })?;
+
     let connection = NodeConnection { stream, setup };
-    let stream = connection
-        .open_stream()
-        .ok_or_else(|| io::Error::other("the node permits no HTTP/2 stream"));
-    let stream = stream.map_err(ConnectError::Http2)?;
+    let Some(stream) = connection.open_stream() else {
+        let error = io::Error::other("the node permits no HTTP/2 stream");
+        return Err(ConnectError::Http2(error));
+    };
     if may_share {
         worker.idle.borrow_mut().share(&node.live, connection);
     }
@@ -301,21 +311,26 @@ pub(crate) async fn connect_or_fail_early(
     (pick_request, attempts): (&PickRequest<'_>, &Attempts),
     mut connecting: Pin<&mut impl Future<Output = Result<NodeConnection, ConnectError>>>,
 ) -> Result<NodeConnection, ConnectError> {
-    let (node, pool) = (picked.node(), &picked.pool().pool);
+    let node = picked.node();
+    let pool = &picked.pool().pool;
+
     let latency = node.connect_time().unwrap_or_default().saturating_mul(CONNECT_TIMES);
     let addresses = u32::try_from(node.addresses.len()).unwrap_or(u32::MAX);
     let patience = silence_timeout(node.live.response_time())
         .max(latency)
         .saturating_mul(addresses);
     let patience = opening_timeout(node, patience);
+
     let may_leave = pool.avoid_silent_nodes && (is_replayable || !pick_request.ask.stays_at(node));
     if !may_leave || patience >= pool.connect_timeout {
         return connecting.await;
     }
+
     let began = sys::now();
     if let Ok(connected) = timeout(patience, &mut connecting).await {
         return connected;
     }
+
     // If this peer is late itself, the node is not to blame, and another attempt would add to the load.
     let is_punctual = sys::now().saturating_duration_since(began) < patience + patience / 4;
     if is_punctual && attempts.can_switch_node(worker, picked, pick_request) {
@@ -354,20 +369,20 @@ pub(crate) async fn begin_connection(
     (tls, proxy_header): (Option<&UpstreamTls>, Option<&[u8]>),
     scratch: &ScratchBuffer,
 ) -> Result<NodeConnection, ConnectError> {
-    let opened = |stream, address, carrier| {
-        let (tls, proxy_header) = (tls.map(|tls| Arc::clone(&tls.config)), proxy_header.map(Box::from));
-        NodeConnection {
-            stream,
-            setup: ConnectionSetup {
-                address,
-                opened: sys::now(),
-                tls,
-                proxy_header,
-                carrier,
-            },
-        }
+    let opened = |stream, address, carrier| NodeConnection {
+        stream,
+        setup: ConnectionSetup {
+            address,
+            opened: sys::now(),
+            tls: tls.map(|tls| Arc::clone(&tls.config)),
+            proxy_header: proxy_header.map(Box::from),
+            carrier,
+        },
     };
-    if let Some(&address) = node.addresses.first().filter(|_| node.node.is_carried) {
+
+    if node.node.is_carried
+        && let Some(&address) = node.addresses.first()
+    {
         let convert = |error| ConnectError::from_carrier(error, connect_timeout);
         let (carrier, stream) = Carrier::open(node.live.best_path(), node.key, connect_timeout).map_err(convert)?;
         let greeting = Box::pin(greet_node(Stream::Carried(stream), tls, proxy_header, scratch));
@@ -377,28 +392,26 @@ pub(crate) async fn begin_connection(
             Err(_) => Err(ConnectError::Timeout(connect_timeout)),
         };
     }
-    let mut last = ConnectError::NoAddress;
+
+    let mut last_error = ConnectError::NoAddress;
     let mut time_left = connect_timeout;
     for (index, &address) in node.addresses.iter().enumerate() {
         // An unreachable address must not use up the time of the addresses after it.
         let remaining = u32::try_from(node.addresses.len() - index - 1).unwrap_or(u32::MAX);
         let share = time_left / (remaining + 1);
+
         let began = sys::now();
-        match timeout(
-            share,
-            connect_to_address(&node.node.address.host, address, tls, proxy_header, scratch),
-        )
-        .await
-        {
+        let connecting = connect_to_address(&node.node.address.host, address, tls, proxy_header, scratch);
+        match timeout(share, connecting).await {
             // The address may have passed to another container since the attempt began.
             Ok(Ok(_)) if node.live.is_address_stale() => return Err(ConnectError::NoAddress),
             Ok(Ok(stream)) => return Ok(opened(stream, address, None)),
-            Ok(Err(error)) => last = error,
-            Err(_) => last = ConnectError::Timeout(connect_timeout),
+            Ok(Err(error)) => last_error = error,
+            Err(_) => last_error = ConnectError::Timeout(connect_timeout),
         }
         time_left = time_left.saturating_sub(sys::now().saturating_duration_since(began));
     }
-    Err(last)
+    Err(last_error)
 }
 
 async fn connect_to_address(
@@ -425,20 +438,16 @@ async fn greet_node(
     if let Some(header) = proxy_header {
         stream.write_all(header).await.map_err(ConnectError::Failed)?;
     }
+
     let Some(UpstreamTls { config, name }) = tls else {
         return Ok(stream);
     };
     let failed = |error| ConnectError::Tls(ClientHandshakeError::new(error, name.clone()));
-    let mut stream = ClientConnection::new(Arc::clone(config), name.clone())
-        .map(|session| {
-            Box::new(TlsStream::new(
-                stream,
-                Connection::Client(session),
-                scratch.clone(),
-                Vec::new(),
-            ))
-        })
+    let session = ClientConnection::new(Arc::clone(config), name.clone())
+        .map(Connection::Client)
         .map_err(|error| failed(io::Error::other(error)))?;
+
+    let mut stream = Box::new(TlsStream::new(stream, session, scratch.clone(), Vec::new()));
     poll_fn(|cx| stream.poll_handshake(cx)).await.map_err(failed)?;
     Ok(Stream::Tls(stream))
 }
@@ -487,6 +496,7 @@ pub(crate) fn report_node_connect_failure(worker: &Worker, picked: &PickedNode, 
         | ConnectError::NoAddress
         | ConnectError::Tls(_) => {}
     }
+
     increment(&node.live.counts.connect_failures);
     tracing::debug!(node = %node.node.id, %error, "a connection to a node failed");
     match error {

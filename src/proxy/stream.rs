@@ -58,14 +58,18 @@ impl Stream {
 
     /// Lets the last bytes share a packet with the end of the connection, which has to follow immediately.
     pub(crate) fn hold_output_until_close(&self) {
-        // Best effort: a Unix socket has no such option.
-        let _ = self.tcp().map(|tcp| SockRef::from(tcp).set_tcp_cork(true));
+        if let Some(tcp) = self.tcp() {
+            // Best effort: a Unix socket has no such option.
+            let _ = SockRef::from(tcp).set_tcp_cork(true);
+        }
     }
 
     /// Completes the TCP handshake with a node that gets no bytes yet, because it may be the side that begins.
     pub(crate) fn send_delayed_ack(&self) {
-        // Best effort: a Unix socket has no such option.
-        let _ = self.tcp().map(|tcp| SockRef::from(tcp).set_tcp_quickack(true));
+        if let Some(tcp) = self.tcp() {
+            // Best effort: a Unix socket has no such option.
+            let _ = SockRef::from(tcp).set_tcp_quickack(true);
+        }
     }
 
     /// Returns the version in which HTTP messages are written to this stream.
@@ -267,10 +271,12 @@ impl<S: AsyncRead + Unpin> BufferedStream<S> {
     pub(crate) fn poll_fill(&mut self, cx: &mut Context<'_>, buffers: &BufferPool) -> Poll<io::Result<usize>> {
         let room = self.input.free_space(buffers);
         debug_assert!(!room.is_empty(), "whoever fills has used or bounded what is there");
+
         let mut buf = ReadBuf::new(room);
         let polled = Pin::new(&mut self.io).poll_read(cx, &mut buf);
         let count = buf.filled().len();
         self.input.mark_filled(count);
+
         // Also at the end of the connection: its request may go on, and thousands of clients may leave at once.
         self.input.release_if_empty(buffers);
         polled.map_ok(|()| count)

@@ -48,6 +48,34 @@ impl<'r> UpstreamTarget<'r> {
         }
     }
 
+    /// Returns the target of a route that forwards. Returns `None` if its node no longer exists.
+    fn from_forward(forward: &'r Forward, view: &View) -> Option<Self> {
+        let fallback = forward.fallback.as_ref();
+        let is_passthrough = forward.passthrough;
+
+        match &forward.to {
+            ForwardTarget::Pool(pool) => Some(Self {
+                regions: forward.regions.as_ref(),
+                fallback,
+                is_passthrough,
+                ..Self::new(pool)
+            }),
+            ForwardTarget::Node { node, strict } => {
+                let (pool, _) = view.node(node)?;
+                Some(Self {
+                    pool: Cow::Owned(pool.pool.name.clone()),
+                    node: Some(PreferredNode {
+                        id: node,
+                        strict: *strict,
+                    }),
+                    regions: None,
+                    fallback,
+                    is_passthrough,
+                })
+            }
+        }
+    }
+
     /// Returns the pools that may get the request: first that of this target, then that of the fallback.
     pub(crate) fn pools(&self) -> impl Iterator<Item = &PoolName> {
         std::iter::once(&*self.pool).chain(self.fallback.map(|fallback| &fallback.pool))
@@ -81,43 +109,16 @@ impl<'r> RouteAction<'r> {
     /// Returns the action for a request whose routes end with `end`. `pool` is the pool of the listener. Returns `None`
     /// if the node of the route no longer exists.
     pub(crate) fn from_route_end(end: Option<&'r FinalAction>, pool: &'r PoolName, view: &View) -> Option<Self> {
-        Some(match end {
+        let action = match end {
             None if pool.is_none() => Self::Refuse(404),
             None => Self::Forward(UpstreamTarget::new(pool)),
-            Some(FinalAction::Forward(Forward {
-                to: ForwardTarget::Pool(pool),
-                regions,
-                fallback,
-                passthrough,
-            })) => Self::Forward(UpstreamTarget {
-                regions: regions.as_ref(),
-                fallback: fallback.as_ref(),
-                is_passthrough: *passthrough,
-                ..UpstreamTarget::new(pool)
-            }),
-            Some(FinalAction::Forward(Forward {
-                to: ForwardTarget::Node { node, strict },
-                fallback,
-                passthrough,
-                ..
-            })) => {
-                let (pool, _) = view.node(node)?;
-                Self::Forward(UpstreamTarget {
-                    pool: Cow::Owned(pool.pool.name.clone()),
-                    node: Some(PreferredNode {
-                        id: node,
-                        strict: *strict,
-                    }),
-                    regions: None,
-                    fallback: fallback.as_ref(),
-                    is_passthrough: *passthrough,
-                })
-            }
+            Some(FinalAction::Forward(forward)) => Self::Forward(UpstreamTarget::from_forward(forward, view)?),
             Some(FinalAction::Redirect(redirect)) => Self::Redirect(redirect),
             Some(FinalAction::Answer(response)) => Self::Answer(response),
             Some(FinalAction::Files(files)) => Self::Files(files),
             Some(FinalAction::Refuse(status)) => Self::Refuse(*status),
             Some(FinalAction::Direct(allowed)) => Self::Direct(allowed),
-        })
+        };
+        Some(action)
     }
 }
