@@ -68,6 +68,7 @@ impl FileCache {
         time_max: Duration,
     ) -> Rc<FolderEntry> {
         self.empty_if_expired();
+
         let key = [folder.root.as_os_str().as_encoded_bytes(), b"\0", path].concat();
         let mut cached = self.slots.borrow().get(&key).map(Rc::clone);
         if let Some(entry) = cached.as_ref().and_then(|slot| slot.get()) {
@@ -77,17 +78,21 @@ impl FileCache {
             self.slots.borrow_mut().remove(&key);
             cached = None;
         }
+
         let slot = cached.unwrap_or_else(|| self.add_slot(&key));
         let open = || async {
-            let (root, path) = (folder.root.clone(), path.to_vec());
+            let root = folder.root.clone();
+            let path = path.to_vec();
             let opened = on_disk_thread(self.threads(folder), move || Ok(FolderEntry::open(&root, &path))).await;
             let entry = opened.unwrap_or_else(FolderEntry::Broken);
+
             let mut slots = self.slots.borrow_mut();
             if slots.contains_key(&key) && !self.reserve(self.bytes_of(&entry)) {
                 slots.remove(&key);
             }
             Rc::new(entry)
         };
+
         // Boxed, so that requests for cached files do not need its memory.
         match Box::pin(timeout(time_max, slot.get_or_init(open))).await {
             Ok(entry) => Rc::clone(entry),
@@ -98,11 +103,10 @@ impl FileCache {
     /// Returns the permits for threads that wait for the disk of a folder.
     pub(super) fn threads(&self, folder: &StaticFolder) -> Arc<Semaphore> {
         let mut threads = self.threads.borrow_mut();
-        Arc::clone(
-            threads
-                .entry(folder.name.clone())
-                .or_insert_with(|| Arc::new(Semaphore::new(THREADS_MAX))),
-        )
+        let permits = threads
+            .entry(folder.name.clone())
+            .or_insert_with(|| Arc::new(Semaphore::new(THREADS_MAX)));
+        Arc::clone(permits)
     }
 
     /// Returns a new slot, which other requests share if the cache has room for it.
@@ -115,6 +119,7 @@ impl FileCache {
                 cache.empty_if_expired();
             });
         }
+
         let slot = Slot::default();
         if self.reserve(ENTRY_BYTES + key.len()) {
             self.slots.borrow_mut().insert(key.to_vec(), Rc::clone(&slot));
@@ -133,7 +138,7 @@ impl FileCache {
     /// Returns the share of the cache that the files of an entry take, in bytes. An open file counts so that the caches
     /// of all workers take at most a sixteenth of the descriptors that the process may have.
     fn bytes_of(&self, entry: &FolderEntry) -> usize {
-        let of_open_file = || {
+        let open_file_bytes = || {
             let limit = getrlimit(Resource::Nofile)
                 .current
                 .and_then(|limit| usize::try_from(limit).ok());
@@ -141,7 +146,7 @@ impl FileCache {
         };
         entry
             .files()
-            .map(|file| file.memory_bytes().unwrap_or_else(of_open_file))
+            .map(|file| file.memory_bytes().unwrap_or_else(open_file_bytes))
             .sum()
     }
 

@@ -29,7 +29,11 @@ const CLOSING_MAX: usize = 4_096;
 static CLOSING: LazyLock<SyncSender<File>> = LazyLock::new(|| {
     let (queue, files) = sync_channel(CLOSING_MAX);
     // Without the thread, the queue accepts nothing.
-    let _ = sys::spawn_thread("close-files", move || files.into_iter().for_each(drop));
+    let _ = sys::spawn_thread("close-files", move || {
+        for file in files {
+            drop(file);
+        }
+    });
     queue
 });
 
@@ -88,6 +92,7 @@ impl StaticFile {
                 FileContent::Open { file, is_in_memory }
             }
         };
+
         let since_1970 = metadata
             .modified()?
             .duration_since(UNIX_EPOCH)
@@ -124,15 +129,13 @@ impl StaticFile {
         let FileContent::Open { file, .. } = &self.content else {
             return false;
         };
-        let now = statx(
-            file,
-            c"",
-            AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC,
-            StatxFlags::SIZE | StatxFlags::MTIME,
-        );
-        !now.is_ok_and(|now| {
-            now.stx_size == self.length && (now.stx_mtime.tv_sec, now.stx_mtime.tv_nsec.into()) == self.modified
-        })
+
+        let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
+        let Ok(current) = statx(file, c"", flags, StatxFlags::SIZE | StatxFlags::MTIME) else {
+            return true;
+        };
+        let modified = (current.stx_mtime.tv_sec, i64::from(current.stx_mtime.tv_nsec));
+        current.stx_size != self.length || modified != self.modified
     }
 
     /// Returns the memory for the bytes of the file; `None`: it needs a file descriptor instead.

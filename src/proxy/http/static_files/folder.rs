@@ -139,21 +139,24 @@ fn open_file(
     encoding: Option<CompressionAlgorithm>,
 ) -> io::Result<StaticFile> {
     // Otherwise, opening a named pipe would wait for its other end. Pipes are not served anyway.
-    let opened = folder.open_with(
-        name,
-        OpenOptions::new()
-            .read(true)
-            .custom_flags(OFlags::NONBLOCK.bits().cast_signed()),
-    );
-    // The files of a folder can be readable although their list is not.
-    let is_folder = |error: &io::Error| error.kind() == ErrorKind::PermissionDenied && folder.is_dir(name);
-    let file = opened
-        .map_err(|error| if is_folder(&error) { Errno::ISDIR.into() } else { error })?
-        .into_std();
-    match file.metadata()? {
-        found if found.is_file() => StaticFile::load(file, &found, media_type.to_owned(), encoding),
-        found => Err(if found.is_dir() { Errno::ISDIR } else { Errno::NXIO }.into()),
+    let flags = OFlags::NONBLOCK.bits().cast_signed();
+    let file = match folder.open_with(name, OpenOptions::new().read(true).custom_flags(flags)) {
+        Ok(file) => file.into_std(),
+        // The files of a folder can be readable although their list is not.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied && folder.is_dir(name) => {
+            return Err(Errno::ISDIR.into());
+        }
+        Err(error) => return Err(error),
+    };
+
+    let metadata = file.metadata()?;
+    if metadata.is_dir() {
+        return Err(Errno::ISDIR.into());
     }
+    if !metadata.is_file() {
+        return Err(Errno::NXIO.into());
+    }
+    StaticFile::load(file, &metadata, media_type.to_owned(), encoding)
 }
 
 #[cfg(test)]

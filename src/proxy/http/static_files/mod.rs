@@ -95,12 +95,12 @@ pub(super) async fn find_file(
     let mut entry = look_up(context, folder, target).await;
 
     // Protections are left only if the file was deleted just now. The client has not passed them.
-    let fallback = files
-        .fallback
-        .as_deref()
-        .filter(|_| routed.fallback_protections.is_empty());
+    let may_fall_back = routed.fallback_protections.is_empty();
     let mut is_fallback = false;
-    if let (FolderEntry::Missing(missing), Some(fallback)) = (&*entry, fallback) {
+    if may_fall_back
+        && let FolderEntry::Missing(missing) = &*entry
+        && let Some(fallback) = files.fallback.as_deref()
+    {
         if missing.cause.is_fault_of_folder() {
             log_missing(context, missing);
         }
@@ -146,12 +146,8 @@ pub(super) async fn is_missing(context: &ConnectionContext<'_>, exchange: &Excha
     let Some(files) = routed.decision.files() else {
         return false;
     };
-    let Some(folder) = context
-        .settings
-        .folders
-        .iter()
-        .find(|folder| folder.name == files.folder)
-    else {
+    let folders = &context.settings.folders;
+    let Some(folder) = folders.iter().find(|folder| folder.name == files.folder) else {
         return false;
     };
 
@@ -166,15 +162,9 @@ pub(crate) fn supports_method(method: &Method) -> bool {
 
 /// Returns the content of a folder for a request target.
 async fn look_up(context: &ConnectionContext<'_>, folder: &StaticFolder, target: &[u8]) -> Rc<FolderEntry> {
-    context
-        .worker
-        .files
-        .look_up(
-            folder,
-            path::without_query(target),
-            context.settings.stream_idle_timeout,
-        )
-        .await
+    let path = path::without_query(target);
+    let time_max = context.settings.stream_idle_timeout;
+    context.worker.files.look_up(folder, path, time_max).await
 }
 
 /// Returns the file in the best encoding that the client accepts, and the part of it that the client gets.
@@ -188,9 +178,11 @@ fn select(
         |file: &StaticFile| Selection::new(&request.fields, has_ranges, file.length, file.validators.as_ref());
 
     let algorithms: Vec<_> = compressed.iter().filter_map(|file| file.encoding).collect();
-    let chosen = algorithms
-        .first()
-        .and_then(|_| negotiate_named_algorithm(&algorithms, &request.fields));
+    let chosen = if algorithms.is_empty() {
+        None
+    } else {
+        negotiate_named_algorithm(&algorithms, &request.fields)
+    };
     if let Some(copy) = compressed.iter().find(|file| file.encoding == chosen) {
         let selection = select_from(copy);
         // Clients would apply `Content-Encoding` to the whole multipart body.
@@ -219,22 +211,24 @@ pub(super) async fn send_file(connection: &mut ClientConnection<'_>, found: Foun
     let has_body = exchange.request.length != Length::None;
     let may_persist = exchange.request.persistent && context.keeps_connection() && !has_body;
     set_response_head(&exchange.request, &found, &mut exchange.response);
-    let body = found.selected.filter(|_| exchange.response.length != Length::None);
-    let body = body.map(|(file, selection)| (file, selection.bytes()));
+
+    let body = match found.selected {
+        Some((file, selection)) if exchange.response.length != Length::None => Some((file, selection.bytes())),
+        _ => None,
+    };
+
     let decoder = Decoder::new(exchange.response.length);
     let plan = start_response(context, exchange, decoder, may_persist, sys::now());
     increment(&context.listener.counts.answers_own);
     let status = exchange.response.status;
     exchange.record(|note| note.record_response(status));
+
     let parts = found.multipart.map(|multipart| multipart.parts).unwrap_or_default();
     let sent = write_body(connection, FileReader::new(body, parts, found.threads)).await;
     let bytes_sent = connection.exchange.download.body_bytes_sent();
-    connection
-        .context
-        .listener
-        .counts
-        .bytes_sent
-        .fetch_add(bytes_sent, Relaxed);
+    let counts = &connection.context.listener.counts;
+    counts.bytes_sent.fetch_add(bytes_sent, Relaxed);
+
     let end = match sent {
         FileSendResult::Whole if plan.persistent => return ConnectionAction::Request,
         FileSendResult::Whole => return ConnectionAction::Close,
@@ -271,6 +265,7 @@ fn set_response_head(request: &RequestHead, found: &FoundFile, response: &mut Re
         .extend_from_slice(reason_phrase(response.status).as_bytes());
     response.persistent = true;
     response.node_version = HttpVersion::Http1;
+
     let fields = &mut response.fields;
     fields.clear();
     match &found.selected {
@@ -278,6 +273,7 @@ fn set_response_head(request: &RequestHead, found: &FoundFile, response: &mut Re
         // The client knows only the path that it requested, not the one after a rewrite.
         None => fields.push(b"Location", &folder_redirect_target(&request.target)),
     }
+
     let bytes = found.selected.as_ref().map_or(0..0, |(_, selection)| selection.bytes());
     let mut length = bytes.end - bytes.start;
     if let Some(multipart) = &found.multipart {
@@ -289,17 +285,15 @@ fn set_response_head(request: &RequestHead, found: &FoundFile, response: &mut Re
     if let Some(length) = response.declared_length {
         fields.push(b"Content-Length", length.to_string().as_bytes());
     }
-    if let Some(value) = found
-        .cache_control
-        .as_ref()
-        .filter(|_| matches!(response.status, 200 | 206 | 304))
+    if matches!(response.status, 200 | 206 | 304)
+        && let Some(value) = &found.cache_control
     {
         fields.push(b"Cache-Control", value.as_bytes());
     }
-    response.length = response
-        .declared_length
-        .filter(|_| request.method != Method::Head)
-        .map_or(Length::None, Length::Counted);
+    response.length = match response.declared_length {
+        Some(length) if request.method != Method::Head => Length::Counted(length),
+        _ => Length::None,
+    };
 }
 
 /// Returns true if a target is the path of the fallback file, or of the folder whose index that file is.
@@ -352,10 +346,12 @@ async fn write_body(connection: &mut ClientConnection<'_>, body: FileReader) -> 
         timer,
         exchange,
     } = connection;
-    let (download, buffers) = (&mut exchange.download, &context.worker.buffers);
+    let download = &mut exchange.download;
+    let buffers = &context.worker.buffers;
     let idle = context.settings.stream_idle_timeout;
     timer.set_deadline(sys::now() + idle);
     from.input.resize_if_empty(BufferSize::Large, buffers);
+
     let mut is_first = true;
     let sent = poll_fn(|cx| {
         // The first bytes leave together with the head.
@@ -368,23 +364,22 @@ async fn write_body(connection: &mut ClientConnection<'_>, body: FileReader) -> 
             Poll::Ready(Err(_)) => return Poll::Ready(FileSendResult::Cut),
             Poll::Pending => {}
         }
+
         if matches!(client.poll_presence_by_reading(cx, buffers), ClientPresence::Gone) {
             return Poll::Ready(FileSendResult::ClientGone);
         }
-        loop {
-            if download.progress() != progress {
-                progress = download.progress();
-                timer.set_deadline(sys::now() + idle);
-            }
-            if timer.poll(cx).is_pending() {
-                return Poll::Pending;
-            }
-            if download.progress() == progress {
-                return Poll::Ready(FileSendResult::Idle);
-            }
+
+        if download.progress() != progress {
+            progress = download.progress();
+            timer.set_deadline(sys::now() + idle);
         }
+        if timer.poll(cx).is_ready() {
+            return Poll::Ready(FileSendResult::Idle);
+        }
+        Poll::Pending
     })
     .await;
+
     from.input.release_if_empty(buffers);
     sent
 }

@@ -56,13 +56,13 @@ fn parse_position(text: &str) -> Option<u64> {
 /// Adds a range, and merges it with those that it touches. The order stays that of the request.
 fn add_range(ranges: &mut Vec<Range<u64>>, mut new: Range<u64>) {
     let mut place = ranges.len();
-    while let Some(at) = ranges
+    while let Some(index) = ranges
         .iter()
         .position(|range| range.start <= new.end && new.start <= range.end)
     {
-        let touched = ranges.remove(at);
+        let touched = ranges.remove(index);
         new = touched.start.min(new.start)..touched.end.max(new.end);
-        place = place.min(at);
+        place = place.min(index);
     }
     ranges.insert(place, new);
 }

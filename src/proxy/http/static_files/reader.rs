@@ -74,25 +74,27 @@ impl FileReader {
         }
     }
 
-    /// Fills the beginning of `into` with the bytes of the file from `at` on, and returns their number.
+    /// Fills the beginning of `into` with the bytes of the file from `offset` on, and returns their number.
     fn poll_read_at(
         &mut self,
         cx: &mut Context<'_>,
         file: &Arc<StaticFile>,
-        at: u64,
+        offset: u64,
         into: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         if self.read.is_empty() {
             if self.reading.is_none()
-                && let Ok(count) = read_at(file, at, into, false)
+                && let Ok(count) = read_at(file, offset, into, false)
             {
                 return Poll::Ready(Ok(count));
             }
+
             let reading = self.reading.get_or_insert_with(|| {
-                let (file, length) = (Arc::clone(file), into.len());
+                let file = Arc::clone(file);
+                let length = into.len();
                 Box::pin(on_disk_thread(Arc::clone(&self.threads), move || {
                     let mut bytes = vec![0; length];
-                    let count = read_at(&file, at, &mut bytes, true)?;
+                    let count = read_at(&file, offset, &mut bytes, true)?;
                     Ok(Bytes::from(bytes).slice(..count))
                 }))
             });
@@ -100,6 +102,7 @@ impl FileReader {
             self.reading = None;
             self.read = read?;
         }
+
         let piece = self.read.split_to(self.read.len().min(into.len()));
         into[..piece.len()].copy_from_slice(&piece);
         Poll::Ready(Ok(piece.len()))
@@ -107,14 +110,15 @@ impl FileReader {
 }
 
 /// Reads bytes of a file. Unless it `may_wait`, it fails if they are not in memory or the file system cannot tell.
-fn read_at(file: &StaticFile, at: u64, into: &mut [u8], may_wait: bool) -> io::Result<usize> {
+fn read_at(file: &StaticFile, offset: u64, into: &mut [u8], may_wait: bool) -> io::Result<usize> {
     match &file.content {
         FileContent::Memory(bytes) => {
-            io::Read::read(&mut &bytes[usize::try_from(at).map_err(io::Error::other)?..], into)
+            let start = usize::try_from(offset).map_err(io::Error::other)?;
+            io::Read::read(&mut &bytes[start..], into)
         }
-        FileContent::Open { file, is_in_memory, .. } if may_wait || *is_in_memory => file.read_at(into, at),
+        FileContent::Open { file, is_in_memory, .. } if may_wait || *is_in_memory => file.read_at(into, offset),
         FileContent::Open { file, .. } => {
-            match preadv2(file, &mut [IoSliceMut::new(into)], at, ReadWriteFlags::NOWAIT)? {
+            match preadv2(file, &mut [IoSliceMut::new(into)], offset, ReadWriteFlags::NOWAIT)? {
                 // Linux 5.9 and 5.10 return this also before the end of the file (readv(2)).
                 0 => Err(io::ErrorKind::WouldBlock.into()),
                 count => Ok(count),
@@ -131,6 +135,7 @@ impl AsyncRead for FileReader {
             self.read_part_head(buf);
             return Poll::Ready(Ok(()));
         };
+
         let length = buf
             .remaining()
             .min(usize::try_from(rest.end - rest.start).unwrap_or(usize::MAX));

@@ -25,36 +25,36 @@ pub(super) enum Selection {
 impl Selection {
     /// Decides for a request with these fields and a file of this length. `Range` counts only if `has_ranges` is true.
     pub(super) fn new(request: &Fields, has_ranges: bool, length: u64, validators: Option<&Validators>) -> Self {
-        let value = |name: &str| request.first_value(name.as_bytes()).filter(|value| !value.is_empty());
-        // The tags of files contain no comma.
-        let has_tag = |list: &[u8], may_be_weak: bool| {
-            list_elements([list].into_iter()).any(|item| {
-                let item = item.strip_prefix(b"W/").filter(|_| may_be_weak).unwrap_or(item);
-                item == b"*" || validators.is_some_and(|of| of.tag.as_bytes() == item)
-            })
-        };
         let is_modified_since = |name: &str| {
-            let date: HttpDate = std::str::from_utf8(value(name)?).ok()?.parse().ok()?;
+            let date: HttpDate = std::str::from_utf8(field_value(request, name)?).ok()?.parse().ok()?;
             Some(validators?.modified > date)
         };
-        if value("if-match").map_or_else(
-            || is_modified_since("if-unmodified-since") == Some(true),
-            |tags| !has_tag(tags, false),
-        ) {
+
+        let fails_precondition = match field_value(request, "if-match") {
+            Some(tags) => !lists_tag(tags, validators, false),
+            None => is_modified_since("if-unmodified-since") == Some(true),
+        };
+        if fails_precondition {
             return Self::PreconditionFailed;
         }
-        if value("if-none-match").map_or_else(
-            || is_modified_since("if-modified-since") == Some(false),
-            |tags| has_tag(tags, true),
-        ) {
+
+        let is_unchanged = match field_value(request, "if-none-match") {
+            Some(tags) => lists_tag(tags, validators, true),
+            None => is_modified_since("if-modified-since") == Some(false),
+        };
+        if is_unchanged {
             return Self::NotModified;
         }
-        // `If-Range` must name the file of which the client has the rest.
-        let is_this_file = |named: &[u8]| {
-            validators.is_some_and(|of| [of.tag.as_bytes(), of.modified_text.as_bytes()].contains(&named))
-        };
-        let range = value("range").filter(|_| has_ranges && value("if-range").is_none_or(is_this_file));
-        let Some(ranges) = range.and_then(|range| parse_ranges(range, length)) else {
+
+        match field_value(request, "range") {
+            Some(range) if has_ranges && passes_if_range(request, validators) => Self::from_range(range, length),
+            _ => Self::Whole(length),
+        }
+    }
+
+    /// Decides for this value of `Range` and a file of this length.
+    fn from_range(range: &[u8], length: u64) -> Self {
+        let Some(ranges) = parse_ranges(range, length) else {
             return Self::Whole(length);
         };
         match &ranges[..] {
@@ -93,14 +93,15 @@ impl Selection {
             Self::Unsatisfiable => add("Content-Range", &format!("bytes */{}", file.length)),
             Self::Whole(_) | Self::Part(_) => {
                 add("Content-Type", &file.media_type);
-                file.encoding
-                    .into_iter()
-                    .for_each(|encoding| add("Content-Encoding", encoding.name()));
+                if let Some(encoding) = file.encoding {
+                    add("Content-Encoding", encoding.name());
+                }
             }
         }
         if let Self::Part(range) = self {
             add("Content-Range", &content_range(range, file));
         }
+
         add("Accept-Ranges", "bytes");
         add("Vary", "accept-encoding");
         if let Some(validators) = &file.validators {
@@ -108,6 +109,30 @@ impl Selection {
             add("ETag", &validators.tag);
         }
     }
+}
+
+/// Returns the first value of a field, unless it is empty.
+fn field_value<'f>(request: &'f Fields, name: &str) -> Option<&'f [u8]> {
+    request.first_value(name.as_bytes()).filter(|value| !value.is_empty())
+}
+
+/// Returns true if a list of entity tags matches the file. The tags of files contain no comma.
+fn lists_tag(list: &[u8], validators: Option<&Validators>, may_be_weak: bool) -> bool {
+    list_elements([list].into_iter()).any(|item| {
+        let tag = match item.strip_prefix(b"W/") {
+            Some(tag) if may_be_weak => tag,
+            _ => item,
+        };
+        tag == b"*" || validators.is_some_and(|file| file.tag.as_bytes() == tag)
+    })
+}
+
+/// Returns false if `If-Range` shows that the client has the rest of another file.
+fn passes_if_range(request: &Fields, validators: Option<&Validators>) -> bool {
+    let Some(named) = field_value(request, "if-range") else {
+        return true;
+    };
+    validators.is_some_and(|file| named == file.tag.as_bytes() || named == file.modified_text.as_bytes())
 }
 
 #[cfg(test)]
