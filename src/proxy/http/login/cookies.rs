@@ -37,12 +37,8 @@ impl Visit<'_> {
     /// Returns a value with its signature.
     pub(super) fn sign(&self, purpose: &str, value: &impl Serialize, binding: &str) -> String {
         let payload = URL_SAFE_NO_PAD.encode(serde_json::to_vec(value).unwrap_or_default());
-        let tag = self
-            .worker
-            .shared
-            .cookie_keys
-            .load()
-            .sign(&self.signature_input(purpose, &payload, binding));
+        let keys = self.worker.shared.cookie_keys.load();
+        let tag = keys.sign(&self.signature_input(purpose, &payload, binding));
         format!("{payload}.{}", URL_SAFE_NO_PAD.encode(tag))
     }
 
@@ -56,12 +52,10 @@ impl Visit<'_> {
         let (payload, tag) = signed.split_once('.')?;
         let value = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(payload).ok()?).ok()?;
         let input = self.signature_input(purpose, payload, &binding(&value)?);
-        self.worker
-            .shared
-            .cookie_keys
-            .load()
-            .verify(&input, &URL_SAFE_NO_PAD.decode(tag).ok()?)
-            .then_some(value)
+        let tag = URL_SAFE_NO_PAD.decode(tag).ok()?;
+
+        let keys = self.worker.shared.cookie_keys.load();
+        keys.verify(&input, &tag).then_some(value)
     }
 
     /// Returns the signed message. Its first byte differs from that of the cookies of sticky sessions.
@@ -82,13 +76,15 @@ impl Visit<'_> {
         name: &str,
         binding: impl Fn(&T) -> Option<String>,
     ) -> Option<T> {
-        self.verify(name, self.own_cookies().find(|(of, _)| *of == name)?.1, binding)
+        let (_, signed) = self.own_cookies().find(|(cookie_name, _)| *cookie_name == name)?;
+        self.verify(name, signed, binding)
     }
 
     /// Returns the user of the session in the cookie with this name, if it is younger than `age_max`.
     pub(super) fn session_user(
         &self,
-        (name, age_max): (&str, Duration),
+        name: &str,
+        age_max: Duration,
         binding: impl Fn(&Identity) -> Option<String>,
     ) -> Option<Identity> {
         let session = self.signed_cookie(name, |session: &LoginSession| binding(&session.user))?;

@@ -18,8 +18,8 @@ mod visit;
 use std::ops::ControlFlow;
 use std::ops::ControlFlow::{Break, Continue};
 
-use evenkeel_core::login::{Identity, TokenError, UserKind, parse_basic};
-use evenkeel_core::model::{Login, ProviderName};
+use evenkeel_core::login::{Identity, Logins, TokenError, UserKind, parse_basic};
+use evenkeel_core::model::{Login, ProviderName, Route};
 use evenkeel_core::route::path::without_query;
 
 use self::visit::{OWN_PATHS, Visit};
@@ -31,7 +31,7 @@ use super::message::RequestHead;
 use super::reply::Reply;
 use super::route_request::route_request;
 use super::status_reply::StatusReply;
-use crate::dashboard_request::DashboardUser;
+use crate::dashboard_request::{DashboardRole, DashboardUser};
 use crate::listener_counters::increment;
 
 pub(super) use cookies::remove_own_cookies;
@@ -47,10 +47,12 @@ pub(super) fn is_own_path(request: &RequestHead) -> bool {
 pub(super) async fn answer_own_path(connection: &mut ClientConnection<'_>) -> Reply {
     let is_form = &without_query(&connection.exchange.request.target)[OWN_PATHS.len()..] == b"login";
     let form = if is_form { read_form(connection).await } else { None };
+
     let visit = Visit::new(&connection.context, &connection.exchange);
     if !visit.is_secure {
         return replies::require_https(&visit);
     }
+
     match &without_query(&visit.request.target)[OWN_PATHS.len()..] {
         b"login" => password::submit_form(&visit, form.as_deref().map_or(&[], Vec::as_slice)).await,
         b"callback" => oidc::finish_login(&visit).await,
@@ -65,86 +67,109 @@ pub(super) async fn authenticate(
     context: &ConnectionContext<'_>,
     exchange: &mut Exchange,
 ) -> ControlFlow<Reply, Option<DashboardUser>> {
-    let (of_dashboard, mut dashboard_user) = (exchange.routed.decision.dashboard().map(|route| &route.name), None);
-    let (visit, mut passed, mut is_preflight) = (Visit::new(context, exchange), Vec::new(), false);
+    let visit = Visit::new(context, exchange);
+    let dashboard_route = exchange.routed.decision.dashboard().map(|route| &route.name);
+    let mut dashboard_user = None;
+    let mut passed = Vec::new();
+    let mut is_preflight = false;
+
     for route in exchange.routed.decision.routes() {
         let Some(login) = &route.then.login else { continue };
-        let shows_dashboard = of_dashboard == Some(&route.name);
+        let shows_dashboard = dashboard_route == Some(&route.name);
         if login.preflight && !shows_dashboard && preflight::is_preflight(visit.request) {
             is_preflight = true;
             continue;
         }
-        let reply = match identify(&visit, login).await {
-            Ok(identity) => {
-                let role = find_role(&route.then, &identity).filter(|_| shows_dashboard);
-                let lacks_role =
-                    (shows_dashboard && role.is_none()).then_some("this user has no role in the dashboard");
-                let Some(reason) = identity.find_refusal(login).or(lacks_role) else {
-                    if let Some(role) = role {
-                        let (name, token) = (identity.name.clone(), visit.sign("dashboard", &identity.name, ""));
-                        dashboard_user = Some(DashboardUser {
-                            name,
-                            role,
-                            token,
-                            client: visit.client,
-                        });
-                    }
-                    passed.push((login, identity));
-                    continue;
-                };
-                visit.logins().log_refusal(&identity, &route.name, reason);
-                replies::forbid(&visit, &identity, reason)
+
+        let (identity, role) = match check_login(&visit, route, login, shows_dashboard).await {
+            Ok(user) => user,
+            Err(reply) => {
+                increment(&context.listener.counts.requests_refused);
+                exchange.timeline.refused_by = Some(route.name.clone());
+                return Break(*reply);
             }
-            Err(reply) => *reply,
         };
-        increment(&context.listener.counts.requests_refused);
-        exchange.timeline.refused_by = Some(route.name.clone());
-        return Break(reply);
+        if let Some(role) = role {
+            dashboard_user = Some(DashboardUser {
+                name: identity.name.clone(),
+                role,
+                token: visit.sign("dashboard", &identity.name, ""),
+                client: visit.client,
+            });
+        }
+        passed.push((login, identity));
     }
     exchange.routed.is_preflight = is_preflight;
+
     let fields = &mut exchange.request.fields;
     remove_own_cookies(fields);
-    let is_of_user = |(name, _): (String, _)| {
-        context
-            .worker
-            .shared
-            .logins
-            .password_hash(UserKind::Site, &name)
-            .is_some()
-    };
-    if (is_preflight || passed.iter().any(|(login, _)| login.oidc.is_none()))
-        && fields
-            .first_value(b"authorization")
-            .and_then(parse_basic)
-            .is_some_and(is_of_user)
-    {
-        fields.drop_field(b"authorization");
+    if is_preflight || passed.iter().any(|(login, _)| login.oidc.is_none()) {
+        remove_site_password(&context.worker.shared.logins, fields);
     }
-    for (
-        login,
-        Identity {
-            name, email, groups, ..
-        },
-    ) in passed
-    {
-        let groups: Vec<String> = groups.iter().map(|group| group.replace(',', "%2C")).collect();
-        for (field, value) in login.fields.names().into_iter().zip([name, email, groups.join(",")]) {
-            fields.drop_field_and_variants(field.as_str().as_bytes());
-            if !value.is_empty() {
-                fields.push_own(field.as_str().as_bytes(), value.as_bytes());
-            }
-        }
+    for (login, identity) in passed {
+        set_identity_fields(login, identity, fields);
     }
     Continue(dashboard_user)
+}
+
+/// Returns the user who passes the login of a route, with a role if the route shows the dashboard.
+async fn check_login(
+    visit: &Visit<'_>,
+    route: &Route,
+    login: &Login,
+    shows_dashboard: bool,
+) -> Result<(Identity, Option<DashboardRole>), Box<Reply>> {
+    let identity = identify(visit, login).await?;
+    let role = if shows_dashboard {
+        find_role(&route.then, &identity)
+    } else {
+        None
+    };
+
+    let reason = match identity.find_refusal(login) {
+        Some(reason) => reason,
+        None if shows_dashboard && role.is_none() => "this user has no role in the dashboard",
+        None => return Ok((identity, role)),
+    };
+    visit.logins().log_refusal(&identity, &route.name, reason);
+    Err(Box::new(replies::forbid(visit, &identity, reason)))
+}
+
+/// Removes `Authorization` if it names a user of sites. Other credentials belong to the application.
+fn remove_site_password(logins: &Logins, fields: &mut Fields) {
+    let Some((name, _)) = fields.first_value(b"authorization").and_then(parse_basic) else {
+        return;
+    };
+    if logins.password_hash(UserKind::Site, &name).is_some() {
+        fields.drop_field(b"authorization");
+    }
+}
+
+/// Sets the fields that tell the node who the user is.
+fn set_identity_fields(login: &Login, identity: Identity, fields: &mut Fields) {
+    let Identity {
+        name, email, groups, ..
+    } = identity;
+    let groups: Vec<String> = groups.iter().map(|group| group.replace(',', "%2C")).collect();
+
+    for (field, value) in login.fields.names().into_iter().zip([name, email, groups.join(",")]) {
+        fields.drop_field_and_variants(field.as_str().as_bytes());
+        if !value.is_empty() {
+            fields.push_own(field.as_str().as_bytes(), value.as_bytes());
+        }
+    }
 }
 
 /// Returns the user of a request, or the reply that asks for a login.
 async fn identify(visit: &Visit<'_>, login: &Login) -> Result<Identity, Box<Reply>> {
     // The session comes first, because the application may have bearer tokens of its own.
-    let provider = login.oidc.as_ref().filter(|_| visit.is_secure);
-    if let Some(user) = provider.and_then(|name| oidc::session_user(visit, name.as_str(), login.session)) {
+    if visit.is_secure
+        && let Some(provider) = &login.oidc
+        && let Some(user) = oidc::session_user(visit, provider.as_str(), login.session)
+    {
         return Ok(user);
     }
+
     let token = bearer_token(&visit.request.fields);
     match (&login.jwt, &login.oidc) {
         (Some(issuer), oidc) if token.is_some() || oidc.is_none() => identify_by_token(visit, issuer, token).await,
@@ -175,10 +200,13 @@ async fn identify_by_token(
         .issuer(name.as_str())
         .ok_or_else(|| Reply::from(replies::NO_PROVIDER))?;
     let token = token.ok_or_else(|| replies::challenge("Bearer", "a bearer token is required"))?;
-    Ok(issuer.identify(token).await.map_err(|error| match error {
-        TokenError::Invalid(reason) => replies::challenge("Bearer error=\"invalid_token\"", reason),
-        TokenError::NoKeys => replies::PROVIDER_DOWN.into(),
-    })?)
+
+    let reply = match issuer.identify(token).await {
+        Ok(identity) => return Ok(identity),
+        Err(TokenError::Invalid(reason)) => replies::challenge("Bearer error=\"invalid_token\"", reason),
+        Err(TokenError::NoKeys) => replies::PROVIDER_DOWN.into(),
+    };
+    Err(Box::new(reply))
 }
 
 /// Returns the token in `Authorization`, unless there are several such fields: the node might read another one.

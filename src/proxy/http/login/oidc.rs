@@ -36,7 +36,7 @@ struct PendingLogin {
 /// Returns the user of a request's session at a provider, if it is younger than `age_max`.
 pub(super) fn session_user(visit: &Visit<'_>, provider: &str, age_max: Duration) -> Option<Identity> {
     let binding = |_: &Identity| Some(visit.logins().provider(provider)?.binding());
-    visit.session_user((&format!("{SESSION}.{provider}"), age_max), binding)
+    visit.session_user(&format!("{SESSION}.{provider}"), age_max, binding)
 }
 
 /// Returns the names of the providers for which a request has session cookies, valid or not.
@@ -51,22 +51,21 @@ pub(super) async fn ask_for_login(visit: &Visit<'_>, login: &Login, name: &Provi
     let Some(provider) = visit.logins().provider(name.as_str()) else {
         return replies::NO_PROVIDER.into();
     };
+
     if visit.is_page_load() {
         begin_login(visit, login, name, &provider)
             .await
             .unwrap_or_else(|| replies::PROVIDER_DOWN.into())
     } else {
-        replies::require_login(
-            visit,
-            if login.jwt.is_some() { "Bearer" } else { "Form" },
-            "a login is required",
-        )
+        let scheme = if login.jwt.is_some() { "Bearer" } else { "Form" };
+        replies::require_login(visit, scheme, "a login is required")
     }
 }
 
 async fn begin_login(visit: &Visit<'_>, login: &Login, name: &ProviderName, provider: &OidcProvider) -> Option<Reply> {
     let verifier = CodeVerifier::generate()?;
     let url = provider.login_url(&redirect_uri(visit), &verifier).await?;
+
     let cookie_name = format!("{PENDING}{}", verifier.state());
     let pending = PendingLogin {
         provider: name.clone(),
@@ -76,6 +75,7 @@ async fn begin_login(visit: &Visit<'_>, login: &Login, name: &ProviderName, prov
         since_ms: sys::wall_now_ms(),
     };
     let mut cookies = vec![visit.set_cookie(&cookie_name, PENDING_LIFETIME, &pending, &provider.binding())];
+
     // Browsers send the oldest cookie first.
     let earlier: Vec<_> = visit
         .own_cookies()
@@ -84,7 +84,9 @@ async fn begin_login(visit: &Visit<'_>, login: &Login, name: &ProviderName, prov
     let mut bytes = 0;
     for (name, value) in earlier.into_iter().rev() {
         bytes += name.len() + value.len();
-        cookies.extend((bytes > PENDING_BYTES_MAX).then(|| delete_cookie(name)));
+        if bytes > PENDING_BYTES_MAX {
+            cookies.push(delete_cookie(name));
+        }
     }
     Some(replies::redirect(&url, &cookies))
 }
@@ -93,32 +95,26 @@ async fn begin_login(visit: &Visit<'_>, login: &Login, name: &ProviderName, prov
 pub(super) async fn finish_login(visit: &Visit<'_>) -> Reply {
     let target = &visit.request.target;
     let query = target.get(without_query(target).len() + 1..).unwrap_or_default();
-    let [state, code, issuer] = ["state", "code", "iss"].map(|name| form_value(query, name));
+    let state = form_value(query, "state");
+    let code = form_value(query, "code");
+    let issuer = form_value(query, "iss");
+
     let cookie_name = format!("{PENDING}{}", state.unwrap_or_default());
     let provider_of = |pending: &PendingLogin| visit.logins().provider(pending.provider.as_str());
     let pending = visit.signed_cookie(&cookie_name, |pending| Some(provider_of(pending)?.binding()));
-    let pending = pending.filter(|pending| is_younger(pending.since_ms, PENDING_LIFETIME));
-    let Some((provider, pending)) = pending.and_then(|pending| Some((provider_of(&pending)?, pending))) else {
-        // Back and reload repeat the answer of a login that has succeeded.
-        if session_providers(visit)
-            .take(PROVIDERS_MAX)
-            .any(|name| session_user(visit, name, Duration::MAX).is_some())
-        {
-            return replies::redirect(&visit.url_of("/"), &[]);
-        }
-        return replies::failure(
-            400,
-            "This login has expired",
-            "It took too long, or began in another browser.",
-        );
+    let Some(pending) = pending.filter(|pending| is_younger(pending.since_ms, PENDING_LIFETIME)) else {
+        return reply_without_pending_login(visit);
     };
-    let (passwords, client) = (
-        &visit.logins().passwords,
-        LimitKey::client(visit.client, Ipv6Prefix::DEFAULT),
-    );
+    let Some(provider) = provider_of(&pending) else {
+        return reply_without_pending_login(visit);
+    };
+
+    let passwords = &visit.logins().passwords;
+    let client = LimitKey::client(visit.client, Ipv6Prefix::DEFAULT);
     if let Err(error) = passwords.check_limits(client, LoginAttempt::Token) {
         return StatusReply::for_password(error.into()).into();
     }
+
     let user = match &code {
         Some(code) => {
             provider
@@ -127,6 +123,7 @@ pub(super) async fn finish_login(visit: &Visit<'_>) -> Reply {
         }
         None => Err(describe_refusal(query)),
     };
+
     match user.and_then(|user| session_cookie(visit, &pending, user, &provider.binding())) {
         Ok(cookie) => replies::redirect(
             &visit.url_of(&pending.return_path),
@@ -136,6 +133,7 @@ pub(super) async fn finish_login(visit: &Visit<'_>) -> Reply {
             passwords.record_failure(client, LoginAttempt::Token);
             tracing::warn!(oidc = %pending.provider, from = %visit.client, error,
                 "A login at an OpenID provider failed");
+
             // Another tab may have logged in meanwhile.
             if session_user(visit, pending.provider.as_str(), pending.session).is_some() {
                 return replies::redirect(&visit.url_of(&pending.return_path), &[delete_cookie(&cookie_name)]);
@@ -144,6 +142,21 @@ pub(super) async fn finish_login(visit: &Visit<'_>) -> Reply {
             replies::failure(if code.is_some() { 502 } else { 403 }, "The login has failed", advice)
         }
     }
+}
+
+/// Returns the reply to an answer of a provider that belongs to no login in progress.
+fn reply_without_pending_login(visit: &Visit<'_>) -> Reply {
+    // Back and reload repeat the answer of a login that has succeeded.
+    let mut providers = session_providers(visit).take(PROVIDERS_MAX);
+    if providers.any(|name| session_user(visit, name, Duration::MAX).is_some()) {
+        return replies::redirect(&visit.url_of("/"), &[]);
+    }
+
+    replies::failure(
+        400,
+        "This login has expired",
+        "It took too long, or began in another browser.",
+    )
 }
 
 /// Describes the answer of a provider that has declined a login (RFC 6749 section 4.1.2.1).
@@ -164,30 +177,36 @@ fn describe_refusal(query: &[u8]) -> String {
 
 /// Returns the value of `Set-Cookie` for a session. If the groups do not fit, it has only those that routes name.
 fn session_cookie(visit: &Visit<'_>, pending: &PendingLogin, user: Identity, binding: &str) -> Result<String, String> {
-    let (name, mut session) = (
-        format!("{SESSION}.{}", pending.provider),
-        LoginSession {
-            user,
-            since_ms: sys::wall_now_ms(),
-        },
-    );
-    let to_cookie = |session: &LoginSession| {
-        Some(visit.set_cookie(&name, pending.session, session, binding)).filter(|of| of.len() <= COOKIE_BYTES_MAX)
+    let name = format!("{SESSION}.{}", pending.provider);
+    let mut session = LoginSession {
+        user,
+        since_ms: sys::wall_now_ms(),
     };
-    let cookie = to_cookie(&session).or_else(|| {
-        visit.worker.with_view(|view| {
-            let actions = || view.routes().entries().iter().map(|entry| &entry.route.then);
-            let of_logins = actions().flat_map(|then| &then.login).flat_map(|login| &login.groups);
-            let of_roles = actions()
-                .flat_map(|then| &then.dashboard)
-                .flat_map(DashboardRoles::names);
-            session
-                .user
-                .keep_named_groups(&of_logins.chain(of_roles).cloned().collect::<Vec<_>>());
-        });
-        to_cookie(&session)
+
+    let cookie = visit.set_cookie(&name, pending.session, &session, binding);
+    if cookie.len() <= COOKIE_BYTES_MAX {
+        return Ok(cookie);
+    }
+
+    keep_groups_of_routes(visit, &mut session.user);
+    let cookie = visit.set_cookie(&name, pending.session, &session, binding);
+    if cookie.len() <= COOKIE_BYTES_MAX {
+        return Ok(cookie);
+    }
+    Err("the groups of the user do not fit into a cookie; let routes name fewer".to_owned())
+}
+
+/// Removes the groups of a user that no login and no role of the dashboard names.
+fn keep_groups_of_routes(visit: &Visit<'_>, user: &mut Identity) {
+    visit.worker.with_view(|view| {
+        let actions = || view.routes().entries().iter().map(|entry| &entry.route.then);
+        let login_groups = actions().flat_map(|then| &then.login).flat_map(|login| &login.groups);
+        let role_groups = actions()
+            .flat_map(|then| &then.dashboard)
+            .flat_map(DashboardRoles::names);
+        let named: Vec<_> = login_groups.chain(role_groups).cloned().collect();
+        user.keep_named_groups(&named);
     });
-    cookie.ok_or_else(|| "the groups of the user do not fit into a cookie; let routes name fewer".to_owned())
 }
 
 /// Deletes the cookies of logins. Also sends the browser to its provider, which would otherwise log it in again.

@@ -35,7 +35,7 @@ struct FormState {
 /// Returns the user of a request's session, if it is younger than `age_max`.
 fn session_user(visit: &Visit<'_>, age_max: Duration) -> Option<Identity> {
     let binding = |user: &Identity| Some(visit.logins().password_hash(UserKind::Site, &user.name)?.to_string());
-    visit.session_user((SESSION, age_max), binding)
+    visit.session_user(SESSION, age_max, binding)
 }
 
 /// Returns the user of a request's session or password, or the reply that asks for a password.
@@ -43,11 +43,12 @@ pub(super) async fn identify(visit: &Visit<'_>, login: &Login) -> Result<Identit
     if let Some(user) = session_user(visit, login.session) {
         return Ok(user);
     }
+
     let reason = match visit.field("authorization").and_then(parse_basic) {
         None => "a login is required",
         Some((name, password)) => {
-            match visit
-                .logins()
+            let logins = visit.logins();
+            match logins
                 .check_password(UserKind::Site, &name, password, visit.client)
                 .await
             {
@@ -62,25 +63,24 @@ pub(super) async fn identify(visit: &Visit<'_>, login: &Login) -> Result<Identit
             }
         }
     };
-    Err(Box::new(if visit.is_page_load() {
+    Err(Box::new(ask_for_password(visit, login, reason)))
+}
+
+/// Returns the form for a browser that loads a page, and a challenge for other requests.
+fn ask_for_password(visit: &Visit<'_>, login: &Login, reason: &'static str) -> Reply {
+    if visit.is_page_load() {
         let state = FormState {
             return_path: visit.return_path().to_owned(),
             session: login.session,
             since_ms: sys::wall_now_ms(),
         };
-        show_form((401, reason), &visit.sign("form", &state, ""), "")
-    } else {
-        // For a request of a page, the browser would show a dialog of its own.
-        replies::require_login(
-            visit,
-            if visit.field("sec-fetch-site").is_some() {
-                "Form"
-            } else {
-                BASIC
-            },
-            reason,
-        )
-    }))
+        return show_form(401, reason, &visit.sign("form", &state, ""), "");
+    }
+
+    // For a request of a page, the browser would show a dialog of its own.
+    let is_browser = visit.field("sec-fetch-site").is_some();
+    let scheme = if is_browser { "Form" } else { BASIC };
+    replies::require_login(visit, scheme, reason)
 }
 
 /// Reads the body of a request, if it is as short as that of a form.
@@ -95,6 +95,7 @@ pub(in crate::http) async fn read_form(connection: &mut ClientConnection<'_>) ->
     let Length::Counted(length @ ..=FORM_BYTES_MAX) = request.length else {
         return None;
     };
+
     let mut form = Zeroizing::new(Vec::with_capacity(usize::try_from(length).ok()?));
     let keep = |data: &[u8]| {
         form.extend_from_slice(data);
@@ -103,35 +104,34 @@ pub(in crate::http) async fn read_form(connection: &mut ClientConnection<'_>) ->
     let mut decoder = Decoder::for_request(request, Some(FORM_BYTES_MAX));
     let reading = read_body(client, &context.worker.buffers, &mut decoder, keep);
     let is_read = timeout(context.settings.head_timeout, reading).await == Ok(Ok(true));
-    (request.length, request.persistent) = (Length::None, request.persistent && is_read);
+
+    request.length = Length::None;
+    request.persistent &= is_read;
     is_read.then_some(form)
 }
 
 /// Checks the password in a form, and begins a session.
 pub(super) async fn submit_form(visit: &Visit<'_>, form: &[u8]) -> Reply {
-    let [signed, name, password] = ["state", "user", "password"].map(|name| form_value(form, name).unwrap_or_default());
-    let state = visit.verify("form", &signed, |_: &FormState| Some(String::new()));
-    let Some(FormState {
-        return_path,
-        session,
-        since_ms,
-    }) = state.filter(|_| is_from_same_site(visit))
-    else {
+    let signed = form_value(form, "state").unwrap_or_default();
+    let name = form_value(form, "user").unwrap_or_default();
+    let password = form_value(form, "password").unwrap_or_default();
+
+    let state = match visit.verify("form", &signed, |_: &FormState| Some(String::new())) {
+        Some(state) if is_from_same_site(visit) => state,
         // Back and reload may ask for this path without the form.
-        if session_user(visit, Duration::MAX).is_some() {
-            return replies::redirect(&visit.url_of("/"), &[]);
-        }
-        return replies::failure(400, "This form is not valid", "Open the page again to get a new one.");
+        _ if session_user(visit, Duration::MAX).is_some() => return replies::redirect(&visit.url_of("/"), &[]),
+        _ => return replies::failure(400, "This form is not valid", "Open the page again to get a new one."),
     };
-    if !is_younger(since_ms, FORM_LIFETIME) {
-        return replies::redirect(&visit.url_of(&return_path), &[]);
+    if !is_younger(state.since_ms, FORM_LIFETIME) {
+        return replies::redirect(&visit.url_of(&state.return_path), &[]);
     }
+
     let name = name.trim().to_owned();
-    let error = match visit
+    let checked = visit
         .logins()
         .check_password(UserKind::Site, &name, password.into(), visit.client)
-        .await
-    {
+        .await;
+    let error = match checked {
         Ok(hash) => {
             let value = LoginSession {
                 user: Identity {
@@ -140,34 +140,33 @@ pub(super) async fn submit_form(visit: &Visit<'_>, form: &[u8]) -> Reply {
                 },
                 since_ms: sys::wall_now_ms(),
             };
-            let cookie = visit.set_cookie(SESSION, session, &value, &hash.to_string());
-            return replies::redirect(&visit.url_of(&return_path), &[cookie]);
+            let cookie = visit.set_cookie(SESSION, state.session, &value, &hash.to_string());
+            return replies::redirect(&visit.url_of(&state.return_path), &[cookie]);
         }
         Err(error) => error,
     };
+
     let alert = match error {
         PasswordError::Wrong => "Wrong user name or password.",
         PasswordError::Blocked(_) => "Too many failed logins. Try again in a minute.",
         PasswordError::Busy => "Too many logins at the same time. Try again.",
     };
     let StatusReply { status, reason, .. } = StatusReply::for_password(error);
-    show_form((status, reason), &signed, &format!("<p role=\"alert\">{alert}</p>"))
+    show_form(status, reason, &signed, &format!("<p role=\"alert\">{alert}</p>"))
 }
 
 /// Returns false if a page of another site has sent the form, to log the browser in as somebody else.
 fn is_from_same_site(visit: &Visit<'_>) -> bool {
-    let has_own_origin = || {
-        visit
-            .field("origin")
-            .is_none_or(|origin| origin == visit.url_of("").as_bytes())
-    };
+    if let Some(site) = visit.field("sec-fetch-site") {
+        return site == b"same-origin";
+    }
     visit
-        .field("sec-fetch-site")
-        .map_or_else(has_own_origin, |site| site == b"same-origin")
+        .field("origin")
+        .is_none_or(|origin| origin == visit.url_of("").as_bytes())
 }
 
 /// Returns the page with the form. `state` has a valid signature, so it has no character that needs escaping.
-fn show_form(status_and_reason: (u16, &'static str), state: &str, alert: &str) -> Reply {
+fn show_form(status: u16, reason: &'static str, state: &str, alert: &str) -> Reply {
     let html = format!(
         "{alert}<form method=\"post\" action=\"{OWN_PATHS}login\">\
          <input type=\"hidden\" name=\"state\" value=\"{state}\">\
@@ -175,5 +174,5 @@ fn show_form(status_and_reason: (u16, &'static str), state: &str, alert: &str) -
          </label><label>Password<input name=\"password\" type=\"password\" autocomplete=\"current-password\" required>\
          </label><button>Log in</button></form>{KEEP_FRAGMENT}"
     );
-    replies::page_with_reason(status_and_reason, "Log in", &html, &[])
+    replies::page_with_reason(status, reason, "Log in", &html, &[])
 }

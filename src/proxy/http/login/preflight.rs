@@ -19,9 +19,11 @@ pub(super) fn is_preflight(request: &RequestHead) -> bool {
 
 /// Returns only the status and the CORS headers of a reply, because some applications send their pages for any method.
 pub(in crate::http) fn reduce_to_cors(connection: &mut ClientConnection<'_>, reply: Reply) -> Reply {
-    let (exchange, mut fields) = (&mut connection.exchange, Fields::default());
+    let exchange = &mut connection.exchange;
     exchange.routed.cookie = None;
     exchange.routed.authorization_cookies.clear();
+
+    let mut fields = Fields::default();
     let status = match reply {
         Reply::Local(LocalReply::Status(_)) | Reply::Last(_) | Reply::ClientGone => return reply,
         Reply::Local(local) => local.status(),
@@ -38,6 +40,7 @@ pub(in crate::http) fn reduce_to_cors(connection: &mut ClientConnection<'_>, rep
             connection.exchange.response.status
         }
     };
+
     let reason = "CORS preflight without a login";
     Reply::Local(LocalReply::Checked(AuthorizationResponse {
         status,

@@ -33,12 +33,13 @@ const STYLE: &str = ":root{color-scheme:light dark;font:16px/1.5 system-ui,sans-
 
 /// Returns a page with a heading, which is also the reason in the access log, and this HTML.
 pub(super) fn page(status: u16, heading: &'static str, html: &str, cookies: &[String]) -> Reply {
-    page_with_reason((status, heading), heading, html, cookies)
+    page_with_reason(status, heading, heading, html, cookies)
 }
 
 /// Returns a page like [`page`], with another reason for the access log.
 pub(super) fn page_with_reason(
-    (status, reason): (u16, &'static str),
+    status: u16,
+    reason: &'static str,
     heading: &str,
     html: &str,
     cookies: &[String],
@@ -50,19 +51,18 @@ pub(super) fn page_with_reason(
         // A challenge is required, and browsers would show their own dialog for `Basic`.
         fields.push(b"WWW-Authenticate", b"Form");
     }
+
     let body = format!(
         "<!doctype html>\n<html lang=\"en\"><meta name=\"viewport\" content=\"width=device-width\">\
          <title>{heading}</title><style>{STYLE}</style><main><h1>{heading}</h1>{html}</main></html>\n"
     );
-    with_cookies(
-        AuthorizationResponse {
-            status,
-            fields,
-            body: body.into(),
-            reason,
-        },
-        cookies,
-    )
+    let response = AuthorizationResponse {
+        status,
+        fields,
+        body: body.into(),
+        reason,
+    };
+    with_cookies(response, cookies)
 }
 
 /// Returns a page that says why a login has not worked, and offers another try at the start page.
@@ -79,22 +79,20 @@ pub(super) fn failure(status: u16, heading: &'static str, advice: &str) -> Reply
 pub(super) fn redirect(url: &str, cookies: &[String]) -> Reply {
     let mut fields = Fields::default();
     fields.push(b"Location", url.as_bytes());
-    with_cookies(
-        AuthorizationResponse {
-            status: 303,
-            fields,
-            body: Vec::new(),
-            reason: "redirected by a login",
-        },
-        cookies,
-    )
+    let response = AuthorizationResponse {
+        status: 303,
+        fields,
+        body: Vec::new(),
+        reason: "redirected by a login",
+    };
+    with_cookies(response, cookies)
 }
 
 fn with_cookies(mut response: AuthorizationResponse, cookies: &[String]) -> Reply {
     response.fields.push(b"Cache-Control", b"no-store");
-    cookies
-        .iter()
-        .for_each(|cookie| response.fields.push(b"Set-Cookie", cookie.as_bytes()));
+    for cookie in cookies {
+        response.fields.push(b"Set-Cookie", cookie.as_bytes());
+    }
     Reply::Local(LocalReply::Checked(response))
 }
 
@@ -102,14 +100,12 @@ fn with_cookies(mut response: AuthorizationResponse, cookies: &[String]) -> Repl
 pub(super) fn challenge(challenge: &str, reason: &'static str) -> Reply {
     let mut fields = Fields::default();
     fields.push(b"WWW-Authenticate", challenge.as_bytes());
-    Reply::Local(LocalReply::Instead(
-        StatusReply {
-            status: 401,
-            reason,
-            retry_after_s: None,
-        },
-        fields,
-    ))
+    let reply = StatusReply {
+        status: 401,
+        reason,
+        retry_after_s: None,
+    };
+    Reply::Local(LocalReply::Instead(reply, fields))
 }
 
 /// Returns 401 for a request that cannot begin a login. A browser that has sent a form gets a link that can.
@@ -128,8 +124,9 @@ pub(super) fn forbid(visit: &Visit<'_>, user: &Identity, reason: &'static str) -
         let html = format!(
             "<p>You are logged in as {name}, but {reason}.</p><p><a href=\"{OWN_PATHS}logout\">Log out</a></p>"
         );
-        return page_with_reason((403, reason), "No access", &html, &[]);
+        return page_with_reason(403, reason, "No access", &html, &[]);
     }
+
     StatusReply {
         status: 403,
         reason,
@@ -144,6 +141,7 @@ pub(super) fn require_https(visit: &Visit<'_>) -> Reply {
     if visit.is_page_load() && !authority.is_empty() && host_of(authority) == authority {
         return redirect(&visit.url_of(visit.return_path()), &[]);
     }
+
     StatusReply {
         status: 403,
         reason: "the login needs HTTPS",

@@ -73,5 +73,6 @@ impl<'a> Visit<'a> {
 
 /// Returns the value of a parameter in a query or a form.
 pub(super) fn form_value(form: &[u8], name: &str) -> Option<String> {
-    String::from_utf8(decode_form_value(parameter_values(form, name.as_bytes()).next()?).into_owned()).ok()
+    let encoded = parameter_values(form, name.as_bytes()).next()?;
+    String::from_utf8(decode_form_value(encoded).into_owned()).ok()
 }
