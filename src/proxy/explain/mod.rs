@@ -217,43 +217,38 @@ impl Explainer {
         if question.proxy.is_some() && !settings.proxy_protocol {
             return Err(ExplainError::NoProxyProtocol(settings.name.clone()));
         }
+
         let view = self.view.load();
         let is_trusted = settings.proxy_protocol && settings.trusts(question.proxy.unwrap_or(question.from));
-        let client = (
-            question.from.to_canonical(),
-            question.server_name.as_deref().map(str::as_bytes),
-        );
-        let is_passed_through = find_passthrough(&view, listener, client, &self.beside.geo, rng).is_some();
+        let client = question.from.to_canonical();
+        let server_name = question.server_name.as_deref().map(str::as_bytes);
+        let is_passed_through =
+            find_passthrough(&view, listener, (client, server_name), &self.beside.geo, rng).is_some();
+
         let end = match (&settings.protocol, &question.head) {
             _ if is_trusted && question.proxy.is_none() => ExplainedAction::Close(ProxyHeaderError::Missing),
             _ if !is_trusted && question.proxy.is_some() => ExplainedAction::Close(ProxyHeaderError::Untrusted),
             (Protocol::Http(http), Some(head)) if !is_passed_through => {
-                return Ok(explain_request(
-                    (listener, http),
-                    view,
-                    &self.beside,
-                    head,
-                    question.from,
-                    rng,
-                ));
+                let explanation = explain_request(listener, http, view, &self.beside, head, question.from, rng);
+                return Ok(explanation);
             }
             (Protocol::Http(_), None) if !is_passed_through => ExplainedAction::Decrypt,
-            (Protocol::Proxy(proxy), _) if !proxy.admits(client.0) => ExplainedAction::Reset,
+            (Protocol::Proxy(proxy), _) if !proxy.admits(client) => ExplainedAction::Reset,
             _ => {
-                let to = find_destination(question).filter(|_| matches!(settings.protocol, Protocol::Proxy(_)));
-                let of = (listener.as_ref(), !is_passed_through);
-                return Ok(explain_connection(of, view, &self.beside, (client, to.as_ref()), rng));
+                let is_decrypted = !is_passed_through;
+                let explanation = explain_connection(listener, is_decrypted, view, &self.beside, question, rng);
+                return Ok(explanation);
             }
         };
-        let client_region = self.region_of(client.0).unwrap_or_else(|| view.regions().own().clone());
-        let (listener, routes, limits) = (settings.name.clone(), Vec::new(), Vec::new());
+
+        let client_region = self.region_of(client).unwrap_or_else(|| view.regions().own().clone());
         Ok(Explanation {
             view,
-            listener,
-            client: client.0,
+            listener: settings.name.clone(),
+            client,
             client_region,
-            routes,
-            limits,
+            routes: Vec::new(),
+            limits: Vec::new(),
             end,
         })
     }
@@ -268,38 +263,45 @@ impl Explainer {
     fn choose_listener(&self, question: &ExplainRequest) -> Result<Arc<OpenListener>, ExplainError> {
         let listeners = self.listeners.borrow();
         let protocol = if question.head.is_some() { "http" } else { "tcp" };
-        let speaks = |listener: &OpenListener| match listener.settings().protocol {
-            Protocol::Http(_) => "http",
-            Protocol::Tcp(_) => "tcp",
-            Protocol::Proxy(_) => "proxy",
-        };
+
         // A connection with a server name may also be one for HTTPS.
         let is_handshake = question.head.is_none() && question.server_name.is_some();
         let accepts = |listener: &OpenListener| {
-            speaks(listener) == protocol || (is_handshake && listener.settings().tls.is_some())
+            protocol_name(listener) == protocol || (is_handshake && listener.settings().tls.is_some())
         };
-        let Some(name) = &question.listener else {
-            let takes = || listeners.iter().filter(|listener| accepts(listener));
-            let scheme = question.scheme.or(is_handshake.then_some(Scheme::Https));
-            let view = self.view.load();
-            let with_names = || takes().find(|listener| view.routes().needs_server_name(&listener.settings().name));
-            let best = is_handshake.then(with_names).flatten();
-            let best = best.or_else(|| takes().find(|listener| Some(listener.settings().scheme()) == scheme));
-            return best
-                .or_else(|| takes().next())
-                .map(Arc::clone)
-                .ok_or(ExplainError::NoneTakes(protocol));
-        };
-        let found = listeners
-            .iter()
-            .find(|listener| listener.settings().name == *name)
-            .map(Arc::clone);
-        let found = found.ok_or_else(|| ExplainError::NoListener(name.clone()))?;
-        if accepts(&found) || speaks(&found) == "proxy" {
-            Ok(found)
-        } else {
-            Err(ExplainError::OtherProtocol(name.clone(), speaks(&found)))
+
+        if let Some(name) = &question.listener {
+            let Some(named) = listeners.iter().find(|listener| listener.settings().name == *name) else {
+                return Err(ExplainError::NoListener(name.clone()));
+            };
+            if !accepts(named) && protocol_name(named) != "proxy" {
+                return Err(ExplainError::OtherProtocol(name.clone(), protocol_name(named)));
+            }
+            return Ok(Arc::clone(named));
         }
+
+        let candidates = || listeners.iter().filter(|listener| accepts(listener));
+        if is_handshake {
+            let view = self.view.load();
+            let routes_by_name =
+                candidates().find(|listener| view.routes().needs_server_name(&listener.settings().name));
+            if let Some(listener) = routes_by_name {
+                return Ok(Arc::clone(listener));
+            }
+        }
+
+        let scheme = question.scheme.or(is_handshake.then_some(Scheme::Https));
+        let with_scheme = candidates().find(|listener| Some(listener.settings().scheme()) == scheme);
+        let chosen = with_scheme.or_else(|| candidates().next());
+        chosen.map(Arc::clone).ok_or(ExplainError::NoneTakes(protocol))
+    }
+}
+
+fn protocol_name(listener: &OpenListener) -> &'static str {
+    match listener.settings().protocol {
+        Protocol::Http(_) => "http",
+        Protocol::Tcp(_) => "tcp",
+        Protocol::Proxy(_) => "proxy",
     }
 }
 
@@ -323,20 +325,24 @@ fn explain_forward(
         ExplainedTraffic::Request(target, no_retry) => (None, Some(target), no_retry),
         ExplainedTraffic::Connection(role) => (role, None, None),
     };
+
     let pick_request = PickRequest {
         role,
         ..upstream.pick_request(ask, region)
     };
     let (pick, next) = match view.rehearse_with_retry(&pick_request, is_healthy, rng) {
-        Ok((node, next)) => (Ok(node), Some(next)),
+        Ok((node, next)) if target.is_some() => (Ok(node), Some(next)),
+        // A connection that is not HTTP stays at its node.
+        Ok((node, _)) => (Ok(node), None),
         Err(error) => (Err(error), None),
     };
-    let retry = next.filter(|_| target.is_some()).map(|next| match (no_retry, next) {
+    let retry = next.map(|next| match (no_retry, next) {
         (Some(reason), _) => Err(reason),
         (None, Ok(node)) => Ok(node),
         (None, Err(UnavailableError::Full)) => Err(NoRetryReason::Full),
         (None, Err(_)) => Err(NoRetryReason::NoOtherNode),
     });
+
     ExplainedAction::Forward {
         pool: upstream.pool.clone().into_owned(),
         role,
@@ -366,30 +372,37 @@ impl Explanation {
             .limits
             .iter()
             .find_map(|limit| Some((&limit.route, limit.refuses?)))?;
+
         // TCP has no message for a rejection.
         let is_tcp = matches!(
             self.end,
             ExplainedAction::Reset | ExplainedAction::Forward { target: None, .. }
         );
-        Some((
-            route,
-            if is_tcp {
-                ExplainedAction::Reset
-            } else {
-                ExplainedAction::Refuse(status)
-            },
-        ))
+        let action = if is_tcp {
+            ExplainedAction::Reset
+        } else {
+            ExplainedAction::Refuse(status)
+        };
+        Some((route, action))
     }
 }
 
 /// Explains how a listener would handle a connection that is not HTTP.
 fn explain_connection(
-    (listener, is_decrypted): (&OpenListener, bool),
+    listener: &OpenListener,
+    is_decrypted: bool,
     view: Arc<View>,
     ExplainContext { geo, limiter, .. }: &ExplainContext,
-    ((client, server_name), destination): ((IpAddr, Option<&[u8]>), Option<&Destination>),
+    question: &ExplainRequest,
     rng: &mut Rng,
 ) -> Explanation {
+    let client = question.from.to_canonical();
+    let server_name = question.server_name.as_deref().map(str::as_bytes);
+    let destination = match listener.settings().protocol {
+        Protocol::Proxy(_) => find_destination(question),
+        Protocol::Http(_) | Protocol::Tcp(_) => None,
+    };
+
     let role = listener.settings().role();
     let client_region = client_region(&view, geo, client);
     // An explained connection has no MQTT client id.
@@ -398,12 +411,13 @@ fn explain_connection(
         client_id: None,
         role,
     };
-    let decision = match destination {
+
+    let decision = match &destination {
         Some(destination) => match_proxy_routes(&view, listener, (client, destination), geo, rng),
         None => match_routes(&view, (listener, is_decrypted), (client, server_name), geo, rng),
     };
     let end = decision.end.as_ref().and_then(|entry| entry.route.then.end.as_ref());
-    let ended = match RouteAction::from_route_end(end, &listener.settings().pool, &view) {
+    let action = match RouteAction::from_route_end(end, &listener.settings().pool, &view) {
         Some(RouteAction::Forward(target)) => explain_forward(
             &view,
             &target,
@@ -416,6 +430,7 @@ fn explain_connection(
         Some(RouteAction::Refuse(status)) if destination.is_some() => ExplainedAction::Refuse(status),
         _ => ExplainedAction::Reset,
     };
+
     let routes = decision.before.iter().chain(&decision.end).map(Arc::clone).collect();
     let limits = request_limits::limit_statuses(limiter, &decision, client, |_| None, sys::now());
     let client_region = client_region.unwrap_or_else(|| view.regions().own().clone());
@@ -425,7 +440,7 @@ fn explain_connection(
         client_region,
         routes,
         limits,
-        end: ended,
+        end: action,
         view,
     }
 }

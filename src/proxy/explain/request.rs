@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use evenkeel_core::model::bounds::REPLAY_BYTES_MAX;
-use evenkeel_core::model::{FieldName, Pool};
+use evenkeel_core::model::{FieldName, Pool, Redirect, RegionName, StaticFiles};
 use evenkeel_core::route::render;
 use evenkeel_core::sys::{self, Rng};
 use evenkeel_core::view::{PickContext, View};
@@ -17,148 +17,68 @@ use crate::http::message::{Length, RequestHead};
 use crate::http::origin::RequestOrigin;
 use crate::http::rate_limit::single_value;
 use crate::http::retry::{AttemptError, RetryTarget};
-use crate::http::routing::RoutingResult;
+use crate::http::routing::{RoutingContext, RoutingResult};
 use crate::http::status_reply::StatusReply;
 use crate::http::{health_endpoint, static_files};
 use crate::listen::OpenListener;
 use crate::settings::HttpSettings;
-use crate::upstream_target::RouteAction;
+use crate::upstream_target::{RouteAction, UpstreamTarget};
 use crate::{request_limits, sticky};
 
 /// Explains how a listener would handle the request with this head.
 pub(super) fn explain_request(
-    (listener, settings): (&OpenListener, &HttpSettings),
+    listener: &OpenListener,
+    settings: &HttpSettings,
     view: Arc<View>,
-    ExplainContext {
-        cookie_keys,
-        geo,
-        limiter,
-        maintenance,
-    }: &ExplainContext,
+    context: &ExplainContext,
     head: &[u8],
     sender: IpAddr,
     rng: &mut Rng,
 ) -> Explanation {
-    let mut request = RequestHead::default();
+    let over_tls = listener.settings().tls.is_some();
     let proxies = &listener.settings().trusted_proxies;
-    let origin = RequestOrigin::new(SocketAddr::new(sender, 0), listener.settings().tls.is_some(), proxies);
-    let refused = head::parse_request(head, listener.settings().tls.is_some(), &mut request).err();
-    let routed = RoutingResult::match_routes(&view, listener, (settings, origin, geo), (&request, None), rng);
-    let client = routed.client;
-    let client_region = routed.region(&view, (settings, origin, geo), &request).cloned();
-    let (end, routes, limits) = match refused {
-        Some(refusal) => (
-            ExplainedAction::Malformed(refusal.status, refusal.reason),
-            Vec::new(),
-            Vec::new(),
-        ),
-        // `Max-Forwards: 0` addresses the peer itself and not a node.
-        None if request.max_forwards == Some(0) => (
-            ExplainedAction::Answer(StatusReply::OPTIONS.status),
-            Vec::new(),
-            Vec::new(),
-        ),
-        // The health endpoint reports the health of this peer. The health of the pool is explained below.
-        None if health_endpoint::is_health_request(settings, &request) => {
-            (ExplainedAction::Health, Vec::new(), Vec::new())
-        }
-        None => {
-            let routes = routed
-                .decision
-                .before
-                .iter()
-                .chain(&routed.decision.end)
-                .map(Arc::clone)
-                .collect();
-            let end = routed
-                .decision
-                .end
-                .as_ref()
-                .and_then(|entry| entry.route.then.end.as_ref());
-            let closed = maintenance.time_left_ms((&request.authority, client), &routed.decision, sys::wall_now_ms);
-            let ended = match RouteAction::from_route_end(end, &listener.settings().pool, &view) {
-                _ if closed.is_some() => ExplainedAction::Maintenance,
-                _ if routed.decision.dashboard().is_some() => ExplainedAction::Dashboard,
-                Some(RouteAction::Forward(upstream)) if upstream.is_passthrough => {
-                    ExplainedAction::Refuse(StatusReply::MISDIRECTED.status)
-                }
-                _ if routed.is_ambiguous => {
-                    ExplainedAction::Malformed(StatusReply::AMBIGUOUS.status, StatusReply::AMBIGUOUS.reason)
-                }
-                Some(RouteAction::Forward(upstream)) => {
-                    let ask = view
-                        .pool(&upstream.pool)
-                        .map_or(PickContext::of(client, sys::now()), |pool| {
-                            let (keys, now_s) = (cookie_keys.load(), sys::wall_now_ms() / 1_000);
-                            let (stick, _) = sticky::session_affinity(
-                                &request,
-                                client,
-                                (pool, upstream.regions),
-                                &view,
-                                &keys,
-                                now_s,
-                            );
-                            PickContext {
-                                hash: sticky::strategy_hash(&request, &pool.pool),
-                                stick,
-                                ..PickContext::of(client, sys::now())
-                            }
-                        });
-                    let target = String::from_utf8_lossy(routed.target_for_node(&request)).into_owned();
-                    let no_retry = view
-                        .pool(&upstream.pool)
-                        .and_then(|pool| find_no_retry_reason(&request, &pool.pool));
-                    explain_forward(
-                        &view,
-                        &upstream,
-                        ask,
-                        client_region.as_ref(),
-                        ExplainedTraffic::Request(target, no_retry),
-                        rng,
-                    )
-                }
-                Some(RouteAction::Redirect(redirect)) if !redirect.can_build_location(&request.authority) => {
-                    ExplainedAction::Refuse(StatusReply::NO_HOST.status)
-                }
-                Some(RouteAction::Redirect(redirect)) => {
-                    let mut to = Vec::new();
-                    if let Some(entry) = &routed.decision.end {
-                        render(
-                            &redirect.to,
-                            &routed.facts(listener, &request),
-                            &entry.route.name,
-                            &mut to,
-                        );
-                    }
-                    ExplainedAction::Redirect(redirect.status, String::from_utf8_lossy(&to).into_owned())
-                }
-                Some(RouteAction::Answer(response)) => ExplainedAction::Answer(response.status),
-                // Only the file system can tell which file it is.
-                Some(RouteAction::Files(files)) if static_files::supports_method(&request.method) => {
-                    let folder = settings.folders.iter().find(|folder| folder.name == files.folder);
-                    let protections = routed.fallback_protections.iter();
-                    ExplainedAction::File(FileRequest {
-                        files: files.clone(),
-                        root: folder.map(|folder| folder.root.clone()),
-                        target: routed.target_for_node(&request).to_vec(),
-                        fallback_protections: protections
-                            .map(|protection| protection.entry.route.name.clone())
-                            .collect(),
-                    })
-                }
-                Some(RouteAction::Files(_)) => ExplainedAction::Answer(405),
-                Some(RouteAction::Refuse(status)) => ExplainedAction::Refuse(status),
-                Some(RouteAction::Direct(_)) => ExplainedAction::Refuse(403),
-                None => ExplainedAction::Refuse(503),
-            };
-            let field = |name: &FieldName| single_value(&request.fields, name);
-            (
-                ended,
-                routes,
-                request_limits::limit_statuses(limiter, &routed.decision, client, field, sys::now()),
-            )
-        }
+    let origin = RequestOrigin::new(SocketAddr::new(sender, 0), over_tls, proxies);
+    let mut request = RequestHead::default();
+    let parsed = head::parse_request(head, over_tls, &mut request);
+
+    let routing = RoutingContext {
+        view: &view,
+        settings,
+        origin,
+        geo: &context.geo,
     };
+    let routed = RoutingResult::match_routes(routing, listener, &request, None, rng);
+    let client = routed.client;
+    let client_region = routed.region(routing, &request).cloned();
+
+    let mut routes = Vec::new();
+    let mut limits = Vec::new();
+    let end = if let Err(refusal) = parsed {
+        ExplainedAction::Malformed(refusal.status, refusal.reason)
+    } else if request.max_forwards == Some(0) {
+        // `Max-Forwards: 0` addresses the peer itself and not a node.
+        ExplainedAction::Answer(StatusReply::OPTIONS.status)
+    } else if health_endpoint::is_health_request(settings, &request) {
+        // The health endpoint reports the health of this peer. The health of the pool is explained below.
+        ExplainedAction::Health
+    } else {
+        let decision = &routed.decision;
+        let field = |name: &FieldName| single_value(&request.fields, name);
+        routes = decision.before.iter().chain(&decision.end).map(Arc::clone).collect();
+        limits = request_limits::limit_statuses(&context.limiter, decision, client, field, sys::now());
+
+        let routed_request = RoutedRequest {
+            listener,
+            settings,
+            view: &view,
+            context,
+            request: &request,
+            routed: &routed,
+            client_region: client_region.as_ref(),
+        };
+        routed_request.explain_action(rng)
+    };
+
     let client_region = client_region.unwrap_or_else(|| view.regions().own().clone());
     Explanation {
         listener: listener.settings().name.clone(),
@@ -171,6 +91,103 @@ pub(super) fn explain_request(
     }
 }
 
+/// A valid request whose routes are known.
+struct RoutedRequest<'a> {
+    listener: &'a OpenListener,
+    settings: &'a HttpSettings,
+    view: &'a View,
+    context: &'a ExplainContext,
+    request: &'a RequestHead,
+    routed: &'a RoutingResult,
+    client_region: Option<&'a RegionName>,
+}
+
+impl RoutedRequest<'_> {
+    fn explain_action(&self, rng: &mut Rng) -> ExplainedAction {
+        let Self { request, routed, .. } = *self;
+        let decision = &routed.decision;
+
+        let maintenance = &self.context.maintenance;
+        let time_left = maintenance.time_left_ms((&request.authority, routed.client), decision, sys::wall_now_ms);
+        if time_left.is_some() {
+            return ExplainedAction::Maintenance;
+        }
+        if decision.dashboard().is_some() {
+            return ExplainedAction::Dashboard;
+        }
+
+        let end = decision.end.as_ref().and_then(|entry| entry.route.then.end.as_ref());
+        match RouteAction::from_route_end(end, &self.listener.settings().pool, self.view) {
+            Some(RouteAction::Forward(upstream)) if upstream.is_passthrough => {
+                ExplainedAction::Refuse(StatusReply::MISDIRECTED.status)
+            }
+            _ if routed.is_ambiguous => {
+                ExplainedAction::Malformed(StatusReply::AMBIGUOUS.status, StatusReply::AMBIGUOUS.reason)
+            }
+            Some(RouteAction::Forward(upstream)) => self.explain_upstream(&upstream, rng),
+            Some(RouteAction::Redirect(redirect)) => self.explain_redirect(redirect),
+            Some(RouteAction::Answer(response)) => ExplainedAction::Answer(response.status),
+            Some(RouteAction::Files(files)) => self.explain_files(files),
+            Some(RouteAction::Refuse(status)) => ExplainedAction::Refuse(status),
+            Some(RouteAction::Direct(_)) => ExplainedAction::Refuse(403),
+            None => ExplainedAction::Refuse(503),
+        }
+    }
+
+    fn explain_upstream(&self, upstream: &UpstreamTarget<'_>, rng: &mut Rng) -> ExplainedAction {
+        let Self {
+            view, request, routed, ..
+        } = *self;
+
+        let mut ask = PickContext::of(routed.client, sys::now());
+        let mut no_retry = None;
+        if let Some(pool) = view.pool(&upstream.pool) {
+            let keys = self.context.cookie_keys.load();
+            let now_s = sys::wall_now_ms() / 1_000;
+            let (affinity, _) =
+                sticky::session_affinity(request, routed.client, (pool, upstream.regions), view, &keys, now_s);
+            ask.stick = affinity;
+            ask.hash = sticky::strategy_hash(request, &pool.pool);
+            no_retry = find_no_retry_reason(request, &pool.pool);
+        }
+
+        let target = String::from_utf8_lossy(routed.target_for_node(request)).into_owned();
+        let traffic = ExplainedTraffic::Request(target, no_retry);
+        explain_forward(view, upstream, ask, self.client_region, traffic, rng)
+    }
+
+    fn explain_redirect(&self, redirect: &Redirect) -> ExplainedAction {
+        if !redirect.can_build_location(&self.request.authority) {
+            return ExplainedAction::Refuse(StatusReply::NO_HOST.status);
+        }
+
+        let mut location = Vec::new();
+        if let Some(entry) = &self.routed.decision.end {
+            let facts = self.routed.facts(self.listener, self.request);
+            render(&redirect.to, &facts, &entry.route.name, &mut location);
+        }
+        ExplainedAction::Redirect(redirect.status, String::from_utf8_lossy(&location).into_owned())
+    }
+
+    fn explain_files(&self, files: &StaticFiles) -> ExplainedAction {
+        if !static_files::supports_method(&self.request.method) {
+            return ExplainedAction::Answer(405);
+        }
+
+        // Only the file system can tell which file it is.
+        let folder = self.settings.folders.iter().find(|folder| folder.name == files.folder);
+        let protections = self.routed.fallback_protections.iter();
+        ExplainedAction::File(FileRequest {
+            files: files.clone(),
+            root: folder.map(|folder| folder.root.clone()),
+            target: self.routed.target_for_node(self.request).to_vec(),
+            fallback_protections: protections
+                .map(|protection| protection.entry.route.name.clone())
+                .collect(),
+        })
+    }
+}
+
 /// Returns the reason why this request never leaves a node of the pool that does not respond. `None`: it is sent to
 /// another node if one is available.
 fn find_no_retry_reason(request: &RequestHead, pool: &Pool) -> Option<NoRetryReason> {
@@ -178,6 +195,7 @@ fn find_no_retry_reason(request: &RequestHead, pool: &Pool) -> Option<NoRetryRea
         |is_replayable| AttemptError::Timeout.permitted_retry(&request.method, is_replayable) == RetryTarget::OtherNode;
     // Only the real request shows whether a body without `Content-Length` is too long.
     let is_too_long = matches!(request.length, Length::Counted(length) if length > REPLAY_BYTES_MAX as u64);
+
     if !pool.avoid_silent_nodes {
         Some(NoRetryReason::Disabled)
     } else if pool.retries == 0 {

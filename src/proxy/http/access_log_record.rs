@@ -6,6 +6,7 @@ use rustls::ProtocolVersion;
 
 use super::client_connection::{ClientConnection, ConnectionContext};
 use super::exchange::Exchange;
+use super::message::HttpVersion;
 use crate::access_log::{AccessLog, AccessLogRecord, ExchangeEnd, ExchangeNote, LoggedRequest, TlsVersionName};
 use crate::relay::RelayEnd;
 use crate::stream::Stream;
@@ -31,6 +32,7 @@ impl Drop for AccessLogGuard<'_, '_> {
             exchange,
             ..
         } = &mut *self.0;
+
         if exchange.note.as_ref().is_some_and(|note| note.is_open) {
             // An HTTP/2 connection drops its requests when it ends, and usually the client has ended it.
             let is_client_gone = matches!(client.io, Stream::Http2(_)) && !context.worker.is_draining();
@@ -72,6 +74,7 @@ pub(super) fn record_attempt(worker: &Worker, exchange: &mut Exchange, picked: &
     else {
         return;
     };
+
     note.record_attempt(picked, retries);
     if let Some(trace) = &mut note.trace {
         let rng = &mut worker.rng.borrow_mut();
@@ -96,17 +99,18 @@ pub(super) fn record_request(context: &ConnectionContext<'_>, exchange: &mut Exc
         **note = ExchangeNote::default();
         return;
     }
-    let is_logged = |_: &&AccessLog| {
-        exchange
-            .routed
-            .decision
-            .routes()
-            .filter_map(|route| route.then.access_log)
-            .last()
-            != Some(false)
+
+    let log = match context.listener.log.as_deref() {
+        Some(log) if routes_permit_logging(exchange) => Some(log),
+        _ => None,
     };
-    let log = context.listener.log.as_deref().filter(is_logged);
     write_record(context, exchange, log, true);
+}
+
+/// Returns false if the last route that sets `access_log` turns it off.
+fn routes_permit_logging(exchange: &Exchange) -> bool {
+    let routes = exchange.routed.decision.routes();
+    routes.filter_map(|route| route.then.access_log).last() != Some(false)
 }
 
 /// Records a request whose head could not be read.
@@ -132,15 +136,18 @@ fn write_record(context: &ConnectionContext<'_>, exchange: &mut Exchange, log: O
         note,
         ..
     } = exchange;
+
     let Some(note) = note.as_deref_mut() else { return };
     if log.is_none() && !note.trace.as_ref().is_some_and(RequestTrace::is_recorded) {
         *note = ExchangeNote::default();
         return;
     }
+
     if has_request {
         note.bytes_in += upload.bytes_moved();
         note.bytes_out += download.body_bytes_sent();
     }
+
     let duration = sys::now().saturating_duration_since(*began);
     let wall = sys::wall_timestamp();
     let logged = LoggedRequest {
@@ -148,10 +155,10 @@ fn write_record(context: &ConnectionContext<'_>, exchange: &mut Exchange, log: O
         authority: &request.authority,
         target: &request.target,
         fields: &request.fields,
-        protocol: match (request.is_http10, request.client_version.is_http2()) {
-            (true, _) => "HTTP/1.0",
-            (_, true) => "HTTP/2.0",
-            (false, false) => "HTTP/1.1",
+        protocol: match request.client_version {
+            HttpVersion::Http1 if request.is_http10 => "HTTP/1.0",
+            HttpVersion::Http1 => "HTTP/1.1",
+            HttpVersion::Http2 => "HTTP/2.0",
         },
     };
     let record = AccessLogRecord {
@@ -172,11 +179,16 @@ fn write_record(context: &ConnectionContext<'_>, exchange: &mut Exchange, log: O
         tls: origin.tls,
         note,
     };
+
     // The generator is in use only if this runs because a task has panicked.
-    if let (Some(log), Ok(mut rng)) = (log, worker.rng.try_borrow_mut()) {
+    if let Some(log) = log
+        && let Ok(mut rng) = worker.rng.try_borrow_mut()
+    {
         log.log_if_sampled(&record, &mut rng);
     }
-    if let (Some(traces), Some(trace)) = (&worker.shared.traces, &note.trace) {
+    if let Some(traces) = &worker.shared.traces
+        && let Some(trace) = &note.trace
+    {
         traces.export(trace, &record, *began);
     }
     *note = ExchangeNote::default();

@@ -49,8 +49,9 @@ pub(super) fn exceeds_max_body(worker: &Worker, exchange: &mut Exchange, target:
     if request.length == Length::None {
         return false;
     }
-    let of_pool = || worker.with_view(|view| view.pool(&target.pool)?.pool.max_body);
-    routed.max_body = routed.max_body.or_else(of_pool);
+
+    let pool_limit = || worker.with_view(|view| view.pool(&target.pool)?.pool.max_body);
+    routed.max_body = routed.max_body.or_else(pool_limit);
     matches!((request.length, routed.max_body), (Length::Counted(length), Some(max)) if length > max)
 }
 
@@ -67,18 +68,21 @@ pub(super) async fn read_body_ahead(
         },
         ..
     } = &*connection;
-    let is_missing = match request.length {
+
+    let is_incomplete = match request.length {
         Length::None | Length::UntilClose => false,
         Length::Counted(length) => (client.input.len() as u64) < length,
         Length::Chunked => true,
     };
-    if !is_missing || grpc.is_some() || !matches!(replay, Replay::Whole) {
+    if !is_incomplete || grpc.is_some() || !matches!(replay, Replay::Whole) {
         return Continue(());
     }
-    let of_pool = |view: &View| view.pool(&target.pool).map(|pool| Arc::clone(&pool.pool));
-    let Some(pool) = context.worker.with_view(of_pool) else {
+
+    let find_pool = |view: &View| view.pool(&target.pool).map(|pool| Arc::clone(&pool.pool));
+    let Some(pool) = context.worker.with_view(find_pool) else {
         return Continue(());
     };
+
     let needs_length = request.length == Length::Chunked && pool.waits_for_body_length();
     if request.may_buffer_body(&pool) && (needs_length || REQUEST_BUFFERS.has_room()) {
         // On the heap, so that other requests do not need the memory.
@@ -86,6 +90,7 @@ pub(super) async fn read_body_ahead(
             Box::pin(ask_for_body(connection)).await?;
         }
         Box::pin(read_body(connection, &pool, needs_length)).await?;
+
         let ClientConnection { client, exchange, .. } = connection;
         let Exchange { request, upload, .. } = exchange;
         // Some applications know no chunks, and take a body without a length for an empty one.
@@ -94,6 +99,7 @@ pub(super) async fn read_body_ahead(
         }
         exchange.stop_upload(client);
     }
+
     if connection.exchange.request.length == Length::Chunked && !pool.http2 {
         increment(&connection.context.listener.counts.requests_chunked);
     }
@@ -128,8 +134,11 @@ async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool, needs_len
         body_memory,
         ..
     } = exchange;
-    let (settings, began) = (context.settings, sys::now());
+
+    let settings = context.settings;
+    let began = sys::now();
     upload.restart(Decoder::for_request(request, routed.max_body), Encoder::Keep, |_| {});
+
     // A copy that grows step by step would take up to twice the memory.
     let (expected, until) = match request.length {
         Length::Counted(length) => (length.min(EXPECTED_MAX), None),
@@ -142,6 +151,7 @@ async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool, needs_len
     } else {
         1
     };
+
     let mut deadlines = BodyDeadlines::new(began, None);
     poll_fn(|cx| {
         loop {
@@ -152,6 +162,7 @@ async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool, needs_len
             };
             let polled = upload.poll(cx, client, &mut sink(), &context.worker.buffers, allowed);
             let has_memory = body_memory.grow_to(copies * upload.bytes_moved());
+
             let now = sys::now();
             let may_wait = (has_memory || needs_length) && until.is_none_or(|until| now < until);
             let next_check = match polled {
@@ -174,6 +185,7 @@ async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool, needs_len
             if timer.poll(cx).is_pending() {
                 return Poll::Pending;
             }
+
             let counts = &context.listener.failures;
             let is_slow = deadlines
                 .rate_deadline(settings, upload)

@@ -39,11 +39,9 @@ pub(super) async fn read_body(
             }
             DecodeStep::More { skip } => {
                 from.input.consume(skip);
-                if poll_fn(|cx| from.poll_fill(cx, buffers))
-                    .await
-                    .map_err(|_| ProtocolError::Incomplete)?
-                    == 0
-                {
+                let filled = poll_fn(|cx| from.poll_fill(cx, buffers)).await;
+                let count = filled.map_err(|_| ProtocolError::Incomplete)?;
+                if count == 0 {
                     decoder.end_input()?;
                 }
             }
@@ -56,6 +54,7 @@ pub(super) async fn drain_body(from: &mut BufferedStream<Stream>, buffers: &Buff
     if decoder.remaining().is_some_and(|bytes| bytes > DRAIN_BYTES_MAX) {
         return false;
     }
+
     let mut drained = 0;
     let discard = |data: &[u8]| {
         drained += data.len() as u64;

@@ -48,7 +48,8 @@ impl<'a> ConnectionContext<'a> {
         worker: &'a Rc<Worker>,
         listener: &'a Arc<OpenListener>,
         settings: &'a HttpSettings,
-        (origin, info): (RequestOrigin, &'a ConnectionInfo),
+        origin: RequestOrigin,
+        info: &'a ConnectionInfo,
     ) -> Self {
         let own_connections = OwnConnections::new(worker, info);
         Self {
@@ -117,6 +118,7 @@ impl<'a> ClientConnection<'a> {
             timer,
             ..
         } = self;
+
         // Over TLS there may be more to write, and the client may not read it.
         timer.set_deadline(sys::now() + settings.stream_idle_timeout);
         let is_sent = poll_fn(|cx| match Pin::new(&mut client.io).poll_shutdown(cx) {
@@ -127,6 +129,7 @@ impl<'a> ClientConnection<'a> {
             client.io.abort_on_close();
             return;
         }
+
         let began = sys::now();
         timer.set_deadline(began + LINGER_SILENCE_MAX);
         poll_fn(|cx| {
@@ -137,6 +140,7 @@ impl<'a> ClientConnection<'a> {
                 if was_full {
                     client.input.resize_if_empty(BufferSize::Large, &worker.buffers);
                 }
+
                 let is_silent = match client.poll_fill(cx, &worker.buffers) {
                     Poll::Ready(Ok(1..)) => false,
                     Poll::Ready(_) => return Poll::Ready(()),
@@ -145,6 +149,7 @@ impl<'a> ClientConnection<'a> {
                 if !is_silent {
                     timer.set_deadline((sys::now() + LINGER_SILENCE_MAX).min(began + LINGER_MAX));
                 }
+
                 if timer.poll(cx).is_ready() {
                     return Poll::Ready(());
                 }
@@ -186,6 +191,7 @@ impl<'a> OwnConnections<'a> {
     /// Returns the PROXY header for a request of this client, if the picked node expects one.
     pub(super) fn proxy_header(&self, picked: &PickedNode, client: IpAddr) -> Option<Box<[u8]>> {
         let version = picked.pool().pool.proxy_protocol?;
+
         // `X-Forwarded-For` has no port.
         let port = if client == self.info.client.ip() {
             self.info.client.port()
@@ -196,14 +202,18 @@ impl<'a> OwnConnections<'a> {
             client: SocketAddr::new(client, port),
             ..self.info.clone()
         };
-        let (node, header): (_, Box<[u8]>) = (&picked.node().live, version.header(Some(&info)).into());
+        let header: Box<[u8]> = version.header(Some(&info)).into();
+
+        let node = &picked.node().live;
         let mut headers = self.headers.borrow_mut();
-        if !headers
+        let is_known = headers
             .iter()
-            .any(|used| Arc::ptr_eq(&used.node, node) && used.header == header)
-        {
-            if headers.len() == HEADERS_MAX {
-                headers.pop_front().iter().for_each(|oldest| self.close(oldest));
+            .any(|used| Arc::ptr_eq(&used.node, node) && used.header == header);
+        if !is_known {
+            if headers.len() == HEADERS_MAX
+                && let Some(oldest) = headers.pop_front()
+            {
+                self.close(&oldest);
             }
             headers.push_back(UsedHeader {
                 node: Arc::clone(node),
@@ -223,6 +233,8 @@ impl<'a> OwnConnections<'a> {
 
 impl Drop for OwnConnections<'_> {
     fn drop(&mut self) {
-        self.headers.borrow().iter().for_each(|used| self.close(used));
+        for used in self.headers.borrow().iter() {
+            self.close(used);
+        }
     }
 }

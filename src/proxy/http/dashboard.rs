@@ -34,6 +34,7 @@ pub(super) fn find_role(then: &Actions, user: &Identity) -> Option<DashboardRole
         Some(_) => user.groups.iter().any(|group| is_named_in(group, names)),
         None => is_named_in(&user.name, names),
     };
+
     let all = [
         (DashboardRole::Admin, &roles.admins),
         (DashboardRole::Operator, &roles.operators),
@@ -54,25 +55,26 @@ pub(super) async fn show(connection: &mut ClientConnection<'_>, user: DashboardU
     let Ok(request) = convert_request(&connection.exchange.request, body) else {
         return StatusReply::NO_FILE.into();
     };
-    let ((reply, response), queue) = (
-        oneshot::channel(),
-        connection.context.worker.shared.dashboard.load_full(),
-    );
-    if queue.is_none_or(|queue| queue.try_send(DashboardRequest { request, user, reply }).is_err()) {
+
+    let (reply, response) = oneshot::channel();
+    let queue = connection.context.worker.shared.dashboard.load_full();
+    let is_queued = queue.is_some_and(|queue| queue.try_send(DashboardRequest { request, user, reply }).is_ok());
+    if !is_queued {
         return UNAVAILABLE.into();
     }
     let Ok(Ok(response)) = timeout(RESPONSE_TIMEOUT, response).await else {
         return UNAVAILABLE.into();
     };
+
     let mut fields = Fields::default();
-    for (name, value) in response
-        .headers()
-        .iter()
-        .filter(|(name, _)| *name != http::header::CONTENT_LENGTH)
-    {
-        fields.push(name.as_str().as_bytes(), value.as_bytes());
+    for (name, value) in response.headers() {
+        if name != http::header::CONTENT_LENGTH {
+            fields.push(name.as_str().as_bytes(), value.as_bytes());
+        }
     }
-    let (status, body) = (response.status().as_u16(), response.body().to_vec());
+
+    let status = response.status().as_u16();
+    let body = response.body().to_vec();
     let reason = if status == 403 {
         "refused by the dashboard"
     } else {
@@ -93,14 +95,15 @@ fn convert_request(head: &RequestHead, body: Vec<u8>) -> http::Result<http::Requ
     } else {
         head.method.as_bytes()
     };
-    let request = http::Request::builder()
+
+    let mut request = http::Request::builder()
         .method(method)
         .uri(&head.target[..])
         .header("host", &head.authority[..]);
-    let passed = PASSED_FIELDS
-        .into_iter()
-        .filter_map(|name| Some((name, head.fields.first_value(name.as_bytes())?)));
-    passed
-        .fold(request, |request, (name, value)| request.header(name, value))
-        .body(body)
+    for name in PASSED_FIELDS {
+        if let Some(value) = head.fields.first_value(name.as_bytes()) {
+            request = request.header(name, value);
+        }
+    }
+    request.body(body)
 }

@@ -66,6 +66,7 @@ impl ErrorPage {
             file,
             content_type,
         } = PageKeys::read(s)?;
+
         let errors = StatusRange::new(400, 599)?;
         if !statuses.iter().all(|range| range.is_within(errors)) {
             return s.reject(
@@ -74,6 +75,7 @@ impl ErrorPage {
                 "remove the others",
             );
         }
+
         let extension = file.extension().unwrap_or_default().to_ascii_lowercase();
         let by_extension = TYPES
             .iter()
@@ -83,6 +85,7 @@ impl ErrorPage {
             let hint = "add content_type = \"text/html; charset=utf-8\"";
             return s.reject("file", "the extension of the file does not tell its content type", hint);
         };
+
         let body = NamedFile::new("file", &file).read(s, ERROR_PAGE_BYTES_MAX)?;
         Some(Self {
             statuses,
@@ -117,43 +120,38 @@ impl ErrorPages {
 pub(super) fn replacement_reply(pages: &ErrorPages, response: &ResponseHead) -> Option<(StatusReply, Fields)> {
     /// Fields that tell the client how and when to retry. An error page does not contain this information.
     const KEPT: [&[u8]; 2] = [b"allow", b"retry-after"];
+
     if !pages.intercept || matches!(response.status, 401 | 407) || response.status < 400 {
         return None;
     }
     pages.find_page(response.status)?;
+
     let mut kept_fields = Fields::default();
     for field in response.fields.iter().filter(|field| !field.dropped) {
         if KEPT.iter().any(|name| field.name.eq_ignore_ascii_case(name)) {
             kept_fields.push(field.name, field.value);
         }
     }
-    let reason = "the upstream server responded with an error";
-    Some((
-        StatusReply {
-            status: response.status,
-            reason,
-            retry_after_s: None,
-        },
-        kept_fields,
-    ))
+
+    let reply = StatusReply {
+        status: response.status,
+        reason: "the upstream server responded with an error",
+        retry_after_s: None,
+    };
+    Some((reply, kept_fields))
 }
 
 /// Returns true if the client accepts JSON but neither text nor HTML, as programs do.
 pub(super) fn wants_json(request: &Fields) -> bool {
-    let accepted = || {
-        request
-            .iter()
-            .filter(|field| field.name.eq_ignore_ascii_case(b"accept"))
-            .map(|field| field.value)
-    };
+    let accepted = request
+        .iter()
+        .filter(|field| field.name.eq_ignore_ascii_case(b"accept"))
+        .map(|field| field.value);
+
     let mut takes_json = false;
-    for range in fields::list_elements(accepted()) {
-        let kind = range
-            .split(|&byte| byte == b';')
-            .next()
-            .unwrap_or_default()
-            .trim_ascii()
-            .to_ascii_lowercase();
+    for range in fields::list_elements(accepted) {
+        let without_parameters = range.split(|&byte| byte == b';').next().unwrap_or_default();
+        let kind = without_parameters.trim_ascii().to_ascii_lowercase();
         if kind == b"*/*" || kind.starts_with(b"text/") || kind == b"application/xhtml+xml" {
             return false;
         }

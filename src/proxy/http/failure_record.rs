@@ -17,11 +17,9 @@ const TEXT_BYTES_MAX: usize = 256;
 
 /// Returns true if the current attempt has responded too late for its pool, or has not responded for that long.
 pub(super) fn is_slow(context: &ConnectionContext<'_>, exchange: &Exchange, picked: &PickedNode) -> bool {
-    context
-        .worker
-        .shared
-        .failed_requests
-        .is_slow(&picked.pool().pool, exchange.timeline.response_time(exchange.began))
+    let response_time = exchange.timeline.response_time(exchange.began);
+    let failed_requests = &context.worker.shared.failed_requests;
+    failed_requests.is_slow(&picked.pool().pool, response_time)
 }
 
 /// Lists a request whose node has sent the head of its response, if that is an error or late, or if another node has
@@ -33,15 +31,18 @@ pub(super) fn record_response(context: &ConnectionContext<'_>, exchange: &mut Ex
         .timeline
         .failed
         .iter()
-        .any(|of| of.node.as_ref() != Some(&picked.node().node.id));
+        .any(|attempt| attempt.node.as_ref() != Some(&picked.node().node.id));
     let cause = match status {
         500.. => "the node responded with an error",
         _ if is_retried => "another node had to respond",
         _ if is_slow(context, exchange, picked) => "the response was slow",
         _ => return,
     };
-    count_error(exchange, status >= 500);
-    keep(context, exchange, (Some(status), cause), Some(picked));
+
+    if status >= 500 {
+        count_error(exchange);
+    }
+    keep(context, exchange, Some(status), cause, Some(picked));
 }
 
 /// Lists a request whose response has failed after its head.
@@ -49,10 +50,11 @@ pub(super) fn record_failed_body(
     context: &ConnectionContext<'_>,
     exchange: &mut Exchange,
     picked: &PickedNode,
-    (status, cause): (u16, &'static str),
+    status: u16,
+    cause: &'static str,
 ) {
-    count_error(exchange, true);
-    keep(context, exchange, (Some(status), cause), Some(picked));
+    count_error(exchange);
+    keep(context, exchange, Some(status), cause, Some(picked));
 }
 
 /// Lists a request to which this peer responds with an error, and returns the id for the error page.
@@ -65,29 +67,32 @@ pub(super) fn record_local_reply(
         LocalReply::Grpc(..) => 504,
         // This is the health of the peer.
         LocalReply::Fixed(_) if exchange.routed.decision.end.is_none() => return None,
-        _ => Some(reply.status()).filter(|status| *status >= 400)?,
+        _ => reply.status(),
     };
-    count_error(
-        exchange,
-        status >= 500 && !matches!(reply, LocalReply::Status(of) if of.is_maintenance()),
-    );
-    keep(context, exchange, (Some(status), reply.reason()), None)
+    if status < 400 {
+        return None;
+    }
+
+    let is_maintenance = matches!(reply, LocalReply::Status(reply) if reply.is_maintenance());
+    if status >= 500 && !is_maintenance {
+        count_error(exchange);
+    }
+    keep(context, exchange, Some(status), reply.reason(), None)
 }
 
 /// Lists a request whose client has disconnected, if it has waited too long or an attempt has failed.
 pub(super) fn record_disconnect(context: &ConnectionContext<'_>, exchange: &Exchange) {
     if !exchange.timeline.failed.is_empty() {
-        keep(
-            context,
-            exchange,
-            (None, "the client disconnected before the response"),
-            None,
-        );
+        let cause = "the client disconnected before the response";
+        keep(context, exchange, None, cause, None);
     }
 }
 
-fn count_error(Exchange { routed, timeline, .. }: &mut Exchange, is_error: bool) {
-    if let Some((_, counts)) = routed.decision.site().filter(|_| is_error && !timeline.is_counted) {
+/// Counts a request as an error of its site, at most once.
+fn count_error(Exchange { routed, timeline, .. }: &mut Exchange) {
+    if !timeline.is_counted
+        && let Some((_, counts)) = routed.decision.site()
+    {
         increment(&counts.errors);
         timeline.is_counted = true;
     }
@@ -98,7 +103,8 @@ fn count_error(Exchange { routed, timeline, .. }: &mut Exchange, is_error: bool)
 fn keep(
     context: &ConnectionContext<'_>,
     exchange: &Exchange,
-    (status, cause): (Option<u16>, &'static str),
+    status: Option<u16>,
+    cause: &'static str,
     responding: Option<&PickedNode>,
 ) -> Option<String> {
     let Exchange {
@@ -109,33 +115,37 @@ fn keep(
         began,
         ..
     } = exchange;
+
     let client = if routed.client.is_unspecified() {
         context.origin.client.ip()
     } else {
         routed.client
     };
-    let route = timeline
-        .refused_by
-        .as_ref()
-        .or(routed.decision.end.as_ref().map(|entry| &entry.route.name));
-    let (site, path) = (
-        routed.decision.site().map(|(site, _)| site),
-        path::without_query(&request.target),
-    );
-    let text = |bytes: &[u8]| match timeline.is_unreadable {
-        true => String::new(),
-        false => sanitize_line(&String::from_utf8_lossy(&bytes[..bytes.len().min(TEXT_BYTES_MAX)])),
+    let final_route = routed.decision.end.as_ref().map(|entry| &entry.route.name);
+    let route = timeline.refused_by.as_ref().or(final_route);
+    let site = routed.decision.site().map(|(site, _)| site);
+    let path = path::without_query(&request.target);
+
+    let text = |bytes: &[u8]| {
+        if timeline.is_unreadable {
+            return String::new();
+        }
+        sanitize_line(&String::from_utf8_lossy(&bytes[..bytes.len().min(TEXT_BYTES_MAX)]))
     };
-    let (now, mut id) = (sys::now(), None);
+
+    // Only a request that the list keeps is described, and gets an id.
+    let now = sys::now();
+    let mut id = None;
     let describe = || {
+        let new_id = format!("{:012x}", context.worker.rng.borrow_mut().bits() >> 16);
+        id = Some(new_id.clone());
+
         let began = if timeline.is_unreadable { now } else { *began };
         let last = responding.map(|node| timeline.describe_attempt(node, format!("status {}", response.status)));
         let attempts: Vec<NodeAttempt> = timeline.failed.iter().cloned().chain(last).collect();
         let elapsed = now.saturating_duration_since(began).as_millis();
         FailedRequest {
-            id: id
-                .insert(format!("{:012x}", context.worker.rng.borrow_mut().bits() >> 16))
-                .clone(),
+            id: new_id,
             at_ms: sys::wall_now_ms().saturating_sub(u64::try_from(elapsed).unwrap_or_default()),
             client: client.to_canonical(),
             method: text(request.method.as_bytes()),
@@ -149,11 +159,9 @@ fn keep(
             attempts,
         }
     };
+
     let listener = &context.listener.settings().name;
-    context
-        .worker
-        .shared
-        .failed_requests
-        .keep((listener, site, route, status, cause), (client, path), now, describe);
+    let failed_requests = &context.worker.shared.failed_requests;
+    failed_requests.keep((listener, site, route, status, cause), (client, path), now, describe);
     id
 }

@@ -58,6 +58,7 @@ impl KnownField {
     }
 
     fn from_listed_name(name: &[u8]) -> Self {
+        // The length and the first letter leave one candidate. `| 0x20` gives a letter in lower case.
         let (field, lower): (Self, &[u8]) = match name.len() {
             2 => (Self::Te, b"te"),
             3 => (Self::Via, b"via"),
@@ -81,6 +82,7 @@ impl KnownField {
             19 => (Self::ProxyAuthorization, b"proxy-authorization"),
             _ => return Self::Other,
         };
+
         if name.eq_ignore_ascii_case(lower) {
             field
         } else {
@@ -91,30 +93,35 @@ impl KnownField {
     /// Classifies the name of a header field that [`Self::from_listed_name`] does not recognize.
     fn classify_unknown_name(name: &[u8]) -> Self {
         const FORWARDED: &[u8] = b"x-forwarded-";
+
         let has_other_sign = name.iter().any(|&byte| sign_to_hyphen(byte) != byte);
         let is_forwarded = name.len() > FORWARDED.len()
             && name
                 .iter()
                 .zip(FORWARDED)
                 .all(|(&byte, &lower)| sign_to_hyphen(byte).eq_ignore_ascii_case(&lower));
-        match (is_forwarded, has_other_sign) {
-            (true, false) => Self::XForwarded,
-            (true, true) => Self::Disguised,
-            (false, false) => Self::Other,
-            (false, true) => {
-                let mut real = [0; NAME_BYTES_MAX];
-                let Some(real) = real.get_mut(..name.len()) else {
-                    return Self::Other;
-                };
-                real.iter_mut()
-                    .zip(name)
-                    .for_each(|(real, &byte)| *real = sign_to_hyphen(byte));
-                if Self::from_listed_name(real) == Self::Other {
-                    Self::Other
-                } else {
-                    Self::Disguised
-                }
-            }
+        if is_forwarded {
+            return if has_other_sign {
+                Self::Disguised
+            } else {
+                Self::XForwarded
+            };
+        }
+        if !has_other_sign {
+            return Self::Other;
+        }
+
+        let mut buffer = [0; NAME_BYTES_MAX];
+        let Some(with_hyphens) = buffer.get_mut(..name.len()) else {
+            return Self::Other;
+        };
+        for (target, &byte) in with_hyphens.iter_mut().zip(name) {
+            *target = sign_to_hyphen(byte);
+        }
+
+        match Self::from_listed_name(with_hyphens) {
+            Self::Other => Self::Other,
+            _ => Self::Disguised,
         }
     }
 
@@ -247,15 +254,16 @@ impl Fields {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(name);
         self.bytes.extend_from_slice(value);
+
         let known = KnownField::from_name(name);
         self.occurring |= known.bit();
+
         // The limit of a head is far below 4 GiB.
-        let [start, middle, end] =
-            [start, start + name.len(), self.bytes.len()].map(|at| u32::try_from(at).unwrap_or(u32::MAX));
+        let position = |offset: usize| u32::try_from(offset).unwrap_or(u32::MAX);
         self.places.push(FieldPosition {
-            start,
-            middle,
-            end,
+            start: position(start),
+            middle: position(start + name.len()),
+            end: position(self.bytes.len()),
             known,
             dropped: false,
         });
@@ -336,16 +344,19 @@ impl Fields {
     pub(crate) fn apply_connection_options(&mut self) -> Option<ConnectionOptions> {
         let mut options = ConnectionOptions::default();
         let mut count = 0;
-        for at in 0..self.places.len() {
-            if self.places[at].known != KnownField::Connection {
+
+        for index in 0..self.places.len() {
+            if self.places[index].known != KnownField::Connection {
                 continue;
             }
-            let value = &self.bytes[self.places[at].value()];
+
+            let value = &self.bytes[self.places[index].value()];
             for option in list_elements([value].into_iter()) {
                 count += 1;
                 if count > CONNECTION_OPTIONS_MAX {
                     return None;
                 }
+
                 if option.eq_ignore_ascii_case(b"close") {
                     options.close = true;
                 } else if option.eq_ignore_ascii_case(b"keep-alive") {
@@ -379,7 +390,8 @@ pub(crate) fn is_token(bytes: &[u8]) -> bool {
 
 pub(crate) fn is_token_byte(byte: u8) -> bool {
     static IS_TOKEN_BYTE: [bool; 256] = {
-        let (mut table, mut byte) = ([false; 256], b'!');
+        let mut table = [false; 256];
+        let mut byte = b'!';
         while byte <= b'~' {
             table[byte as usize] =
                 !matches!(byte, b'"' | b'(' | b')' | b',' | b'/' | b':'..=b'@' | b'['..=b']' | b'{' | b'}');

@@ -7,7 +7,7 @@ use super::body::Encoder;
 use super::client_connection::ConnectionContext;
 use super::fields::KnownField;
 use super::head_writer::HeadWriter;
-use super::message::{Length, RequestHead, ResponseHead};
+use super::message::{HttpVersion, Length, RequestHead, ResponseHead};
 use super::origin::RequestOrigin;
 use super::routing::FieldEdits;
 use crate::sticky::CookieKeysCell;
@@ -26,19 +26,27 @@ pub(crate) fn write_head_for_node(
     context: &ConnectionContext<'_>,
     head: &RequestHead,
     picked: &PickedNode,
-    (target, edits): (&[u8], Option<&FieldEdits<'_>>),
+    target: &[u8],
+    edits: Option<&FieldEdits<'_>>,
     mut out: HeadWriter<'_>,
 ) {
-    let (pool, node) = (&picked.pool().pool, &picked.node().node);
-    let is_of_client = pool.host_sent == HostHeaderSource::Client && !head.authority.is_empty();
-    let of_node = (!is_of_client).then(|| node.address.authority());
-    let host = of_node.as_ref().map_or(&*head.authority, String::as_bytes);
+    let pool = &picked.pool().pool;
+    let node = &picked.node().node;
+
+    let sends_client_host = pool.host_sent == HostHeaderSource::Client && !head.authority.is_empty();
+    let node_host = if sends_client_host {
+        None
+    } else {
+        Some(node.address.authority())
+    };
+    let host = node_host.as_ref().map_or(&*head.authority, String::as_bytes);
     let scheme = if out.receiver_version().is_http2() && pool.transport(node) != Transport::Plain {
         Scheme::Https
     } else {
         Scheme::Http
     };
     out.request_line(head.method.as_bytes(), scheme, host, target);
+
     write_client_fields(head, context.origin, edits, &mut out);
     write_upgrade_fields(head, &mut out);
     write_forwarded_fields(
@@ -49,11 +57,12 @@ pub(crate) fn write_head_for_node(
         edits,
         &mut out,
     );
+
     if context.settings.via {
-        let version = match (head.is_http10, head.client_version.is_http2()) {
-            (true, _) => b"1.0 ",
-            (false, true) => b"2.0 ",
-            (false, false) => b"1.1 ",
+        let version = match head.client_version {
+            HttpVersion::Http1 if head.is_http10 => b"1.0 ",
+            HttpVersion::Http1 => b"1.1 ",
+            HttpVersion::Http2 => b"2.0 ",
         };
         out.field_with(b"Via", |out| {
             out.extend_from_slice(version);
@@ -94,12 +103,14 @@ pub(super) fn write_client_fields(
             out.forwarded_field(field, head.client_version);
         }
     }
+
     if let Some(edits) = edits {
         edits.write_added_fields(out);
     }
     if let Some(more) = head.max_forwards {
         out.field(b"Max-Forwards", more.saturating_sub(1).to_string().as_bytes());
     }
+
     match head.length {
         Length::Chunked => out.connection_field(b"Transfer-Encoding", b"chunked"),
         _ if has_length => {}
@@ -108,6 +119,7 @@ pub(super) fn write_client_fields(
         _ if matches!(head.method.as_bytes(), b"POST" | b"PUT" | b"PATCH") => out.field(b"Content-Length", b"0"),
         Length::None | Length::UntilClose => {}
     }
+
     if accepts_trailers(head) {
         out.field(b"TE", b"trailers");
         out.connection_field(b"Connection", b"TE");
@@ -143,32 +155,24 @@ pub(super) fn write_forwarded_fields(
     edits: Option<&FieldEdits<'_>>,
     out: &mut HeadWriter<'_>,
 ) {
-    let is_forwarded = |known| origin.trusted && head.fields.values(known).next().is_some();
-    let write_chain = |known, out: &mut Vec<u8>| {
-        for value in head
-            .fields
-            .values(known)
-            .filter(|value| origin.trusted && !value.is_empty())
-        {
-            out.extend_from_slice(value);
-            out.extend_from_slice(b", ");
-        }
-    };
     out.field_with(b"X-Forwarded-For", |out| {
-        write_chain(KnownField::XForwardedFor, out);
+        write_trusted_chain(head, origin, KnownField::XForwardedFor, out);
         out.extend_from_slice(sender.as_bytes());
     });
-    let is_of_route = |name: &[u8]| edits.is_some_and(|edits| edits.removes(name));
-    let (is_scheme_of_route, is_host_of_route) = (is_of_route(b"x-forwarded-proto"), is_of_route(b"x-forwarded-host"));
-    if !is_scheme_of_route && !is_forwarded(KnownField::XForwardedProto) {
+
+    let is_set_by_route = |name: &[u8]| edits.is_some_and(|edits| edits.removes(name));
+    let route_sets_scheme = is_set_by_route(b"x-forwarded-proto");
+    let route_sets_host = is_set_by_route(b"x-forwarded-host");
+    let is_forwarded = |known| origin.trusted && head.fields.values(known).next().is_some();
+    if !route_sets_scheme && !is_forwarded(KnownField::XForwardedProto) {
         let (_, scheme) = origin.find_client(&head.fields, proxies);
         out.field(b"X-Forwarded-Proto", scheme.as_str().as_bytes());
     }
-    if !is_host_of_route && !is_forwarded(KnownField::XForwardedHost) && !head.authority.is_empty() {
+    if !route_sets_host && !is_forwarded(KnownField::XForwardedHost) && !head.authority.is_empty() {
         out.field(b"X-Forwarded-Host", &head.authority);
     }
     // Programs that prefer `Forwarded` would not see what the route has set.
-    if is_scheme_of_route || is_host_of_route {
+    if route_sets_scheme || route_sets_host {
         return;
     }
 
@@ -180,26 +184,45 @@ pub(super) fn write_forwarded_fields(
     {
         return;
     }
+
     out.field_with(b"Forwarded", |out| {
-        write_chain(KnownField::Forwarded, out);
-        let (before, after): (&[u8], &[u8]) = if origin.client.is_ipv4() {
-            (b"for=", b"")
-        } else {
-            (b"for=\"[", b"]\"")
-        };
-        out.extend_from_slice(before);
-        out.extend_from_slice(sender.as_bytes());
-        out.extend_from_slice(after);
-        if !head.authority.is_empty() {
-            // A value with a colon or bracket must be a quoted string. An authority contains no quotation mark or
-            // backslash.
-            out.extend_from_slice(b";host=\"");
-            out.extend_from_slice(&head.authority);
-            out.push(b'"');
-        }
-        out.extend_from_slice(b";proto=");
-        out.extend_from_slice(origin.scheme().as_str().as_bytes());
+        write_trusted_chain(head, origin, KnownField::Forwarded, out);
+        write_forwarded_element(head, origin, sender, out);
     });
+}
+
+/// Writes the values that a trusted sender has given to a field, each followed by a comma.
+fn write_trusted_chain(head: &RequestHead, origin: RequestOrigin, field: KnownField, out: &mut Vec<u8>) {
+    if !origin.trusted {
+        return;
+    }
+    for value in head.fields.values(field).filter(|value| !value.is_empty()) {
+        out.extend_from_slice(value);
+        out.extend_from_slice(b", ");
+    }
+}
+
+/// Writes the element of `Forwarded` that describes the connection of the sender.
+fn write_forwarded_element(head: &RequestHead, origin: RequestOrigin, sender: &str, out: &mut Vec<u8>) {
+    let (before, after): (&[u8], &[u8]) = if origin.client.is_ipv4() {
+        (b"for=", b"")
+    } else {
+        (b"for=\"[", b"]\"")
+    };
+    out.extend_from_slice(before);
+    out.extend_from_slice(sender.as_bytes());
+    out.extend_from_slice(after);
+
+    if !head.authority.is_empty() {
+        // A value with a colon or bracket must be a quoted string. An authority contains no quotation mark or
+        // backslash.
+        out.extend_from_slice(b";host=\"");
+        out.extend_from_slice(&head.authority);
+        out.push(b'"');
+    }
+
+    out.extend_from_slice(b";proto=");
+    out.extend_from_slice(origin.scheme().as_str().as_bytes());
 }
 
 /// The encoding of a response body for the client, and the use of the connection after it.
@@ -238,19 +261,23 @@ pub(crate) fn write_response_head(
 ) {
     let mut out = HeadWriter::with_version(request.client_version, out);
     out.status_line(response.status, &response.reason);
+
     // A 426 response names the required protocol in `Upgrade` (RFC 9110 section 15.5.22).
-    write_node_fields(response, response.status == 426, edits, &mut out);
+    let requires_upgrade = response.status == 426;
+    write_node_fields(response, requires_upgrade, edits, &mut out);
     if response.fields.values(KnownField::Date).next().is_none() {
         out.field(b"Date", date.as_bytes());
     }
+
     if plan.encoder == Encoder::Chunked {
         out.connection_field(b"Transfer-Encoding", b"chunked");
     }
-    match (plan.persistent, response.status == 426) {
-        (false, _) => out.connection_field(b"Connection", b"close"),
-        (true, true) => out.connection_field(b"Connection", b"upgrade"),
-        (true, false) if request.is_http10 => out.connection_field(b"Connection", b"keep-alive"),
-        (true, false) => {}
+    if !plan.persistent {
+        out.connection_field(b"Connection", b"close");
+    } else if requires_upgrade {
+        out.connection_field(b"Connection", b"upgrade");
+    } else if request.is_http10 {
+        out.connection_field(b"Connection", b"keep-alive");
     }
     out.end();
 }
@@ -278,15 +305,13 @@ pub(crate) fn write_upgrade_head(
     edits: Option<&FieldEdits<'_>>,
     out: &mut Vec<u8>,
 ) {
+    let status = match request.client_version {
+        HttpVersion::Http1 => response.status,
+        HttpVersion::Http2 => 200,
+    };
+
     let mut out = HeadWriter::with_version(request.client_version, out);
-    out.status_line(
-        if request.client_version.is_http2() {
-            200
-        } else {
-            response.status
-        },
-        &response.reason,
-    );
+    out.status_line(status, &response.reason);
     write_node_fields(response, true, edits, &mut out);
     out.connection_field(b"Connection", b"upgrade");
     out.end();
@@ -321,7 +346,6 @@ mod tests {
     use evenkeel_core::keys::KeyRing;
 
     use super::*;
-    use crate::http::message::HttpVersion;
     use crate::sticky::CookieKeys;
 
     #[test]

@@ -33,19 +33,19 @@ pub(super) fn begin_call(connection: &mut ClientConnection<'_>) {
     let Exchange {
         request, began, grpc, ..
     } = &mut connection.exchange;
-    let rest = request
-        .fields
-        .first_value(b"content-type")
-        .and_then(|kind| kind.strip_prefix(b"application/grpc"));
-    if matches!(rest, Some([] | [b'+' | b';', ..])) {
-        let deadline = request
-            .fields
-            .first_value(TIMEOUT)
-            .and_then(parse_timeout)
-            .map(|timeout| *began + timeout);
-        deadline.into_iter().for_each(|deadline| stream.set_deadline(deadline));
-        *grpc = Some(GrpcCall { deadline, status: None });
+
+    let content_type = request.fields.first_value(b"content-type");
+    let suffix = content_type.and_then(|value| value.strip_prefix(b"application/grpc"));
+    if !matches!(suffix, Some([] | [b'+' | b';', ..])) {
+        return;
     }
+
+    let timeout = request.fields.first_value(TIMEOUT).and_then(parse_timeout);
+    let deadline = timeout.map(|timeout| *began + timeout);
+    if let Some(deadline) = deadline {
+        stream.set_deadline(deadline);
+    }
+    *grpc = Some(GrpcCall { deadline, status: None });
 }
 
 /// Parses `grpc-timeout`, such as `250m` for 250 milliseconds.
@@ -54,6 +54,7 @@ fn parse_timeout(text: &[u8]) -> Option<Duration> {
     if !(1..=TIMEOUT_DIGITS_MAX).contains(&digits.len()) || !digits.iter().all(u8::is_ascii_digit) {
         return None;
     }
+
     let count = digits
         .iter()
         .fold(0, |count, digit| count * 10 + u64::from(digit - b'0'));
@@ -75,6 +76,7 @@ impl GrpcCall {
         let (Some(deadline), Some(sent)) = (self.deadline, request.fields.first_value(TIMEOUT)) else {
             return;
         };
+
         let left = deadline.saturating_duration_since(now) + Duration::from_millis(2);
         let text = format!("{}m", left.as_millis());
         if parse_timeout(sent).is_some_and(|sent| left < sent) && text.len() <= TIMEOUT_DIGITS_MAX + 1 {

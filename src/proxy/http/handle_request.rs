@@ -18,6 +18,7 @@ pub(super) async fn handle_request(connection: &mut ClientConnection<'_>) -> Con
     connection.exchange.began = sys::now();
     access_log_record::begin_trace(&connection.context, &mut connection.exchange);
     grpc::begin_call(connection);
+
     let mut is_new = true;
     let reply = loop {
         match run_steps(connection, is_new).await {
@@ -30,6 +31,7 @@ pub(super) async fn handle_request(connection: &mut ClientConnection<'_>) -> Con
     } else {
         reply
     };
+
     let next = send_reply(connection, reply).await;
     let ClientConnection { context, exchange, .. } = connection;
     if matches!(next, ConnectionAction::Tunnel(..)) {

@@ -31,7 +31,9 @@ impl<'o> HeadWriter<'o> {
     /// Writes a trailer section, which is a head without a first line.
     pub(crate) fn write_trailers(trailers: &Fields, receiver_version: HttpVersion, out: &'o mut Vec<u8>) {
         let mut writer = Self::with_version(receiver_version, out);
-        trailers.iter().for_each(|field| writer.field(field.name, field.value));
+        for field in trailers.iter() {
+            writer.field(field.name, field.value);
+        }
         writer.end();
     }
 
@@ -46,8 +48,10 @@ impl<'o> HeadWriter<'o> {
             self.field(b":method", method);
             self.field(b":scheme", scheme.as_str().as_bytes());
             self.field(b":authority", host);
-            return self.field(b":path", target);
+            self.field(b":path", target);
+            return;
         }
+
         self.out.extend_from_slice(method);
         self.out.push(b' ');
         self.out.extend_from_slice(target);
@@ -62,6 +66,7 @@ impl<'o> HeadWriter<'o> {
         if self.receiver_version.is_http2() {
             return hpack::encode_status(&digits, self.out);
         }
+
         self.out.extend_from_slice(b"HTTP/1.1 ");
         self.out.extend_from_slice(&digits);
         self.out.push(b' ');

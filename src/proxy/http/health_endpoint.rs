@@ -22,22 +22,20 @@ pub(super) fn health_response(worker: &Worker, listener: &OpenListener) -> Fixed
     let (name, nodes, usable) = worker.with_view(|view| {
         let name = listener.current_pool_name(view);
         let nodes = view.pool(name).map_or(&[][..], |pool| &pool.nodes);
-        (
-            name,
-            nodes.len(),
-            nodes
-                .iter()
-                .filter(|node| node.is_usable() && !node.live.is_suspect())
-                .count(),
-        )
+        let usable = nodes.iter().filter(|node| node.is_usable() && !node.live.is_suspect());
+        (name, nodes.len(), usable.count())
     });
+
     // A balancer in front has to send the request that wakes the pool.
     let is_asleep = || worker.with_view(|view| view.pool(name).is_some_and(|pool| pool.pool.is_asleep()));
-    let status = match (worker.is_going_out_of_service(), usable) {
-        (true, _) => "draining",
-        (false, 0) if !name.is_none() && !is_asleep() => "no_node",
-        (false, _) => "ok",
+    let status = if worker.is_going_out_of_service() {
+        "draining"
+    } else if usable == 0 && !name.is_none() && !is_asleep() {
+        "no_node"
+    } else {
+        "ok"
     };
+
     // The values are names and numbers, so nothing has to be escaped.
     let body = format!("{{\"status\":\"{status}\",\"pool\":\"{name}\",\"nodes\":{nodes},\"usable\":{usable}}}\n");
     FixedResponse {

@@ -48,12 +48,8 @@ impl HedgedRequests {
     /// Cancels the request at all silent nodes because another node has responded, which may show that they hang.
     pub(super) fn cancel_after_response(&mut self) {
         for hedged in self.0.drain(..) {
-            hedged
-                .upstream
-                .picked
-                .node()
-                .live
-                .record_faster_node(hedged.sent_at, sys::now());
+            let live = &hedged.upstream.picked.node().live;
+            live.record_faster_node(hedged.sent_at, sys::now());
         }
     }
 
@@ -104,7 +100,8 @@ impl HedgedRequest {
         if worker.is_drain_expired(&picked.node().live) {
             return Poll::Ready(false);
         }
-        while ready!(connection.poll_head(cx, (picked, &worker.buffers), request, response)).is_ok() {
+
+        while ready!(connection.poll_head(cx, picked, &worker.buffers, request, response)).is_ok() {
             // The client may have received interim responses from the other node.
             if !matches!(response.status, 100 | 102..=199) {
                 return Poll::Ready((200..500).contains(&response.status));
@@ -118,12 +115,14 @@ impl HedgedRequest {
         let Self { upstream, sent_at } = self;
         // This node has the whole request, but the upload to the other one may still be in progress.
         exchange.upload.stop(client);
+
         let picked = &upstream.picked;
         let now = sys::now();
         let time = now.saturating_duration_since(sent_at);
         picked.node().live.note_response_time(time);
         picked.node().live.note_response(sent_at, now);
         picked.pool().live.times.note(time);
+
         if let Some(error) = upstream.connection.tolerated_error() {
             log_tolerated_response(picked, error);
         }
@@ -165,11 +164,9 @@ impl<'r> AlternativeFinder<'r> {
     /// Returns true if the request may be sent to another node than `silent`. `was_fully_sent`: that node has received
     /// the whole request, so it may still carry it out.
     pub(super) fn may_use_other_node(&self, exchange: &Exchange, silent: &PickedNode, was_fully_sent: bool) -> bool {
-        let again = || {
-            AttemptError::Timeout.permitted_retry(&exchange.request.method, exchange.is_upload_replayable())
-                == RetryTarget::OtherNode
-        };
-        (!was_fully_sent || again()) && self.attempts.has_retry_left(silent.pool())
+        let retry = AttemptError::Timeout.permitted_retry(&exchange.request.method, exchange.is_upload_replayable());
+        let may_send_again = !was_fully_sent || retry == RetryTarget::OtherNode;
+        may_send_again && self.attempts.has_retry_left(silent.pool())
     }
 
     /// Picks a healthy node other than `silent`, and takes a permit from the retry budget. Call it only if
@@ -177,14 +174,15 @@ impl<'r> AlternativeFinder<'r> {
     pub(super) fn pick_other_node(&self, worker: &Worker, silent: &PickedNode) -> Option<(PickedNode, RetryPermit)> {
         let mut attempted = self.attempts.nodes().clone();
         attempted.add(silent);
-        if !silent
-            .pool()
-            .instances
+
+        let nodes = &silent.pool().instances;
+        let has_other_node = nodes
             .iter()
-            .any(|node| node.key != silent.node().key && is_healthy(node))
-        {
+            .any(|node| node.key != silent.node().key && is_healthy(node));
+        if !has_other_node {
             return None;
         }
+
         let permit = silent.pool().live.try_acquire_retry_uncounted()?;
         let next = pick_next_now(worker, self.pick_request, &attempted).ok()?;
         is_healthy(next.node()).then_some((next, permit))

@@ -74,10 +74,8 @@ impl LocalReply {
             Self::Status(reply) | Self::Instead(reply, _) => {
                 let phrase = reason_phrase(reply.status);
                 if error_pages::wants_json(&request.fields) {
-                    (
-                        "application/problem+json",
-                        error_pages::problem_details(reply, phrase, id).into(),
-                    )
+                    let details = error_pages::problem_details(reply, phrase, id);
+                    ("application/problem+json", details.into())
                 } else if let Some(page) = pages.find_page(reply.status) {
                     (&page.content_type, Cow::Borrowed(&page.body))
                 } else if *reply == StatusReply::WAKING {
@@ -103,6 +101,7 @@ impl LocalReply {
         if matches!(self, Self::Status(_) | Self::Instead(..)) {
             field(b"Vary", b"Accept");
         }
+
         match self {
             Self::Status(reply) => {
                 if let Some(seconds) = reply.retry_after_s {
@@ -121,12 +120,14 @@ impl LocalReply {
                 }
             }
             Self::Instead(_, fields) | Self::Checked(AuthorizationResponse { fields, .. }) => {
-                fields.iter().for_each(|kept| field(kept.name, kept.value));
+                for kept in fields.iter() {
+                    field(kept.name, kept.value);
+                }
             }
             Self::Grpc(status, reason) => {
-                grpc::status_fields(*status, reason)
-                    .iter()
-                    .for_each(|of_call| field(of_call.name, of_call.value));
+                for status_field in grpc::status_fields(*status, reason).iter() {
+                    field(status_field.name, status_field.value);
+                }
             }
             Self::Redirect(..) | Self::Fixed(_) => {}
         }
@@ -137,11 +138,15 @@ impl LocalReply {
         &self,
         request: &RequestHead,
         persistent: bool,
-        (pages, id): (&ErrorPages, Option<&str>),
-        (date, edits): (&str, Option<&FieldEdits<'_>>),
+        pages: &ErrorPages,
+        id: Option<&str>,
+        date: &str,
+        edits: Option<&FieldEdits<'_>>,
     ) -> EncodedMessage {
-        let (status, (content_type, body)) = (self.status(), self.content(request, pages, id));
+        let status = self.status();
+        let (content_type, body) = self.content(request, pages, id);
         let stays = |name: &[u8]| !edits.is_some_and(|edits| edits.removes(name));
+
         let head = |out: &mut Vec<u8>| {
             let mut out = HeadWriter::with_version(request.client_version, out);
             out.status_line(status, reason_phrase(status).as_bytes());
@@ -152,6 +157,7 @@ impl LocalReply {
                 }
                 out.field(b"Content-Length", body.len().to_string().as_bytes());
             }
+
             if let Self::Redirect(_, location) = self {
                 out.field(b"Location", location);
             }
@@ -160,9 +166,12 @@ impl LocalReply {
                     out.field(name, value);
                 }
             });
-            if let Some(id) = id.filter(|_| stays(b"evenkeel-request-id")) {
+            if let Some(id) = id
+                && stays(b"evenkeel-request-id")
+            {
                 out.field(b"Evenkeel-Request-Id", id.as_bytes());
             }
+
             if let Some(edits) = edits {
                 edits.write_added_fields(&mut out);
             }
@@ -173,6 +182,7 @@ impl LocalReply {
             }
             out.end();
         };
+
         let has_body = request.method != Method::Head && FixedResponse::may_have_body(status);
         EncodedMessage::new(head, if has_body { &body } else { &[] }, Encoder::Plain)
     }
@@ -208,7 +218,7 @@ mod tests {
             for accept in ["application/json", "text/html"] {
                 let mut request = RequestHead::default();
                 request.fields.push(b"Accept", accept.as_bytes());
-                let message = reply.encode(&request, true, (&ErrorPages::default(), None), ("", None));
+                let message = reply.encode(&request, true, &ErrorPages::default(), None, "", None);
                 let written = String::from_utf8_lossy(message.head());
                 let vary = written.lines().find(|line| line.starts_with("Vary: "));
                 assert_eq!(vary, expected, "{accept}: {written}");

@@ -165,13 +165,10 @@ impl RequestHead {
 
     /// Returns true if the client offered the protocol that the node chose in this 101 response.
     pub(crate) fn offers_chosen_protocol(&self, response: &ResponseHead) -> bool {
-        response
-            .fields
-            .values(KnownField::Upgrade)
-            .next()
-            .is_some_and(|chosen| {
-                list_elements(self.fields.values(KnownField::Upgrade)).any(|offer| offer.eq_ignore_ascii_case(chosen))
-            })
+        let Some(chosen) = response.fields.values(KnownField::Upgrade).next() else {
+            return false;
+        };
+        list_elements(self.fields.values(KnownField::Upgrade)).any(|offer| offer.eq_ignore_ascii_case(chosen))
     }
 }
 
@@ -193,18 +190,19 @@ pub(crate) struct ResponseHead {
 impl ResponseHead {
     /// Returns true if the response has no body, but some servers would send one by mistake.
     pub(crate) fn may_precede_stray_body(&self, request: &RequestHead) -> bool {
-        // The head for the client may lack these fields, but the node has sent them.
-        let announces_body = || {
-            self.fields
-                .values(KnownField::ContentLength)
-                .any(|length| length != b"0")
-                || self.fields.values(KnownField::TransferEncoding).next().is_some()
-        };
-        self.length == Length::None
-            && match self.status {
-                204 | 304 => announces_body(),
-                _ => request.method == Method::Head && self.declared_length != Some(0),
+        if self.length != Length::None {
+            return false;
+        }
+
+        match self.status {
+            204 | 304 => {
+                // The head for the client may lack these fields, but the node has sent them.
+                let mut lengths = self.fields.values(KnownField::ContentLength);
+                lengths.any(|length| length != b"0")
+                    || self.fields.values(KnownField::TransferEncoding).next().is_some()
             }
+            _ => request.method == Method::Head && self.declared_length != Some(0),
+        }
     }
 
     /// Clears the buffers of the response head, and frees memory that only a large response needed.

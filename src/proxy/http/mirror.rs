@@ -27,10 +27,12 @@ struct MirrorPermit(Rc<Worker>);
 impl MirrorPermit {
     fn try_acquire(worker: &Rc<Worker>) -> Option<Self> {
         let count = worker.mirrors.get();
-        (count < MIRRORS_MAX).then(|| {
-            worker.mirrors.set(count + 1);
-            Self(Rc::clone(worker))
-        })
+        if count >= MIRRORS_MAX {
+            return None;
+        }
+
+        worker.mirrors.set(count + 1);
+        Some(Self(Rc::clone(worker)))
     }
 }
 
@@ -46,6 +48,7 @@ pub(super) fn send_copies(context: &ConnectionContext<'_>, exchange: &mut Exchan
     if !exchange.routed.is_mirrored || !exchange.routed.is_forwarded {
         return;
     }
+
     add_trace_context_for_copies(exchange);
     let body = match exchange.request.length {
         Length::None => Vec::new(),
@@ -58,13 +61,10 @@ pub(super) fn send_copies(context: &ConnectionContext<'_>, exchange: &mut Exchan
     if exchange.request.upgrade {
         return;
     }
+
     let exchange = &*exchange;
-    for mirror in exchange
-        .routed
-        .decision
-        .routes()
-        .filter_map(|route| route.then.mirror.as_ref())
-    {
+    for route in exchange.routed.decision.routes() {
+        let Some(mirror) = &route.then.mirror else { continue };
         if try_start_copy(context, exchange, mirror, &body).is_none() {
             increment(&context.listener.failures.mirrors_dropped);
         }
@@ -76,21 +76,20 @@ fn try_start_copy(context: &ConnectionContext<'_>, exchange: &Exchange, mirror: 
     let ConnectionContext { worker, listener, .. } = *context;
     let Exchange { request, routed, .. } = exchange;
     let permit = MirrorPermit::try_acquire(worker)?;
+
     let target = UpstreamTarget::new(&mirror.pool);
     let inputs = PickInputs::from_request(context, exchange, &target);
     let picked = pick_now(worker, &inputs.pick_request(&target), &AttemptedNodes::default()).ok()?;
+
     let edits = routed.request_edits(listener, request);
-    let message = Subrequest::new(
-        context,
-        (request, body, routed.client),
-        &picked,
-        (routed.target_for_node(request), edits.as_ref()),
-    );
+    let path = routed.target_for_node(request);
+    let message = Subrequest::new(context, request, body, routed.client, &picked, path, edits.as_ref());
+
     let listener = Arc::clone(listener);
     increment(&listener.counts.mirrors_total);
     spawn_local(async move {
         let worker = &permit.0;
-        let ask = async |fresh_only| {
+        let send_copy = async |fresh_only| {
             let until = sys::now() + picked.pool().pool.response_timeout;
             subrequest::send(
                 worker,
@@ -98,13 +97,15 @@ fn try_start_copy(context: &ConnectionContext<'_>, exchange: &Exchange, mirror: 
                 &message,
                 fresh_only,
                 None,
-                (BodyHandling::Nothing, until),
+                BodyHandling::Nothing,
+                until,
             )
             .await
         };
-        let Err(failure) = ask(false).await else { return };
-        let again = failure.permitted_retry(&message.request.method, true);
-        if again != RetryTarget::SameNode || ask(true).await.is_err() {
+
+        let Err(failure) = send_copy(false).await else { return };
+        let retry = failure.permitted_retry(&message.request.method, true);
+        if retry != RetryTarget::SameNode || send_copy(true).await.is_err() {
             increment(&listener.failures.mirrors_failed);
         }
     });

@@ -47,33 +47,36 @@ impl RequestOrigin {
         if !self.trusted {
             return (client, self.scheme());
         }
-        let has_common = fields.values(KnownField::XForwardedFor).next().is_some();
-        let chain = if has_common {
+
+        let has_x_forwarded_for = fields.values(KnownField::XForwardedFor).next().is_some();
+        let chain = if has_x_forwarded_for {
             KnownField::XForwardedFor
         } else {
             KnownField::Forwarded
         };
         let mut depth = 0;
         for link in links_from_end(fields, chain) {
-            // The chain cannot be followed beyond a hidden address (`unknown`, `_hidden`).
-            let ip = parse_ip(if has_common {
+            let address = if has_x_forwarded_for {
                 link
             } else {
                 forwarded_parameter(link, b"for=").unwrap_or_default()
-            });
-            let Some(ip) = ip else { break };
+            };
+            // The chain cannot be followed beyond a hidden address (`unknown`, `_hidden`).
+            let Some(ip) = parse_ip(address) else { break };
             client = ip;
             depth += 1;
             if !is_trusted_proxy(ip, proxies) {
                 break;
             }
         }
+
         // Most proxies send only the scheme of the first link.
         let link_of_client = |known| links_from_end(fields, known).take(depth.max(1)).last();
-        let scheme = link_of_client(KnownField::XForwardedProto).or_else(|| {
-            let link = link_of_client(KnownField::Forwarded).filter(|_| !has_common)?;
-            forwarded_parameter(link, b"proto=")
-        });
+        let scheme = match link_of_client(KnownField::XForwardedProto) {
+            Some(scheme) => Some(scheme),
+            None if has_x_forwarded_for => None,
+            None => link_of_client(KnownField::Forwarded).and_then(|link| forwarded_parameter(link, b"proto=")),
+        };
         (client, scheme.and_then(parse_scheme).unwrap_or(self.scheme()))
     }
 }

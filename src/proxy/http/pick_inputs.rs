@@ -7,6 +7,7 @@ use evenkeel_core::view::{Affinity, PickContext, PickRequest, PickedNode};
 
 use super::client_connection::ConnectionContext;
 use super::exchange::Exchange;
+use super::routing::RoutingContext;
 use crate::listener_counters::increment;
 use crate::sticky::{self, SessionCookie};
 use crate::upstream_target::UpstreamTarget;
@@ -38,21 +39,28 @@ impl PickInputs {
             request, routed, began, ..
         } = exchange;
         let client = routed.client;
-        let without_pool = || Self {
-            ask: PickContext::of(client, *began),
-            region: None,
-            cookie: None,
-        };
+
         worker.with_view(|view| {
             let Some(pool) = view.pool(&target.pool) else {
-                return without_pool();
+                return Self {
+                    ask: PickContext::of(client, *began),
+                    region: None,
+                    cookie: None,
+                };
             };
-            let of = (*settings, *origin, &worker.shared.geo);
+
             let region = if pool.has_regions() {
-                routed.region(view, of, request).cloned()
+                let routing = RoutingContext {
+                    view,
+                    settings,
+                    origin: *origin,
+                    geo: &worker.shared.geo,
+                };
+                routed.region(routing, request).cloned()
             } else {
                 None
             };
+
             let hash = sticky::strategy_hash(request, &pool.pool);
             let (stick, cookie) = if pool.pool.sticky.is_some() {
                 let keys = worker.shared.cookie_keys.load();
@@ -61,6 +69,7 @@ impl PickInputs {
             } else {
                 (Affinity::Free, None)
             };
+
             Self {
                 ask: PickContext {
                     hash,
@@ -81,11 +90,11 @@ impl PickInputs {
     pub(super) fn count_kept_or_moved_session(&self, picked: &PickedNode) {
         if let Affinity::Node(home) = self.ask.stick {
             let live = &picked.pool().live;
-            increment(if picked.node().key == home {
-                &live.sessions_kept
+            if picked.node().key == home {
+                increment(&live.sessions_kept);
             } else {
-                &live.sessions_moved
-            });
+                increment(&live.sessions_moved);
+            }
         }
     }
 
@@ -98,8 +107,11 @@ impl PickInputs {
         if matches!(self.ask.stick, Affinity::Key(_)) {
             return None;
         }
-        let now = (sys::wall_now_ms() / 1_000, is_secure);
+
+        let now_s = sys::wall_now_ms() / 1_000;
         let keys = worker.shared.cookie_keys.load();
-        worker.with_view(|view| sticky::new_session_cookie(pool, picked.node(), self.cookie.as_ref(), view, &keys, now))
+        let cookie = self.cookie.as_ref();
+        worker
+            .with_view(|view| sticky::new_session_cookie(pool, picked.node(), cookie, view, &keys, (now_s, is_secure)))
     }
 }

@@ -20,13 +20,18 @@ pub(super) fn apply_limits(limiter: &Arc<Limiter>, exchange: &mut Exchange) -> R
         timeline,
         ..
     } = exchange;
+
     let field = |name: &FieldName| single_value(&request.fields, name);
-    let permits = request_limits::try_limits(limiter, &routed.decision, routed.client, field, *began);
-    routed.permits = permits.map_err(|rejection| {
-        timeline.refused_by = Some(rejection.route.clone());
-        StatusReply::for_limit(rejection.count())
-    })?;
-    Ok(())
+    match request_limits::try_limits(limiter, &routed.decision, routed.client, field, *began) {
+        Ok(permits) => {
+            routed.permits = permits;
+            Ok(())
+        }
+        Err(rejection) => {
+            timeline.refused_by = Some(rejection.route.clone());
+            Err(StatusReply::for_limit(rejection.count()))
+        }
+    }
 }
 
 /// Returns the value of a header field that occurs once and is not empty. If a field occurs twice, the node may use the

@@ -47,6 +47,7 @@ pub(super) async fn send_reply(connection: &mut ClientConnection<'_>, mut reply:
     if exchange.request.client_version.is_http2() && exchange.request.upgrade {
         reply = replace_false_websocket(exchange, reply);
     }
+
     loop {
         let exchange = &mut connection.exchange;
         let local = match reply {
@@ -68,14 +69,14 @@ pub(super) async fn send_reply(connection: &mut ClientConnection<'_>, mut reply:
             }
             Reply::ClientGone => None,
         };
+
         if let Some(LocalReply::Status(reply)) = &local {
             log_failure(&connection.context, *reply, exchange.timeline.failed.last());
         }
-        if let Some(local) = exchange
-            .grpc
-            .and_then(|call| call.reply_after_deadline(sys::now()))
-            .or(local)
-        {
+
+        // A gRPC call whose deadline has passed looks as if its client had disconnected, but it still gets a status.
+        let deadline_reply = exchange.grpc.and_then(|call| call.reply_after_deadline(sys::now()));
+        if let Some(local) = deadline_reply.or(local) {
             let id = failure_record::record_local_reply(&connection.context, exchange, &local);
             let local = if exchange.grpc.is_some() {
                 grpc::convert_reply(local)
@@ -84,6 +85,7 @@ pub(super) async fn send_reply(connection: &mut ClientConnection<'_>, mut reply:
             };
             return Box::pin(send_local_reply(connection, &local, id)).await;
         }
+
         if exchange.download.progress() == 0 {
             exchange.record(|note| note.status = None);
             failure_record::record_disconnect(&connection.context, exchange);
@@ -105,6 +107,7 @@ fn replace_false_websocket(exchange: &mut Exchange, reply: Reply) -> Reply {
     if status >= 300 {
         return reply;
     }
+
     if let Reply::Node(upstream) = &reply {
         exchange.record_discarded_response(&upstream.picked);
     }
@@ -131,10 +134,18 @@ async fn send_local_reply(
         exchange,
         ..
     } = connection;
-    let (worker, listener, settings) = (context.worker, context.listener, context.settings);
+    let ConnectionContext {
+        worker,
+        listener,
+        settings,
+        ..
+    } = *context;
     let may_persist = exchange.request.persistent && context.keeps_connection();
-    let unread = short_unread_body(exchange).filter(|_| may_persist);
-    if let (LocalReply::Grpc(status, reason), Some(call)) = (reply, &mut exchange.grpc) {
+    let unread = if may_persist { short_unread_body(exchange) } else { None };
+
+    if let LocalReply::Grpc(status, reason) = reply
+        && let Some(call) = &mut exchange.grpc
+    {
         call.status = Some(*status);
         // The response of the node has begun, so the status follows it.
         if exchange.download.bytes_written() > 0 {
@@ -147,22 +158,27 @@ async fn send_local_reply(
             };
         }
     }
+
     increment(&listener.counts.answers_own);
     let message = worker.with_date(sys::now(), |date| {
         let edits = exchange.routed.local_reply_edits(listener, &exchange.request, settings);
         reply.encode(
             &exchange.request,
             unread.is_some(),
-            (&settings.error_pages, id.as_deref()),
-            (date, edits.as_ref()),
+            &settings.error_pages,
+            id.as_deref(),
+            date,
+            edits.as_ref(),
         )
     });
+
     let is_sent = message.send(&mut client.io).await;
     exchange.record(|note| note.record_local_reply(reply.status(), reply.reason(), message.body_length()));
     if !is_sent {
         exchange.record(|note| note.end = ExchangeEnd::ClientGone);
         return ConnectionAction::Abort;
     }
+
     let Some(decoder) = unread else {
         return ConnectionAction::Close;
     };
@@ -202,6 +218,7 @@ async fn switch_protocols(connection: &mut ClientConnection<'_>, upstream: Upstr
     let edits = routed.response_edits(connection.context.listener, request);
     let head = |out: &mut Vec<u8>| forward::write_upgrade_head(request, response, edits.as_ref(), out);
     let message = EncodedMessage::new(head, &[], Encoder::Plain);
+
     count_response(response.status, &upstream.picked);
     connection.exchange.record(|note| note.record_response(101));
     if !message.send_without_end(&mut connection.client.io).await {
@@ -215,6 +232,7 @@ fn log_failure(context: &ConnectionContext<'_>, reply: StatusReply, failed_at: O
     if !reply.is_failure() {
         return;
     }
+
     let StatusReply { status, reason, .. } = reply;
     let due = context
         .worker
@@ -224,11 +242,12 @@ fn log_failure(context: &ConnectionContext<'_>, reply: StatusReply, failed_at: O
         .or_default()
         .count_and_take_if_due(sys::now());
     if let Some(times) = due {
+        let result = failed_at.map(|attempt| &attempt.result);
         tracing::warn!(
             listener = %context.listener.settings().name,
-            pool = failed_at.map(|at| tracing::field::display(&at.pool)),
-            node = failed_at.and_then(|at| at.node.as_ref()).map(tracing::field::display),
-            error = failed_at.map(|at| &at.result).filter(|result| *result != reason).map(tracing::field::display),
+            pool = failed_at.map(|attempt| tracing::field::display(&attempt.pool)),
+            node = failed_at.and_then(|attempt| attempt.node.as_ref()).map(tracing::field::display),
+            error = result.filter(|result| *result != reason).map(tracing::field::display),
             times,
             "A request failed with {status}: {reason}. See docs/manual/messages.md."
         );

@@ -25,6 +25,7 @@ pub(super) fn start_response(
         download,
         ..
     } = exchange;
+
     let plan = ResponsePlan::new(request, response, may_persist);
     let edits = routed.response_edits(context.listener, request);
     download.restart(decoder, plan.encoder, |out| {
@@ -32,7 +33,9 @@ pub(super) fn start_response(
             forward::write_response_head(request, response, plan, date, edits.as_ref(), out);
         });
     });
-    codec.into_iter().for_each(|codec| download.enable_compression(codec));
+    if let Some(codec) = codec {
+        download.enable_compression(codec);
+    }
     plan
 }
 
@@ -52,22 +55,23 @@ fn apply_response_settings(context: &ConnectionContext<'_>, exchange: &mut Excha
         grpc,
         ..
     } = exchange;
+
     let is_over_tls = routed.scheme(listener).is_secure();
     for (name, value) in routed.security_headers(settings).fields(is_over_tls) {
         if response.fields.first_value(name.as_bytes()).is_none() {
             response.fields.push(name.as_bytes(), value.as_bytes());
         }
     }
+
     // gRPC has its own compression.
-    let compression = settings.compression.as_ref().filter(|_| grpc.is_none())?;
-    let enabled = routed
-        .decision
-        .routes()
-        .filter_map(|route| route.then.compression)
-        .last();
-    if enabled == Some(false) {
-        None
-    } else {
-        compress::start_compression(compression, &worker.codecs, request, response)
+    if grpc.is_some() {
+        return None;
     }
+
+    let compression = settings.compression.as_ref()?;
+    let route_settings = routed.decision.routes().filter_map(|route| route.then.compression);
+    if route_settings.last() == Some(false) {
+        return None;
+    }
+    compress::start_compression(compression, &worker.codecs, request, response)
 }

@@ -7,7 +7,7 @@ use evenkeel_core::route::render;
 use super::client_connection::ConnectionContext;
 use super::exchange::Exchange;
 use super::message::RequestHead;
-use super::routing::RoutingResult;
+use super::routing::{RoutingContext, RoutingResult};
 use crate::listen::OpenListener;
 
 impl RoutingResult {
@@ -25,8 +25,15 @@ impl RoutingResult {
             for name in view.routes().identity_fields() {
                 request.fields.remove_field_and_variants(name.as_str().as_bytes());
             }
-            let of = (settings, origin, &worker.shared.geo);
-            Self::match_routes(view, listener, of, (request, claims), &mut worker.rng.borrow_mut())
+
+            let geo = &worker.shared.geo;
+            let routing = RoutingContext {
+                view,
+                settings,
+                origin,
+                geo,
+            };
+            Self::match_routes(routing, listener, request, claims, &mut worker.rng.borrow_mut())
         })
     }
 }
@@ -46,6 +53,7 @@ pub(super) fn redirect_location(redirect: &Redirect, listener: &OpenListener, ex
     if !redirect.can_build_location(&request.authority) {
         return None;
     }
+
     let mut location = Vec::with_capacity(128);
     if let Some(entry) = &routed.decision.end {
         render(

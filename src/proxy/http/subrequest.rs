@@ -42,21 +42,20 @@ impl Subrequest {
     /// Creates a request for the picked node, with this target and these changes to its fields.
     pub(super) fn new(
         context: &ConnectionContext<'_>,
-        (request, body, client): (&RequestHead, &[u8], IpAddr),
+        request: &RequestHead,
+        body: &[u8],
+        client: IpAddr,
         picked: &PickedNode,
-        target: (&[u8], Option<&FieldEdits<'_>>),
+        target: &[u8],
+        edits: Option<&FieldEdits<'_>>,
     ) -> Self {
         let node_version = request.version_for_pool(&picked.pool().pool);
         let head = |out: &mut Vec<u8>| {
-            forward::write_head_for_node(
-                context,
-                request,
-                picked,
-                target,
-                HeadWriter::with_version(node_version, out),
-            );
+            let writer = HeadWriter::with_version(node_version, out);
+            forward::write_head_for_node(context, request, picked, target, edits, writer);
         };
         let encoded = EncodedMessage::new(head, body, Encoder::with_version(request.length, node_version));
+
         let request = RequestHead {
             method: request.method.clone(),
             ..RequestHead::default()
@@ -97,7 +96,8 @@ pub(super) async fn send(
     message: &Subrequest,
     fresh_only: bool,
     alternatives: Option<(&PickRequest<'_>, &Attempts)>,
-    (body_handling, until): (BodyHandling, Instant),
+    body_handling: BodyHandling,
+    until: Instant,
 ) -> Result<SubrequestResponse, AttemptError> {
     let live = &picked.node().live;
     let method = &message.request.method;
@@ -119,31 +119,26 @@ pub(super) async fn send(
         }
         Err(_) => return Err(AttemptError::Connect),
     };
+
     picked.count_request();
     let began = sys::now();
-    let answered = timeout_at(
-        until.into(),
-        exchange(worker, picked, &mut connection, message, body_handling),
-    )
-    .await;
+    let exchanging = exchange(worker, picked, &mut connection, message, body_handling);
+    let answered = timeout_at(until.into(), exchanging).await;
     let now = sys::now();
     let UpstreamConnection {
         has_received,
         idle_time,
         ..
     } = connection;
+
     let failure = match answered {
         Ok(Ok((response, is_whole))) => {
             live.record_response_time(response.head.status, now.saturating_duration_since(began));
             live.note_response(began, now);
             count_response(response.head.status, picked);
             if is_whole && response.head.persistent {
-                connection.keep(
-                    worker,
-                    picked,
-                    now,
-                    response.head.may_precede_stray_body(&message.request),
-                );
+                let may_receive_more = response.head.may_precede_stray_body(&message.request);
+                connection.keep(worker, picked, now, may_receive_more);
             }
             return Ok(response);
         }
@@ -161,6 +156,7 @@ pub(super) async fn send(
             AttemptError::Timeout
         }
     };
+
     if failure.is_node_failure(&message.request.method, true, idle_time) {
         increment(&live.counts.exchange_failures);
     }
@@ -180,9 +176,10 @@ async fn exchange(
 ) -> Result<(SubrequestResponse, bool), AttemptError> {
     // If this fails, reading the response tells why.
     let is_sent = message.encoded.send(&mut connection.stream.io).await;
+
     let SubrequestResponse { mut head, mut body } = SubrequestResponse::default();
     for interim_count in 0.. {
-        poll_fn(|cx| connection.poll_head(cx, (picked, &worker.buffers), &message.request, &mut head)).await?;
+        poll_fn(|cx| connection.poll_head(cx, picked, &worker.buffers, &message.request, &mut head)).await?;
         match head.status {
             // The request did not ask for a change of protocol.
             101 => return Err(reject_response(picked, ProtocolError::UnexpectedUpgrade)),
@@ -191,6 +188,7 @@ async fn exchange(
             _ => return Err(reject_response(picked, ProtocolError::TooManyInterimResponses)),
         }
     }
+
     let mut decoder = connection.body_decoder(picked, &head, false);
     let take = |data: &[u8]| match body_handling {
         BodyHandling::Bytes(max) if body.len() + data.len() > max => {
@@ -211,6 +209,7 @@ async fn exchange(
             Err(error) => return Err(reject_response(picked, error)),
         },
     };
+
     if let Some(error) = connection.tolerated_error().or(decoder.tolerated_error()) {
         log_tolerated_response(picked, error);
         head.persistent = false;

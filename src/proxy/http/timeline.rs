@@ -43,12 +43,11 @@ impl Timeline {
 
     /// Notes the times at which the connection was ready, the request was sent, and the node responded or failed.
     pub(super) fn record_times(&mut self, times: [Instant; 3]) {
-        self.current
-            .get_or_insert(AttemptTimes {
-                began: times[0],
-                later: None,
-            })
-            .later = Some(times);
+        let attempt = self.current.get_or_insert(AttemptTimes {
+            began: times[0],
+            later: None,
+        });
+        attempt.later = Some(times);
     }
 
     /// Returns the time from `began` until the node responded, without the upload, whose speed is that of the client.
@@ -67,6 +66,7 @@ impl Timeline {
             later: None,
         });
         let [connected, sent, ended] = later.unwrap_or([now; 3]);
+
         NodeAttempt {
             pool: picked.pool().pool.name.clone(),
             node: Some(picked.node().node.id.clone()),
@@ -85,11 +85,10 @@ impl Timeline {
 
     /// Notes that a pool had no node for the request.
     pub(super) fn record_no_node(&mut self, pool: &PoolName, result: &str) {
-        let (pool, result) = (pool.clone(), result.to_owned());
         self.add_failed(NodeAttempt {
-            pool,
+            pool: pool.clone(),
             node: None,
-            result,
+            result: result.to_owned(),
             connect_ms: 0.0,
             send_ms: 0.0,
             wait_ms: 0.0,

@@ -43,15 +43,17 @@ pub(super) async fn relay_tunnel(
     } = connection.context;
     increment(&listener.counts.upgrades_total);
     let _open = UpgradeGuard::new(&listener.counts.upgrades_open);
+
     let relayed = RelayedBytes::new(listener);
     let count_up = |bytes| relayed.count_from_client(&picked.node().live, bytes);
     let count_down = |bytes| relayed.count_to_client(&picked.node().live, bytes);
-    let over = || worker.take_closing_reason(&picked.node().live, None);
+    let closing_reason = || worker.take_closing_reason(&picked.node().live, None);
     let limits = RelayLimits {
         idle: settings.tunnel_idle_timeout,
-        over: &over,
+        over: &closing_reason,
         withholds: None,
     };
+
     let guard = AccessLogGuard::new(&mut connection);
     let ClientConnection { client, timer, .. } = &mut *guard.0;
     let ended = relay(
@@ -64,6 +66,7 @@ pub(super) async fn relay_tunnel(
         &count_down,
     )
     .await;
+
     match ended {
         RelayEnd::Idle => increment(&listener.failures.timeouts_tunnel_idle),
         RelayEnd::Drained => count_closed_by_drain(listener, &picked.node().live),
@@ -71,10 +74,12 @@ pub(super) async fn relay_tunnel(
         // The others only occur on listeners with a role, which do not use HTTP.
         RelayEnd::Closed | RelayEnd::Broken | RelayEnd::Demoted | RelayEnd::Behind | RelayEnd::Withheld => {}
     }
+
     let ClientConnection { context, exchange, .. } = &mut *guard.0;
     exchange.record(|note| {
-        (note.bytes_in, note.bytes_out, note.end) =
-            (relayed.bytes_from_client(), relayed.bytes_to_client(), ended.into());
+        note.bytes_in = relayed.bytes_from_client();
+        note.bytes_out = relayed.bytes_to_client();
+        note.end = ended.into();
     });
     record_request(context, exchange);
 }

@@ -27,26 +27,23 @@ pub(super) fn prepare_upload(context: &ConnectionContext<'_>, exchange: &mut Exc
     } = exchange;
     let node_version = upstream.connection.stream.io.http_version();
     let edits = routed.request_edits(context.listener, request);
-    let target = (routed.target_for_node(request), edits.as_ref());
+    let target = routed.target_for_node(request);
+
     let (replay_copy, decoder) = match std::mem::replace(replay, Replay::Lost) {
         Replay::Whole | Replay::Lost => (None, Decoder::for_request(request, routed.max_body)),
         Replay::Kept(replay_copy, decoder) => (Some(replay_copy), decoder),
     };
     upload.restart(decoder, Encoder::with_version(request.length, node_version), |out| {
-        forward::write_head_for_node(
-            context,
-            request,
-            &upstream.picked,
-            target,
-            HeadWriter::with_version(node_version, out),
-        );
+        let writer = HeadWriter::with_version(node_version, out);
+        forward::write_head_for_node(context, request, &upstream.picked, target, edits.as_ref(), writer);
     });
     if edits.is_some() || routed.requires_authorization || routed.has_logins {
         upload.drop_trailers();
     }
+
     // A node may refuse any request over HTTP/2 without processing it, and a peer in between the connection.
-    let may_be_refused =
-        node_version.is_http2() || upstream.connection.setup.carrier.is_some() && request.has_short_body();
+    let is_carried = upstream.connection.setup.carrier.is_some();
+    let may_be_refused = node_version.is_http2() || (is_carried && request.has_short_body());
     let keeps_copy = routed.keeps_body_copy(request) || (may_be_refused && request.length != Length::None);
     match replay_copy {
         Some(body) => upload.continue_body(body, keeps_copy),
@@ -125,10 +122,10 @@ impl BodyDeadlines {
     /// while a slow client is tolerated.
     fn next_rate_check(&self, settings: &HttpSettings, upload: &Pump) -> Option<Instant> {
         let due = self.rate_deadline(settings, upload)?;
-        Some(
-            self.tolerated
-                .map_or(due, |tolerated| due.max(tolerated + LOOK_INTERVAL)),
-        )
+        match self.tolerated {
+            Some(tolerated) => Some(due.max(tolerated + LOOK_INTERVAL)),
+            None => Some(due),
+        }
     }
 
     /// Updates the deadlines of the request body after bytes have moved, or after the upload has begun to wait for the

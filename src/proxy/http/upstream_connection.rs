@@ -34,16 +34,12 @@ impl UpstreamConnection {
     /// Begins to use this connection to the picked node.
     pub(super) fn new(picked: &PickedNode, connection: NodeConnection, idle_time: Option<Duration>) -> Self {
         let NodeConnection { stream, setup } = connection;
-        let (stream, heads) = (
-            BufferedStream::new(stream),
-            ResponseReader::for_pool(&picked.pool().pool),
-        );
         Self {
-            stream,
+            stream: BufferedStream::new(stream),
             setup,
             idle_time,
             has_received: false,
-            heads,
+            heads: ResponseReader::for_pool(&picked.pool().pool),
         }
     }
 
@@ -51,23 +47,17 @@ impl UpstreamConnection {
     pub(super) fn poll_head(
         &mut self,
         cx: &mut Context<'_>,
-        (picked, buffers): (&PickedNode, &BufferPool),
+        picked: &PickedNode,
+        buffers: &BufferPool,
         request: &RequestHead,
         response: &mut ResponseHead,
     ) -> Poll<Result<(), AttemptError>> {
         if let Stream::Http2(stream) = &mut self.stream.io {
             let polled = ready!(stream.poll_response(cx, request, response));
             self.has_received |= polled.is_ok();
-            return Poll::Ready(polled.map_err(|error| match error {
-                StreamError::Unprocessed if !self.has_received => AttemptError::Unprocessed,
-                StreamError::Unprocessed | StreamError::Reset => {
-                    log_rejected_response(picked, ProtocolError::Reset);
-                    AttemptError::Broken
-                }
-                StreamError::Lost => self.report_loss(picked),
-                StreamError::Malformed(error) => reject_response(picked, error),
-            }));
+            return Poll::Ready(polled.map_err(|error| self.report_stream_error(picked, error)));
         }
+
         // One read then takes the head and the body of most responses, and one write passes them on.
         self.stream.input.resize_if_empty(BufferSize::Large, buffers);
         loop {
@@ -82,6 +72,19 @@ impl UpstreamConnection {
                 },
                 Err(error) => return Poll::Ready(Err(reject_response(picked, error))),
             }
+        }
+    }
+
+    /// Returns the failure that an error of the HTTP/2 stream is, before the head of a response was complete.
+    fn report_stream_error(&self, picked: &PickedNode, error: StreamError) -> AttemptError {
+        match error {
+            StreamError::Unprocessed if !self.has_received => AttemptError::Unprocessed,
+            StreamError::Unprocessed | StreamError::Reset => {
+                log_rejected_response(picked, ProtocolError::Reset);
+                AttemptError::Broken
+            }
+            StreamError::Lost => self.report_loss(picked),
+            StreamError::Malformed(error) => reject_response(picked, error),
         }
     }
 
@@ -111,12 +114,12 @@ impl UpstreamConnection {
 
     /// Returns the memory that this connection can fill with data of the node that nobody reads, in bytes.
     pub(super) fn input_capacity(&self) -> usize {
-        self.stream.input.capacity()
-            + if self.stream.io.is_http2() {
-                H2_STREAM_WINDOW_BYTES as usize
-            } else {
-                0
-            }
+        let window = if self.stream.io.is_http2() {
+            H2_STREAM_WINDOW_BYTES as usize
+        } else {
+            0
+        };
+        self.stream.input.capacity() + window
     }
 
     /// Returns the first error that was tolerated in the heads of responses so far.

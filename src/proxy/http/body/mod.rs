@@ -143,6 +143,7 @@ pub(crate) fn add_trailer(name: &[u8], value: &[u8], trailers: &mut Fields) -> R
         b"cookie",
         b"set-cookie",
     ];
+
     match KnownField::from_name(name) {
         KnownField::ContentLength | KnownField::Host | KnownField::TransferEncoding => {
             return Err(ProtocolError::Trailer);

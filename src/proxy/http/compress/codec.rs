@@ -45,7 +45,7 @@ pub(crate) struct Codec {
     inner: CodecInner,
     /// True if the compressor holds input that is not in its output yet.
     holds: bool,
-    _place: CodecPermit,
+    _permit: CodecPermit,
 }
 
 enum CodecInner {
@@ -66,7 +66,7 @@ impl std::fmt::Debug for Codec {
 
 impl Codec {
     /// Creates a compressor. `level` is from 1 to 9.
-    pub(crate) fn new(algorithm: CompressionAlgorithm, level: u8, place: CodecPermit) -> Self {
+    pub(crate) fn new(algorithm: CompressionAlgorithm, level: u8, permit: CodecPermit) -> Self {
         let inner = match algorithm {
             CompressionAlgorithm::Gzip => CodecInner::Gzip(flate2::write::GzEncoder::new(
                 Vec::new(),
@@ -78,10 +78,11 @@ impl Codec {
             }
             CompressionAlgorithm::Zstd => new_zstd_encoder(level).map_or(CodecInner::Ended, CodecInner::Zstd),
         };
+
         Self {
             inner,
             holds: false,
-            _place: place,
+            _permit: permit,
         }
     }
 
@@ -130,13 +131,13 @@ impl Codec {
     }
 
     fn append_output(&mut self, out: &mut Vec<u8>) {
-        let made = match &mut self.inner {
+        let output = match &mut self.inner {
             CodecInner::Gzip(encoder) => encoder.get_mut(),
             CodecInner::Brotli(encoder) => encoder.get_mut(),
             CodecInner::Zstd(encoder) => encoder.get_mut(),
             CodecInner::Ended => return,
         };
-        out.append(made);
+        out.append(output);
     }
 }
 

@@ -120,11 +120,11 @@ impl FromStr for MediaPattern {
 
     fn from_str(text: &str) -> Result<Self, MediaPatternError> {
         let (kind, sub) = text.split_once('/').ok_or(MediaPatternError)?;
-        let is_one = fields::is_token(kind.as_bytes())
+        let is_valid = fields::is_token(kind.as_bytes())
             && fields::is_token(sub.as_bytes())
             && !kind.contains('*')
             && sub.matches('*').count() <= 1;
-        if is_one {
+        if is_valid {
             Ok(Self(text.to_ascii_lowercase()))
         } else {
             Err(MediaPatternError)
@@ -184,6 +184,7 @@ pub(super) fn start_compression(
         }
         return None;
     }
+
     let algorithm = match decide_compression(settings, request, response) {
         CompressionDecision::AsItIs => return None,
         CompressionDecision::NotForThis => {
@@ -193,39 +194,48 @@ pub(super) fn start_compression(
         CompressionDecision::By(algorithm) => algorithm,
     };
     add_vary(&mut response.fields);
-    let place = codecs.try_acquire(COMPRESSIONS_PER_WORKER_MAX)?;
+
+    let permit = codecs.try_acquire(COMPRESSIONS_PER_WORKER_MAX)?;
     set_encoding_fields(algorithm, response);
+
     // The response to HEAD has the same fields as the one to GET, but no body to compress.
-    (request.method != Method::Head).then(|| Codec::new(algorithm, settings.level, place))
+    if request.method == Method::Head {
+        return None;
+    }
+    Some(Codec::new(algorithm, settings.level, permit))
 }
 
 fn decide_compression(settings: &Compression, request: &RequestHead, response: &ResponseHead) -> CompressionDecision {
-    let (request_fields, fields) = (&request.fields, &response.fields);
+    let request_fields = &request.fields;
+    let fields = &response.fields;
+
     let has = |name: &str| fields.first_value(name.as_bytes()).is_some();
     let is_partial = matches!(response.status, 204 | 205 | 206 | 304) || has("content-range");
     // A digest of the original bytes would be wrong for the compressed ones.
-    let is_measured = ["content-digest", "repr-digest", "digest", "content-md5"]
+    let has_digest = ["content-digest", "repr-digest", "digest", "content-md5"]
         .into_iter()
         .any(has);
     if request.is_http10
         || is_partial
-        || is_measured
+        || has_digest
         || is_encoded(fields)
         || forbids_transform(request_fields)
         || forbids_transform(fields)
     {
         return CompressionDecision::AsItIs;
     }
+
     let length = match response.length {
         Length::Counted(length) => Some(length),
         Length::None => response.declared_length,
         Length::Chunked | Length::UntilClose => None,
     };
-    if length.is_some_and(|length| length < settings.size_min_bytes)
-        || (response.length == Length::None && request.method != Method::Head)
-    {
+    let is_small = length.is_some_and(|length| length < settings.size_min_bytes);
+    let has_no_body = response.length == Length::None && request.method != Method::Head;
+    if is_small || has_no_body {
         return CompressionDecision::AsItIs;
     }
+
     let Some(content_type) = fields.first_value(b"content-type") else {
         return CompressionDecision::AsItIs;
     };
@@ -266,13 +276,14 @@ fn revalidates_compressed_response(settings: &Compression, request: &RequestHead
     {
         return false;
     }
+
     let Some(tag) = fields.first_value(b"etag").filter(|tag| tag.starts_with(b"\"")) else {
         return true;
     };
     let mut has_strong = false;
     for value in field_values(request_fields, b"if-none-match") {
-        for at in memchr::memmem::find_iter(value, tag) {
-            if value[..at].ends_with(b"W/") {
+        for start in memchr::memmem::find_iter(value, tag) {
+            if value[..start].ends_with(b"W/") {
                 return true;
             }
             has_strong = true;
@@ -330,6 +341,7 @@ fn set_encoding_fields(algorithm: CompressionAlgorithm, response: &mut ResponseH
         declared_length,
         ..
     } = response;
+
     weaken_validators(fields);
     fields.drop_field(b"content-encoding");
     fields.push(b"Content-Encoding", algorithm.name().as_bytes());
@@ -355,33 +367,40 @@ fn choose_algorithm<'a>(
     order: &[CompressionAlgorithm],
 ) -> Option<CompressionAlgorithm> {
     let mut weights: [Option<u16>; CompressionAlgorithm::ALL.len()] = [None; CompressionAlgorithm::ALL.len()];
-    let (mut plain, mut default) = (None, None);
+    let mut identity_weight = None;
+    let mut wildcard_weight = None;
+
     for item in fields::list_elements(values) {
         let mut parts = item.split(|&byte| byte == b';').map(<[u8]>::trim_ascii);
         let name = parts.next().unwrap_or_default();
         // Malformed elements are ignored.
         let Some(weight) = parse_weight(parts) else { continue };
+
         if name == b"*" {
-            default = Some(weight);
+            wildcard_weight = Some(weight);
         } else if name.eq_ignore_ascii_case(b"identity") {
-            plain = Some(weight);
-        } else if let Some(at) = CompressionAlgorithm::ALL
+            identity_weight = Some(weight);
+        } else if let Some(index) = CompressionAlgorithm::ALL
             .iter()
             .position(|algorithm| matches_coding_name(*algorithm, name))
         {
-            weights[at] = Some(weight);
+            weights[index] = Some(weight);
         }
     }
-    let weight_of = |algorithm: CompressionAlgorithm| weights[algorithm as usize].or(default).unwrap_or(0);
-    let most = order
+
+    let weight_of = |algorithm: CompressionAlgorithm| weights[algorithm as usize].or(wildcard_weight).unwrap_or(0);
+    let best_weight = order
         .iter()
         .map(|&algorithm| weight_of(algorithm))
         .max()
         .filter(|&weight| weight > 0)?;
-    if plain.is_some_and(|plain| plain > most) {
+    if identity_weight.is_some_and(|weight| weight > best_weight) {
         return None;
     }
-    order.iter().copied().find(|&algorithm| weight_of(algorithm) == most)
+    order
+        .iter()
+        .copied()
+        .find(|&algorithm| weight_of(algorithm) == best_weight)
 }
 
 fn matches_coding_name(algorithm: CompressionAlgorithm, name: &[u8]) -> bool {
@@ -397,6 +416,7 @@ fn parse_weight<'a>(mut parameters: impl Iterator<Item = &'a [u8]>) -> Option<u1
     else {
         return Some(WHOLE);
     };
+
     let (whole, fraction) = match text {
         [whole] => (whole, &[][..]),
         [whole, b'.', fraction @ ..] => (whole, fraction),
@@ -405,7 +425,8 @@ fn parse_weight<'a>(mut parameters: impl Iterator<Item = &'a [u8]>) -> Option<u1
     if fraction.len() > 3 || !fraction.iter().all(u8::is_ascii_digit) {
         return None;
     }
-    let digit = |at: usize| fraction.get(at).map_or(0, |digit| u16::from(digit - b'0'));
+
+    let digit = |index: usize| fraction.get(index).map_or(0, |digit| u16::from(digit - b'0'));
     let thousandths = digit(0) * 100 + digit(1) * 10 + digit(2);
     match whole {
         b'0' => Some(thousandths),

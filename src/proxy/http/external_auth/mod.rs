@@ -46,10 +46,11 @@ pub(super) async fn authorize(connection: &mut ClientConnection<'_>) -> ControlF
         .filter(|entry| entry.route.then.check.is_some())
         .map(Arc::clone)
         .collect();
+
     for entry in routes {
         let Some(check) = &entry.route.then.check else { continue };
         let until = sys::now() + check.timeout;
-        let SubrequestResponse { head, body } = match send_with_retries(connection, &entry, check, until).await {
+        let response = match send_with_retries(connection, &entry, check, until).await {
             Some(Ok(response)) => response,
             Some(Err(failure)) => {
                 tracing::debug!(route = %entry.route.name, pool = %check.pool, ?failure, "An authorization failed.");
@@ -58,29 +59,37 @@ pub(super) async fn authorize(connection: &mut ClientConnection<'_>) -> ControlF
             }
             None => return Break(Reply::ClientGone),
         };
-        if head.status < 300 {
-            let Exchange { request, routed, .. } = &mut connection.exchange;
-            replace_fields(&mut request.fields, &check.copy, &head.fields);
-            copy_cookies(&head.fields, &mut routed.authorization_cookies);
-            continue;
+
+        if response.head.status >= 300 {
+            increment(&connection.context.listener.counts.requests_refused);
+            return Break(reply_for_rejection(response));
         }
-        increment(&connection.context.listener.counts.requests_refused);
-        let mut fields = Fields::default();
-        for field in head.fields.iter() {
-            let is_for_client = field.known == KnownField::ProxyAuthenticate || !field.known.is_hop_by_hop();
-            if is_for_client && !field.dropped && !WRITTEN_BY_PEER.contains(&field.known) {
-                fields.push(field.name, field.value);
-            }
-        }
-        let (status, reason) = (head.status, "rejected by the authorization server");
-        return Break(Reply::Local(LocalReply::Checked(AuthorizationResponse {
-            status,
-            fields,
-            body,
-            reason,
-        })));
+
+        let Exchange { request, routed, .. } = &mut connection.exchange;
+        replace_fields(&mut request.fields, &check.copy, &response.head.fields);
+        copy_cookies(&response.head.fields, &mut routed.authorization_cookies);
     }
     Continue(())
+}
+
+/// Converts the response with which an authorization server rejects a request to the reply for the client.
+fn reply_for_rejection(response: SubrequestResponse) -> Reply {
+    let SubrequestResponse { head, body } = response;
+
+    let mut fields = Fields::default();
+    for field in head.fields.iter() {
+        let is_for_client = field.known == KnownField::ProxyAuthenticate || !field.known.is_hop_by_hop();
+        if is_for_client && !field.dropped && !WRITTEN_BY_PEER.contains(&field.known) {
+            fields.push(field.name, field.value);
+        }
+    }
+
+    Reply::Local(LocalReply::Checked(AuthorizationResponse {
+        status: head.status,
+        fields,
+        body,
+        reason: "rejected by the authorization server",
+    }))
 }
 
 /// Replaces the named fields of the request by those of the response.
@@ -88,22 +97,20 @@ fn replace_fields(request: &mut Fields, names: &[FieldName], response: &Fields) 
     for name in names {
         let name = name.as_str().as_bytes();
         request.drop_field_and_variants(name);
-        for field in response
-            .iter()
-            .filter(|field| !field.dropped && field.name.eq_ignore_ascii_case(name))
-        {
-            request.push_own(field.name, field.value);
+        for field in response.iter() {
+            if !field.dropped && field.name.eq_ignore_ascii_case(name) {
+                request.push_own(field.name, field.value);
+            }
         }
     }
 }
 
 /// Copies the cookies that an authorization server sets for the client, such as a renewed login.
 fn copy_cookies(response: &Fields, out: &mut Vec<Vec<u8>>) {
-    for field in response
-        .iter()
-        .filter(|field| !field.dropped && field.name.eq_ignore_ascii_case(b"set-cookie"))
-    {
-        out.push(field.value.to_vec());
+    for field in response.iter() {
+        if !field.dropped && field.name.eq_ignore_ascii_case(b"set-cookie") {
+            out.push(field.value.to_vec());
+        }
     }
 }
 
@@ -118,42 +125,39 @@ async fn send_with_retries(
     let target = UpstreamTarget::new(&check.pool);
     let inputs = PickInputs::from_request(&connection.context, &connection.exchange, &target);
     let pick_request = inputs.pick_request(&target);
+
     let Exchange { request, routed, .. } = &connection.exchange;
     let protected = routed.protected_target(entry, request);
-    let request = build_request_head(
-        request,
-        protected,
-        &check.path,
-        (routed.client, routed.scheme(connection.context.listener)),
-    );
     let client_ip = routed.client;
+    let scheme = routed.scheme(connection.context.listener);
+    let request = build_request_head(request, protected, &check.path, client_ip, scheme);
+
     let ClientConnection {
         context, client, timer, ..
     } = connection;
     let ConnectionContext { worker, listener, .. } = &*context;
     let response = async {
         let mut attempts = Attempts::default();
-        let first = timeout_at(
-            until.into(),
-            pick_or_wait(worker, listener, &pick_request, attempts.nodes(), || false),
-        )
-        .await;
+        let picking = pick_or_wait(worker, listener, &pick_request, attempts.nodes(), || false);
+        let first = timeout_at(until.into(), picking).await;
         let Ok(Ok(mut picked)) = first else {
             return Err(AttemptError::Connect);
         };
+
         let mut fresh_only = false;
         loop {
-            let message = Subrequest::new(context, (&request, &[], client_ip), &picked, (&request.target, None));
+            let message = Subrequest::new(context, &request, &[], client_ip, &picked, &request.target, None);
             let now = sys::now();
             let attempt_until = now + attempts.attempt_timeout(&picked, until.saturating_duration_since(now));
-            let response_limits = (BodyHandling::Bytes(EXTERNAL_CHECK_ANSWER_BYTES_MAX), attempt_until);
+            let body = BodyHandling::Bytes(EXTERNAL_CHECK_ANSWER_BYTES_MAX);
             let alternatives = Some((&pick_request, &attempts));
-            let sent = subrequest::send(worker, &picked, &message, fresh_only, alternatives, response_limits).await;
+            let sent = subrequest::send(worker, &picked, &message, fresh_only, alternatives, body, attempt_until).await;
             let failure = match sent {
                 Ok(response) if response.head.status < 500 => return Ok(response),
                 Ok(response) => AttemptError::from_status(response.head.status),
                 Err(failure) => failure,
             };
+
             match failure.permitted_retry(&message.request.method, true) {
                 RetryTarget::SameNode => fresh_only = true,
                 RetryTarget::OtherNode => {
@@ -163,12 +167,14 @@ async fn send_with_retries(
                     if sys::now() >= until || timeout_at(until.into(), retry).await != Ok(true) {
                         return Err(failure);
                     }
+
                     let Ok(next) = pick_next_now(*worker, &pick_request, attempts.nodes()) else {
                         return Err(failure);
                     };
                     if attempts.decide_and_count_retry(&next, failure, &pick_request, sys::now()) == RetryDecision::No {
                         return Err(failure);
                     }
+
                     fresh_only = false;
                     picked = next;
                 }
@@ -176,6 +182,7 @@ async fn send_with_retries(
             }
         }
     };
+
     run_until_disconnect(client, timer, &worker.buffers, pin!(response)).await
 }
 

@@ -47,29 +47,13 @@ pub(super) fn build_request_head(
     request: &RequestHead,
     target: &[u8],
     path: &str,
-    (client, scheme): (IpAddr, Scheme),
+    client: IpAddr,
+    scheme: Scheme,
 ) -> RequestHead {
-    let mut fields = Fields::default();
-    for field in request.fields.iter() {
-        let is = |name: &[u8]| eq_ignore_case_and_separator(field.name, name);
-        let stays = match field.known {
-            KnownField::ContentLength | KnownField::Expect | KnownField::Te | KnownField::Upgrade => false,
-            // The host and the client that the routes have matched are sent instead, for the same reason as for
-            // `SET_HERE`.
-            KnownField::XForwardedHost | KnownField::XRealIp => false,
-            // Authelia takes a password in this field, so that `Authorization` stays free for the application.
-            KnownField::ProxyAuthorization => {
-                fields.push_own(field.name, field.value);
-                false
-            }
-            KnownField::Other | KnownField::XForwarded => !OF_THE_RESOURCE.into_iter().chain(SET_HERE).any(is),
-            _ => true,
-        };
-        if stays && !field.dropped {
-            fields.push(field.name, field.value);
-        }
-    }
-    let (method, target) = (request.method.as_bytes(), resolve_dot_segments(target));
+    let mut fields = copy_client_fields(request);
+
+    let method = request.method.as_bytes();
+    let target = resolve_dot_segments(target);
     fields.push_own(ORIGINAL_METHOD, method);
     fields.push_own(ORIGINAL_URI, &target);
     fields.push_own(FORWARDED_METHOD, method);
@@ -79,11 +63,10 @@ pub(super) fn build_request_head(
         // The target `*` stands for the whole server, whose URL has no path.
         let path_and_query: &[u8] = if target.starts_with(b"/") { &target } else { &[] };
         let scheme = scheme.as_str().as_bytes();
-        fields.push_own(
-            ORIGINAL_URL,
-            &[scheme, b"://", &request.authority[..], path_and_query].concat(),
-        );
+        let url = [scheme, b"://", &request.authority[..], path_and_query].concat();
+        fields.push_own(ORIGINAL_URL, &url);
     }
+
     RequestHead {
         method: Method::Get,
         target: path.as_bytes().to_vec(),
@@ -94,6 +77,31 @@ pub(super) fn build_request_head(
         persistent: true,
         ..RequestHead::default()
     }
+}
+
+/// Returns the fields of a request that the authorization server gets too.
+fn copy_client_fields(request: &RequestHead) -> Fields {
+    let mut fields = Fields::default();
+    for field in request.fields.iter() {
+        let has_name = |name: &[u8]| eq_ignore_case_and_separator(field.name, name);
+        let stays = match field.known {
+            KnownField::ContentLength | KnownField::Expect | KnownField::Te | KnownField::Upgrade => false,
+            // The host and the client that the routes have matched are sent instead, for the same reason as for
+            // `SET_HERE`.
+            KnownField::XForwardedHost | KnownField::XRealIp => false,
+            // Authelia takes a password in this field, so that `Authorization` stays free for the application.
+            KnownField::ProxyAuthorization => {
+                fields.push_own(field.name, field.value);
+                false
+            }
+            KnownField::Other | KnownField::XForwarded => !OF_THE_RESOURCE.into_iter().chain(SET_HERE).any(has_name),
+            _ => true,
+        };
+        if stays && !field.dropped {
+            fields.push(field.name, field.value);
+        }
+    }
+    fields
 }
 
 #[cfg(test)]
@@ -125,12 +133,8 @@ mod tests {
         }
         request.fields.push(b"X-Forwarded-Proto", b"https");
         request.fields.push(b"X-Real-IP", b"forged");
-        let head = build_request_head(
-            &request,
-            &request.target,
-            "/verify",
-            origin.find_client(&request.fields, &proxies),
-        );
+        let (client, scheme) = origin.find_client(&request.fields, &proxies);
+        let head = build_request_head(&request, &request.target, "/verify", client, scheme);
         let mut out = Vec::new();
         let mut writer = HeadWriter::with_version(HttpVersion::Http1, &mut out);
         write_client_fields(&head, origin, None, &mut writer);

@@ -66,23 +66,13 @@ impl ChunkedDecoder {
                         return Ok(DecodeStep::More { skip });
                     };
                     skip += self.checked_line_length(&line)?;
-                    let (size, is_padded) = parse_chunk_size(line.text)?;
-                    if is_padded {
-                        self.tolerate(ProtocolError::PaddedChunkSize, Tolerance::Unambiguous)?;
-                    }
-                    if let Some(allowed) = &mut self.allowed {
-                        *allowed = allowed.checked_sub(size).ok_or(ProtocolError::BodyTooLarge)?;
-                    }
-                    self.state = if size == 0 {
-                        ChunkState::Trailers
-                    } else {
-                        ChunkState::Data(size)
-                    };
+                    self.begin_chunk(line.text)?;
                 }
                 ChunkState::Data(left) => {
                     if rest.is_empty() {
                         return Ok(DecodeStep::More { skip });
                     }
+
                     let len = usize::try_from(left).unwrap_or(usize::MAX).min(rest.len());
                     let left = left - len as u64;
                     self.state = if left == 0 {
@@ -115,17 +105,41 @@ impl ChunkedDecoder {
                         self.state = ChunkState::Ended;
                         return Ok(DecodeStep::End { skip });
                     }
-                    self.trailer_fields += 1;
-                    if self.trailer_fields > HEAD_FIELDS_MAX {
-                        return Err(ProtocolError::TrailerTooLong);
-                    }
-                    self.trailer_bytes += line.text.len() + 2;
-                    let (name, value) = parse_trailer(line.text).ok_or(ProtocolError::Trailer)?;
-                    add_trailer(name, value, trailers)?;
+                    self.read_trailer(line.text, trailers)?;
                 }
                 ChunkState::Ended => return Ok(DecodeStep::End { skip }),
             }
         }
+    }
+
+    /// Handles the line with the size of a chunk.
+    fn begin_chunk(&mut self, line: &[u8]) -> Result<(), ProtocolError> {
+        let (size, is_padded) = parse_chunk_size(line)?;
+        if is_padded {
+            self.tolerate(ProtocolError::PaddedChunkSize, Tolerance::Unambiguous)?;
+        }
+        if let Some(allowed) = &mut self.allowed {
+            *allowed = allowed.checked_sub(size).ok_or(ProtocolError::BodyTooLarge)?;
+        }
+
+        self.state = if size == 0 {
+            ChunkState::Trailers
+        } else {
+            ChunkState::Data(size)
+        };
+        Ok(())
+    }
+
+    /// Counts a line of the trailer section against its limits, and adds the field to `trailers`.
+    fn read_trailer(&mut self, line: &[u8], trailers: &mut Fields) -> Result<(), ProtocolError> {
+        self.trailer_fields += 1;
+        if self.trailer_fields > HEAD_FIELDS_MAX {
+            return Err(ProtocolError::TrailerTooLong);
+        }
+        self.trailer_bytes += line.len() + 2;
+
+        let (name, value) = parse_trailer(line).ok_or(ProtocolError::Trailer)?;
+        add_trailer(name, value, trailers)
     }
 
     /// Returns the length of a framing line including its line break, or an error if that kind of line break is not
@@ -175,25 +189,25 @@ fn first_line(input: &[u8], bytes_max: usize) -> Result<Option<FramingLine<'_>>,
 /// Parses `chunk-size [ chunk-ext ]` (RFC 9112 section 7.1) and ignores the extension. The second value is true if only
 /// white space follows the size.
 fn parse_chunk_size(line: &[u8]) -> Result<(u64, bool), ProtocolError> {
-    let digits = line
-        .iter()
-        .position(|byte| !byte.is_ascii_hexdigit())
-        .unwrap_or(line.len());
-    let (digits, rest) = line.split_at(digits);
+    let digit_count = line.iter().take_while(|byte| byte.is_ascii_hexdigit()).count();
+    let (digits, rest) = line.split_at(digit_count);
     // Some servers write the size with leading zeros, up to a fixed number of digits.
     let zeros = digits.iter().take_while(|&&digit| digit == b'0').count();
     if digits.is_empty() || digits.len() - zeros > SIZE_DIGITS_MAX {
         return Err(ProtocolError::Chunk);
     }
+
     // Only spaces and tabs are permitted. After other white space, another program may not see the extension.
     let padding = rest.iter().take_while(|&&byte| matches!(byte, b' ' | b'\t')).count();
     let extension = &rest[padding..];
-    if !(extension.is_empty() || extension.starts_with(b";") && is_field_value(extension)) {
+    let is_valid = extension.is_empty() || (extension.starts_with(b";") && is_field_value(extension));
+    if !is_valid {
         return Err(ProtocolError::Chunk);
     }
     if extension.len() > CHUNK_EXTENSION_BYTES_MAX {
         return Err(ProtocolError::ExtensionTooLong);
     }
+
     let size = digits.iter().fold(0_u64, |size, &digit| {
         let value = (digit as char).to_digit(16).unwrap_or(0);
         size * 16 + u64::from(value)
@@ -204,7 +218,8 @@ fn parse_chunk_size(line: &[u8]) -> Result<(u64, bool), ProtocolError> {
 /// Returns the name and value in a line of the trailer section; `None`: it is malformed.
 fn parse_trailer(line: &[u8]) -> Option<(&[u8], &[u8])> {
     let colon = memchr::memchr(b':', line)?;
-    let (name, value) = (&line[..colon], &line[colon + 1..]);
+    let name = &line[..colon];
+    let value = &line[colon + 1..];
     (is_token(name) && is_field_value(value)).then(|| (name, value.trim_ascii()))
 }
 

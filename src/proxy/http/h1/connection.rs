@@ -50,6 +50,7 @@ pub(crate) async fn serve(
     let mut connection = ClientConnection::accept(worker, listener, settings, client, info);
     let over_tls = connection.context.origin.over_tls;
     let has_negotiated_http2 = matches!(&connection.client.io, Stream::Tls(tls) if tls.has_negotiated(b"h2"));
+
     let mut is_first = true;
     loop {
         let head = if has_negotiated_http2 {
@@ -70,14 +71,16 @@ pub(crate) async fn serve(
                     client,
                     ..
                 } = connection;
-                return Box::pin(h2::serve(worker, listener, settings, (client, origin, info))).await;
+                return Box::pin(h2::serve(worker, listener, settings, client, origin, info)).await;
             }
             HeadResult::End => return connection.client.io.send_close_notify(),
         }
+
         let request = &connection.exchange.request;
         let has_sent_all = is_first && !over_tls && !request.persistent && request.length == Length::None;
         is_first = false;
         connection.client.input.release_if_empty(&worker.buffers);
+
         match handle_request(&mut connection).await {
             ConnectionAction::Request => connection.exchange.clear_and_shrink(),
             ConnectionAction::Close if has_sent_all && connection.needs_no_lingering() => return,
@@ -101,10 +104,9 @@ impl<'a> ClientConnection<'a> {
         let mut origin = RequestOrigin::new(info.client, over_tls, &listener.settings().trusted_proxies);
         origin.tls = access_log_record::tls_version(&client.io);
         origin.has_server_name |= info.server_name.is_some();
-        Self::new(
-            ConnectionContext::new(worker, listener, settings, (origin, info)),
-            client,
-        )
+
+        let context = ConnectionContext::new(worker, listener, settings, origin, info);
+        Self::new(context, client)
     }
 
     /// Returns true if the connection can close at once after its only request. The client has no reason to send more,
@@ -126,6 +128,7 @@ impl<'a> ClientConnection<'a> {
         let mut has_begun = is_first;
         let mut is_hurried = false;
         self.timer.set_deadline(waits_from + idle);
+
         poll_fn(|cx| {
             loop {
                 let input = &mut self.client.input;
@@ -133,6 +136,7 @@ impl<'a> ClientConnection<'a> {
                     Ok(count) => input.consume(count),
                     Err(refusal) => return Poll::Ready(HeadResult::Refused(refusal)),
                 }
+
                 if !input.is_empty() {
                     match scan.find_head_end(input.filled()) {
                         ScanResult::More if has_begun => {}
@@ -140,46 +144,21 @@ impl<'a> ClientConnection<'a> {
                             has_begun = true;
                             self.timer.set_deadline(sys::now() + self.context.settings.head_timeout);
                         }
-                        ScanResult::Whole(length) => {
-                            let parsed = head::parse_request(
-                                &input.filled()[..length],
-                                self.context.origin.over_tls,
-                                &mut self.exchange.request,
-                            );
-                            // Prior knowledge (RFC 9113 section 3.3). Over TLS, the client would have negotiated
-                            // HTTP/2.
-                            if parsed.is_err()
-                                && is_first
-                                && self.context.settings.http2
-                                && !self.context.origin.over_tls
-                                && input.filled()[..length] == *h2::PREFACE_HEAD
-                            {
-                                return Poll::Ready(HeadResult::Http2);
-                            }
-                            input.consume(length);
-                            return Poll::Ready(parsed.map_or_else(HeadResult::Refused, |()| HeadResult::Request));
-                        }
+                        ScanResult::Whole(length) => return Poll::Ready(self.parse_head(length, is_first)),
                         ScanResult::BareLineFeed => {
-                            return Poll::Ready(HeadResult::Refused(RequestError::bad_request(
-                                "lines must end with CR LF",
-                            )));
+                            let refusal = RequestError::bad_request("lines must end with CR LF");
+                            return Poll::Ready(HeadResult::Refused(refusal));
                         }
                         ScanResult::TooLong => {
                             return Poll::Ready(HeadResult::Refused(head::too_long_error(input.filled())));
                         }
                     }
                 }
+
                 if self.timer.poll(cx).is_ready() {
-                    let is_idle = self.client.input.is_empty();
-                    let counts = &self.context.listener.failures;
-                    match (is_idle, is_first) {
-                        // The client was not too slow. The peer is shutting down.
-                        (true, _) if is_hurried => {}
-                        (true, false) => increment(&counts.timeouts_keep_alive),
-                        _ => increment(&counts.timeouts_head),
-                    }
-                    return Poll::Ready(if is_idle { HeadResult::End } else { HeadResult::Timeout });
+                    return Poll::Ready(self.count_head_timeout(is_first, is_hurried));
                 }
+
                 match self.client.poll_fill(cx, &self.context.worker.buffers) {
                     Poll::Ready(Ok(count)) if count > 0 => {}
                     Poll::Ready(Ok(_) | Err(_)) => {
@@ -194,6 +173,7 @@ impl<'a> ClientConnection<'a> {
                         if !self.context.worker.is_draining() {
                             return Poll::Pending;
                         }
+
                         // A new client was accepted, and a client with a recent response was not told that it was the
                         // last one. Both are served if they send a request soon. Connections that have been idle for
                         // longer are closed.
@@ -205,6 +185,39 @@ impl<'a> ClientConnection<'a> {
             }
         })
         .await
+    }
+
+    /// Parses the complete head of this length at the start of the input.
+    fn parse_head(&mut self, length: usize, is_first: bool) -> HeadResult {
+        let over_tls = self.context.origin.over_tls;
+        let bytes = &self.client.input.filled()[..length];
+        let parsed = head::parse_request(bytes, over_tls, &mut self.exchange.request);
+
+        // Prior knowledge (RFC 9113 section 3.3). Over TLS, the client would have negotiated HTTP/2.
+        let may_begin_http2 = is_first && self.context.settings.http2 && !over_tls;
+        if parsed.is_err() && may_begin_http2 && bytes == h2::PREFACE_HEAD {
+            return HeadResult::Http2;
+        }
+
+        self.client.input.consume(length);
+        match parsed {
+            Ok(()) => HeadResult::Request,
+            Err(refusal) => HeadResult::Refused(refusal),
+        }
+    }
+
+    /// Counts that no complete head has arrived in time. `is_hurried`: the time was shortened because the peer drains.
+    fn count_head_timeout(&self, is_first: bool, is_hurried: bool) -> HeadResult {
+        let is_idle = self.client.input.is_empty();
+        let counts = &self.context.listener.failures;
+        match (is_idle, is_first) {
+            // The client was not too slow. The peer is shutting down.
+            (true, _) if is_hurried => {}
+            (true, false) => increment(&counts.timeouts_keep_alive),
+            _ => increment(&counts.timeouts_head),
+        }
+
+        if is_idle { HeadResult::End } else { HeadResult::Timeout }
     }
 
     /// Sends the reply to a request whose head could not be read, records the request and closes the connection.

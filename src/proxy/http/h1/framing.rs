@@ -7,6 +7,16 @@ use crate::http::message::{Length, Method, RequestError, RequestHead, ResponseHe
 
 /// Maximum number of digits in `Content-Length`. Longer numbers may exceed 64 bits, and do not occur in practice.
 const LENGTH_DIGITS_MAX: usize = 18;
+/// The transfer codings that can precede `chunked` in a valid message.
+const COMPRESSIONS: [&[u8]; 7] = [
+    b"gzip",
+    b"x-gzip",
+    b"deflate",
+    b"compress",
+    b"x-compress",
+    b"br",
+    b"zstd",
+];
 
 /// Returns the value of `Content-Length`, if it is present. Lists, signs and repeated fields are errors, even if all
 /// values are equal: another program may use the first or the last one.
@@ -21,11 +31,13 @@ pub(crate) fn content_length(fields: &Fields) -> Result<Option<u64>, ProtocolErr
 
 fn parse_number(digits: &[u8]) -> Option<u64> {
     let is_number = (1..=LENGTH_DIGITS_MAX).contains(&digits.len()) && digits.iter().all(u8::is_ascii_digit);
-    is_number.then(|| {
-        digits
-            .iter()
-            .fold(0_u64, |number, digit| number * 10 + u64::from(digit - b'0'))
-    })
+    if !is_number {
+        return None;
+    }
+    let number = digits
+        .iter()
+        .fold(0_u64, |number, digit| number * 10 + u64::from(digit - b'0'));
+    Some(number)
 }
 
 /// Returns the `Content-Length` of a response, and the error in it that was tolerated. Repeated equal lengths have a
@@ -39,7 +51,10 @@ fn response_content_length(
         Ok(length) => return Ok((length, None)),
         Err(error) => error,
     };
-    if let Some(length) = content_length_if_equal(fields).filter(|_| tolerance >= Tolerance::Unambiguous) {
+
+    if tolerance >= Tolerance::Unambiguous
+        && let Some(length) = content_length_if_equal(fields)
+    {
         fields.drop_field(b"content-length");
         fields.push(b"Content-Length", length.to_string().as_bytes());
         return Ok((Some(length), Some(ProtocolError::RepeatedLength)));
@@ -78,27 +93,16 @@ fn parse_transfer_coding(fields: &Fields) -> Option<TransferCoding> {
     if value.eq_ignore_ascii_case(b"chunked") {
         return Some(TransferCoding::Chunked);
     }
-    let is_known = |coding: &[u8]| {
-        [
-            &b"gzip"[..],
-            b"x-gzip",
-            b"deflate",
-            b"compress",
-            b"x-compress",
-            b"br",
-            b"zstd",
-        ]
-        .iter()
-        .any(|name| coding.eq_ignore_ascii_case(name))
-    };
+
+    let is_known = |coding: &[u8]| COMPRESSIONS.iter().any(|name| coding.eq_ignore_ascii_case(name));
     let mut codings: Vec<&[u8]> = value.split(|&byte| byte == b',').map(<[u8]>::trim_ascii).collect();
     let last = codings.pop().unwrap_or_default();
     let is_layered = !codings.is_empty() && codings.iter().all(|coding| is_known(coding));
-    Some(if is_layered && last.eq_ignore_ascii_case(b"chunked") {
-        TransferCoding::Other
+    if is_layered && last.eq_ignore_ascii_case(b"chunked") {
+        Some(TransferCoding::Other)
     } else {
-        TransferCoding::Wrong
-    })
+        Some(TransferCoding::Wrong)
+    }
 }
 
 /// Returns true if `Transfer-Encoding` contains `chunked` at least once, and false if it contains no coding. Returns
@@ -136,32 +140,35 @@ pub(crate) fn set_response_body_length(
     tolerance: Tolerance,
     head: &mut ResponseHead,
 ) -> Result<Option<ProtocolError>, ProtocolError> {
-    let lenient = |error: ProtocolError| {
+    let tolerate_if_lenient = |error: ProtocolError| {
         if tolerance == Tolerance::Lenient {
             Ok(Some(error))
         } else {
             Err(error)
         }
     };
+
     let (length, mut tolerated) = response_content_length(&mut head.fields, tolerance)?;
     let coding = parse_transfer_coding(&head.fields);
     if coding.is_some() && is_http10 {
-        tolerated = lenient(ProtocolError::CodingInHttp10)?;
+        tolerated = tolerate_if_lenient(ProtocolError::CodingInHttp10)?;
     }
     if coding.is_some() && length.is_some() {
-        tolerated = lenient(ProtocolError::LengthAndCoding)?;
+        tolerated = tolerate_if_lenient(ProtocolError::LengthAndCoding)?;
     }
+
     let is_chunked = match coding {
         None => false,
         Some(TransferCoding::Chunked) => true,
         Some(TransferCoding::Other | TransferCoding::Wrong) => {
             let is_chunked = is_chunked_leniently(&head.fields).ok_or(ProtocolError::UnsupportedCoding)?;
-            tolerated = lenient(ProtocolError::Coding)?;
+            tolerated = tolerate_if_lenient(ProtocolError::Coding)?;
             is_chunked
         }
     };
+
     // `chunked` takes precedence over a length (RFC 9112 section 6.3), which is not forwarded then.
-    let length = length.filter(|_| !is_chunked);
+    let length = if is_chunked { None } else { length };
     head.declared_length = None;
     head.length = if head.status < 200 || head.status == 204 {
         // These responses have no body and must not have a length, not even in response to HEAD (RFC 9110 section 8.6).

@@ -38,9 +38,14 @@ pub(super) struct HeaderBlock {
 impl HeaderBlock {
     /// Prepares the memory for another block.
     pub(super) fn clear(&mut self) {
-        self.pseudo.iter_mut().for_each(buffer::clear_and_shrink);
+        for value in &mut self.pseudo {
+            buffer::clear_and_shrink(value);
+        }
         self.fields.clear_and_shrink();
-        (self.occurring, self.bytes, self.is_malformed, self.was_padded) = (0, 0, false, false);
+        self.occurring = 0;
+        self.bytes = 0;
+        self.is_malformed = false;
+        self.was_padded = false;
     }
 
     /// Adds a decoded field. Returns `None` if the block is so large that decoding it must stop.
@@ -49,6 +54,7 @@ impl HeaderBlock {
         if self.is_too_large() {
             return (self.bytes <= DECODED_BYTES_MAX).then_some(());
         }
+
         self.is_malformed |= !is_field_value(value);
         self.was_padded |= value.trim_ascii().len() != value.len();
         let pseudo = match name {
@@ -60,10 +66,13 @@ impl HeaderBlock {
             b":status" => Pseudo::Status,
             _ => {
                 self.is_malformed |= !is_token(name) || name.iter().any(u8::is_ascii_uppercase);
-                self.is_malformed |= is_about_connection(self.fields.push_classified(name, value.trim_ascii()), value);
+                let known = self.fields.push_classified(name, value.trim_ascii());
+                self.is_malformed |= is_about_connection(known, value);
                 return Some(());
             }
         };
+
+        // A pseudo-header field occurs once, and before all other fields (RFC 9113 section 8.3).
         self.is_malformed |= self.get(pseudo).is_some() || !self.fields.is_empty();
         self.occurring |= 1 << pseudo as u8;
         self.pseudo[pseudo as usize].extend_from_slice(value);
@@ -72,7 +81,8 @@ impl HeaderBlock {
 
     /// Returns the value of a pseudo-header field.
     pub(super) fn get(&self, pseudo: Pseudo) -> Option<&[u8]> {
-        (self.occurring & 1 << pseudo as u8 != 0).then(|| &self.pseudo[pseudo as usize][..])
+        let occurs = self.occurring & (1 << pseudo as u8) != 0;
+        occurs.then(|| &self.pseudo[pseudo as usize][..])
     }
 
     /// Returns true if the block exceeds the maximum size of a head. Its last fields are missing then.
@@ -96,14 +106,17 @@ impl HeaderBlock {
     /// Returns the status if the block has the form of a response.
     pub(super) fn status(&self) -> Option<u16> {
         let is_response = !self.is_malformed && self.occurring == 1 << Pseudo::Status as u8;
-        let digits @ [b'1'..=b'9', b'0'..=b'9', b'0'..=b'9'] = self.get(Pseudo::Status).filter(|_| is_response)? else {
+        if !is_response {
+            return None;
+        }
+
+        let digits @ [b'1'..=b'9', b'0'..=b'9', b'0'..=b'9'] = self.get(Pseudo::Status)? else {
             return None;
         };
-        Some(
-            digits
-                .iter()
-                .fold(0, |status, digit| status * 10 + u16::from(digit - b'0')),
-        )
+        let status = digits
+            .iter()
+            .fold(0, |status, digit| status * 10 + u16::from(digit - b'0'));
+        Some(status)
     }
 
     /// Returns true if the block has the form of a trailer section.

@@ -40,7 +40,9 @@ pub(crate) async fn serve(
     worker: &Rc<Worker>,
     listener: &Arc<OpenListener>,
     settings: &HttpSettings,
-    (client, origin, info): (BufferedStream<Stream>, RequestOrigin, &ConnectionInfo),
+    client: BufferedStream<Stream>,
+    origin: RequestOrigin,
+    info: &ConnectionInfo,
 ) {
     increment(&listener.counts.http2_connections_total);
     let mut connection = H2Connection {
@@ -56,16 +58,18 @@ pub(crate) async fn serve(
         bytes_written: 0,
         timer: DeadlineTimer::new(sys::now() + settings.head_timeout),
     };
+
     if let Err(code) = poll_fn(|cx| connection.poll(cx)).await {
-        let failures = &listener.failures;
-        increment(if code == ErrorCode::EnhanceYourCalm {
-            &failures.http2_floods
+        if code == ErrorCode::EnhanceYourCalm {
+            increment(&listener.failures.http2_floods);
         } else {
-            &failures.http2_faults
-        });
-        let (client, listener) = (origin.client, &listener.settings().name);
+            increment(&listener.failures.http2_faults);
+        }
+        let client = origin.client;
+        let listener = &listener.settings().name;
         tracing::debug!(%client, %listener, ?code, "An HTTP/2 connection failed.");
     }
+
     let H2Connection {
         transport, handlers, ..
     } = connection;
@@ -99,6 +103,7 @@ impl H2Connection<'_> {
         if let Poll::Ready(ended) = self.transport.poll(cx, &self.worker.buffers) {
             return Poll::Ready(ended);
         }
+
         let mut must_close = self.worker.must_close_http2(self.had_request) || self.listener.is_retired();
         while let Some(stream) = self.accept() {
             self.had_request = true;
@@ -108,12 +113,14 @@ impl H2Connection<'_> {
         if must_close || self.is_going_away {
             self.send_goaway();
         }
+
         if self.handlers.poll_idle(cx).is_pending() {
             self.was_busy = true;
             return Poll::Pending;
         }
         if std::mem::take(&mut self.was_busy) || self.bytes_written != self.transport.bytes_written() {
-            (self.bytes_written, self.quiet_since) = (self.transport.bytes_written(), sys::now());
+            self.bytes_written = self.transport.bytes_written();
+            self.quiet_since = sys::now();
         }
         self.poll_idle_timeout(cx).map(Ok)
     }
@@ -131,22 +138,29 @@ impl H2Connection<'_> {
     fn poll_idle_timeout(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let failures = &self.listener.failures;
         loop {
-            let (timeout, counter) = match (self.transport.is_writing(), self.is_going_away) {
-                (true, _) => (self.settings.stream_idle_timeout, Some(&failures.timeouts_stream_idle)),
-                (false, true) => (LEAVE_TIMEOUT, None),
-                _ if self.had_request => (self.settings.keep_alive_timeout, Some(&failures.timeouts_keep_alive)),
-                _ => (self.settings.head_timeout, Some(&failures.timeouts_head)),
+            let (timeout, counter) = if self.transport.is_writing() {
+                (self.settings.stream_idle_timeout, Some(&failures.timeouts_stream_idle))
+            } else if self.is_going_away {
+                (LEAVE_TIMEOUT, None)
+            } else if self.had_request {
+                (self.settings.keep_alive_timeout, Some(&failures.timeouts_keep_alive))
+            } else {
+                (self.settings.head_timeout, Some(&failures.timeouts_head))
             };
+
             let shrinks = !self.handlers.is_empty() && SHRINK_AFTER < timeout;
-            self.timer
-                .set_deadline(self.quiet_since + if shrinks { SHRINK_AFTER } else { timeout });
+            let wait = if shrinks { SHRINK_AFTER } else { timeout };
+            self.timer.set_deadline(self.quiet_since + wait);
             ready!(self.timer.poll(cx));
             if shrinks {
                 self.handlers.clear();
                 self.transport.shrink();
                 continue;
             }
-            counter.into_iter().for_each(increment);
+
+            if let Some(counter) = counter {
+                increment(counter);
+            }
             if self.transport.is_writing() || self.is_going_away {
                 return Poll::Ready(());
             }

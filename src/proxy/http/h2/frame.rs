@@ -84,6 +84,7 @@ impl<'i> Frame<'i> {
         if length > PAYLOAD_BYTES_MAX {
             return Err(ErrorCode::FrameSize);
         }
+
         let Some((payload, rest)) = rest.split_at_checked(length) else {
             return Ok(None);
         };
@@ -112,6 +113,7 @@ impl<'i> Frame<'i> {
         } else {
             0
         };
+
         let has_priority = self.kind == kind::HEADERS && self.has(flag::PRIORITY);
         let start = usize::from(self.has(flag::PADDED)) + if has_priority { 5 } else { 0 };
         let end = self.payload.len().checked_sub(padding.into());
@@ -123,9 +125,10 @@ impl<'i> Frame<'i> {
 /// Appends a frame.
 pub(super) fn write(kind: u8, flags: u8, id: u32, payload: &[u8], out: &mut Vec<u8>) {
     debug_assert!(payload.len() <= PAYLOAD_BYTES_MAX, "the caller splits long payloads");
-    let ([.., high, middle, low], [a, b, c, d]) = (payload.len().to_be_bytes(), id.to_be_bytes());
+    let [.., high, middle, low] = payload.len().to_be_bytes();
+    let [a, b, c, d] = id.to_be_bytes();
     out.extend_from_slice(&[high, middle, low, kind, flags, a, b, c, d]);
-    payload
-        .chunks(COPY_PIECE_BYTES)
-        .for_each(|piece| out.extend_from_slice(piece));
+    for piece in payload.chunks(COPY_PIECE_BYTES) {
+        out.extend_from_slice(piece);
+    }
 }

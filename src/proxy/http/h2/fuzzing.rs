@@ -16,10 +16,9 @@ pub(crate) fn check_frames(bytes: &[u8]) {
 
 /// Returns the output of a session that gets these frames after the settings, in pieces of `piece_length` bytes.
 fn receive(role: Role, frames: &[u8], piece_length: usize) -> Vec<u8> {
-    let (mut session, now) = (
-        Session::new(role, evenkeel_core::model::bounds::H2_STREAMS_MAX),
-        sys::now(),
-    );
+    let mut session = Session::new(role, evenkeel_core::model::bounds::H2_STREAMS_MAX);
+    let now = sys::now();
+
     let mut input = if role == Role::Server {
         frame::PREFACE.to_vec()
     } else {
@@ -31,6 +30,7 @@ fn receive(role: Role, frames: &[u8], piece_length: usize) -> Vec<u8> {
         let slot = session.open_stream().expect("the connection is new");
         assert_eq!(session.send_block(slot, &[0x82]), Ok(()));
     }
+
     for piece in frames.chunks(piece_length) {
         input.extend_from_slice(piece);
         match session.receive(&input, now) {
@@ -41,6 +41,7 @@ fn receive(role: Role, frames: &[u8], piece_length: usize) -> Vec<u8> {
             }
         }
     }
+
     for block in session.slots.iter_mut().flat_map(|slot| &mut slot.heads) {
         let mut request = RequestHead::default();
         let _ = match role {
@@ -48,6 +49,7 @@ fn receive(role: Role, frames: &[u8], piece_length: usize) -> Vec<u8> {
             Role::Client => head::parse_response(block, &request, &mut ResponseHead::default()).is_ok(),
         };
     }
+
     session.take_output(&mut input);
     input
 }
@@ -56,6 +58,7 @@ fn receive(role: Role, frames: &[u8], piece_length: usize) -> Vec<u8> {
 pub(crate) fn sample_frames() -> Vec<Vec<u8>> {
     // The request is from RFC 7541 appendix C.4.1.
     let request = b"\x82\x86\x84\x41\x8c\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff";
+
     let sample = |head: &[u8]| {
         let mut bytes = Vec::new();
         for (kind, flags, id, payload) in [

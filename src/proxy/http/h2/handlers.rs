@@ -53,6 +53,16 @@ struct Mailbox {
     waker: Cell<Option<Waker>>,
 }
 
+impl Mailbox {
+    fn poll_next(&self, cx: &Context<'_>) -> Poll<(H2Stream, BusyGuard)> {
+        if let Some(next) = self.stream.take() {
+            return Poll::Ready(next);
+        }
+        self.waker.set(Some(cx.waker().clone()));
+        Poll::Pending
+    }
+}
+
 /// Counts a handler as busy until this is dropped.
 struct BusyGuard(Rc<SharedState>);
 
@@ -73,17 +83,16 @@ impl Handlers {
         origin: RequestOrigin,
         info: ConnectionInfo,
     ) -> Self {
-        let (worker, listener) = (Rc::clone(worker), Arc::clone(listener));
-        let connection = RefCell::new(Waker::noop().clone());
         let shared = SharedState {
-            worker,
-            listener,
+            worker: Rc::clone(worker),
+            listener: Arc::clone(listener),
             origin,
             info,
             idle: RefCell::default(),
             busy: Cell::new(0),
-            connection,
+            connection: RefCell::new(Waker::noop().clone()),
         };
+
         Self {
             tasks: JoinSet::new(),
             shared: Rc::new(shared),
@@ -96,10 +105,16 @@ impl Handlers {
         let busy = BusyGuard(Rc::clone(&self.shared));
         if let Some(mailbox) = self.shared.idle.borrow_mut().pop() {
             mailbox.stream.set(Some((stream, busy)));
-            return mailbox.waker.take().into_iter().for_each(Waker::wake);
+            if let Some(waker) = mailbox.waker.take() {
+                waker.wake();
+            }
+            return;
         }
+
         while let Some(ended) = self.tasks.try_join_next() {
-            if let Some(error) = ended.err().filter(tokio::task::JoinError::is_panic) {
+            if let Err(error) = ended
+                && error.is_panic()
+            {
                 tracing::error!(%error, "The handling of a request panicked.");
             }
         }
@@ -131,7 +146,8 @@ impl Handlers {
 
 /// Handles the request of this stream, and then those that the connection gives to this handler.
 async fn handle_streams(stream: H2Stream, mut busy: BusyGuard) {
-    let (shared, mailbox) = (Rc::clone(&busy.0), Rc::new(Mailbox::default()));
+    let shared = Rc::clone(&busy.0);
+    let mailbox = Rc::new(Mailbox::default());
     let SharedState {
         worker,
         listener,
@@ -143,18 +159,21 @@ async fn handle_streams(stream: H2Stream, mut busy: BusyGuard) {
     let Protocol::Http(settings) = &listener.settings().protocol else {
         return;
     };
+
     let _registration = worker.register_task().await;
-    let context = ConnectionContext::new(worker, listener, settings, (*origin, info));
+    let context = ConnectionContext::new(worker, listener, settings, *origin, info);
     let mut connection = ClientConnection::new(context, BufferedStream::new(Stream::Http2(stream)));
     loop {
         if let ConnectionAction::Tunnel(node, picked) = handle_stream(&mut connection).await {
             return Box::pin(relay_tunnel(connection, *node, picked)).await;
         }
+
         // Ending the stream resets it, and some common clients lose an early response if that happens while they are
         // still sending. So the rest of the request is discarded, as on an HTTP/1.1 connection that closes.
         if matches!(&connection.client.io, Stream::Http2(stream) if stream.is_answered_early()) {
             connection.close().await;
         }
+
         let ClientConnection {
             client: BufferedStream { io, input },
             exchange,
@@ -167,19 +186,11 @@ async fn handle_streams(stream: H2Stream, mut busy: BusyGuard) {
         input.release_if_empty(&worker.buffers);
         exchange.clear_and_shrink();
         drop(busy);
+
         idle.borrow_mut().push(Rc::clone(&mailbox));
-        let next = poll_fn(|cx| {
-            mailbox.stream.take().map_or_else(
-                || {
-                    mailbox.waker.set(Some(cx.waker().clone()));
-                    Poll::Pending
-                },
-                Poll::Ready,
-            )
-        });
-        let stream;
-        (stream, busy) = next.await;
-        *io = Stream::Http2(stream);
+        let (next_stream, next_busy) = poll_fn(|cx| mailbox.poll_next(cx)).await;
+        busy = next_busy;
+        *io = Stream::Http2(next_stream);
     }
 }
 
@@ -194,6 +205,7 @@ async fn handle_stream(connection: &mut ClientConnection<'_>) -> ConnectionActio
     let Stream::Http2(stream) = &mut client.io else {
         return ConnectionAction::Abort;
     };
+
     let parse = |block: &mut HeaderBlock| {
         head::parse_request(block, &mut context.worker.rng.borrow_mut(), &mut exchange.request)
     };
@@ -201,15 +213,18 @@ async fn handle_stream(connection: &mut ClientConnection<'_>) -> ConnectionActio
     let Poll::Ready(Ok(parsed)) = stream.poll_head(&Context::from_waker(Waker::noop()), parse) else {
         return ConnectionAction::Abort;
     };
+
     if let Err(refusal) = parsed {
         increment(&context.listener.counts.requests_refused);
-        (exchange.began, exchange.timeline.is_unreadable) = (sys::now(), true);
+        exchange.began = sys::now();
+        exchange.timeline.is_unreadable = true;
         grpc::begin_call(connection);
         let next = Box::pin(send_reply(connection, Reply::Last(refusal.into()))).await;
         grpc::end_call(&connection.context.listener.counts, &mut connection.exchange);
         access_log_record::record_unreadable_request(&connection.context, &mut connection.exchange);
         return next;
     }
+
     increment(&context.listener.counts.requests_total);
     handle_request(connection).await
 }

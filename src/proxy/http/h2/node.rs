@@ -39,6 +39,7 @@ impl SharedConnection {
             // Best effort: a Unix socket has no such option.
             let _ = SockRef::from(tcp).set_tcp_user_timeout(Some(UNCONFIRMED_MAX));
         }
+
         let mut transport = Transport::new(Session::new(Role::Client, H2_STREAMS_MAX), BufferedStream::new(socket));
         poll_fn(|cx| match transport.poll(cx, &worker.buffers) {
             Poll::Ready(_) => Poll::Ready(Err(io::Error::other("the node does not respond with HTTP/2"))),
@@ -46,10 +47,9 @@ impl SharedConnection {
             Poll::Pending => Poll::Pending,
         })
         .await?;
-        let (worker, connection) = (
-            Rc::clone(worker),
-            Self(Rc::clone(&transport.session), Rc::downgrade(&transport.socket)),
-        );
+
+        let worker = Rc::clone(worker);
+        let connection = Self(Rc::clone(&transport.session), Rc::downgrade(&transport.socket));
         spawn_local(async move {
             if let Err(code) = poll_fn(|cx| transport.poll(cx, &worker.buffers)).await {
                 tracing::debug!(?code, "A node has violated HTTP/2, so its connection is closed.");

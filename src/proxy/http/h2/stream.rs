@@ -54,6 +54,7 @@ impl H2Stream {
             stream.register(cx);
             return stream.error.map_or(Poll::Pending, |error| Poll::Ready(Err(error)));
         };
+
         let parsed = parse(&mut block);
         session.recycle(block);
         Poll::Ready(Ok(parsed))
@@ -99,13 +100,12 @@ impl H2Stream {
 
     /// Becomes ready once the client has reset the stream, its connection has ended, or its deadline has passed.
     pub(crate) fn poll_reset(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        if self
-            .deadline
-            .as_mut()
-            .is_some_and(|deadline| deadline.as_mut().poll(cx).is_ready())
+        if let Some(deadline) = &mut self.deadline
+            && deadline.as_mut().poll(cx).is_ready()
         {
             return Poll::Ready(());
         }
+
         let stream = &mut self.session.borrow_mut().slots[self.slot];
         stream.register(cx);
         if stream.error.is_some() {
@@ -136,6 +136,7 @@ impl H2Stream {
         let Some(block) = session.slots[self.slot].trailers.take() else {
             return Ok(());
         };
+
         for field in block.fields.iter() {
             // The metadata at the end of a gRPC response can have any name.
             if session.role == Role::Client && field.known == KnownField::Other {
@@ -168,6 +169,7 @@ impl AsyncRead for H2Stream {
             session.raise_receive_window(self.slot);
             return Poll::Ready(Ok(()));
         }
+
         match (stream.has_received_end, stream.missing, stream.error) {
             (true, Some(1..), _) => Poll::Ready(Err(StreamError::Malformed(ProtocolError::Incomplete).into())),
             (true, ..) => Poll::Ready(Ok(())),
@@ -188,10 +190,10 @@ impl AsyncWrite for H2Stream {
             session.slots[self.slot].register(cx);
             return Poll::Pending;
         }
-        if let Some(socket) = self
-            .socket
-            .upgrade()
-            .filter(|_| count > 0 && session.output_bytes() >= H2_SEND_BUFFER_BYTES)
+
+        if count > 0
+            && session.output_bytes() >= H2_SEND_BUFFER_BYTES
+            && let Some(socket) = self.socket.upgrade()
         {
             // The new frames have woken the task of the connection. It writes the rest, and notices errors.
             let _ = socket

@@ -53,6 +53,7 @@ impl FrameSocket {
                 }
                 session.take_output(&mut self.batch);
             }
+
             let count = ready!(Pin::new(&mut self.stream.io).poll_write(cx, &self.batch[self.written..]))?;
             if count == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
@@ -86,18 +87,20 @@ impl Transport {
         self.session.borrow_mut().set_writer(None);
         loop {
             if let Poll::Ready(ended) = self.poll_read(cx, buffers) {
-                self.session
-                    .borrow_mut()
-                    .close(ended.err().unwrap_or(ErrorCode::NoError));
+                let code = ended.err().unwrap_or(ErrorCode::NoError);
+                self.session.borrow_mut().close(code);
                 return Poll::Ready(ended);
             }
+
             let has_paused = !self.session.borrow().wants_input();
             // After an error, the input may still say which requests the other side has processed. It ends soon.
             self.is_writing = self.poll_write(cx).is_pending();
+
             let session = &mut *self.session.borrow_mut();
             if session.has_ended() && !self.is_writing {
                 return Poll::Ready(Ok(()));
             }
+            // If writing has made room after reading had paused, the loop reads again.
             if !has_paused || !session.wants_input() {
                 session.set_writer(Some(cx.waker().clone()));
                 return Poll::Pending;
@@ -107,7 +110,9 @@ impl Transport {
 
     /// Passes the input to the session. Ready once the input has ended.
     fn poll_read(&self, cx: &mut Context<'_>, buffers: &BufferPool) -> Poll<Result<(), ErrorCode>> {
-        let (session, socket) = (&mut *self.session.borrow_mut(), &mut self.socket.borrow_mut().stream);
+        let session = &mut *self.session.borrow_mut();
+        let socket = &mut self.socket.borrow_mut().stream;
+
         while session.wants_input() {
             if !socket.input.is_empty() {
                 let count = session.receive(socket.input.filled(), sys::now())?;
@@ -149,6 +154,7 @@ impl Transport {
         let closed = async {
             poll_fn(|cx| self.poll_write(cx)).await?;
             poll_fn(|cx| Pin::new(&mut self.socket.borrow_mut().stream.io).poll_shutdown(cx)).await?;
+
             let mut discard = |cx: &mut Context<'_>| {
                 let socket = &mut self.socket.borrow_mut().stream;
                 socket.input.consume(socket.input.len());
@@ -157,6 +163,7 @@ impl Transport {
             while poll_fn(&mut discard).await? > 0 {}
             io::Result::Ok(())
         };
+
         // Best effort: the connection is of no further use.
         let _ = timeout(CLOSE_TIMEOUT, closed).await;
     }

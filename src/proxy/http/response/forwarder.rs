@@ -74,22 +74,18 @@ impl ResponseSource {
             download,
             ..
         } = exchange;
-        match download.tolerated_error() {
-            None if upload.is_done() && response.persistent => {
-                node.keep(
-                    context.worker,
-                    &self.picked,
-                    now,
-                    response.may_precede_stray_body(request),
-                );
-            }
-            // After an error, the node may see the end of this response elsewhere.
-            error => {
-                drop(node);
-                error
-                    .into_iter()
-                    .for_each(|error| log_tolerated_response(&self.picked, error));
-            }
+
+        let tolerated = download.tolerated_error();
+        // After an error, the node may see the end of this response elsewhere.
+        if tolerated.is_none() && upload.is_done() && response.persistent {
+            let may_receive_more = response.may_precede_stray_body(request);
+            node.keep(context.worker, &self.picked, now, may_receive_more);
+        } else {
+            drop(node);
+        }
+
+        if let Some(error) = tolerated {
+            log_tolerated_response(&self.picked, error);
         }
         self.picked.release();
     }
@@ -158,12 +154,15 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
             ..
         } = exchange;
         let buffers = &context.worker.buffers;
+
         let Some(UpstreamConnection { stream, .. }) = self.upstream.connection.as_deref_mut() else {
+            // The whole response was read, so only its rest has to be written.
             return Ok(download.poll(cx, &mut BufferedStream::new(empty()), &mut client.io, buffers, 0));
         };
         if context.worker.is_drain_expired(&self.upstream.picked.node().live) {
             return Err(ForwardingResult::Drained);
         }
+
         if !upload.is_done() && !self.upstream.upload_broken {
             match upload.poll(cx, client, &mut stream.io, buffers, 0) {
                 // A node that has responded may stop reading the request. Its response is still valid.
@@ -175,6 +174,7 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
                 Poll::Ready(Ok(())) | Poll::Pending => {}
             }
         }
+
         let mut downloaded = download.poll(cx, stream, &mut client.io, buffers, 0);
         let is_blocked = downloaded.is_pending() && download.waits_for() == PumpSide::Sink;
         if is_blocked && upload.is_done() && download.may_have_short_rest() && STALLED_RESPONSES.has_room() {
@@ -187,6 +187,7 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
                 Err(error) => downloaded = Poll::Ready(Err(error)),
             }
         }
+
         // A node that closes its connection without reading the whole request body resets it. That does not make a
         // response incomplete whose end is the end of the connection.
         if let Poll::Ready(Err(PumpError::Read(error))) = &downloaded
@@ -207,8 +208,15 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
             exchange: Exchange { download, .. },
             ..
         } = &*self.connection;
-        let (is_blocked, written) = (download.waits_for() == PumpSide::Sink, download.bytes_written());
-        self.stall.take_if(|stall| !is_blocked || stall.is_over(written));
+
+        let is_blocked = download.waits_for() == PumpSide::Sink;
+        let written = download.bytes_written();
+        if let Some(stall) = &self.stall
+            && (!is_blocked || stall.is_over(written))
+        {
+            self.stall = None;
+        }
+
         if is_blocked {
             let stall = self
                 .stall
@@ -234,6 +242,7 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
             connection: node,
             ..
         } = &*self.upstream;
+
         let bytes = exchange.download.output_capacity() + node.as_deref().map_or(0, UpstreamConnection::input_capacity);
         let is_window_closed = matches!(&client.io, Stream::Http2(stream) if stream.is_window_closed());
         let must_give_way = node.is_some() && stall.must_give_way(context.settings, is_window_closed, now);
@@ -242,10 +251,14 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ForwardingResult> {
-        let downloaded = match self.poll_bodies(cx) {
-            Ok(downloaded) => downloaded,
+        match self.poll_bodies(cx) {
+            Ok(Poll::Pending) => {}
+            Ok(Poll::Ready(Ok(()))) => return Poll::Ready(ForwardingResult::Whole),
+            Ok(Poll::Ready(Err(PumpError::Write(_)))) => return Poll::Ready(ForwardingResult::ClientGone),
+            Ok(Poll::Ready(Err(error))) => return Poll::Ready(ForwardingResult::Cut(error)),
             Err(result) => return Poll::Ready(result),
-        };
+        }
+
         let ClientConnection {
             context,
             client,
@@ -253,15 +266,10 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
             ..
         } = &mut *self.connection;
         let buffers = &context.worker.buffers;
-        match downloaded {
-            Poll::Ready(Ok(())) => return Poll::Ready(ForwardingResult::Whole),
-            Poll::Ready(Err(PumpError::Write(_))) => return Poll::Ready(ForwardingResult::ClientGone),
-            Poll::Ready(Err(error)) => return Poll::Ready(ForwardingResult::Cut(error)),
-            Poll::Pending => {}
-        }
         if client.io.poll_http2_reset(cx).is_ready() {
             return Poll::Ready(ForwardingResult::ClientGone);
         }
+
         // A client that has disconnected must not occupy the node until the node sends something.
         let reads_client = upload.is_done() || self.upstream.upload_broken;
         let holds_client_up = !reads_client && upload.waits_for() == PumpSide::Sink;
@@ -275,7 +283,14 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
                 }
             }
         }
+
         self.update_stall();
+        self.poll_timeouts(cx, holds_client_up)
+    }
+
+    /// Waits until the response has been idle or stalled for too long. `holds_client_up`: the node does not read the
+    /// request body, so only a look at intervals shows whether the client is still there.
+    fn poll_timeouts(&mut self, cx: &mut Context<'_>, holds_client_up: bool) -> Poll<ForwardingResult> {
         loop {
             let ClientConnection {
                 context,
@@ -288,6 +303,7 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
                 self.progress = progress;
                 self.progressed = sys::now();
             }
+
             let idle_timeout = context.settings.stream_idle_timeout;
             // While data is on its way to the client, a reset shows whether it is gone. It may read slowly.
             let may_be_gone = self.client_ended && exchange.download.waits_for() == PumpSide::Source;
@@ -297,16 +313,17 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
                 idle_timeout
             };
             let deadline = self.progressed + idle_timeout;
-            let look_at = holds_client_up.then(|| self.progressed.max(self.checked_at) + LOOK_INTERVAL);
-            let look_at = self
-                .stall
-                .as_ref()
-                .map(|stall| stall.next_check(self.checked_at))
-                .or(look_at);
-            timer.set_deadline(look_at.map_or(deadline, |look_at| look_at.min(deadline)));
+
+            let next_check = match &self.stall {
+                Some(stall) => stall.next_check(self.checked_at),
+                None if holds_client_up => self.progressed.max(self.checked_at) + LOOK_INTERVAL,
+                None => deadline,
+            };
+            timer.set_deadline(next_check.min(deadline));
             if timer.poll(cx).is_pending() {
                 return Poll::Pending;
             }
+
             let now = sys::now();
             if now >= deadline {
                 return Poll::Ready(if self.client_ended {
@@ -315,6 +332,7 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
                     ForwardingResult::Idle
                 });
             }
+
             self.checked_at = now;
             match client.last_known_presence() {
                 ClientPresence::Gone => return Poll::Ready(ForwardingResult::ClientGone),

@@ -38,6 +38,7 @@ pub(super) async fn forward_response(
 ) -> Result<ConnectionAction, Reply> {
     let ClientConnection { context, exchange, .. } = &mut *connection;
     record_response(context, exchange, &picked);
+
     let upload_open = !exchange.upload.is_done();
     // A client that waits for 100 (Continue) and gets a final response may send its body or not.
     let may_persist = exchange.request.persistent
@@ -52,17 +53,21 @@ pub(super) async fn forward_response(
         connection: Some(node),
         upload_broken,
     };
+
     let now = sys::now();
     let plan = start_response(context, exchange, decoder, may_persist, now);
     // With a `Content-Length`, chunks or frames, the client detects by itself that a response is incomplete.
-    let cut_shows = plan.encoder != Encoder::Plain || matches!(exchange.response.length, Length::Counted(_));
+    let client_detects_cut = plan.encoder != Encoder::Plain || matches!(exchange.response.length, Length::Counted(_));
     if has_arrived && !plan.persistent {
         connection.client.io.hold_output_until_close();
     }
+
     let (result, ended, client_ended) = {
-        let mut forwarder = ResponseForwarder::new(connection, &mut upstream, now, !cut_shows);
-        (forwarder.run().await, forwarder.progressed, forwarder.client_ended)
+        let mut forwarder = ResponseForwarder::new(connection, &mut upstream, now, !client_detects_cut);
+        let result = forwarder.run().await;
+        (result, forwarder.progressed, forwarder.client_ended)
     };
+
     let status = grpc::status_for_node(&connection.exchange);
     count_response(status, &upstream.picked);
     count_bytes(&connection.context, &connection.exchange, &upstream.picked);
@@ -70,48 +75,19 @@ pub(super) async fn forward_response(
         connection.end_after_pipelined_requests();
     }
     connection.exchange.record(|note| note.end = result.exchange_end());
+
     let error = match result {
         ForwardingResult::Whole => {
             upstream.release(&connection.context, &connection.exchange, ended);
             grpc::record_status(&mut connection.exchange);
             if status != connection.exchange.response.status {
-                let failure = (status, "the gRPC call ended with a server error");
-                record_failed_body(&connection.context, &mut connection.exchange, &upstream.picked, failure);
+                let ClientConnection { context, exchange, .. } = &mut *connection;
+                let cause = "the gRPC call ended with a server error";
+                record_failed_body(context, exchange, &upstream.picked, status, cause);
             }
             return Ok(finish_request(connection, plan).await);
         }
-        ForwardingResult::Cut(error) => {
-            let is_malformed = matches!(error, PumpError::Body(fault) if fault != ProtocolError::Incomplete);
-            let counts = &connection.context.listener.failures;
-            increment(if is_malformed {
-                &counts.answers_malformed
-            } else {
-                &counts.answers_cut
-            });
-            let is_of_node = upstream
-                .connection
-                .as_ref()
-                .is_none_or(|of| of.setup.carry_error().is_none());
-            if is_of_node {
-                upstream
-                    .picked
-                    .node()
-                    .live
-                    .counts
-                    .count_incomplete_response(connection.exchange.response.status);
-            }
-            tracing::debug!(node = %upstream.picked.node().node.id, %error, "A response was cut off.");
-            let cause = match error {
-                PumpError::Body(error) => Some(error),
-                PumpError::Read(_) => upstream.connection.as_deref().map(UpstreamConnection::read_error),
-                PumpError::Write(_) | PumpError::Compress(_) => None,
-            };
-            cause
-                .into_iter()
-                .filter(|_| is_of_node)
-                .for_each(|cause| log_rejected_response(&upstream.picked, cause));
-            cause.map_or(StatusReply::BROKEN, StatusReply::for_response_error)
-        }
+        ForwardingResult::Cut(error) => report_cut_response(connection, &upstream, &error),
         ForwardingResult::ClientGone => return Err(Reply::ClientGone),
         ForwardingResult::ClientFault(reply) => reply,
         ForwardingResult::Stalled => {
@@ -123,44 +99,72 @@ pub(super) async fn forward_response(
             StatusReply::DRAINED
         }
         ForwardingResult::Idle => {
-            increment(&connection.context.listener.failures.timeouts_stream_idle);
-            // A response without a length may be a stream that has nothing to send.
-            let exchange = &connection.exchange;
-            if matches!(exchange.response.length, Length::Counted(_))
-                && exchange.is_waiting_for_node(upstream.upload_broken)
-            {
-                let counts = &upstream.picked.node().live.counts;
-                increment(&counts.timeouts);
-                counts.count_incomplete_response(exchange.response.status);
-                let failure = (status, "the node stopped in the middle of its response");
-                record_failed_body(&connection.context, &mut connection.exchange, &upstream.picked, failure);
-            }
+            report_idle_response(connection, &upstream, status);
             if connection.exchange.grpc.is_none() {
                 return Ok(ConnectionAction::Abort);
             }
             StatusReply::IDLE
         }
     };
-    if connection.exchange.download.bytes_written() == 0 || connection.exchange.grpc.is_some() {
-        connection
-            .exchange
-            .timeline
-            .record_failure(&upstream.picked, error.reason);
+
+    let ClientConnection { context, exchange, .. } = connection;
+    if exchange.download.bytes_written() == 0 || exchange.grpc.is_some() {
+        exchange.timeline.record_failure(&upstream.picked, error.reason);
         return Err(Reply::Last(error));
     }
+
     if error.is_failure() {
-        record_failed_body(
-            &connection.context,
-            &mut connection.exchange,
-            &upstream.picked,
-            (status, error.reason),
-        );
+        record_failed_body(context, exchange, &upstream.picked, status, error.reason);
     }
-    Ok(if cut_shows {
-        ConnectionAction::Close
+    if client_detects_cut {
+        Ok(ConnectionAction::Close)
     } else {
-        ConnectionAction::Abort
-    })
+        Ok(ConnectionAction::Abort)
+    }
+}
+
+/// Counts and logs a response that has ended early or is malformed, and returns the reply that describes it.
+fn report_cut_response(connection: &ClientConnection<'_>, upstream: &ResponseSource, error: &PumpError) -> StatusReply {
+    let failures = &connection.context.listener.failures;
+    let is_malformed = matches!(error, PumpError::Body(fault) if *fault != ProtocolError::Incomplete);
+    if is_malformed {
+        increment(&failures.answers_malformed);
+    } else {
+        increment(&failures.answers_cut);
+    }
+    tracing::debug!(node = %upstream.picked.node().node.id, %error, "A response was cut off.");
+
+    let node_connection = upstream.connection.as_deref();
+    let cause = match error {
+        PumpError::Body(error) => Some(*error),
+        PumpError::Read(_) => node_connection.map(UpstreamConnection::read_error),
+        PumpError::Write(_) | PumpError::Compress(_) => None,
+    };
+
+    // The node is not to blame if a peer in between has lost the connection.
+    if node_connection.is_none_or(|connection| connection.setup.carry_error().is_none()) {
+        let counts = &upstream.picked.node().live.counts;
+        counts.count_incomplete_response(connection.exchange.response.status);
+        if let Some(cause) = cause {
+            log_rejected_response(&upstream.picked, cause);
+        }
+    }
+    cause.map_or(StatusReply::BROKEN, StatusReply::for_response_error)
+}
+
+/// Counts a response in which no bytes have moved for too long, also against the node if it owes the rest.
+fn report_idle_response(connection: &mut ClientConnection<'_>, upstream: &ResponseSource, status: u16) {
+    let ClientConnection { context, exchange, .. } = connection;
+    increment(&context.listener.failures.timeouts_stream_idle);
+
+    // A response without a length may be a stream that has nothing to send.
+    if matches!(exchange.response.length, Length::Counted(_)) && exchange.is_waiting_for_node(upstream.upload_broken) {
+        let counts = &upstream.picked.node().live.counts;
+        increment(&counts.timeouts);
+        counts.count_incomplete_response(exchange.response.status);
+        let cause = "the node stopped in the middle of its response";
+        record_failed_body(context, exchange, &upstream.picked, status, cause);
+    }
 }
 
 /// Ends a request whose response was forwarded completely. Keeps the client connection open where possible.
@@ -171,12 +175,14 @@ async fn finish_request(connection: &mut ClientConnection<'_>, plan: ResponsePla
         exchange,
         ..
     } = &mut *connection;
+
     if !plan.persistent || !exchange.request.persistent {
         return ConnectionAction::Close;
     }
     if exchange.upload.is_done() {
         return ConnectionAction::Request;
     }
+
     // The response is complete before the whole request body was sent, so the rest of the body is not needed.
     let decoder = exchange.upload.stop(client);
     let is_drained = Box::pin(drain_body(client, &context.worker.buffers, decoder)).await;
@@ -188,16 +194,18 @@ async fn finish_request(connection: &mut ClientConnection<'_>, plan: ResponsePla
 }
 
 fn count_bytes(context: &ConnectionContext<'_>, exchange: &Exchange, picked: &PickedNode) {
-    let (up, down) = (exchange.upload.bytes_moved(), exchange.download.bytes_moved());
+    let uploaded = exchange.upload.bytes_moved();
+    let downloaded = exchange.download.bytes_moved();
     let body_bytes = exchange.download.body_bytes_sent();
     let live = &picked.node().live.counts;
     let counts = &context.listener.counts;
-    if up > 0 {
-        live.bytes_sent.fetch_add(up, Relaxed);
-        counts.bytes_received.fetch_add(up, Relaxed);
+
+    if uploaded > 0 {
+        live.bytes_sent.fetch_add(uploaded, Relaxed);
+        counts.bytes_received.fetch_add(uploaded, Relaxed);
     }
-    if down > 0 {
-        live.bytes_received.fetch_add(down, Relaxed);
+    if downloaded > 0 {
+        live.bytes_received.fetch_add(downloaded, Relaxed);
         counts.bytes_sent.fetch_add(body_bytes, Relaxed);
     }
 }

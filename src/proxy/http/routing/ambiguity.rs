@@ -12,7 +12,8 @@ use super::{HttpRequestFacts, resolve_dot_segments};
 /// Returns true if a common reading of a request meets a protection that `decision` lacks. The node gets `target`.
 /// `rng` is as it was before the decision, so that shares are drawn alike. Leaves `facts` with one of the readings.
 pub(super) fn is_ambiguous(
-    (routes, decision): (&Table, &RouteDecision),
+    routes: &Table,
+    decision: &RouteDecision,
     facts: &mut HttpRequestFacts<'_>,
     target: &[u8],
     rng: &Rng,
@@ -21,56 +22,67 @@ pub(super) fn is_ambiguous(
     if !matches!(end, None | Some(FinalAction::Forward(_) | FinalAction::Files(_))) {
         return false;
     }
+
     // URL parsers decode a host, and then map many other characters to letters.
     if facts.authority.contains(&b'%') {
         return true;
     }
+
     let rewrites = || decision.routes().filter_map(|route| route.then.rewrite.as_ref());
     if !readings::has_readings(&facts.path, target) && !rewrites().any(adds_slash) {
         return false;
     }
-    let sent = path::without_query(target);
-    let (Some(paths), other_host) = (readings::find_paths(sent), readings::find_authority(sent)) else {
-        return true;
-    };
-    // Routes name the paths of clients, so each reading is translated back. One that leaves the `to` of a rewrite may
-    // be anything.
-    let applied = AppliedRewrites::new(decision, resolve_dot_segments(&facts.request.target));
-    let Some(mut paths) = paths
-        .into_iter()
-        .map(|read| applied.undo(read))
-        .collect::<Option<Vec<_>>>()
-    else {
-        return true;
-    };
-    // Authorization servers get the path before the rewrites, and applications may get it in a header.
-    if let Some(original) = applied.original_target() {
-        let Some(more) = readings::find_paths(path::without_query(original)) else {
-            return true;
-        };
-        paths.extend(more);
-    }
 
-    let meets_other = |facts: &mut HttpRequestFacts<'_>, counts: fn(&Route) -> bool| {
-        paths.iter().any(|path| {
+    let sent = path::without_query(target);
+    let Some(paths) = find_client_paths(decision, &facts.request.target, sent) else {
+        return true;
+    };
+    let meets_other_protection = |facts: &mut HttpRequestFacts<'_>, counts: fn(&Route) -> bool| {
+        for path in &paths {
             facts.path = Cow::Owned(path.clone());
             let other = routes.find(&*facts, &mut rng.clone()).decision();
-            other
+            if other
                 .routes()
                 .any(|route| counts(route) && lacks_protection(decision, &route.then))
-        })
+            {
+                return true;
+            }
+        }
+        false
     };
-    meets_other(facts, |_| true)
-        || other_host.is_some_and(|authority| {
-            facts.server_name = facts
-                .server_name
-                .take()
-                .map(|_| Cow::Owned(host_of(&authority).to_vec()));
-            facts.authority = Cow::Owned(authority);
-            // A route that rejects all unknown hosts would reject `//images/logo.png`.
-            let counts = |route: &Route| !route.then.rejects() || route.when.names_hosts();
-            !facts.authority.is_ascii() || meets_other(facts, counts)
-        })
+    if meets_other_protection(facts, |_| true) {
+        return true;
+    }
+
+    // A node may also read the start of the path as a host.
+    let Some(authority) = readings::find_authority(sent) else {
+        return false;
+    };
+    if facts.server_name.is_some() {
+        facts.server_name = Some(Cow::Owned(host_of(&authority).to_vec()));
+    }
+    facts.authority = Cow::Owned(authority);
+
+    // A route that rejects all unknown hosts would reject `//images/logo.png`.
+    let counts = |route: &Route| !route.then.rejects() || route.when.names_hosts();
+    !facts.authority.is_ascii() || meets_other_protection(facts, counts)
+}
+
+/// Returns the common readings of the path `sent`, as a client would request them. `None`: it may mean any path.
+fn find_client_paths(decision: &RouteDecision, client_target: &[u8], sent: &[u8]) -> Option<Vec<Vec<u8>>> {
+    let node_paths = readings::find_paths(sent)?;
+
+    // Routes name the paths of clients, so each reading is translated back. One that leaves the `to` of a rewrite may
+    // be anything.
+    let applied = AppliedRewrites::new(decision, resolve_dot_segments(client_target));
+    let translated = node_paths.into_iter().map(|path| applied.undo(path));
+    let mut paths = translated.collect::<Option<Vec<_>>>()?;
+
+    // Authorization servers get the path before the rewrites, and applications may get it in a header.
+    if let Some(original) = applied.original_target() {
+        paths.extend(readings::find_paths(path::without_query(original))?);
+    }
+    Some(paths)
 }
 
 /// Returns true if the actions of a route have a protection that the routes of a decision do not have.

@@ -1,6 +1,6 @@
 //! The fields that routes add to a message head and remove from it.
 
-use evenkeel_core::model::{Actions, FieldChanges, FieldValue, SecurityHeaders};
+use evenkeel_core::model::{Actions, FieldChanges, FieldValue, Route, SecurityHeaders};
 use evenkeel_core::route::{RouteDecision, render};
 
 use super::{HttpRequestFacts, RoutingResult};
@@ -14,16 +14,16 @@ use crate::settings::HttpSettings;
 /// earlier one set.
 pub(crate) struct FieldEdits<'a> {
     decision: &'a RouteDecision,
-    of: fn(&Actions) -> &FieldChanges,
+    changes_of: fn(&Actions) -> &FieldChanges,
     facts: HttpRequestFacts<'a>,
     /// Values of `Set-Cookie` fields that are always added.
     cookies: [&'a [Vec<u8>]; 2],
     /// Security headers to add unless a route changes them, and true if the client uses TLS.
-    more: (SecurityHeaders, bool),
+    security_headers: (SecurityHeaders, bool),
 }
 
 const NO_COOKIES: [&[Vec<u8>]; 2] = [&[], &[]];
-const NO_MORE: (SecurityHeaders, bool) = (SecurityHeaders::Off, false);
+const NO_SECURITY_HEADERS: (SecurityHeaders, bool) = (SecurityHeaders::Off, false);
 
 impl RoutingResult {
     /// Returns the changes to the request fields, or `None` if there are none.
@@ -34,10 +34,10 @@ impl RoutingResult {
     ) -> Option<FieldEdits<'a>> {
         self.edits_request.then(|| FieldEdits {
             decision: &self.decision,
-            of: |then| &then.request_fields,
+            changes_of: |then| &then.request_fields,
             facts: self.facts(listener, request),
             cookies: NO_COOKIES,
-            more: NO_MORE,
+            security_headers: NO_SECURITY_HEADERS,
         })
     }
 
@@ -49,16 +49,17 @@ impl RoutingResult {
         request: &'a RequestHead,
         settings: &HttpSettings,
     ) -> Option<FieldEdits<'a>> {
-        let more = self.security_headers(settings);
-        if more == SecurityHeaders::Off {
+        let security_headers = self.security_headers(settings);
+        if security_headers == SecurityHeaders::Off {
             return self.response_edits(listener, request);
         }
+
         Some(FieldEdits {
             decision: &self.decision,
-            of: |then| &then.answer_fields,
+            changes_of: |then| &then.answer_fields,
             facts: self.facts(listener, request),
             cookies: self.cookies(),
-            more: (more, self.scheme(listener).is_secure()),
+            security_headers: (security_headers, self.scheme(listener).is_secure()),
         })
     }
 
@@ -70,10 +71,10 @@ impl RoutingResult {
     ) -> Option<FieldEdits<'a>> {
         (self.edits_response || self.cookies() != NO_COOKIES).then(|| FieldEdits {
             decision: &self.decision,
-            of: |then| &then.answer_fields,
+            changes_of: |then| &then.answer_fields,
             facts: self.facts(listener, request),
             cookies: self.cookies(),
-            more: NO_MORE,
+            security_headers: NO_SECURITY_HEADERS,
         })
     }
 
@@ -88,49 +89,50 @@ impl FieldEdits<'_> {
     pub(crate) fn removes(&self, name: &[u8]) -> bool {
         self.decision
             .routes()
-            .any(|route| removes_field((self.of)(&route.then), name))
+            .any(|route| removes_field((self.changes_of)(&route.then), name))
     }
 
     /// Writes the fields that routes add to a message head.
     pub(crate) fn write_added_fields(&self, out: &mut HeadWriter<'_>) {
         if self.cookies != NO_COOKIES {
-            self.cookies
-                .into_iter()
-                .flatten()
-                .for_each(|cookie| out.field(b"Set-Cookie", cookie));
+            for cookie in self.cookies.into_iter().flatten() {
+                out.field(b"Set-Cookie", cookie);
+            }
             // A shared cache could send the cookies of this response to every client.
             out.field(b"Cache-Control", b"private");
         }
-        let (more, over_tls) = self.more;
-        for (name, value) in more.fields(over_tls).filter(|(name, _)| !self.removes(name.as_bytes())) {
-            out.field(name.as_bytes(), value.as_bytes());
-        }
-        for route in self.decision.routes() {
-            let changes = (self.of)(&route.then);
-            let stays = |field: &&FieldValue| {
-                let mut later = self
-                    .decision
-                    .routes()
-                    .skip_while(|other| other.name != route.name)
-                    .skip(1);
-                !later.any(|other| removes_field((self.of)(&other.then), field.name.as_bytes()))
-            };
-            for FieldValue { name, value } in changes.set.iter().chain(&changes.add).filter(stays) {
-                out.field_with(name.as_bytes(), |out| render(value, &self.facts, &route.name, out));
+
+        let (security_headers, over_tls) = self.security_headers;
+        for (name, value) in security_headers.fields(over_tls) {
+            if !self.removes(name.as_bytes()) {
+                out.field(name.as_bytes(), value.as_bytes());
             }
         }
+
+        for route in self.decision.routes() {
+            let changes = (self.changes_of)(&route.then);
+            for FieldValue { name, value } in changes.set.iter().chain(&changes.add) {
+                if !self.is_removed_after(route, name.as_bytes()) {
+                    out.field_with(name.as_bytes(), |out| render(value, &self.facts, &route.name, out));
+                }
+            }
+        }
+    }
+
+    /// Returns true if a later route than this one removes or replaces fields with this name.
+    fn is_removed_after(&self, route: &Route, name: &[u8]) -> bool {
+        let routes = self.decision.routes();
+        let mut later = routes.skip_while(|other| other.name != route.name).skip(1);
+        later.any(|other| removes_field((self.changes_of)(&other.then), name))
     }
 }
 
 fn removes_field(changes: &FieldChanges, name: &[u8]) -> bool {
-    changes
-        .remove
-        .iter()
-        .any(|gone| eq_ignore_case_and_separator(gone.as_str().as_bytes(), name))
-        || changes
-            .set
-            .iter()
-            .any(|set| eq_ignore_case_and_separator(set.name.as_bytes(), name))
+    let removed = changes.remove.iter().map(|field| field.as_str().as_bytes());
+    let replaced = changes.set.iter().map(|field| field.name.as_bytes());
+    removed
+        .chain(replaced)
+        .any(|changed| eq_ignore_case_and_separator(changed, name))
 }
 
 #[cfg(test)]
@@ -188,17 +190,17 @@ mod tests {
         let decision = Table::of(&[route]).find(&facts, &mut Rng::from_seed(1)).decision();
         let edits = FieldEdits {
             decision: &decision,
-            of: |then| &then.answer_fields,
+            changes_of: |then| &then.answer_fields,
             facts,
             cookies: NO_COOKIES,
-            more: NO_MORE,
+            security_headers: NO_SECURITY_HEADERS,
         };
         for (edits, allowed) in [
             (None, "Allow: GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS"),
             (Some(&edits), "Allow: GET"),
         ] {
             let reply = LocalReply::Status(StatusReply::for_blocked_request(405));
-            let message = reply.encode(&request, true, (&crate::ErrorPages::default(), None), ("", edits));
+            let message = reply.encode(&request, true, &crate::ErrorPages::default(), None, "", edits);
             let written = String::from_utf8_lossy(message.head());
             let lines: Vec<&str> = written.lines().filter(|line| line.starts_with("Allow: ")).collect();
             assert_eq!(lines, [allowed]);

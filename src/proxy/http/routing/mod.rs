@@ -103,12 +103,13 @@ impl Default for RoutingResult {
 impl RoutingResult {
     /// Matches a request, with the claims of its token if they are known, against the routes of a view.
     pub(crate) fn match_routes(
-        view: &View,
+        context: RoutingContext<'_>,
         listener: &OpenListener,
-        (settings, origin, geo): (&HttpSettings, RequestOrigin, &GeoCell),
-        (request, claims): (&RequestHead, Option<&Claims>),
+        request: &RequestHead,
+        claims: Option<&Claims>,
         rng: &mut Rng,
     ) -> Self {
+        let RoutingContext { view, origin, geo, .. } = context;
         let (client, scheme) = origin.find_client(&request.fields, &listener.settings().trusted_proxies);
         let client_scheme = Some(scheme);
         if view.routes().is_empty() {
@@ -118,48 +119,22 @@ impl RoutingResult {
                 ..Self::default()
             };
         }
-        let place = RegionSources {
-            view,
-            settings,
-            is_trusted: origin.trusted,
-            geo,
-        };
+
         let server_name = origin.has_server_name.then(|| host_of(&request.authority));
         let mut facts = HttpRequestFacts {
-            place: Some(place),
+            context: Some(context),
             server_name: server_name.map(Cow::Borrowed),
             claims,
             ..HttpRequestFacts::new(listener, request, client, scheme)
         };
+
         // No route for requests may take one whose host a connection of its own would not reach.
         let passed_through = find_passthrough(view, listener, (origin.client.ip(), server_name), geo, rng);
         let rng_before = rng.clone();
         let decision = passed_through.unwrap_or_else(|| view.routes().find(&facts, rng).decision());
-        let any = |is: fn(&Actions) -> bool| decision.routes().any(|route| is(&route.then));
-        let (edits_request, edits_response) = (
-            any(|then| !then.request_fields.is_empty()),
-            any(|then| !then.answer_fields.is_empty()),
-        );
-        let (requires_authorization, is_mirrored) = (
-            any(|then| then.check.is_some() || then.login.is_some()),
-            any(|then| then.mirror.is_some()),
-        );
-        // The limit of a site counts, and else the last one.
-        let limits = decision
-            .routes()
-            .filter_map(|route| Some((route.site.is_some(), route.then.max_body?)));
-        let max_body = limits.max_by_key(|(is_of_site, _)| *is_of_site).map(|(_, bytes)| bytes);
-        let judged = resolve_dot_segments(&request.target);
-        let rewritten = match any(|then| then.rewrite.is_some()) {
-            true => rewrite_target(&decision, &judged),
-            false => None,
-        };
-        let target = rewritten.or(match judged {
-            Cow::Borrowed(_) => None,
-            Cow::Owned(target) => Some(target),
-        });
-        let sent = target.as_deref().unwrap_or(&request.target);
 
+        let target = find_changed_target(&decision, &request.target);
+        let sent = target.as_deref().unwrap_or(&request.target);
         let protections = match decision.files() {
             Some(files) if view.routes().has_protections() => {
                 FileProtections::find(view.routes(), &decision, files, &mut facts, sent, &rng_before)
@@ -167,7 +142,14 @@ impl RoutingResult {
             _ => FileProtections::default(),
         };
         let is_ambiguous = view.routes().has_protections()
-            && ambiguity::is_ambiguous((view.routes(), &decision), &mut facts, sent, &rng_before);
+            && ambiguity::is_ambiguous(view.routes(), &decision, &mut facts, sent, &rng_before);
+
+        let any_route = |has_action: fn(&Actions) -> bool| decision.routes().any(|route| has_action(&route.then));
+        let edits_request = any_route(|then| !then.request_fields.is_empty());
+        let edits_response = any_route(|then| !then.answer_fields.is_empty());
+        let requires_authorization = any_route(|then| then.check.is_some() || then.login.is_some());
+        let is_mirrored = any_route(|then| then.mirror.is_some());
+        let max_body = find_max_body(&decision);
 
         let mut routed = Self {
             decision,
@@ -218,11 +200,11 @@ impl RoutingResult {
 
     /// Returns the target about which the authorization server of a route is asked: the one that the route protects.
     pub(crate) fn protected_target<'a>(&'a self, entry: &RouteEntry, request: &'a RequestHead) -> &'a [u8] {
-        let of_file = self
+        let file_protection = self
             .file_protections
             .iter()
             .find(|protection| protection.entry.route.name == entry.route.name);
-        of_file.map_or(&request.target, |protection| &protection.target)
+        file_protection.map_or(&request.target, |protection| &protection.target)
     }
 
     /// Returns the scheme that the client uses. Until the request is routed, it is that of the listener.
@@ -237,20 +219,9 @@ impl RoutingResult {
 
     /// Returns the region of the client. `None` means that it is unknown, and the client counts as being in the region
     /// of this peer.
-    pub(crate) fn region(
-        &self,
-        view: &View,
-        (settings, origin, geo): (&HttpSettings, RequestOrigin, &GeoCell),
-        request: &RequestHead,
-    ) -> Option<&RegionName> {
-        let place = RegionSources {
-            view,
-            settings,
-            is_trusted: origin.trusted,
-            geo,
-        };
+    pub(crate) fn region(&self, context: RoutingContext<'_>, request: &RequestHead) -> Option<&RegionName> {
         self.region
-            .get_or_init(|| place.find_region(request, self.client))
+            .get_or_init(|| context.find_region(request, self.client))
             .as_ref()
     }
 
@@ -266,12 +237,33 @@ impl RoutingResult {
 
     /// Returns the security headers for the response.
     pub(crate) fn security_headers(&self, settings: &HttpSettings) -> SecurityHeaders {
-        let of_route = self
+        let route_setting = self
             .decision
             .routes()
             .filter_map(|route| route.then.security_headers)
             .last();
-        of_route.unwrap_or(settings.security_headers)
+        route_setting.unwrap_or(settings.security_headers)
+    }
+}
+
+/// Returns the maximum size of a request body. The limit of a site counts, and else the last one.
+fn find_max_body(decision: &RouteDecision) -> Option<u64> {
+    let limits = decision
+        .routes()
+        .filter_map(|route| Some((route.site.is_some(), route.then.max_body?)));
+    limits.max_by_key(|(is_of_site, _)| *is_of_site).map(|(_, bytes)| bytes)
+}
+
+/// Returns the path and query for the node, if rewrites or dot segments make them differ from those of the client.
+fn find_changed_target(decision: &RouteDecision, client_target: &[u8]) -> Option<Vec<u8>> {
+    let resolved = resolve_dot_segments(client_target);
+    if let Some(rewritten) = rewrite_target(decision, &resolved) {
+        return Some(rewritten);
+    }
+
+    match resolved {
+        Cow::Borrowed(_) => None,
+        Cow::Owned(target) => Some(target),
     }
 }
 
@@ -307,34 +299,33 @@ pub(crate) struct HttpRequestFacts<'a> {
     /// Set when a route asks for a claim while `claims` is `None`.
     lacks_claims: Cell<bool>,
     /// Sources for the region of the client. Only set while routes are matched.
-    place: Option<RegionSources<'a>>,
+    context: Option<RoutingContext<'a>>,
     region: OnceCell<Option<RegionName>>,
 }
 
-/// The sources that determine the region of a client.
+/// The surroundings of a request that determine its routes and the region of its client.
 #[derive(Clone, Copy)]
-struct RegionSources<'a> {
-    view: &'a View,
-    settings: &'a HttpSettings,
-    is_trusted: bool,
-    geo: &'a GeoCell,
+pub(crate) struct RoutingContext<'a> {
+    pub(crate) view: &'a View,
+    pub(crate) settings: &'a HttpSettings,
+    pub(crate) origin: RequestOrigin,
+    pub(crate) geo: &'a GeoCell,
 }
 
-impl RegionSources<'_> {
+impl RoutingContext<'_> {
     /// Returns the region of a client: from its address, or else from the region header of a trusted proxy.
     fn find_region(&self, request: &RequestHead, client: IpAddr) -> Option<RegionName> {
-        let from_header = || {
-            let name = self.settings.region_header.as_ref().filter(|_| self.is_trusted)?;
-            let value = request.fields.first_value(name.as_str().as_bytes())?;
-            std::str::from_utf8(value)
-                .ok()?
-                .trim()
-                .to_ascii_lowercase()
-                .parse()
-                .ok()
-        };
-        let listed = find_address_region(self.view.regions(), self.geo, client).cloned();
-        listed.or_else(from_header)
+        if let Some(region) = find_address_region(self.view.regions(), self.geo, client) {
+            return Some(region.clone());
+        }
+        if !self.origin.trusted {
+            return None;
+        }
+
+        let name = self.settings.region_header.as_ref()?;
+        let value = request.fields.first_value(name.as_str().as_bytes())?;
+        let text = std::str::from_utf8(value).ok()?;
+        text.trim().to_ascii_lowercase().parse().ok()
     }
 }
 
@@ -350,7 +341,7 @@ impl<'a> HttpRequestFacts<'a> {
             path: path::normalize(path::without_query(&request.target)),
             claims: None,
             lacks_claims: Cell::new(false),
-            place: None,
+            context: None,
             region: OnceCell::new(),
         }
     }
@@ -374,20 +365,22 @@ impl RequestFacts for HttpRequestFacts<'_> {
     }
 
     fn is_listed(&self, list: &ListName) -> bool {
-        self.place
-            .is_some_and(|place| place.view.client_lists().contains(list, self.client))
+        self.context
+            .is_some_and(|context| context.view.client_lists().contains(list, self.client))
     }
 
-    fn has_claim(&self, name: &str, is_it: &mut dyn FnMut(&[u8]) -> bool) -> bool {
+    fn has_claim(&self, name: &str, matches: &mut dyn FnMut(&[u8]) -> bool) -> bool {
         self.lacks_claims.set(self.claims.is_none());
         self.claims
-            .is_some_and(|claims| claims.values(name).iter().any(|value| is_it(value.as_bytes())))
+            .is_some_and(|claims| claims.values(name).iter().any(|value| matches(value.as_bytes())))
     }
 
     fn region(&self) -> Option<&RegionName> {
-        let place = self.place?;
-        let region = self.region.get_or_init(|| place.find_region(self.request, self.client));
-        Some(region.as_ref().unwrap_or(place.view.regions().own()))
+        let context = self.context?;
+        let region = self
+            .region
+            .get_or_init(|| context.find_region(self.request, self.client));
+        Some(region.as_ref().unwrap_or(context.view.regions().own()))
     }
 
     fn now(&self) -> Timestamp {
@@ -404,12 +397,12 @@ impl RequestFacts for HttpRequestFacts<'_> {
         })
     }
 
-    fn has_field(&self, name: &str, is_it: &mut dyn FnMut(&[u8]) -> bool) -> bool {
+    fn has_field(&self, name: &str, matches: &mut dyn FnMut(&[u8]) -> bool) -> bool {
         let fields = self.request.fields.iter();
         // Programs that get fields as variables (CGI, WSGI) treat `x_tier` as `x-tier`. This must not bypass a
         // condition.
         fields
             .filter(|field| eq_ignore_case_and_separator(field.name, name.as_bytes()))
-            .any(|field| is_it(field.value))
+            .any(|field| matches(field.value))
     }
 }

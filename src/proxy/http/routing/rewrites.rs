@@ -8,22 +8,23 @@ use evenkeel_core::route::{RouteDecision, path, readings};
 /// Applies the rewrites of the routes to the start of the request path, one after the other. Returns `None` if the
 /// target does not change.
 pub(super) fn rewrite_target(decision: &RouteDecision, target: &[u8]) -> Option<Vec<u8>> {
-    let mut now: Cow<'_, [u8]> = Cow::Borrowed(target);
+    let mut rewritten: Option<Vec<u8>> = None;
     for rewrite in decision.routes().filter_map(|route| route.then.rewrite.as_ref()) {
-        now = apply_rewrite(rewrite, &now).map_or(now, Cow::Owned);
+        let current = rewritten.as_deref().unwrap_or(target);
+        if let Some(next) = apply_rewrite(rewrite, current) {
+            rewritten = Some(next);
+        }
     }
-    match now {
-        Cow::Borrowed(_) => None,
-        Cow::Owned(target) => Some(target),
-    }
+    rewritten
 }
 
 /// Returns the target after one rewrite; `None` if the rewrite does not apply to it.
 fn apply_rewrite(rewrite: &Rewrite, target: &[u8]) -> Option<Vec<u8>> {
     let (path, query) = target.split_at(path::without_query(target).len());
+
     // Two slashes would form an empty segment. At the start of a path, some programs take the following segment for a
     // host.
-    let changed = |rest: &[u8]| {
+    let with_new_prefix = |rest: &[u8]| {
         let slashes = if rewrite.to.ends_with('/') {
             rest.iter().take_while(|&&byte| byte == b'/').count()
         } else {
@@ -31,20 +32,25 @@ fn apply_rewrite(rewrite: &Rewrite, target: &[u8]) -> Option<Vec<u8>> {
         };
         [rewrite.to.as_bytes(), &rest[slashes..], query].concat()
     };
+
     let next = match path.strip_prefix(rewrite.prefix.as_bytes()) {
-        Some(rest) => changed(rest),
+        Some(rest) => with_new_prefix(rest),
         // The route matched the normalized path, so the prefix may be written differently in this one.
         None => {
             let plain = path::normalize(path);
             let rest = plain.strip_prefix(path::normalize(rewrite.prefix.as_bytes()).as_ref())?;
             let mut encoded = Vec::with_capacity(rest.len());
             path::encode(rest, &mut encoded);
-            changed(&encoded)
+            with_new_prefix(&encoded)
         }
     };
+
     // The rest may be part of a segment and become a dot segment, which would bypass the routes that protect its
     // target.
-    (!path::has_dot_segments(path::without_query(&next))).then_some(next)
+    if path::has_dot_segments(path::without_query(&next)) {
+        return None;
+    }
+    Some(next)
 }
 
 /// The rewrites that have changed the target of a request, each with the target that it was given.
@@ -91,13 +97,12 @@ pub(super) fn adds_slash(rewrite: &Rewrite) -> bool {
 
 /// Returns the path that a rewrite changes to `read`; `None` if there is none. `old` is the target that it was given.
 pub(super) fn undo_rewrite(rewrite: &Rewrite, old: &[u8], read: &[u8]) -> Option<Vec<u8>> {
-    let (prefix, to) = (
-        path::normalize(rewrite.prefix.as_bytes()),
-        path::normalize(rewrite.to.as_bytes()),
-    );
+    let prefix = path::normalize(rewrite.prefix.as_bytes());
+    let to = path::normalize(rewrite.to.as_bytes());
     let rest = read
         .strip_prefix(&*to)
         .or_else(|| read.strip_prefix(&*readings::decode_except_slashes(rewrite.to.as_bytes())))?;
+
     let is_bare = rest.is_empty() && path::normalize(path::without_query(old)) == prefix;
     let slash: &[u8] = if adds_slash(rewrite) && !is_bare { b"/" } else { b"" };
     Some(readings::merge_slashes(&[&*prefix, slash, rest].concat()))

@@ -70,12 +70,10 @@ pub(super) async fn send_request(
     }
     prepare_upload(&connection.context, &mut connection.exchange, upstream);
     upstream.picked.count_request();
+
     let response_timeout = upstream.picked.pool().pool.response_timeout;
-    let continue_by = connection
-        .exchange
-        .request
-        .expects_continue
-        .then(|| started + CONTINUE_WAIT);
+    let expects_continue = connection.exchange.request.expects_continue;
+    let continue_by = expects_continue.then(|| started + CONTINUE_WAIT);
     let mut sending = RequestSender {
         started,
         response_timeout,
@@ -92,6 +90,7 @@ pub(super) async fn send_request(
         connection,
         upstream,
     };
+
     let mut sent = poll_fn(|cx| sending.poll(cx)).await;
     if !sending.interim.is_empty() && !matches!(sent, SendResult::Answered | SendResult::Switched) {
         // The client has received a part of an interim response, so no other response can follow.
@@ -131,23 +130,24 @@ struct RequestSender<'s, 'a> {
 
 impl RequestSender<'_, '_> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<SendResult> {
-        if self
-            .connection
-            .context
-            .worker
-            .is_drain_expired(&self.upstream.picked.node().live)
-        {
-            count_closed_by_drain(self.connection.context.listener, &self.upstream.picked.node().live);
+        let context = &self.connection.context;
+        let live = &self.upstream.picked.node().live;
+        if context.worker.is_drain_expired(live) {
+            count_closed_by_drain(context.listener, live);
             return Poll::Ready(SendResult::Failed(AttemptError::Drained, StatusReply::DRAINED));
         }
+
         loop {
-            if let Some(sent) = self
-                .poll_upload(cx)
-                .or_else(|| self.poll_response(cx))
-                .or_else(|| self.poll_client_disconnect(cx))
-            {
+            if let Some(sent) = self.poll_upload(cx) {
                 return Poll::Ready(sent);
             }
+            if let Some(sent) = self.poll_response(cx) {
+                return Poll::Ready(sent);
+            }
+            if let Some(sent) = self.poll_client_disconnect(cx) {
+                return Poll::Ready(sent);
+            }
+
             // No other response can follow a part of an interim response.
             if !self.hedged.is_empty() && self.interim.is_empty() {
                 let ClientConnection { context, exchange, .. } = &mut *self.connection;
@@ -158,6 +158,7 @@ impl RequestSender<'_, '_> {
                     return Poll::Ready(SendResult::Answered);
                 }
             }
+
             if self.connection.timer.poll(cx).is_pending() {
                 return Poll::Pending;
             }
@@ -177,33 +178,11 @@ impl RequestSender<'_, '_> {
             timer,
             exchange,
         } = &mut *self.connection;
-        let upload = &mut exchange.upload;
-        match upload.poll(
-            cx,
-            client,
-            &mut self.upstream.connection.stream.io,
-            &context.worker.buffers,
-            REPLAY_BYTES_MAX,
-        ) {
-            Poll::Ready(Ok(())) => {
-                let now = sys::now();
-                let is_watched = self.elsewhere.checks_for_silence() && self.interim_count == 0;
-                let node = self.upstream.picked.node();
-                let is_in_session = self.elsewhere.is_in_session_at(node);
-                let silence =
-                    is_watched.then(|| SilenceMonitor::for_response(now, &node.live).for_session(is_in_session));
-                let timeout = now + self.response_timeout;
-                timer.set_deadline(
-                    silence
-                        .as_ref()
-                        .map_or(timeout, |silence| silence.next_check().min(timeout)),
-                );
-                self.silence = silence;
-                self.upload = UploadState::Ended(now);
-                if !upload.has_replay_copy() {
-                    exchange.body_memory.release();
-                }
-            }
+
+        let node = &mut self.upstream.connection.stream.io;
+        let buffers = &context.worker.buffers;
+        match exchange.upload.poll(cx, client, node, buffers, REPLAY_BYTES_MAX) {
+            Poll::Ready(Ok(())) => self.finish_upload(),
             Poll::Ready(Err(PumpError::Write(_))) => {
                 timer.set_deadline(sys::now() + self.response_timeout);
                 self.upload = UploadState::Broken;
@@ -213,26 +192,59 @@ impl RequestSender<'_, '_> {
                 let reply = reply_for_body_error(context, &error);
                 return Some(reply.map_or(SendResult::ClientGone, SendResult::ClientFault));
             }
-            Poll::Pending => {
-                let waits_for = upload.waits_for();
-                if !upload.has_read_nothing() {
-                    self.clock.continue_by = None;
-                }
-                let progress = upload.progress();
-                if progress != self.clock.progress
-                    || (waits_for == PumpSide::Sink) != self.clock.held_up_since.is_some()
-                {
-                    let now = sys::now();
-                    self.clock.record_progress(progress, waits_for, now);
-                    let owes_continue = waits_for == PumpSide::Source && self.clock.continue_by.is_some();
-                    let is_watched = owes_continue && self.elsewhere.checks_for_silence() && self.interim_count == 0;
-                    self.silence =
-                        is_watched.then(|| SilenceMonitor::for_response(now, &self.upstream.picked.node().live));
-                }
-                timer.set_deadline(self.clock.next_check(context.settings, upload, self.silence.as_ref()));
-            }
+            Poll::Pending => self.update_upload_deadlines(),
         }
         None
+    }
+
+    /// Begins to wait for the response, after the whole request was written.
+    fn finish_upload(&mut self) {
+        let ClientConnection { timer, exchange, .. } = &mut *self.connection;
+        let now = sys::now();
+        self.upload = UploadState::Ended(now);
+
+        let mut deadline = now + self.response_timeout;
+        self.silence = None;
+        if self.elsewhere.checks_for_silence() && self.interim_count == 0 {
+            let node = self.upstream.picked.node();
+            let is_in_session = self.elsewhere.is_in_session_at(node);
+            let silence = SilenceMonitor::for_response(now, &node.live).for_session(is_in_session);
+            deadline = deadline.min(silence.next_check());
+            self.silence = Some(silence);
+        }
+        timer.set_deadline(deadline);
+
+        if !exchange.upload.has_replay_copy() {
+            exchange.body_memory.release();
+        }
+    }
+
+    /// Sets the time of the next check of an upload that waits for the client or the node.
+    fn update_upload_deadlines(&mut self) {
+        let ClientConnection {
+            context,
+            timer,
+            exchange,
+            ..
+        } = &mut *self.connection;
+        let upload = &exchange.upload;
+        let waits_for = upload.waits_for();
+        if !upload.has_read_nothing() {
+            self.clock.continue_by = None;
+        }
+
+        let progress = upload.progress();
+        let is_held_up = waits_for == PumpSide::Sink;
+        let was_held_up = self.clock.held_up_since.is_some();
+        if progress != self.clock.progress || is_held_up != was_held_up {
+            let now = sys::now();
+            self.clock.record_progress(progress, waits_for, now);
+            let owes_continue = waits_for == PumpSide::Source && self.clock.continue_by.is_some();
+            let is_watched = owes_continue && self.elsewhere.checks_for_silence() && self.interim_count == 0;
+            self.silence = is_watched.then(|| SilenceMonitor::for_response(now, &self.upstream.picked.node().live));
+        }
+
+        timer.set_deadline(self.clock.next_check(context.settings, upload, self.silence.as_ref()));
     }
 
     fn poll_response(&mut self, cx: &mut Context<'_>) -> Option<SendResult> {
@@ -245,13 +257,15 @@ impl RequestSender<'_, '_> {
                     Poll::Pending => return None,
                 }
             }
+
             let UpstreamRequest { connection, picked, .. } = &mut *self.upstream;
             let Exchange { request, response, .. } = &mut self.connection.exchange;
-            match connection.poll_head(cx, (picked, &self.connection.context.worker.buffers), request, response) {
+            match connection.poll_head(cx, picked, &self.connection.context.worker.buffers, request, response) {
                 Poll::Ready(Ok(())) => {}
                 Poll::Ready(Err(failure)) => return Some(self.handle_failure(failure)),
                 Poll::Pending => return None,
             }
+
             match response.status {
                 101 => return Some(self.check_upgrade()),
                 100..=199 => {
@@ -275,6 +289,7 @@ impl RequestSender<'_, '_> {
             exchange,
             ..
         } = &mut *self.connection;
+
         if exchange.response.status == 100 {
             // The client sends its body from now on.
             self.clock.restart(sys::now());
@@ -285,6 +300,7 @@ impl RequestSender<'_, '_> {
                 return;
             }
         }
+
         if !exchange.request.is_http10 && !exchange.routed.is_preflight {
             forward::write_interim_head(&exchange.request, &exchange.response, &mut self.interim);
         }
@@ -305,15 +321,14 @@ impl RequestSender<'_, '_> {
         if self.connection.client.io.poll_http2_reset(cx).is_ready() {
             return Some(SendResult::ClientGone);
         }
+
         // While the upload runs, it reads from the client. See `has_client_left`.
         if matches!(self.upload, UploadState::Running) || self.client_ended {
             return None;
         }
-        match self
-            .connection
-            .client
-            .poll_presence_by_reading(cx, &self.connection.context.worker.buffers)
-        {
+
+        let ClientConnection { context, client, .. } = &mut *self.connection;
+        match client.poll_presence_by_reading(cx, &context.worker.buffers) {
             ClientPresence::Here => {}
             ClientPresence::Gone => return Some(SendResult::ClientGone),
             ClientPresence::Ended => {
@@ -343,13 +358,9 @@ impl RequestSender<'_, '_> {
     /// Returns the time until which a wait that began at `since` may be due to the path through another peer, and not
     /// to the node; `None`: it is over, or the connection is direct.
     fn path_doubted_until(&self, since: Instant, now: Instant) -> Option<Instant> {
-        self.upstream
-            .connection
-            .setup
-            .carrier
-            .as_ref()
-            .map(|_| since + PATH_SILENCE_MAX)
-            .filter(|until| now < *until)
+        let is_carried = self.upstream.connection.setup.carrier.is_some();
+        let until = since + PATH_SILENCE_MAX;
+        (is_carried && now < until).then_some(until)
     }
 
     /// Postpones a timeout until the peer in between shows that it lives, or its path is lost. Returns true if it does.
@@ -357,9 +368,12 @@ impl RequestSender<'_, '_> {
         let Some(carrier) = &self.upstream.connection.setup.carrier else {
             return false;
         };
-        let (packets, now) = (carrier.path.packets_received(), sys::now());
+
+        let packets = carrier.path.packets_received();
+        let now = sys::now();
         let before = self.path_seen.replace((packets, now));
-        let is_alive = before.is_some_and(|(count, at)| count != packets && now < at + 4 * PATH_LOOK_INTERVAL);
+        let is_alive =
+            before.is_some_and(|(count, seen_at)| count != packets && now < seen_at + 4 * PATH_LOOK_INTERVAL);
         let waits = !is_alive && !carrier.path.is_lost();
         if waits {
             self.connection.timer.set_deadline(now + PATH_LOOK_INTERVAL);
@@ -391,35 +405,44 @@ impl RequestSender<'_, '_> {
         // Nothing more is read from the node until the client has received the interim response, so the node is not to
         // blame for a timeout.
         let is_client_blocking = !self.interim.is_empty();
-        if self.client_ended || is_client_blocking && !is_uploading {
+        if self.client_ended || (is_client_blocking && !is_uploading) {
             return Some(SendResult::ClientGone);
         }
+
         if self.waits_for_path() {
             return None;
         }
         if let ControlFlow::Break(sent) = self.check_silence() {
             return sent;
         }
+        if is_uploading {
+            return self.handle_upload_timeout(is_client_blocking);
+        }
+
+        let live = &self.upstream.picked.node().live;
+        increment(&self.connection.context.listener.failures.timeouts_response);
+        increment(&live.counts.timeouts);
+        // A node that never responds must not look like a node without measurements.
+        live.note_response_time(self.response_timeout);
+        self.upstream.picked.pool().live.times.note(self.response_timeout);
+        Some(SendResult::Failed(AttemptError::Timeout, StatusReply::TIMEOUT))
+    }
+
+    /// Handles the end of a timeout during the upload. `is_client_blocking`: an interim response waits for the client.
+    fn handle_upload_timeout(&mut self, is_client_blocking: bool) -> Option<SendResult> {
         let settings = self.connection.context.settings;
         let counts = &self.connection.context.listener.failures;
-        if !is_uploading {
-            let live = &self.upstream.picked.node().live;
-            increment(&counts.timeouts_response);
-            increment(&live.counts.timeouts);
-            // A node that never responds must not look like a node without measurements.
-            live.note_response_time(self.response_timeout);
-            self.upstream.picked.pool().live.times.note(self.response_timeout);
-            return Some(SendResult::Failed(AttemptError::Timeout, StatusReply::TIMEOUT));
-        }
         let now = sys::now();
         let waits_for = self.connection.exchange.upload.waits_for();
         self.clock.checked_at = now;
+
         if waits_for == PumpSide::Sink && self.has_client_left(now) {
             return Some(SendResult::ClientGone);
         }
         if !is_client_blocking && waits_for == PumpSide::Sink {
             self.check_upload_silence(now);
         }
+
         if waits_for == PumpSide::Source && self.clock.continue_by.is_some_and(|deadline| now < deadline) {
             let deadline = self
                 .clock
@@ -427,11 +450,13 @@ impl RequestSender<'_, '_> {
             self.connection.timer.set_deadline(deadline);
             return None;
         }
+
         let rate_deadline = self.clock.rate_deadline(settings, &self.connection.exchange.upload);
         let is_slow = waits_for == PumpSide::Source && rate_deadline.is_some_and(|deadline| now >= deadline);
         let is_continue_late =
             waits_for == PumpSide::Source && self.clock.continue_by.is_some_and(|deadline| now >= deadline);
         let is_idle = now >= self.clock.idle_deadline(settings);
+
         match waits_for {
             _ if is_client_blocking && (is_continue_late || is_idle) => Some(SendResult::ClientGone),
             _ if is_continue_late => {
@@ -478,7 +503,9 @@ impl RequestSender<'_, '_> {
         if !self.elsewhere.checks_for_silence() {
             return;
         }
-        let (node, since) = (self.upstream.picked.node(), self.clock.progressed);
+
+        let node = self.upstream.picked.node();
+        let since = self.clock.progressed;
         let silence = self
             .silence
             .get_or_insert_with(|| SilenceMonitor::for_upload(since, &node.live));
@@ -490,7 +517,8 @@ impl RequestSender<'_, '_> {
 
     /// Stops checking whether the node is silent. Only the timeouts of this request remain.
     fn stop_silence_check(&mut self) {
-        if let (Some(_), UploadState::Ended(ended)) = (self.silence.take(), &self.upload) {
+        let was_checking = self.silence.take().is_some();
+        if was_checking && let UploadState::Ended(ended) = &self.upload {
             self.connection.timer.set_deadline(*ended + self.response_timeout);
         }
     }
@@ -505,23 +533,26 @@ impl RequestSender<'_, '_> {
             (UploadState::Running, Some(continue_by)) if waits_for_client => (None, continue_by),
             _ => return ControlFlow::Continue(()),
         };
+
         let now = sys::now();
+        if now >= timeout {
+            return ControlFlow::Continue(());
+        }
         let doubted_until = self.path_doubted_until(sent.unwrap_or(self.started), now);
-        let Some(silence) = self.silence.as_mut().filter(|_| now < timeout) else {
+        let Some(silence) = &mut self.silence else {
             return ControlFlow::Continue(());
         };
         if let Some(until) = doubted_until {
             self.connection.timer.set_deadline(until.min(timeout));
             return ControlFlow::Break(None);
         }
+
         let node = self.upstream.picked.node();
-        let action = silence.check_node(
-            now,
-            &node.live,
-            node.connect_time(),
-            &self.upstream.picked.pool().live.times,
-        );
-        let (worker, exchange) = (self.connection.context.worker, &self.connection.exchange);
+        let times = &self.upstream.picked.pool().live.times;
+        let action = silence.check_node(now, &node.live, node.connect_time(), times);
+
+        let worker = self.connection.context.worker;
+        let exchange = &self.connection.exchange;
         let may_leave = match action {
             SilenceAction::Wait => true,
             SilenceAction::Suspect => worker.report_silent_node(node),
@@ -539,6 +570,7 @@ impl RequestSender<'_, '_> {
             self.connection.timer.set_deadline(timeout);
             return ControlFlow::Break(None);
         }
+
         if action == SilenceAction::Repeat
             && let Some((next, permit)) = self.elsewhere.pick_other_node(worker, &self.upstream.picked)
         {
@@ -558,18 +590,18 @@ impl RequestSender<'_, '_> {
         if failure == AttemptError::Unprocessed {
             return SendResult::Failed(failure, StatusReply::UNPROCESSED);
         }
+
         let UpstreamConnection { idle_time, stream, .. } = &*self.upstream.connection;
-        if let (AttemptError::StaleConnection, Some(idle_time), false) = (failure, *idle_time, stream.io.is_http2()) {
-            context
-                .worker
-                .idle
-                .borrow_mut()
-                .record_unexpected_close(&self.upstream.picked.node().live, idle_time);
+        if failure == AttemptError::StaleConnection
+            && !stream.io.is_http2()
+            && let Some(idle_time) = *idle_time
+        {
+            let mut idle = context.worker.idle.borrow_mut();
+            idle.record_unexpected_close(&self.upstream.picked.node().live, idle_time);
         }
-        SendResult::Failed(
-            failure,
-            StatusReply::for_response_error(self.upstream.connection.read_error()),
-        )
+
+        let reply = StatusReply::for_response_error(self.upstream.connection.read_error());
+        SendResult::Failed(failure, reply)
     }
 
     fn reject_response(&self, error: ProtocolError) -> SendResult {

@@ -12,21 +12,19 @@ impl RequestSender<'_, '_> {
     /// Updates the statistics of the node and the state of the client connection.
     pub(super) fn record_result(&mut self, sent: &SendResult) {
         let now = sys::now();
-        let sent_at = if let UploadState::Ended(ended) = self.upload {
-            ended
-        } else {
-            now
+        let sent_at = match self.upload {
+            UploadState::Ended(ended) => ended,
+            UploadState::Running | UploadState::Broken => now,
         };
-        self.connection
-            .exchange
-            .timeline
-            .record_times([self.started, sent_at, now]);
+        let timeline = &mut self.connection.exchange.timeline;
+        timeline.record_times([self.started, sent_at, now]);
         if self.client_ended {
             self.connection.end_after_pipelined_requests();
         }
+
         // After an error, a silent node may still give a better response.
-        if matches!(sent, SendResult::Answered | SendResult::Switched) && self.connection.exchange.response.status < 500
-        {
+        let has_response = matches!(sent, SendResult::Answered | SendResult::Switched);
+        if has_response && self.connection.exchange.response.status < 500 {
             self.hedged.cancel_after_response();
         }
         if let Some(first) = self.first.take() {
@@ -34,10 +32,12 @@ impl RequestSender<'_, '_> {
             *self.upstream = first.resume(&mut self.connection.exchange, &mut self.connection.client);
             return;
         }
+
         let node = self.upstream.picked.node();
         if let Some(error) = self.upstream.connection.tolerated_error() {
             log_tolerated_response(&self.upstream.picked, error);
         }
+
         match (sent, &self.upload) {
             (SendResult::Answered, UploadState::Ended(ended)) => {
                 let time = now.saturating_duration_since(*ended);

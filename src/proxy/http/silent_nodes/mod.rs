@@ -141,7 +141,7 @@ impl SilenceMonitor {
 
     /// Returns the time of the next look at the node.
     pub(crate) fn next_check(&self) -> Instant {
-        self.hang_check.map_or(self.due, |at| at.min(self.due))
+        self.hang_check.map_or(self.due, |check_at| check_at.min(self.due))
     }
 
     /// Checks whether the node has responded to any request lately. `latency`: the time for connecting to it. `times`:
@@ -176,36 +176,41 @@ impl SilenceMonitor {
 
     /// Checks whether the node responds to no request although it passes its health check.
     fn check_for_hang(&mut self, now: Instant, node: &NodeActivity, times: &ResponseTimeHistogram) -> SilenceAction {
-        if self.hang_check.is_none_or(|at| now < at) {
+        if self.hang_check.is_none_or(|check_at| now < check_at) {
             return SilenceAction::Wait;
         }
         self.hang_check = Some(now + SEARCH_INTERVAL);
         if node.is_hanging() {
             return SilenceAction::Repeat;
         }
+
         // The average of the node is high if it has just responded to a few slow requests.
         let patience = silence_timeout(times.median()).mul_f64(HANG_TIMES);
         if now < self.since + patience {
             self.hang_check = Some(self.since + patience);
             return SilenceAction::Wait;
         }
+
         let mut history = node.silences();
         let latest_answered = node.latest_answered_request();
-        let is_after = latest_answered.is_none_or(|latest| latest < self.since);
-        if is_after && !self.is_counted {
+        let is_after_last_answer = latest_answered.is_none_or(|latest| latest < self.since);
+        if is_after_last_answer && !self.is_counted {
             self.is_counted = true;
             history.hang.count_unanswered(self.since, latest_answered);
         }
+
         let silent_since = history
             .hang
             .silent_since(latest_answered, times.share_of_slow(patience));
-        let Some(silent_since) =
-            silent_since.filter(|_| is_after && self.may_be_trial && history.hang.may_start_trial(now))
-        else {
-            let waited = now.saturating_duration_since(self.since);
-            self.hang_check = Some(now + (waited / HANG_CHECK_PART).max(SEARCH_INTERVAL));
-            return SilenceAction::Wait;
+        let silent_since = match silent_since {
+            Some(since) if is_after_last_answer && self.may_be_trial && history.hang.may_start_trial(now) => since,
+            _ => {
+                let waited = now.saturating_duration_since(self.since);
+                self.hang_check = Some(now + (waited / HANG_CHECK_PART).max(SEARCH_INTERVAL));
+                return SilenceAction::Wait;
+            }
         };
+
         // While a health check is in progress, it decides whether the whole node is silent.
         if node.is_suspect() {
             SilenceAction::Wait
@@ -221,6 +226,7 @@ impl SilenceMonitor {
         if now < self.due {
             return SilenceAction::Wait;
         }
+
         let mut history = node.silences();
         let patience = self.patience.max(history.silence_timeout(now));
         let last_response = node.last_response();
@@ -229,19 +235,22 @@ impl SilenceMonitor {
             self.due = silent_since + patience;
             return SilenceAction::Wait;
         }
-        let check = health_check_timeout(latency);
+
+        let check_timeout = health_check_timeout(latency);
         let suspected_at = history.suspect(now);
         if !node.is_suspect() {
-            self.due = now + check;
+            self.due = now + check_timeout;
             return SilenceAction::Suspect;
         }
+
         // A busy node may respond to other requests before its check ends.
         let silent_from = last_response.map_or(suspected_at, |last| suspected_at.max(last + patience));
-        let retry_at = silent_from + history.retry_delay(check, node.counts.requests.load(Relaxed));
+        let retry_at = silent_from + history.retry_delay(check_timeout, node.counts.requests.load(Relaxed));
         if now < retry_at {
             self.due = retry_at;
             return SilenceAction::Wait;
         }
+
         self.due = now + SEARCH_INTERVAL;
         SilenceAction::Repeat
     }

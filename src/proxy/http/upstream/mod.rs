@@ -69,35 +69,30 @@ pub(super) async fn forward_with_retries(
 ) -> PoolOutcome {
     let inputs = PickInputs::from_request(&connection.context, &connection.exchange, target);
     let mut request = PendingRequest::new(target, &inputs);
+
     let mut picked = match first {
         Some(picked) => picked,
         None => match request.pick_node(connection).await {
             Some(Ok(picked)) => picked,
-            Some(Err(none)) => {
-                connection
-                    .exchange
-                    .timeline
-                    .record_no_node(&target.pool, none.describe());
+            Some(Err(error)) => {
+                let timeline = &mut connection.exchange.timeline;
+                timeline.record_no_node(&target.pool, error.describe());
                 // Nothing was sent, as after a failed attempt to connect.
-                return PoolOutcome::Failed(AttemptError::Connect, reply_for_pick_error(none));
+                return PoolOutcome::Failed(AttemptError::Connect, reply_for_pick_error(error));
             }
             None => {
-                connection
-                    .exchange
-                    .timeline
-                    .record_no_node(&target.pool, "the request waited in the queue");
+                let timeline = &mut connection.exchange.timeline;
+                timeline.record_no_node(&target.pool, "the request waited in the queue");
                 return PoolOutcome::Reply(Reply::ClientGone);
             }
         },
     };
+
     if picked.pool().live.has_hanging_nodes() {
-        probe_hanging_node(
-            &connection.context,
-            &connection.exchange,
-            &picked,
-            request.pick_parameters().0,
-        );
+        let (pick_request, _) = request.pick_parameters();
+        probe_hanging_node(&connection.context, &connection.exchange, &picked, pick_request);
     }
+
     let mut hedged = HedgedRequests::default();
     loop {
         picked = match try_node(connection, &mut request, &mut hedged, picked).await {
@@ -121,30 +116,22 @@ async fn try_node(
     hedged: &mut HedgedRequests,
     picked: PickedNode,
 ) -> NextAttempt {
-    let (worker, exchange) = (connection.context.worker, &mut connection.exchange);
+    let worker = connection.context.worker;
+    let exchange = &mut connection.exchange;
     access_log_record::record_attempt(worker, exchange, &picked, request.attempts.repeated_attempts());
     exchange.timeline.begin_attempt();
-    let node_version = exchange.request.version_for_pool(&picked.pool().pool);
-    let needs = ConnectionNeeds {
-        node_version,
-        head_bytes: exchange.request.target.len() + exchange.request.fields.text_bytes(),
-        is_replayable: exchange.request.is_always_replayable(),
-        fresh_only: request.fresh_only,
-        may_go_ahead: exchange.request.has_short_body(),
-        proxy_header: connection
-            .context
-            .own_connections
-            .proxy_header(&picked, exchange.routed.client),
-    };
+
+    let needs = connection_needs(connection, &picked, request.fresh_only);
     let reached = reuse_or_connect(worker, &picked, needs, Some(request.pick_parameters())).await;
-    let opened = match reached.map(|(opened, idle_time)| Box::new(UpstreamConnection::new(&picked, opened, idle_time)))
-    {
+    let into_upstream = |(opened, idle_time)| Box::new(UpstreamConnection::new(&picked, opened, idle_time));
+    let opened = match reached.map(into_upstream) {
         Ok(opened) => opened,
         Err(error) => return Box::pin(request.decide_after_connect_error(connection, picked, error)).await,
     };
     if let Some(carrier) = &opened.setup.carrier {
         connection.exchange.record(|note| note.record_carrier(carrier));
     }
+
     let mut upstream = UpstreamRequest {
         picked,
         connection: opened,
@@ -164,6 +151,7 @@ async fn try_node(
             let ResponseAction::Retry(next) = action else {
                 return Break(end_with_response(connection, request, upstream, action));
             };
+
             request.discard_response(connection, upstream);
             request.attempts.count_retry();
             request.fresh_only = false;
@@ -171,14 +159,12 @@ async fn try_node(
             return Continue(next);
         }
         SendResult::Silent(received_at, next, permit) => {
-            connection
-                .exchange
-                .record(|note| note.record_failed_attempt(StatusReply::SILENT.reason));
-            connection
-                .exchange
-                .timeline
-                .record_failure(&upstream.picked, StatusReply::SILENT.reason);
-            connection.exchange.stop_upload(&mut connection.client);
+            let ClientConnection { client, exchange, .. } = connection;
+            let reason = StatusReply::SILENT.reason;
+            exchange.record(|note| note.record_failed_attempt(reason));
+            exchange.timeline.record_failure(&upstream.picked, reason);
+            exchange.stop_upload(client);
+
             request.attempts.record_retry_after_silence(&upstream.picked, permit);
             request.fresh_only = false;
             hedged.add(upstream, received_at);
@@ -186,20 +172,20 @@ async fn try_node(
         }
         SendResult::Failed(failure, reply) => {
             connection.exchange.stop_upload(&mut connection.client);
-            let refusal = upstream
-                .connection
-                .setup
-                .carry_error()
-                .filter(|error| *error != CarryError::Lost);
+            let carry_error = upstream.connection.setup.carry_error();
             drop(upstream.connection);
-            if let Some(refusal) = refusal.filter(|_| connection.exchange.replay.is_replayable()) {
+
+            // If a peer in between has not connected, the node has received nothing of the request.
+            if let Some(refusal) = carry_error
+                && refusal != CarryError::Lost
+                && connection.exchange.replay.is_replayable()
+            {
                 let error = ConnectError::from_carrier(refusal, upstream.picked.pool().pool.connect_timeout);
                 return Box::pin(request.decide_after_connect_error(connection, upstream.picked, error)).await;
             }
-            connection
-                .exchange
-                .timeline
-                .record_failure(&upstream.picked, reply.reason);
+
+            let timeline = &mut connection.exchange.timeline;
+            timeline.record_failure(&upstream.picked, reply.reason);
             return Box::pin(request.decide_after_failure(connection, upstream.picked, failure, reply)).await;
         }
         SendResult::Switched => {
@@ -209,15 +195,26 @@ async fn try_node(
         SendResult::ClientFault(reply) => Reply::Last(reply),
         SendResult::ClientGone => {
             if failure_record::is_slow(&connection.context, &connection.exchange, &upstream.picked) {
-                connection
-                    .exchange
-                    .timeline
-                    .record_failure(&upstream.picked, "no response yet");
+                let timeline = &mut connection.exchange.timeline;
+                timeline.record_failure(&upstream.picked, "no response yet");
             }
             Reply::ClientGone
         }
     };
     Break(PoolOutcome::Reply(reply))
+}
+
+/// Returns the properties of the current request that decide which connection to the picked node it can use.
+fn connection_needs(connection: &ClientConnection<'_>, picked: &PickedNode, fresh_only: bool) -> ConnectionNeeds {
+    let Exchange { request, routed, .. } = &connection.exchange;
+    ConnectionNeeds {
+        node_version: request.version_for_pool(&picked.pool().pool),
+        head_bytes: request.target.len() + request.fields.text_bytes(),
+        is_replayable: request.is_always_replayable(),
+        fresh_only,
+        may_go_ahead: request.has_short_body(),
+        proxy_header: connection.context.own_connections.proxy_header(picked, routed.client),
+    }
 }
 
 /// Ends the request at this pool with the response whose head was received.
@@ -272,6 +269,7 @@ async fn await_silent_nodes(
         .await
     };
     hedged.cancel_all();
+
     let Some(waited) = waited else {
         return Some(PoolOutcome::Reply(Reply::ClientGone));
     };
@@ -279,6 +277,7 @@ async fn await_silent_nodes(
     if let Some(failed) = failed {
         connection.exchange.record_discarded_response(&failed.picked);
     }
+
     connection.exchange.response = response;
     let upstream = first.resume(&mut connection.exchange, &mut connection.client);
     let action = request.handle_response_head(connection, &upstream);
@@ -298,7 +297,9 @@ pub(super) fn drain_response(connection: &ClientConnection<'_>, upstream: Upstre
     if !upload.is_done() || !response.persistent {
         return;
     }
-    let (worker, decoder) = (Rc::clone(connection.context.worker), Decoder::new(response.length));
+
+    let worker = Rc::clone(connection.context.worker);
+    let decoder = Decoder::new(response.length);
     let may_receive_more = response.may_precede_stray_body(request);
     spawn_local(async move {
         let UpstreamRequest {
@@ -336,22 +337,23 @@ fn probe_hanging_node(
     if !is_safe || request.length != Length::None || request.upgrade {
         return;
     }
+
     let now = sys::now();
     let Some(hanging) = picked.pick_hanging_node(pick_request, now) else {
         return;
     };
+
     let edits = routed.request_edits(listener, request);
-    let message = Subrequest::new(
-        context,
-        (request, &[], routed.client),
-        &hanging,
-        (routed.target_for_node(request), edits.as_ref()),
-    );
-    let (worker, other) = (Rc::clone(worker), Arc::clone(&picked.node().live));
+    let target = routed.target_for_node(request);
+    let message = Subrequest::new(context, request, &[], routed.client, &hanging, target, edits.as_ref());
+
+    let worker = Rc::clone(worker);
+    let other = Arc::clone(&picked.node().live);
     spawn_local(async move {
+        let until = now + PROBE_TIMEOUT;
         // The head of the response is sufficient. It ends the hang.
-        let response_limits = (BodyHandling::Unread, now + PROBE_TIMEOUT);
-        let response = subrequest::send(&worker, &hanging, &message, true, None, response_limits).await;
+        let response = subrequest::send(&worker, &hanging, &message, true, None, BodyHandling::Unread, until).await;
+
         // If the other node responds to no new request either, all of them may take long. Its time is in whole
         // milliseconds, rounded down.
         let is_new = |latest| now.saturating_duration_since(latest) < Duration::from_millis(1);

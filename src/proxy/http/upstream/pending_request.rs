@@ -103,9 +103,11 @@ impl<'w> PendingRequest<'w> {
         self.update_sticky_session(context, exchange, &upstream.picked);
         let status = exchange.response.status;
         exchange.record(|note| note.record_response(status));
+
         if let Some(better) = self.find_better_node(context, exchange, upstream) {
             return better;
         }
+
         self.attempts.release_retry_permit();
         match error_pages::replacement_reply(&context.settings.error_pages, &exchange.response) {
             Some((reply, fields)) => ResponseAction::Replace(LocalReply::Instead(reply, fields)),
@@ -135,12 +137,17 @@ impl<'w> PendingRequest<'w> {
     ) -> Option<ResponseAction> {
         let status = exchange.response.status;
         let is_unavailable = matches!(status, 502 | 503);
-        let is_for_other = self.has_fallback_for(status);
-        let method = &exchange.request.method;
-        let permitted = || AttemptError::from_status(status).permitted_retry(method, exchange.is_upload_replayable());
-        if !(is_unavailable || is_for_other) || permitted() != RetryTarget::OtherNode {
+        let has_fallback = self.has_fallback_for(status);
+        if !is_unavailable && !has_fallback {
             return None;
         }
+
+        let method = &exchange.request.method;
+        let retry = AttemptError::from_status(status).permitted_retry(method, exchange.is_upload_replayable());
+        if retry != RetryTarget::OtherNode {
+            return None;
+        }
+
         let pool = upstream.picked.pool();
         if is_unavailable && self.attempts.has_retry_left(pool) {
             let mut attempted = self.attempts.nodes().clone();
@@ -151,7 +158,11 @@ impl<'w> PendingRequest<'w> {
                 return Some(ResponseAction::Retry(next));
             }
         }
-        let fallback = self.target.fallback.filter(|_| is_for_other)?;
+
+        if !has_fallback {
+            return None;
+        }
+        let fallback = self.target.fallback?;
         let fallback_target = UpstreamTarget::new(&fallback.pool);
         let inputs = PickInputs::from_request(context, exchange, &fallback_target);
         let pick_request = inputs.pick_request(&fallback_target);
@@ -185,10 +196,12 @@ impl<'w> PendingRequest<'w> {
     ) -> NextAttempt {
         report_connect_failure(connection.context.worker, connection.context.listener, &picked, &error);
         connection.exchange.timeline.record_failure(&picked, error.to_string());
+
         // Nothing of the request was sent, and another peer may reach the node.
         if matches!(error, ConnectError::Path(CarryError::Lost)) && self.take_other_path(&picked) {
             return Continue(picked);
         }
+
         let reply = match error {
             ConnectError::Timeout(_) | ConnectError::Late(_) => StatusReply::CONNECT_TIMEOUT,
             ConnectError::Own(_) | ConnectError::Unready(_) | ConnectError::Path(_) => StatusReply::NO_NODE,
@@ -216,24 +229,28 @@ impl<'w> PendingRequest<'w> {
             }
         }
         exchange.record(|note| note.record_failed_attempt(reply.reason));
+
         let failed = Break(PoolOutcome::Failed(failure, reply));
         match failure.permitted_retry(&exchange.request.method, exchange.replay.is_replayable()) {
             RetryTarget::No => return failed,
             RetryTarget::SameNode if failure == AttemptError::Path && !self.take_other_path(&picked) => {
                 // The node is not to blame, so its pool needs no protection from this retry.
-                (failure, self.fresh_only) = (AttemptError::Connect, false);
+                failure = AttemptError::Connect;
+                self.fresh_only = false;
             }
             RetryTarget::SameNode => return Continue(self.pick_for_reconnect(&connection.context, picked)),
             RetryTarget::OtherNode => self.fresh_only = false,
         }
+
         let worker = connection.context.worker;
-        if !self
+        let may_retry = self
             .attempts
             .record_failure_and_wait_for_retry(worker, picked, failure, &self.pick_request)
-            .await
-        {
+            .await;
+        if !may_retry {
             return failed;
         }
+
         // If there is no other node, the client gets the reply without a pause.
         let next = match pick_now(worker, &self.pick_request, self.attempts.nodes()) {
             Err(UnavailableError::Full) => match self.pick_node(connection).await {
@@ -243,10 +260,11 @@ impl<'w> PendingRequest<'w> {
             next => next.ok(),
         };
         let Some(next) = next else { return failed };
-        match self
+
+        let decision = self
             .attempts
-            .decide_and_count_retry(&next, failure, &self.pick_request, sys::now())
-        {
+            .decide_and_count_retry(&next, failure, &self.pick_request, sys::now());
+        match decision {
             RetryDecision::No => return failed,
             RetryDecision::AtOnce => {}
             RetryDecision::AfterPause => pause_before_retry(&connection.context).await,
@@ -267,6 +285,7 @@ impl<'w> PendingRequest<'w> {
         if context.worker.may_still_use(picked.node(), &self.inputs.ask) {
             return picked;
         }
+
         self.attempts.add_node(&picked);
         let Ok(next) = pick_now(context.worker, &self.pick_request, self.attempts.nodes()) else {
             return picked;

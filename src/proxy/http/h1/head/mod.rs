@@ -8,7 +8,7 @@ use httparse::{Header, Status};
 use super::error::{ProtocolError, Tolerance};
 use super::framing;
 use crate::http::fields::{Fields, KnownField, is_field_value, is_token, is_token_byte, list_elements};
-use crate::http::message::{Method, RequestError, RequestHead};
+use crate::http::message::{Length, Method, RequestError, RequestHead};
 
 /// Maximum number of empty lines that are ignored before a request line (RFC 9112 section 2.2 recommends at least one).
 const LEADING_EMPTY_LINES_MAX: usize = 4;
@@ -61,14 +61,16 @@ impl HeadScanner {
 
     /// Searches the new bytes in `input` for the end of the head. `input` begins at the start of the head.
     pub(crate) fn find_head_end(&mut self, input: &[u8]) -> ScanResult {
-        while let Some(at) = memchr::memchr(b'\n', &input[self.seen..]) {
-            let line_feed = self.seen + at;
+        while let Some(offset) = memchr::memchr(b'\n', &input[self.seen..]) {
+            let line_feed = self.seen + offset;
             let is_bare = line_feed == 0 || input[line_feed - 1] != b'\r';
             if is_bare != self.has_line_feeds && !self.tolerate_line_end() {
                 return ScanResult::BareLineFeed;
             }
+
             self.seen = line_feed + 1;
-            let is_empty = line_feed - usize::from(!is_bare) == self.line_start;
+            let line_end = if is_bare { line_feed } else { line_feed - 1 };
+            let is_empty = line_end == self.line_start;
             self.line_start = line_feed + 1;
             if line_feed >= HEAD_BYTES_MAX {
                 return ScanResult::TooLong;
@@ -77,6 +79,7 @@ impl HeadScanner {
                 return ScanResult::Whole(self.seen);
             }
         }
+
         self.seen = input.len();
         if input.len() >= HEAD_BYTES_MAX {
             ScanResult::TooLong
@@ -110,6 +113,7 @@ pub(crate) fn leading_empty_lines_length(input: &[u8]) -> Result<usize, RequestE
     if lines > LEADING_EMPTY_LINES_MAX {
         return Err(RequestError::bad_request("too many empty lines before the request"));
     }
+
     match rest {
         [] | [b'\r'] => Ok(input.len() - rest.len()),
         [first, ..] if is_token_byte(*first) => Ok(input.len() - rest.len()),
@@ -152,6 +156,7 @@ pub(crate) fn parse_request(bytes: &[u8], over_tls: bool, head: &mut RequestHead
     let (Some(method), Some(target), Some(minor)) = (parsed.method, parsed.path, parsed.version) else {
         return Err(RequestError::bad_request("malformed request line"));
     };
+
     // httparse validates the fields. It may also skip or trim bytes of the request line, which is an error here.
     let line_length = method.len() + 1 + target.len() + " HTTP/1.1".len();
     if !bytes.starts_with(method.as_bytes()) || bytes.get(line_length..line_length + 2) != Some(b"\r\n") {
@@ -179,6 +184,7 @@ fn explain_parse_error(bytes: &[u8], error: httparse::Error) -> RequestError {
     let is_version = matches!(words.next(), Some([b'H', b'T', b'T', b'P', b'/', major, b'.', minor])
         if major.is_ascii_digit() && minor.is_ascii_digit())
         && words.next().is_none();
+
     match error {
         httparse::Error::Version if is_version => RequestError::new(505, "HTTP version is not supported"),
         httparse::Error::HeaderName => RequestError::bad_request("malformed field name"),
@@ -194,20 +200,21 @@ pub(super) fn downgrade_to_http11(bytes: &[u8], version_at: usize) -> Option<Vec
     let minor_at = version_at + "HTTP/1.".len();
     let is_later =
         bytes.get(version_at..minor_at) == Some(b"HTTP/1.") && matches!(bytes.get(minor_at), Some(b'2'..=b'9'));
-    is_later.then(|| {
-        let mut bytes = bytes.to_vec();
-        bytes[minor_at] = b'1';
-        bytes
-    })
+    if !is_later {
+        return None;
+    }
+
+    let mut bytes = bytes.to_vec();
+    bytes[minor_at] = b'1';
+    Some(bytes)
 }
 
 /// Copies parsed header fields to `fields`. Returns an error for malformed fields that httparse accepts.
 pub(super) fn copy_fields(parsed: &[Header<'_>], fields: &mut Fields) -> Result<(), ProtocolError> {
+    let text_bytes = parsed.iter().map(|field| field.name.len() + field.value.len()).sum();
     fields.clear();
-    fields.reserve(
-        parsed.len(),
-        parsed.iter().map(|field| field.name.len() + field.value.len()).sum(),
-    );
+    fields.reserve(parsed.len(), text_bytes);
+
     for field in parsed {
         if !is_token(field.name.as_bytes()) {
             return Err(ProtocolError::FieldName);
@@ -267,6 +274,7 @@ fn parse_target(target: &[u8], over_tls: bool, head: &mut RequestHead) -> Result
         if !is_authority(authority) {
             return Err(RequestError::bad_request("malformed request target"));
         }
+
         head.authority.extend_from_slice(authority);
         // OPTIONS without a path applies to the whole server (RFC 9112 section 3.2.4).
         let is_of_server = path.is_empty() && head.method == Method::Options;
@@ -316,24 +324,25 @@ pub(crate) fn is_authority(bytes: &[u8]) -> bool {
         let (host, port) = bytes.split_at(end);
         // Longer names, and names with two dots in a row, are invalid (RFC 1035 section 2.3.4). No route matches them,
         // but a node may read one as a name that a route protects.
-        let mut before = b'.';
-        let is_of_name = |&byte: &u8| {
-            let is_gap = byte == b'.' && before == b'.';
-            before = byte;
-            !is_gap && (byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+;=".contains(&byte))
-        };
-        let is_name = (1..=HOST_BYTES_MAX).contains(&host.len()) && host.iter().all(is_of_name);
-        (is_name, port)
+        let mut previous = b'.';
+        for &byte in host {
+            let is_empty_label = byte == b'.' && previous == b'.';
+            let is_permitted = byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+;=".contains(&byte);
+            if is_empty_label || !is_permitted {
+                return false;
+            }
+            previous = byte;
+        }
+        ((1..=HOST_BYTES_MAX).contains(&host.len()), port)
     };
+
     let is_port = match port {
         [] => true,
-        [b':', digits @ ..] => {
-            digits.len() <= 5
-                && digits.iter().all(u8::is_ascii_digit)
-                && digits
-                    .iter()
-                    .fold(0_u32, |number, digit| number * 10 + u32::from(digit - b'0'))
-                    <= 65_535
+        [b':', digits @ ..] if digits.len() <= 5 && digits.iter().all(u8::is_ascii_digit) => {
+            let number = digits
+                .iter()
+                .fold(0_u32, |number, digit| number * 10 + u32::from(digit - b'0'));
+            number <= 65_535
         }
         _ => false,
     };
@@ -347,6 +356,7 @@ fn parse_connection(head: &mut RequestHead) -> Result<(), RequestError> {
         .apply_connection_options()
         .ok_or(RequestError::bad_request("Connection lists too many options"))?;
     head.persistent = !options.close && (options.keep_alive || !head.is_http10);
+
     // After an upgrade to h2c, requests would bypass this proxy.
     head.upgrade = options.upgrade
         && !head.is_http10
@@ -362,11 +372,13 @@ pub(crate) fn parse_max_forwards(head: &mut RequestHead) -> Result<(), RequestEr
     if head.method != Method::Options {
         return Ok(());
     }
+
     for value in head.fields.values(KnownField::MaxForwards) {
         let is_number = !value.is_empty() && value.iter().all(u8::is_ascii_digit);
         if !is_number || head.max_forwards.is_some() {
             return Err(RequestError::bad_request("malformed Max-Forwards"));
         }
+
         // A larger number is forwarded as the largest one that fits. No path has that many proxies.
         let number = value.iter().fold(0_u32, |number, digit| {
             number.saturating_mul(10).saturating_add(u32::from(digit - b'0'))
@@ -387,7 +399,7 @@ pub(crate) fn parse_expect(head: &mut RequestHead) -> Result<(), RequestError> {
             ));
         }
         // RFC 9110 section 10.1.1: ignored in HTTP/1.0 and in requests without a body.
-        head.expects_continue = !head.is_http10 && head.length != super::super::message::Length::None;
+        head.expects_continue = !head.is_http10 && head.length != Length::None;
     }
     Ok(())
 }

@@ -55,6 +55,7 @@ impl ResponseReader {
         if input.starts_with(b"\r") {
             return self.read_after_empty_line(input, request, head);
         }
+
         const START: &[u8] = b"HTTP/1.";
         if !input.starts_with(&START[..input.len().min(START.len())]) {
             match input {
@@ -63,6 +64,7 @@ impl ResponseReader {
                 _ => return Err(ProtocolError::NotHttp),
             }
         }
+
         let length = match self.scan.find_head_end(input) {
             ScanResult::More => return Ok(None),
             ScanResult::Whole(length) => length,
@@ -70,6 +72,7 @@ impl ResponseReader {
             ScanResult::TooLong => return Err(ProtocolError::HeadTooLong),
         };
         let tolerated = parse_with_tolerance(&input[..length], request, self.tolerance, head)?;
+
         self.tolerated = self.tolerated.or(tolerated).or(self.scan.tolerated_error());
         self.scan = HeadScanner::for_response(self.tolerance);
         // The node may see the end of this response elsewhere, so no further response is read from this connection.
@@ -85,6 +88,7 @@ impl ResponseReader {
         head: &mut ResponseHead,
     ) -> Result<Option<usize>, ProtocolError> {
         const EMPTY_LINE: &[u8] = b"\r\n";
+
         let Some(rest) = input.strip_prefix(EMPTY_LINE) else {
             return if input == b"\r" {
                 Ok(None)
@@ -95,10 +99,10 @@ impl ResponseReader {
         if rest.starts_with(b"\r") {
             return Err(ProtocolError::NotHttp);
         }
+
         self.tolerated = self.tolerated.or(Some(ProtocolError::EmptyLine));
-        Ok(self
-            .read_head(rest, request, head)?
-            .map(|length| EMPTY_LINE.len() + length))
+        let length = self.read_head(rest, request, head)?;
+        Ok(length.map(|length| EMPTY_LINE.len() + length))
     }
 
     /// Returns the first error that was tolerated in the response heads so far.
@@ -117,8 +121,10 @@ fn parse_with_tolerance(
 ) -> Result<Option<ProtocolError>, ProtocolError> {
     let is_lenient = tolerance == Tolerance::Lenient;
     let mut tolerated = None;
+
     let corrected;
-    let (mut bytes, mut minor) = (bytes, parse_lines_and_version(bytes, head));
+    let mut bytes = bytes;
+    let mut minor = parse_lines_and_version(bytes, head);
     if let Err(error @ (ProtocolError::Version | ProtocolError::StatusLine)) = minor
         && is_lenient
     {
@@ -127,19 +133,23 @@ fn parse_with_tolerance(
         bytes = &corrected;
         minor = parse_lines_and_version(bytes, head);
     }
+
     let minor = match minor {
         Err(error @ (ProtocolError::FieldName | ProtocolError::FieldValue)) if is_lenient => {
             tolerated = tolerated.or(Some(error));
-            parse_lines_and_version(&remove_malformed_lines(bytes).ok_or(error)?, head)?
+            let well_formed = remove_malformed_lines(bytes).ok_or(error)?;
+            parse_lines_and_version(&well_formed, head)?
         }
         minor => minor?,
     };
+
     if head.status > STATUS_MAX {
         if !is_lenient {
             return Err(ProtocolError::StatusCode);
         }
         tolerated = tolerated.or(Some(ProtocolError::StatusCode));
     }
+
     let options = head
         .fields
         .apply_connection_options()
@@ -184,6 +194,7 @@ fn parse_lines_and_version(bytes: &[u8], head: &mut ResponseHead) -> Result<u8, 
             };
         }
     }
+
     let (Some(status), Some(minor)) = (parsed.code, parsed.version) else {
         return Err(ProtocolError::StatusLine);
     };
@@ -191,6 +202,7 @@ fn parse_lines_and_version(bytes: &[u8], head: &mut ResponseHead) -> Result<u8, 
     if !bytes.starts_with(b"HTTP/1.") || status < 100 {
         return Err(ProtocolError::StatusLine);
     }
+
     head.status = status;
     head.node_version = HttpVersion::Http1;
     head.reason.clear();
@@ -207,17 +219,20 @@ fn repair_status_line(bytes: &[u8]) -> Option<Vec<u8>> {
     let (line, fields) = bytes.split_at(memchr::memchr(b'\n', bytes)?);
     let line = line.strip_suffix(b"\r").unwrap_or(line);
     let (version, status) = line.split_at(memchr::memchr(b' ', line)?);
+
     let version = std::str::from_utf8(version.strip_prefix(b"HTTP/")?).ok()?;
     let is_number = |text: &str| (1..=2).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
     let (major, minor) = version.split_once('.')?;
     if !is_number(major) || !is_number(minor) || major.starts_with('0') || line.contains(&b'\r') {
         return None;
     }
+
     let status = &status[status.iter().position(|&byte| byte != b' ')?..];
     let (code, rest) = status.split_at_checked(3)?;
     if !code.iter().all(u8::is_ascii_digit) || !matches!(rest.first(), None | Some(b' ' | b'.')) {
         return None;
     }
+
     let reason = memchr::memchr(b' ', rest).map_or(&[][..], |space| &rest[space + 1..]);
     let reason = if is_field_value(reason) { reason } else { &[] };
     let version: &[u8] = if version == "1.0" { b"HTTP/1.0 " } else { b"HTTP/1.1 " };
@@ -230,19 +245,21 @@ fn remove_malformed_lines(bytes: &[u8]) -> Option<Vec<u8>> {
     let mut lines = bytes
         .split(|&byte| byte == b'\n')
         .map(|line| line.strip_suffix(b"\r").unwrap_or(line));
-    let mut plain = Vec::with_capacity(bytes.len());
-    plain.extend_from_slice(lines.next()?);
-    plain.extend_from_slice(b"\r\n");
+
+    let mut well_formed = Vec::with_capacity(bytes.len());
+    well_formed.extend_from_slice(lines.next()?);
+    well_formed.extend_from_slice(b"\r\n");
     for line in lines.filter(|line| !line.is_empty()) {
         if is_field_line(line) {
-            plain.extend_from_slice(line);
-            plain.extend_from_slice(b"\r\n");
+            well_formed.extend_from_slice(line);
+            well_formed.extend_from_slice(b"\r\n");
         } else if !can_be_omitted(line) {
             return None;
         }
     }
-    plain.extend_from_slice(b"\r\n");
-    Some(plain)
+
+    well_formed.extend_from_slice(b"\r\n");
+    Some(well_formed)
 }
 
 fn is_field_line(line: &[u8]) -> bool {

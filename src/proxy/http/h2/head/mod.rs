@@ -39,12 +39,14 @@ pub(super) fn parse_request(
         fields,
         ..RequestHead::default()
     };
+
     if block.is_too_large() {
         return Err(RequestError::new(431, "request head is too large"));
     }
     if block.was_padded {
         return Err(RequestError::bad_request("malformed field value"));
     }
+
     let is_websocket = head.method == Method::Connect;
     match (&head.method, block.get(Pseudo::Protocol)) {
         (Method::Trace, _) => return Err(RequestError::new(405, "TRACE is not allowed")),
@@ -60,6 +62,7 @@ pub(super) fn parse_request(
         (Method::Connect, Some(_)) => return Err(RequestError::new(501, "the protocol is not supported")),
         _ => {}
     }
+
     parse_target(block, head)?;
     complete_fields(head)?;
     set_body_length(block.ends_stream, is_websocket, head)?;
@@ -77,6 +80,7 @@ fn parse_target(block: &HeaderBlock, head: &mut RequestHead) -> Result<(), Reque
     if !matches!(block.get(Pseudo::Scheme), Some(b"http" | b"https")) {
         return Err(RequestError::bad_request("the scheme is neither http nor https"));
     }
+
     let target = block.get(Pseudo::Path).unwrap_or_default();
     if target.len() > TARGET_BYTES_MAX {
         return Err(RequestError::new(414, "request target is too long"));
@@ -92,6 +96,7 @@ fn parse_target(block: &HeaderBlock, head: &mut RequestHead) -> Result<(), Reque
     if hosts.next().is_some() {
         return Err(RequestError::bad_request("more than one Host header"));
     }
+
     let authority = block.get(Pseudo::Authority);
     // A host with the default port of the scheme is the same one (RFC 9110 section 4.2.3).
     let default_port: &[u8] = if block.get(Pseudo::Scheme) == Some(b"https") {
@@ -107,6 +112,7 @@ fn parse_target(block: &HeaderBlock, head: &mut RequestHead) -> Result<(), Reque
         }
         _ => {}
     }
+
     let authority = authority.or(host).unwrap_or_default();
     if !h1::is_authority(authority) {
         return Err(RequestError::bad_request("malformed host"));
@@ -121,17 +127,18 @@ fn complete_fields(head: &mut RequestHead) -> Result<(), RequestError> {
     let is_cookie = |field: &Field<'_>| field.name == b"cookie";
     if head.fields.iter().filter(is_cookie).count() > 1 || head.fields.values(KnownField::Host).next().is_some() {
         let received = std::mem::take(&mut head.fields);
-        for field in received
-            .iter()
-            .filter(|field| !is_cookie(field) && field.known != KnownField::Host)
-        {
-            head.fields.push(field.name, field.value);
+        for field in received.iter() {
+            if !is_cookie(&field) && field.known != KnownField::Host {
+                head.fields.push(field.name, field.value);
+            }
         }
+
         let cookies: Vec<&[u8]> = received.iter().filter(is_cookie).map(|field| field.value).collect();
         if !cookies.is_empty() {
             head.fields.push(b"cookie", &cookies.join(&b"; "[..]));
         }
     }
+
     if head.fields.iter().count() > HEAD_FIELDS_MAX {
         return Err(RequestError::new(431, "request head has too many fields"));
     }
@@ -142,6 +149,7 @@ fn complete_fields(head: &mut RequestHead) -> Result<(), RequestError> {
 fn set_body_length(has_ended: bool, is_tunnel: bool, head: &mut RequestHead) -> Result<(), RequestError> {
     let declared = framing::request_body_length(head)?;
     let is_declared = head.fields.values(KnownField::ContentLength).next().is_some();
+
     head.length = match (has_ended, declared) {
         (_, Length::Counted(_)) if is_tunnel => {
             return Err(RequestError::bad_request(
@@ -172,10 +180,12 @@ pub(super) fn parse_response(
         .ok_or(ProtocolError::StatusCode)?;
     head.reason.clear();
     head.reason.extend_from_slice(reason_phrase(head.status).as_bytes());
+
     std::mem::swap(&mut head.fields, &mut block.fields);
     if head.fields.iter().count() > HEAD_FIELDS_MAX {
         return Err(ProtocolError::TooManyFields);
     }
+
     // A stream is not used again.
     head.persistent = false;
     head.node_version = HttpVersion::Http2;

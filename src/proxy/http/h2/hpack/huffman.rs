@@ -32,7 +32,9 @@ const CODES: [Code; 256] = {
         length: 0,
         byte: 0,
     }; 256];
-    let (mut count, mut bits, mut length) = (0, 0, 1);
+    let mut count = 0;
+    let mut bits = 0;
+    let mut length = 1;
     while length <= LENGTH_MAX {
         let mut byte: u8 = 0;
         loop {
@@ -52,7 +54,8 @@ const CODES: [Code; 256] = {
 /// The code with which each value of eight bits begins, or the first of the longer codes that begin with this value.
 static BY_FIRST_BITS: [Code; 256] = {
     let mut table = [CODES[0]; 256];
-    let (mut first_bits, mut index) = (0_u32, 0);
+    let mut first_bits = 0_u32;
+    let mut index = 0;
     while first_bits < 256 {
         while CODES[index + 1].bits <= first_bits << 24 {
             index += 1;
@@ -66,24 +69,29 @@ static BY_FIRST_BITS: [Code; 256] = {
 /// Appends the decoded bytes of `input` to `out`. Returns `None` if the input is invalid.
 pub(super) fn decode(mut input: &[u8], out: &mut Vec<u8>) -> Option<()> {
     // The unread bits are at the high end.
-    let (mut bits, mut count) = (0_u64, 0_u8);
+    let mut bits = 0_u64;
+    let mut count = 0_u8;
     loop {
         while count <= 56
             && let Some((&byte, rest)) = input.split_first()
         {
             bits |= u64::from(byte) << (56 - count);
-            (count, input) = (count + 8, rest);
+            count += 8;
+            input = rest;
         }
+
         let next = (bits >> 32) as u32;
         let mut code = BY_FIRST_BITS[(next >> 24) as usize];
         if code.length > 8 {
             code = CODES[CODES.partition_point(|code| code.bits <= next) - 1];
         }
+
         // Only the code for the end of a string matches no byte, and it must not occur.
         if code.length > count || (code.bits ^ next) >> (32 - code.length) != 0 {
             let is_padding = count < 8 && bits.leading_ones() == u32::from(count);
             return is_padding.then_some(());
         }
+
         out.push(code.byte);
         bits <<= code.length;
         count -= code.length;

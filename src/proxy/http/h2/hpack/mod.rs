@@ -81,7 +81,8 @@ const STATIC_TABLE: [(&str, &str); 61] = [
 
 /// For each [`name_hash`], the index of a name in the static table; 0: there is none.
 static INDEX_BY_HASH: [u8; 256] = {
-    let (mut indexes, mut index) = ([0; 256], 61_u8);
+    let mut indexes = [0; 256];
+    let mut index = 61_u8;
     while index > 0 {
         indexes[name_hash(STATIC_TABLE[index as usize - 1].0.as_bytes())] = index;
         index -= 1;
@@ -99,9 +100,11 @@ const fn name_hash(name: &[u8]) -> usize {
 #[inline]
 pub(crate) fn encode_field(name: &[u8], value: impl FnOnce(&mut Vec<u8>), out: &mut Vec<u8>) {
     encode_name(name, out);
+    // This byte gets the length of the value, once that is known.
     out.push(0);
     let start = out.len();
     value(out);
+
     let length = out[start..].trim_ascii().len();
     match u8::try_from(length) {
         Ok(short @ ..0x7f) if length == out.len() - start => out[start - 1] = short,
@@ -193,21 +196,28 @@ impl Decoder {
     /// Calls the function `field` with each name and value, as long as it returns `Some`. Returns `None` if it does
     /// not, or if the block is invalid. The decoder is of no further use then.
     pub(super) fn decode(&mut self, mut block: &[u8], mut field: impl FnMut(&[u8], &[u8]) -> Option<()>) -> Option<()> {
+        // Changes of the size of the table can only begin a block (RFC 7541 section 4.2).
         while let [0x20..0x40, ..] = block {
             self.table.size_max = decode_integer(&mut block, 0x1f).filter(|size| *size <= TABLE_BYTES_MAX)?;
             self.table.evict();
         }
+
         while let Some(&first) = block.first() {
             let index = match first {
+                // The whole field is in a table.
                 0x80.. => {
                     let (name, value) = self.table.get(decode_integer(&mut block, 0x7f)?)?;
                     field(name, value)?;
                     continue;
                 }
+                // A literal value, which is added to the table.
                 0x40.. => decode_integer(&mut block, 0x3f)?,
+                // A change of the size of the table.
                 0x20.. => return None,
+                // A literal value, which is not added.
                 _ => decode_integer(&mut block, 0x0f)?,
             };
+
             self.text.clear();
             match index {
                 0 => decode_string(&mut block, &mut self.text)?,
@@ -216,6 +226,7 @@ impl Decoder {
             let name_length = self.text.len();
             decode_string(&mut block, &mut self.text)?;
             field(&self.text[..name_length], &self.text[name_length..])?;
+
             if first >= 0x40 {
                 self.table.size += self.text.len() + ENTRY_OVERHEAD;
                 self.table
@@ -224,6 +235,7 @@ impl Decoder {
                 self.table.evict();
             }
         }
+
         crate::buffer::clear_and_shrink(&mut self.text);
         Some(())
     }

@@ -16,6 +16,7 @@ impl Session {
         if more == 0 {
             return Err(ErrorCode::Protocol);
         }
+
         if frame.id == 0 {
             let was_empty = self.send_window <= 0;
             self.send_window = checked_window(self.send_window + more)?;
@@ -38,14 +39,14 @@ impl Session {
         let Some(slot) = self.find_stream(frame.id) else {
             return Ok(Effect::Idle);
         };
-        self.close_stream(
-            slot,
-            Some(if is_refused {
-                StreamError::Unprocessed
-            } else {
-                StreamError::Reset
-            }),
-        );
+
+        let error = if is_refused {
+            StreamError::Unprocessed
+        } else {
+            StreamError::Reset
+        };
+        self.close_stream(slot, Some(error));
+
         let has_waited = self.slots[slot]
             .opened_at
             .is_some_and(|opened_at| now >= opened_at + WAITED_AFTER);
@@ -59,6 +60,7 @@ impl Session {
         let (settings, []) = frame.payload.as_chunks::<6>() else {
             return Err(ErrorCode::FrameSize);
         };
+
         let mut initial_window = self.initial_window;
         for &[high, low, value @ ..] in settings {
             match (u16::from_be_bytes([high, low]), u32::from_be_bytes(value)) {
@@ -73,11 +75,15 @@ impl Session {
                 _ => {}
             }
         }
-        let change = initial_window - std::mem::replace(&mut self.initial_window, initial_window);
+
+        // A new initial window also changes the windows of open streams (RFC 9113 section 6.9.2).
+        let change = initial_window - self.initial_window;
+        self.initial_window = initial_window;
         for stream in self.slots.iter_mut().filter(|stream| stream.is_open) {
             stream.send_window = checked_window(stream.send_window + change)?;
             stream.wake_if_blocked();
         }
+
         self.phase = self.phase.max(Phase::Open);
         self.write_frame(kind::SETTINGS, flag::ACK, 0, &[]);
         Ok(())

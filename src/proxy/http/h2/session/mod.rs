@@ -104,7 +104,7 @@ impl Session {
     /// Creates the state of a new connection. Its output begins with the settings of this side, which permit
     /// `accepted_max` concurrent streams.
     pub(super) fn new(role: Role, accepted_max: u32) -> Self {
-        let (mut output, phase, of_role) = match role {
+        let (mut output, phase, role_setting) = match role {
             Role::Server => (Vec::new(), Phase::Preface, (setting::ENABLE_CONNECT_PROTOCOL, 1)),
             Role::Client => (frame::PREFACE.to_vec(), Phase::Settings, (setting::ENABLE_PUSH, 0)),
         };
@@ -115,14 +115,16 @@ impl Session {
                 setting::MAX_HEADER_LIST_SIZE,
                 u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX),
             ),
-            of_role,
+            role_setting,
         ];
+
         let payload = settings
             .map(|(id, value)| [&id.to_be_bytes()[..], &value.to_be_bytes()].concat())
             .concat();
         frame::write(kind::SETTINGS, 0, 0, &payload, &mut output);
         let more = H2_CONNECTION_WINDOW_BYTES - WINDOW_DEFAULT;
         frame::write(kind::WINDOW_UPDATE, 0, 0, &more.to_be_bytes(), &mut output);
+
         Self {
             role,
             phase,
@@ -185,7 +187,9 @@ impl Session {
         self.output.shrink_to_fit();
         self.spare_blocks = Vec::new();
         if self.free_slots.len() == self.slots.len() {
-            (self.slots, self.ids, self.free_slots) = Default::default();
+            self.slots = Vec::new();
+            self.ids = Vec::new();
+            self.free_slots = Vec::new();
         }
     }
 
@@ -216,8 +220,12 @@ impl Session {
         if self.last_id > U31_MAX - 2 * (H2_STREAMS_MAX + 1) {
             self.drain();
         }
+
         let is_blocked = self.open_streams > 0 && (self.send_window <= 0 || self.output.len() >= H2_OUTPUT_BYTES_MAX);
-        (self.is_open() && self.open_streams < self.streams_max && !is_blocked).then(|| self.add_stream(0))
+        if !self.is_open() || self.open_streams >= self.streams_max || is_blocked {
+            return None;
+        }
+        Some(self.add_stream(0))
     }
 
     /// Tells the client to open no more streams. The response to a PING shows when all that it has opened have arrived
@@ -238,21 +246,21 @@ impl Session {
 
     /// Ends the connection and its open streams.
     pub(super) fn close(&mut self, code: ErrorCode) {
-        if std::mem::replace(&mut self.phase, Phase::Closed) == Phase::Closed {
+        if self.phase == Phase::Closed {
             return;
         }
+        self.phase = Phase::Closed;
+
         for slot in 0..self.slots.len() {
             let is_sent = self.slots[slot].first_batch.is_some_and(|batch| batch != self.batch);
-            let is_unprocessed = self.role == Role::Client && !is_sent;
-            self.close_stream(
-                slot,
-                Some(if is_unprocessed {
-                    StreamError::Unprocessed
-                } else {
-                    StreamError::Lost
-                }),
-            );
+            let error = if self.role == Role::Client && !is_sent {
+                StreamError::Unprocessed
+            } else {
+                StreamError::Lost
+            };
+            self.close_stream(slot, Some(error));
         }
+
         if self.role == Role::Client {
             // These requests go to another node now, so this one must not get them.
             self.output.clear();
@@ -285,6 +293,7 @@ impl Session {
         if !std::mem::take(&mut stream.is_open) {
             return;
         }
+
         stream.error = error;
         if error.is_some() {
             stream.wake();
@@ -318,6 +327,7 @@ impl Session {
         }
         stream.discard_input();
         self.requests -= 1;
+
         // The node has sent nothing at all since this request, so the connection may be stuck.
         let may_be_stuck = stream.first_batch.is_some_and(|batch| batch >= self.batch_at_input);
         let code = match self.role {
@@ -355,12 +365,8 @@ impl Session {
     }
 
     fn write_goaway(&mut self, last_id: u32, code: ErrorCode) {
-        self.write_frame(
-            kind::GOAWAY,
-            0,
-            0,
-            [last_id, code as u32].map(u32::to_be_bytes).as_flattened(),
-        );
+        let payload = [last_id, code as u32].map(u32::to_be_bytes);
+        self.write_frame(kind::GOAWAY, 0, 0, payload.as_flattened());
     }
 
     fn write_frame(&mut self, kind: u8, flags: u8, id: u32, payload: &[u8]) {
@@ -369,7 +375,9 @@ impl Session {
     }
 
     fn wake_writer(&mut self) {
-        self.writer.take().into_iter().for_each(Waker::wake);
+        if let Some(writer) = self.writer.take() {
+            writer.wake();
+        }
     }
 
     /// Wakes the streams that wait to send. Each batch begins with another one, so that all get their turn.
@@ -377,7 +385,9 @@ impl Session {
         if std::mem::take(&mut self.has_blocked_streams) && !self.slots.is_empty() {
             let first = self.batch % self.slots.len();
             let (last_ones, first_ones) = self.slots.split_at_mut(first);
-            first_ones.iter_mut().chain(last_ones).for_each(Slot::wake_if_blocked);
+            for stream in first_ones.iter_mut().chain(last_ones) {
+                stream.wake_if_blocked();
+            }
         }
     }
 }

@@ -42,8 +42,10 @@ impl Session {
             let Some(frames) = input.get(PREFACE.len()..) else {
                 return Ok(0);
             };
-            (rest, self.phase) = (frames, Phase::Settings);
+            rest = frames;
+            self.phase = Phase::Settings;
         }
+
         while let Some(frame) = Frame::take(&mut rest)? {
             self.batch_at_input = self.batch;
             if let Effect::Idle = self.receive_frame(frame, now)? {
@@ -66,9 +68,11 @@ impl Session {
         counted
     }
 
-    fn receive_frame(&mut self, frame: Frame<'_>, now: Instant) -> Result<Effect, ErrorCode> {
+    /// Returns true if a frame of this kind may arrive now, and with this stream id.
+    fn is_permitted(&self, frame: Frame<'_>) -> bool {
+        // Only clients open streams, and their ids are odd.
         let is_known_stream = frame.id % 2 == 1 && frame.id <= self.last_id;
-        let is_in_place = match frame.kind {
+        match frame.kind {
             _ if self.phase == Phase::Settings => {
                 frame.kind == kind::SETTINGS && frame.id == 0 && !frame.has(flag::ACK)
             }
@@ -81,10 +85,14 @@ impl Session {
             kind::PRIORITY => frame.id != 0,
             kind::PUSH_PROMISE => false,
             _ => true,
-        };
-        if !is_in_place {
+        }
+    }
+
+    fn receive_frame(&mut self, frame: Frame<'_>, now: Instant) -> Result<Effect, ErrorCode> {
+        if !self.is_permitted(frame) {
             return Err(ErrorCode::Protocol);
         }
+
         match frame.kind {
             kind::DATA => return self.receive_data(frame),
             kind::HEADERS | kind::CONTINUATION => return self.receive_fragment(frame, now),
@@ -107,13 +115,16 @@ impl Session {
     }
 
     fn receive_data(&mut self, frame: Frame<'_>) -> Result<Effect, ErrorCode> {
-        let (data, length) = (frame.content()?, u32::try_from(frame.payload.len()).unwrap_or(u32::MAX));
+        let data = frame.content()?;
+        let length = u32::try_from(frame.payload.len()).unwrap_or(u32::MAX);
+
         // The windows of the streams limit the memory, so a slow stream need not hold up the others.
         self.unacknowledged += length;
         if self.unacknowledged >= H2_CONNECTION_WINDOW_BYTES / 8 {
             let more = std::mem::take(&mut self.unacknowledged);
             self.write_frame(kind::WINDOW_UPDATE, 0, 0, &more.to_be_bytes());
         }
+
         let effect = if data.is_empty() { Effect::Idle } else { Effect::Useful };
         let Some(slot) = self.find_stream(frame.id) else {
             if frame.id <= self.last_reset_id {
@@ -122,6 +133,7 @@ impl Session {
             self.write_reset(frame.id, ErrorCode::StreamClosed);
             return Ok(Effect::Idle);
         };
+
         let stream = &mut self.slots[slot];
         if stream.has_received_end {
             return Ok(self.reject_stream(slot, ErrorCode::StreamClosed, ProtocolError::Frames));
@@ -135,6 +147,7 @@ impl Session {
         if stream.missing.is_some_and(|missing| missing < data.len() as u64) {
             return Ok(self.reject_stream(slot, ErrorCode::Protocol, ProtocolError::Length));
         }
+
         stream.missing = stream.missing.map(|missing| missing - data.len() as u64);
         stream.receive_window -= length;
         stream.data.extend(data);
@@ -142,6 +155,7 @@ impl Session {
         if frame.has(flag::END_STREAM) {
             return Ok(self.receive_end(slot));
         }
+
         // Padding takes a part of the window too, and nobody reads it.
         self.raise_receive_window(slot);
         Ok(effect)
@@ -153,6 +167,7 @@ impl Session {
         if self.role == Role::Server && stream.missing.is_some_and(|missing| missing > 0) {
             return self.reject_stream(slot, ErrorCode::Protocol, ProtocolError::Length);
         }
+
         stream.has_received_end = true;
         // If the response is complete before the request, curl 7 notices the end of both only with a further frame.
         if self.role == Role::Server && stream.has_sent_end {
@@ -178,10 +193,12 @@ impl Session {
                 (block, frame.content()?)
             }
         };
+
         block.bytes.extend_from_slice(fragment);
         if block.bytes.len() > BLOCK_BYTES_MAX {
             return Err(ErrorCode::EnhanceYourCalm);
         }
+
         if frame.has(flag::END_HEADERS) {
             return self.receive_block(block.id, &block.bytes, block.ends_stream, now);
         }
@@ -196,6 +213,7 @@ impl Session {
         self.decoder
             .decode(encoded, |name, value| block.add(name, value))
             .ok_or(ErrorCode::Compression)?;
+
         let slot = if id > self.last_id {
             self.receive_new_stream(id, now)
         } else {
@@ -210,6 +228,7 @@ impl Session {
                 Ok(Effect::Idle)
             };
         };
+
         if self.slots[slot].has_received_end {
             return Ok(self.reject_stream(slot, ErrorCode::StreamClosed, ProtocolError::Frames));
         }
@@ -217,11 +236,10 @@ impl Session {
             return Ok(self.reject_stream(slot, ErrorCode::Protocol, error));
         }
         self.slots[slot].wake();
-        Ok(if ends_stream {
-            self.receive_end(slot)
-        } else {
-            Effect::Useful
-        })
+        if ends_stream {
+            return Ok(self.receive_end(slot));
+        }
+        Ok(Effect::Useful)
     }
 
     /// Returns the slot for a new stream of the client, unless it is refused.
@@ -234,6 +252,7 @@ impl Session {
             self.write_reset(id, ErrorCode::RefusedStream);
             return None;
         }
+
         self.last_accepted_id = id;
         let slot = self.add_stream(id);
         self.slots[slot].opened_at = Some(now);
@@ -254,6 +273,7 @@ impl Session {
             stream.trailers = Some(block);
             return Ok(());
         }
+
         stream.has_final_head = match (self.role, block.status()) {
             (Role::Server, _) if block.is_request() => true,
             (Role::Client, _) if block.is_too_large() => return Err(ProtocolError::HeadTooLong),
@@ -264,6 +284,7 @@ impl Session {
             (Role::Client, Some(status)) if status >= 200 || !block.ends_stream => status >= 200,
             _ => return Err(ProtocolError::Head),
         };
+
         // The reader of the head rejects a malformed length.
         stream.missing = framing::content_length(&block.fields).ok().flatten();
         stream.heads.push_back(block);

@@ -37,27 +37,23 @@ impl Session {
     /// Sends an encoded head or trailer section.
     pub(crate) fn send_block(&mut self, slot: usize, block: &[u8]) -> Result<(), StreamError> {
         if self.sending_id(slot)? == 0 {
+            // A new request gets the next odd id.
             self.last_id = (self.last_id + 1) | 1;
-            (self.ids[slot], self.slots[slot].first_batch) = (self.last_id, Some(self.batch));
+            self.ids[slot] = self.last_id;
+            self.slots[slot].first_batch = Some(self.batch);
         }
         let id = self.ids[slot];
         if std::mem::take(&mut self.must_clear_table) {
             return self.send_block(slot, &[&[hpack::CLEAR_TABLE], block].concat());
         }
+
         self.note_next_frame(slot, 0);
         let mut fragments = block.chunks(PAYLOAD_BYTES_MAX).peekable();
         let mut kind = kind::HEADERS;
         while let Some(fragment) = fragments.next() {
-            self.write_frame(
-                kind,
-                if fragments.peek().is_none() {
-                    flag::END_HEADERS
-                } else {
-                    0
-                },
-                id,
-                fragment,
-            );
+            let is_last = fragments.peek().is_none();
+            let flags = if is_last { flag::END_HEADERS } else { 0 };
+            self.write_frame(kind, flags, id, fragment);
             kind = kind::CONTINUATION;
         }
         Ok(())
@@ -67,15 +63,14 @@ impl Session {
     pub(crate) fn send_data(&mut self, slot: usize, data: &[u8]) -> Result<usize, StreamError> {
         let id = self.sending_id(slot)?;
         let window = self.data_window(slot);
-        let of_stream = H2_SEND_BUFFER_BYTES - self.queued_frames(slot).map_or(0, |queued| queued.data_bytes);
-        let count = data
-            .len()
-            .min(window)
-            .min(of_stream)
-            .min(H2_OUTPUT_BYTES_MAX.saturating_sub(self.output.len()));
+        let stream_room = H2_SEND_BUFFER_BYTES - self.queued_frames(slot).map_or(0, |queued| queued.data_bytes);
+        let output_room = H2_OUTPUT_BYTES_MAX.saturating_sub(self.output.len());
+        let count = data.len().min(window).min(stream_room).min(output_room);
         if count == 0 {
-            (self.slots[slot].is_blocked, self.has_blocked_streams) = (true, true);
+            self.slots[slot].is_blocked = true;
+            self.has_blocked_streams = true;
         }
+
         for payload in data[..count].chunks(PAYLOAD_BYTES_MAX) {
             self.note_next_frame(slot, payload.len());
             self.write_frame(kind::DATA, 0, id, payload);

@@ -80,7 +80,8 @@ pub(super) struct QueuedFrames {
 impl Slot {
     /// Begins another stream in this slot, with the memory of the last one.
     pub(super) fn begin(&mut self, send_window: i64) {
-        let (heads, data) = (std::mem::take(&mut self.heads), std::mem::take(&mut self.data));
+        let heads = std::mem::take(&mut self.heads);
+        let data = std::mem::take(&mut self.data);
         let receive_window = H2_STREAM_WINDOW_BYTES;
         *self = Self {
             is_open: true,
@@ -98,7 +99,8 @@ impl Slot {
         self.heads.clear();
         self.data.clear();
         self.data.shrink_to(KEPT_BYTES_MAX);
-        (self.trailers, self.waker) = (None, None);
+        self.trailers = None;
+        self.waker = None;
     }
 
     /// Makes the next change of the stream wake the current task.
@@ -109,7 +111,9 @@ impl Slot {
     }
 
     pub(super) fn wake(&mut self) {
-        self.waker.take().into_iter().for_each(Waker::wake);
+        if let Some(waker) = self.waker.take() {
+            waker.wake();
+        }
     }
 
     pub(super) fn wake_if_blocked(&mut self) {
