@@ -40,10 +40,24 @@ pub(crate) fn start_peers(binary: &Path, work: Work, workers: u32, origin: &Orig
             logs.display()
         )),
         Job::Gzip => settings.listener_line("compression = { algorithms = [\"gzip\"], level = 4 }"),
-        Job::Limit => settings.listener_line("[[route]]\nname = \"limit\"\nthen.rate_limit.rate = \"1000000/s\""),
+        Job::Limit => settings.listener_line(
+            r#"
+            [[route]]
+            name = "limit"
+            then.rate_limit.rate = "1000000/s"
+            "#,
+        ),
         Job::Http2Nodes | Job::Grpc => settings.pool_line("http2 = true"),
         Job::Files => settings.pool_line(format!(
-            "[[files]]\nname = \"www\"\nroot = {:?}\n[[route]]\nname = \"files\"\nthen.files.folder = \"www\"",
+            r#"
+            [[files]]
+            name = "www"
+            root = {:?}
+
+            [[route]]
+            name = "files"
+            then.files.folder = "www"
+            "#,
             origin.files
         )),
         Job::Pair => return start_pair(binary, &settings).into(),
@@ -55,10 +69,24 @@ pub(crate) fn start_peers(binary: &Path, work: Work, workers: u32, origin: &Orig
 fn start_pair(binary: &Path, settings: &Settings) -> [Peer; 2] {
     let links = [ports::free(), ports::free()].map(|address| address.to_string());
     [("near", &links[0]), ("far", &links[1])].map(|(id, link)| {
-        let mut own = settings.clone().peer_line(format!("id = {id:?}\nregion = {id:?}\ncarry_to = [\"127.0.0.1\"]"));
-        own.pools[0].nodes.iter_mut().for_each(|node| node.lines.push("region = \"far\"".to_owned()));
+        let mut own = settings
+            .clone()
+            .peer_line(format!("id = {id:?}\nregion = {id:?}\ncarry_to = [\"127.0.0.1\"]"));
+        own.pools[0]
+            .nodes
+            .iter_mut()
+            .for_each(|node| node.lines.push("region = \"far\"".to_owned()));
         let sections = format!(
-            "[[region]]\nname = \"far\"\nprivate = true\n[cluster]\nlisten = {link:?}\nseeds = {links:?}\ntraffic_port = {}",
+            r#"
+            [[region]]
+            name = "far"
+            private = true
+
+            [cluster]
+            listen = {link:?}
+            seeds = {links:?}
+            traffic_port = {}
+            "#,
             ports::free().port()
         );
         Peer::start_binary(binary, &own.listener_line(sections))

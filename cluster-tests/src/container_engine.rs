@@ -49,7 +49,14 @@ impl ContainerEngine {
     pub fn driver_toml(&self, name: &str) -> String {
         let engine = format!("http://{}", self.address);
         format!(
-            "[[driver]]\nname = {name:?}\ntype = \"docker\"\nimage = \"node\"\nport = {PORT}\nengine = {engine:?}\n"
+            r#"
+            [[driver]]
+            name = {name:?}
+            type = "docker"
+            image = "node"
+            port = {PORT}
+            engine = {engine:?}
+            "#
         )
     }
 }

@@ -19,8 +19,14 @@ pub const IMAGE: &str = "test-node";
 /// Hides the folders in which engines keep locks and networks, whatever their flags say, and keeps the namespace alive.
 const PRIVATE_FOLDERS: &str = "for folder in /run /var/lib /dev/shm; do mount -t tmpfs tmpfs $folder || exit; done; echo ready; exec sleep infinity";
 /// Lets Podman work without systemd, and without raising the limits of this process.
-const PODMAN_SETTINGS: &str =
-    "[containers]\ndefault_ulimits = []\n[engine]\ncgroup_manager = \"cgroupfs\"\nevents_logger = \"file\"\n";
+const PODMAN_SETTINGS: &str = r#"
+    [containers]
+    default_ulimits = []
+
+    [engine]
+    cgroup_manager = "cgroupfs"
+    events_logger = "file"
+    "#;
 
 /// The program of an engine.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

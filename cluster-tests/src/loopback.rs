@@ -170,7 +170,13 @@ impl Loopback {
     pub fn settings_of_transient_peer(&self) -> String {
         let (seed, key) = (self.addresses[0], self.folder.path().join("cluster.key"));
         format!(
-            "[cluster]\nlisten = '127.0.0.1:0'\nseeds = ['{seed}']\npreset = {:?}\nkey_file = {key:?}",
+            r"
+            [cluster]
+            listen = '127.0.0.1:0'
+            seeds = ['{seed}']
+            preset = {:?}
+            key_file = {key:?}
+            ",
             self.preset
         )
     }

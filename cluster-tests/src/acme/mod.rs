@@ -126,9 +126,27 @@ impl AcmeWorld {
     fn spawn(&self, peer: usize) -> Process {
         let [http, https, dns] = [80, 443, 53].map(|port| Self::address(peer, port));
         let sections = format!(
-            "[dns]\nlisten = \"{dns}\"\n[[tls]]\nname = \"authority\"\nca_file = {:?}\n\
-             [[listener]]\nname = \"http\"\nlisten = \"{http}\"\npool = \"web\"\n\
-             [[listener]]\nname = \"https\"\nlisten = \"{https}\"\npool = \"web\"\n[listener.tls]\n{}",
+            r#"
+            [dns]
+            listen = "{dns}"
+
+            [[tls]]
+            name = "authority"
+            ca_file = {:?}
+
+            [[listener]]
+            name = "http"
+            listen = "{http}"
+            pool = "web"
+
+            [[listener]]
+            name = "https"
+            listen = "{https}"
+            pool = "web"
+
+            [listener.tls]
+            {}
+            "#,
             self.trust.0, self.sections
         );
         let sections = if self.witnesses.contains(&peer) {
@@ -194,10 +212,28 @@ impl AcmeWorld {
     #[track_caller]
     pub fn apply(&self, lines: &str) {
         let catalog = format!(
-            "[[pool]]\nname = \"web\"\n\
-             [[route]]\nname = \"http\"\nwhen.scheme = \"http\"\nthen.redirect.to = \"https://{{host}}{{target}}\"\n\
-             [[route]]\nname = \"https\"\nthen.answer.body = \"hello\"\n[alerts]\ndown_for = \"1s\"\n\
-             [acme]\nemail = \"ops@example.com\"\ndirectory = {:?}\ntls = \"authority\"\n{lines}",
+            r#"
+            [[pool]]
+            name = "web"
+
+            [[route]]
+            name = "http"
+            when.scheme = "http"
+            then.redirect.to = "https://{{host}}{{target}}"
+
+            [[route]]
+            name = "https"
+            then.answer.body = "hello"
+
+            [alerts]
+            down_for = "1s"
+
+            [acme]
+            email = "ops@example.com"
+            directory = {:?}
+            tls = "authority"
+            {lines}
+            "#,
             self.server.directory()
         );
         let file = self.folder.path().join("catalog.toml");

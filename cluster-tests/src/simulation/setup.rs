@@ -49,8 +49,20 @@ impl Setup {
             .get(peer)
             .map_or(("default", "lan"), |region| (region, "wan"));
         let text = format!(
-            "[peer]\nid = \"{id}\"\ndata_dir = {folder:?}\nannounce = \"0s\"\nregion = \"{region}\"\n\
-             [cluster]\nlisten = \"127.0.0.1:7940\"\npreset = \"{preset}\"\n{}\n{common}\n{serving}",
+            r#"
+            [peer]
+            id = "{id}"
+            data_dir = {folder:?}
+            announce = "0s"
+            region = "{region}"
+
+            [cluster]
+            listen = "127.0.0.1:7940"
+            preset = "{preset}"
+            {}
+            {common}
+            {serving}
+            "#,
             self.cluster
         );
         let loaded = config::load_text(&text, &SettingsSources::default());
@@ -78,7 +90,11 @@ impl Setup {
 pub(super) fn pool_with_nodes(name: &str, numbers: impl Iterator<Item = usize>) -> String {
     let node = |number| {
         format!(
-            "[[pool.node]]\nid = \"{}\"\naddress = \"{}\"\n",
+            r#"
+            [[pool.node]]
+            id = "{}"
+            address = "{}"
+            "#,
             nodes::id(number),
             nodes::address(number)
         )

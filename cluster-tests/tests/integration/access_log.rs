@@ -55,8 +55,17 @@ fn each_request_is_logged_with_client_request_and_node() {
     let node = TestNode::start("a");
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("access.log");
-    let routes = "[[route]]\nname = \"quiet\"\nwhen = { path = \"/health\" }\nthen = { access_log = false, answer = { \
-        body = \"up\\n\" } }\n[[route]]\nname = \"closed\"\nwhen = { path = \"/admin\" }\nthen = { refuse = 403 }\n";
+    let routes = r#"
+        [[route]]
+        name = "quiet"
+        when = { path = "/health" }
+        then = { access_log = false, answer = { body = "up\n" } }
+
+        [[route]]
+        name = "closed"
+        when = { path = "/admin" }
+        then = { refuse = 403 }
+        "#;
     let peer = start_peer("http", &node, &format!("to = \"file:{}\"", file.display()), routes);
     let mut client = RawClient::connect(peer.listener("web"));
     assert_eq!(client.get("/health").text(), "up\n");
@@ -369,7 +378,12 @@ fn a_websocket_request_over_http_2_without_a_handshake_is_logged_as_502() {
     let node = TestNode::start("a");
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("access.log");
-    let route = "[[route]]\nname = \"fixed\"\nwhen = { path = \"/fixed\" }\nthen = { answer = { body = \"up\" } }\n";
+    let route = r#"
+        [[route]]
+        name = "fixed"
+        when = { path = "/fixed" }
+        then = { answer = { body = "up" } }
+        "#;
     let peer = start_peer("http", &node, &format!("to = \"file:{}\"", file.display()), route);
     let client = Http2::connect(peer.listener("web"));
     client.get("/").unwrap();
@@ -551,7 +565,12 @@ fn startup_fails_if_the_log_cannot_be_written() {
 fn parameters_of_a_path_are_left_out_like_the_query() {
     let node = TestNode::start("a");
     let folder = tempfile::tempdir().unwrap();
-    let routes = "[[route]]\nname = 'closed'\nwhen.path = '/cart*'\nthen.refuse = 403\n";
+    let routes = r"
+        [[route]]
+        name = 'closed'
+        when.path = '/cart*'
+        then.refuse = 403
+        ";
 
     for (format, with_query) in [("json", false), ("combined", false), ("json", true)] {
         let file = folder.path().join(format!("{format}-{with_query}"));

@@ -26,7 +26,14 @@ fn pool(name: &str, node: &TestNode) -> Pool {
 }
 
 fn webhook(name: &str, url: &str, lines: &str) -> String {
-    format!("[[webhook]]\nname = \"{name}\"\nurl = \"{url}\"\n{lines}\n")
+    format!(
+        r#"
+        [[webhook]]
+        name = "{name}"
+        url = "{url}"
+        {lines}
+        "#
+    )
 }
 
 fn run(api: SocketAddr, arguments: &[&str]) -> CommandOutput {
@@ -182,7 +189,13 @@ fn each_webhook_format_keeps_one_key_per_alert() {
 fn alerts_test_prints_the_response_and_no_secret() {
     let service = WebhookServer::start();
     let url = service.url(&format!("/hook/{SECRET}"));
-    let pager = format!("format = \"pagerduty\"\nrouting_key = \"{SECRET}\"\nheaders = {{ X-Token = \"{SECRET}\" }}");
+    let pager = format!(
+        r#"
+        format = "pagerduty"
+        routing_key = "{SECRET}"
+        headers = {{ X-Token = "{SECRET}" }}
+        "#
+    );
     let unreachable_address = ports::free();
     let unreachable_url = format!("http://{unreachable_address}/{SECRET}");
     let hooks = [
@@ -190,7 +203,11 @@ fn alerts_test_prints_the_response_and_no_secret() {
         webhook("lost", &unreachable_url, ""),
         webhook("chat", &url, "format = \"slack\""),
     ];
-    let command = "[[command]]\nname = \"script\"\ncommand = [\"/bin/sh\", \"-c\", \"echo heard $EVENKEEL_ALERT\"]\n";
+    let command = r#"
+        [[command]]
+        name = "script"
+        command = ["/bin/sh", "-c", "echo heard $EVENKEEL_ALERT"]
+        "#;
     let settings = Settings::default()
         .peer_line("id = \"ams-1\"")
         .serve("http", Pool::new("web").unchecked());
@@ -287,7 +304,13 @@ fn start_cluster(url: impl Fn(usize) -> String, node: &TestNode) -> Vec<Peer> {
             .peer_line(format!("id = \"p{index}\""))
             .serve("http", pool("web", node));
         let cluster_section = format!(
-            "[cluster]\nlisten = \"{}\"\npreset = \"wan\"\nseeds = [{seeds}]\nelectors = [\"p0\", \"p1\", \"p2\"]\n",
+            r#"
+            [cluster]
+            listen = "{}"
+            preset = "wan"
+            seeds = [{seeds}]
+            electors = ["p0", "p1", "p2"]
+            "#,
             addresses[index]
         );
         let hook = webhook("hook", &url(index), "");
@@ -463,7 +486,15 @@ fn an_alert_about_rejected_clients_names_the_cause() {
         .serve("http", capped)
         .evenkeel_toml();
     let peer = Peer::start_file(
-        &format!("{settings}[[region]]\nname = \"eu\"\ncapacity = \"1/s\"\n"),
+        &format!(
+            r#"
+            {settings}
+
+            [[region]]
+            name = "eu"
+            capacity = "1/s"
+            "#
+        ),
         &[],
     );
     let mut busy = RawClient::connect(peer.listener("full"));

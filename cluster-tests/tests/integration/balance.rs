@@ -244,7 +244,11 @@ fn queued_requests_use_little_cpu_and_delay_no_other_pool() {
     let settings = settings
         .serve("http", pool)
         .serve("http", Pool::new("other").unchecked().nodes([other.address()]));
-    let capacity = "[[region]]\nname = \"us\"\ncapacity = \"1/s\"\n";
+    let capacity = r#"
+        [[region]]
+        name = "us"
+        capacity = "1/s"
+        "#;
     let peer = Peer::start_file(&format!("{}{capacity}", settings.evenkeel_toml()), &[]);
     let send = |path: &str| {
         let mut client = RawClient::connect(peer.listener("web"));

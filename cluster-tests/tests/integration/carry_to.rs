@@ -13,11 +13,22 @@ use cluster_tests::{binary, ports};
 fn start(catalog: &str, permitted: &TestNode) -> (Peer, Peer, Loopback) {
     let sections = || {
         format!(
-            "traffic_port = {}\n[api]\nlisten = '127.0.0.1:0'\n{catalog}",
+            r"
+            traffic_port = {}
+
+            [api]
+            listen = '127.0.0.1:0'
+            {catalog}
+            ",
             ports::free().port()
         )
     };
-    let listener = "[[listener]]\nname = 'web'\nlisten = '127.0.0.1:0'\npool = 'app'\n";
+    let listener = r"
+        [[listener]]
+        name = 'web'
+        listen = '127.0.0.1:0'
+        pool = 'app'
+        ";
 
     let cluster = Loopback::new(2).with_members(&[("vps", "eu"), ("attic", "home")]);
     let public = cluster.spawn(0, &binary::evenkeel(), &(sections() + listener));
@@ -29,8 +40,13 @@ fn start(catalog: &str, permitted: &TestNode) -> (Peer, Peer, Loopback) {
 
 fn pool_at_home(name: &str, node: &TestNode) -> String {
     format!(
-        "[[pool]]\nname = '{name}'\nhealth = {{ type = 'http', interval = '1s' }}\nspeed_test.way = 'direct'\n\
-         node = [{{ id = '{name}', address = '{}', region = 'home' }}]\n",
+        r"
+        [[pool]]
+        name = '{name}'
+        health = {{ type = 'http', interval = '1s' }}
+        speed_test.way = 'direct'
+        node = [{{ id = '{name}', address = '{}', region = 'home' }}]
+        ",
         node.address()
     )
 }
@@ -49,7 +65,17 @@ fn run(peer: &Peer, arguments: &[&str]) -> String {
 fn checks_and_speed_tests_stay_within_carry_to_and_follow_its_changes() {
     let [app, camera] = ["app", "camera"].map(TestNode::start);
     let pools = pool_at_home("app", &app) + &pool_at_home("camera", &camera);
-    let (public, mut home, _cluster) = start(&format!("[[region]]\nname = 'home'\nprivate = true\n{pools}"), &app);
+    let (public, mut home, _cluster) = start(
+        &format!(
+            r"
+            [[region]]
+            name = 'home'
+            private = true
+            {pools}
+            "
+        ),
+        &app,
+    );
     let is_served = || get_once(public.listener("web"), "/").is_some_and(|response| response.status == 200);
     wait_until("the permitted node", is_served);
     home.wait_for_first_commit();

@@ -378,10 +378,26 @@ fn an_exported_catalog_is_named_as_json() {
 
 #[test]
 fn the_log_numbers_revisions_like_the_history() {
-    let catalog = "[alerts]\ndown_for = '0s'\n[[pool]]\nname = 'web'\nnodes = ['127.0.0.1:9']\n\
-        health = { type = 'tcp', interval = '250ms', fall = 1 }\n";
+    let catalog = r"
+        [alerts]
+        down_for = '0s'
+
+        [[pool]]
+        name = 'web'
+        nodes = ['127.0.0.1:9']
+        health = { type = 'tcp', interval = '250ms', fall = 1 }
+        ";
     let peer = Peer::start_file(
-        &format!("[api]\nlisten = '127.0.0.1:0'\n[catalog]\nfollow_file = false\n{catalog}"),
+        &format!(
+            r"
+            [api]
+            listen = '127.0.0.1:0'
+
+            [catalog]
+            follow_file = false
+            {catalog}
+            "
+        ),
         &[],
     );
     // The leader saves the alert in the catalog, which is no revision for users.
@@ -433,9 +449,25 @@ fn apply_warns_of_a_max_body_of_zero() {
 
     for (size, warnings) in [("0KB", 3), ("1KB", 0)] {
         let catalog = format!(
-            "[[pool]]\nname = 'web'\nnodes = ['{node}']\nmax_body = '{size}'\n\
-             [[route]]\nname = 'forms'\nwhen.path = '/form'\nthen.max_body = '{size}'\n\
-             [[site]]\nhost = 'a.test'\npool = 'web'\n[[site.path]]\npath = '/upload'\nmax_body = '{size}'\n"
+            r"
+            [[pool]]
+            name = 'web'
+            nodes = ['{node}']
+            max_body = '{size}'
+
+            [[route]]
+            name = 'forms'
+            when.path = '/form'
+            then.max_body = '{size}'
+
+            [[site]]
+            host = 'a.test'
+            pool = 'web'
+
+            [[site.path]]
+            path = '/upload'
+            max_body = '{size}'
+            "
         );
         let file = cluster.write_file("limits.toml", &catalog);
 

@@ -365,7 +365,13 @@ fn a_docker_check_follows_the_health_of_the_container() {
     let mut pool = Pool::new("exits").checked(health).node(&format!("{ip}:8000"), &[]);
     pool.nodes[0].id.clone_from(&id);
     let driver = format!(
-        "[[driver]]\nname = \"exits\"\ntype = \"docker\"\nimage = {:?}\nport = 8000\n",
+        r#"
+        [[driver]]
+        name = "exits"
+        type = "docker"
+        image = {:?}
+        port = 8000
+        "#,
         engine.image()
     );
     let toml = Settings::default().serve("http", pool).evenkeel_toml();
@@ -393,7 +399,14 @@ fn frozen_engine_socket() -> PathBuf {
 fn drivers_of_second_peer(peer: usize) -> String {
     let driver = |name: &str, engine: &Path| {
         format!(
-            "[[driver]]\nname = \"{name}\"\ntype = \"docker\"\nimage = \"exit\"\nport = 8000\nengine = \"unix://{}\"\n",
+            r#"
+            [[driver]]
+            name = "{name}"
+            type = "docker"
+            image = "exit"
+            port = 8000
+            engine = "unix://{}"
+            "#,
             engine.display()
         )
     };
@@ -415,8 +428,12 @@ fn a_frozen_docker_engine_hides_no_result_of_another_engine() {
     // The address must accept connections: peers also connect to a node that has problems, and would report a failed
     // connection instead.
     let catalog = format!(
-        "[[pool]]\nname = \"exits\"\nnode = [{{ id = \"{id}\", address = \"10.77.0.3:9000\" }}]\nhealth = {{ type = \
-            \"docker\", driver = \"exits\", interval = \"2s\", timeout = \"2s\", rise = 1, fall = 1 }}\n"
+        r#"
+        [[pool]]
+        name = "exits"
+        node = [{{ id = "{id}", address = "10.77.0.3:9000" }}]
+        health = {{ type = "docker", driver = "exits", interval = "2s", timeout = "2s", rise = 1, fall = 1 }}
+        "#
     );
     let special = ClusterOptions {
         catalog: catalog.leak(),
@@ -458,7 +475,13 @@ fn start_first_process(python: &Path, node: &TestNode, script: &str) -> Peer {
     const START: &str = "import ctypes, os, sys; ctypes.CDLL(None).prctl(36, 1); os.execv(sys.argv[1], sys.argv[1:])";
     let health = "{ type = \"exec\", command = \"check\", interval = \"1s\", timeout = \"200ms\", fall = 1 }";
     let settings = Settings::default().serve("http", Pool::new("web").checked(health).nodes([node.address()]));
-    let command = format!("[[command]]\nname = \"check\"\ncommand = [\"/bin/sh\", \"-c\", \"{script}\"]\n");
+    let command = format!(
+        r#"
+        [[command]]
+        name = "check"
+        command = ["/bin/sh", "-c", "{script}"]
+        "#
+    );
     let folder = tempfile::tempdir().expect("can create a temporary folder");
     let file = write_settings(folder.path(), &format!("{}{command}", settings.evenkeel_toml()));
     let spawn = Spawn::new("evenkeel", python, Signal::KILL)

@@ -264,7 +264,12 @@ fn http_1_0_clients_and_excluded_routes_get_uncompressed_responses() {
     let node = start_node();
     let settings = Settings::one("web", "http", [node.address()])
         .listener_line("compression = { min_size = 0, types = [\"text/*\"] }");
-    let route = "[[route]]\nname = \"plain\"\nwhen = { path = \"/text\" }\nthen = { compression = false }\n";
+    let route = r#"
+        [[route]]
+        name = "plain"
+        when = { path = "/text" }
+        then = { compression = false }
+        "#;
     let peer = Peer::start_file(&format!("{}{route}", settings.evenkeel_toml()), &[]);
     let mut client = RawClient::connect(peer.listener("web"));
     let request =
@@ -360,9 +365,21 @@ fn a_browser_decodes_and_caches_compressed_responses() {
             log.display()
         ));
     let routes = format!(
-        "[[files]]\nname = \"site\"\nroot = {site:?}\n[[route]]\nname = \"data\"\npriority = 1\nwhen = {{ path = \
-            \"/data.json\" }}\nthen = {{ files = {{ folder = \"site\", cache = \"0s\" }} }}\n[[route]]\nname = \
-            \"site\"\nthen = {{ files = {{ folder = \"site\", cache = \"1h\" }} }}\n"
+        r#"
+        [[files]]
+        name = "site"
+        root = {site:?}
+
+        [[route]]
+        name = "data"
+        priority = 1
+        when = {{ path = "/data.json" }}
+        then = {{ files = {{ folder = "site", cache = "0s" }} }}
+
+        [[route]]
+        name = "site"
+        then = {{ files = {{ folder = "site", cache = "1h" }} }}
+        "#
     );
     let peer = Peer::start_file(&format!("{}{routes}", settings.evenkeel_toml()), &[]);
     let output = Command::new(program)

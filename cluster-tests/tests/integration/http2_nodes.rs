@@ -57,7 +57,11 @@ fn requests_and_checks_reach_nghttpd_over_shared_connections() {
     let (authority, folder) = (Authority::new(), tempfile::tempdir().expect("a folder"));
     let certificate = authority.issue_in_one(folder.path(), &["127.0.0.1"]);
     let profile = format!(
-        "[[tls]]\nname = \"inner\"\nca_file = {:?}\n",
+        r#"
+        [[tls]]
+        name = "inner"
+        ca_file = {:?}
+        "#,
         authority.write(folder.path())
     );
     // The arguments of the node, TLS, and the most connections for 200 concurrent requests.

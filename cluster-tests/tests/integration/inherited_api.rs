@@ -33,7 +33,13 @@ address = \"10.77.0.5:9000\"
 ";
 
 fn driver(_: usize) -> String {
-    "[[driver]]\nname = \"starts\"\ntype = \"exec\"\ncommand = [\"/bin/true\"]\n".to_owned()
+    r#"
+    [[driver]]
+    name = "starts"
+    type = "exec"
+    command = ["/bin/true"]
+    "#
+    .to_owned()
 }
 
 /// A `curl` command, the expected status, and a check of the response.
@@ -293,7 +299,18 @@ fn add_endpoint(api: &Api, region: &str) -> ApiResponse {
 fn deleting_endpoints_leaves_the_catalog_as_it_was() {
     let pool = Pool::new("web").unchecked().node("127.0.0.1:9", &["region = \"eu\""]);
     let settings = Settings::default().serve("http", pool).evenkeel_toml();
-    let peer = Peer::start_file(&format!("{settings}\n[[region]]\nname = \"us\"\nweight = 3\n"), &[]);
+    let peer = Peer::start_file(
+        &format!(
+            r#"
+            {settings}
+
+            [[region]]
+            name = "us"
+            weight = 3
+            "#
+        ),
+        &[],
+    );
     let api = Api {
         address: peer.api(),
         namespace: None,

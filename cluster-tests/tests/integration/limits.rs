@@ -60,7 +60,13 @@ fn start_with_routes(settings: &Settings, routes: &str) -> Peer {
 }
 
 fn route(name: &str, then: &str) -> String {
-    format!("[[route]]\nname = \"{name}\"\nthen = {{ {then} }}\n")
+    format!(
+        r#"
+        [[route]]
+        name = "{name}"
+        then = {{ {then} }}
+        "#
+    )
 }
 
 /// Sends `GET /` with these header fields, each of which ends in CR LF.
@@ -270,8 +276,12 @@ fn a_reload_keeps_the_counts_of_unchanged_limits() {
     let fields = "X-Forwarded-For: 198.51.100.7\r\n";
     assert_eq!(statuses(&peer, fields, 2), [200, 429]);
 
-    let other =
-        "[[route]]\nname = \"other\"\npriority = 1\nthen = { answer_headers = { set = { \"X-Other\" = \"1\" } } }\n";
+    let other = r#"
+        [[route]]
+        name = "other"
+        priority = 1
+        then = { answer_headers = { set = { "X-Other" = "1" } } }
+        "#;
     reload(&mut peer, &format!("{toml}{strict}{other}"), |explained| {
         explained["routes"].as_array().is_some_and(|all| all.len() == 2)
     });

@@ -9,8 +9,17 @@ use cluster_tests::wait::wait_until;
 fn a_new_cluster_reports_the_missing_elector() {
     let cluster = Loopback::new(3);
     // Peers without pools would leave the first election to others for a while.
-    let sections = "electors = [\"p1\", \"p2\", \"p3\"]\n[api]\nlisten = \"127.0.0.1:0\"\n\
-        [[pool]]\nname = 'web'\nnodes = ['127.0.0.1:9']\nhealth.type = 'none'\n";
+    let sections = r#"
+        electors = ["p1", "p2", "p3"]
+
+        [api]
+        listen = "127.0.0.1:0"
+
+        [[pool]]
+        name = 'web'
+        nodes = ['127.0.0.1:9']
+        health.type = 'none'
+        "#;
     let start = |peer| Peer::await_ready_of(cluster.spawn(peer, &binary::evenkeel(), sections));
     let running = [0, 1].map(start);
     for peer in &running {

@@ -38,8 +38,14 @@ fn changes_of_a_tls_profile_apply_to_connections_to_nodes() {
     let (certificate, key) = authority.issue_to(folder.path(), "client", &["client.test"]);
     let profile = |ca: &Path, server_name: &str| {
         format!(
-            "[[tls]]\nname = \"inner\"\nca_file = {ca:?}\ncertificate_file = {certificate:?}\nkey_file = {key:?}\n\
-             server_name = \"{server_name}\"\n"
+            r#"
+            [[tls]]
+            name = "inner"
+            ca_file = {ca:?}
+            certificate_file = {certificate:?}
+            key_file = {key:?}
+            server_name = "{server_name}"
+            "#
         )
     };
     let mut peer = Peer::start_file(&settings(&node, &profile(&ca, "db.test")), &[]);
@@ -73,7 +79,14 @@ fn changes_of_a_tls_profile_apply_to_connections_to_nodes() {
 #[test]
 fn a_peer_without_the_tls_profile_sends_nothing_to_nodes() {
     let node = TestNode::start("a");
-    let file = settings(&node, "[cluster]\nlisten = \"127.0.0.1:0\"\npreset = \"local\"\n");
+    let file = settings(
+        &node,
+        r#"
+        [cluster]
+        listen = "127.0.0.1:0"
+        preset = "local"
+        "#,
+    );
     let peer = Peer::start_file(&file, &[]);
     assert_eq!(status(&peer), 503);
     let health = peer.json("/api/health/detailed");
@@ -103,7 +116,14 @@ fn the_suggested_openssl_command_creates_a_certificate_that_can_be_trusted() {
     let (authority, folder) = (Authority::new(), tempfile::tempdir().expect("a folder"));
     let ca = authority.write(folder.path());
     let start = |node: &TestNode, ca: &Path| {
-        let profile = format!("[[tls]]\nname = \"inner\"\nca_file = {ca:?}\nserver_name = \"db.test\"\n");
+        let profile = format!(
+            r#"
+            [[tls]]
+            name = "inner"
+            ca_file = {ca:?}
+            server_name = "db.test"
+            "#
+        );
         Peer::start_file(&settings(node, &profile), &[])
     };
     let observations = |peer: &Peer| peer.get("/api/v1/nodes/web-1/observations").text();
@@ -152,7 +172,11 @@ fn a_tcp_listener_forwards_grpc_calls_to_nodes_with_tls() {
     let pool = |name: &str| Pool::new(name).checked("{ type = \"grpc\", interval = \"100ms\", rise = 1 }");
     let calls = pool("shop").line("tls = \"inner\"").nodes([server.address()]);
     let profile = format!(
-        "[[tls]]\nname = \"inner\"\nca_file = {:?}\n",
+        r#"
+        [[tls]]
+        name = "inner"
+        ca_file = {:?}
+        "#,
         authority.write(folder.path())
     );
     let peer = Peer::start_file(

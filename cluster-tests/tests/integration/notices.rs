@@ -50,8 +50,21 @@ fn start_without_catalog(sections: &str) -> Peer {
 fn apply_health_and_the_dashboard_show_the_warnings_about_a_catalog() {
     let (node, peer) = (TestNode::start("web"), start_without_catalog(""));
     assert!(peer.users(&["set", "eve"], PASSWORD).status.success());
-    let login = |when: &str| format!("[[route]]\nname = 'staff'\nwhen = {{ {when} }}\nthen.login.users = 'eve'\n");
-    let first = "[[route]]\nname = 'all'\nthen.pool = 'web'\n";
+    let login = |when: &str| {
+        format!(
+            r"
+            [[route]]
+            name = 'staff'
+            when = {{ {when} }}
+            then.login.users = 'eve'
+            "
+        )
+    };
+    let first = r"
+        [[route]]
+        name = 'all'
+        then.pool = 'web'
+        ";
     for (routes, expected) in [
         (
             login("host = 'crm.test'"),
@@ -94,8 +107,23 @@ fn apply_health_and_the_dashboard_show_the_warnings_about_a_catalog() {
 fn a_list_that_blocks_nobody_gets_a_warning() {
     let (node, list) = (TestNode::start("web"), tempfile::NamedTempFile::new().unwrap());
     fs::write(&list, "192.0.2.7\n").unwrap();
-    let relay = "[[listener]]\nname = 'mqtt'\nlisten = '127.0.0.1:0'\npool = 'web'\nprotocol = 'tcp'\n";
-    let peer = start_without_catalog(&format!("{relay}[[list]]\nname = 'bots'\nfile = {:?}\n", list.path()));
+    let relay = r"
+        [[listener]]
+        name = 'mqtt'
+        listen = '127.0.0.1:0'
+        pool = 'web'
+        protocol = 'tcp'
+        ";
+    let peer = start_without_catalog(&format!(
+        r"
+        {relay}
+
+        [[list]]
+        name = 'bots'
+        file = {:?}
+        ",
+        list.path()
+    ));
     for (when, expected) in [
         (
             "client = '@bost'",
@@ -106,7 +134,14 @@ fn a_list_that_blocks_nobody_gets_a_warning() {
         ("client = '@bots', listener = 'web'", &[]),
         ("client = '@bots', path = '/login'", &[]),
     ] {
-        let route = format!("[[route]]\nname = 'block'\nwhen = {{ {when} }}\nthen.refuse = 403\n");
+        let route = format!(
+            r"
+            [[route]]
+            name = 'block'
+            when = {{ {when} }}
+            then.refuse = 403
+            "
+        );
         let output = apply(&peer, "--yes", &(pool(&node) + &route));
         assert_eq!(output.matches("warning").count(), expected.len(), "{output}");
         wait_health(&peer, 0, expected);
@@ -141,13 +176,27 @@ fn no_other_host_reaches_the_logins_of_the_manual() {
 fn health_and_explain_name_a_host_without_a_certificate() {
     let folder = tempfile::tempdir().unwrap();
     let file = cluster_tests::certificates::Authority::new().issue_in_one(folder.path(), &["*.shop.test"]);
-    let listener = "[[listener]]\nname = 'https'\nlisten = '127.0.0.1:0'\npool = 'web'\n";
+    let listener = r"
+        [[listener]]
+        name = 'https'
+        listen = '127.0.0.1:0'
+        pool = 'web'
+        ";
     let peer = start_without_catalog(&format!(
         "{listener}tls.certificates = {{ certificate_file = {file:?} }}\n"
     ));
     let node = TestNode::start("web");
-    let routes = "[[route]]\nname = 'secure'\nwhen.scheme = 'http'\nthen.redirect.to = 'https://{host}{target}'\n\
-        [[route]]\nname = 'sites'\nwhen.host = ['eu.shop.test', 'blog.test']\nthen.pool = 'web'\n";
+    let routes = r"
+        [[route]]
+        name = 'secure'
+        when.scheme = 'http'
+        then.redirect.to = 'https://{host}{target}'
+
+        [[route]]
+        name = 'sites'
+        when.host = ['eu.shop.test', 'blog.test']
+        then.pool = 'web'
+        ";
     let missing = "there is no certificate for blog.test; add the name to a [[certificate]]";
     assert!(apply(&peer, "--yes", &(pool(&node) + routes)).contains(missing));
     wait_health(&peer, 0, &[missing]);
@@ -192,8 +241,23 @@ fn a_rejected_reload_and_a_restart_that_is_due_are_problems_until_the_file_is_co
 fn logins_without_users_and_unreadable_secrets_are_problems() {
     let (node, data) = (TestNode::start("web"), tempfile::tempdir().unwrap());
     let settings = format!(
-        "[peer]\ndata_dir = {:?}\n{LISTENER}{}[[route]]\nname = 'staff'\nthen.login.users = ['eve', 'ops-*']\n\
-            [[listener]]\nname = 'exit'\nlisten = '127.0.0.1:0'\nprotocol = 'proxy'\npool = 'web'\nusers = '*'\n",
+        r"
+        [peer]
+        data_dir = {:?}
+        {LISTENER}
+        {}
+
+        [[route]]
+        name = 'staff'
+        then.login.users = ['eve', 'ops-*']
+
+        [[listener]]
+        name = 'exit'
+        listen = '127.0.0.1:0'
+        protocol = 'proxy'
+        pool = 'web'
+        users = '*'
+        ",
         data.path(),
         pool(&node)
     );
@@ -237,7 +301,13 @@ fn logins_without_users_and_unreadable_secrets_are_problems() {
 fn a_change_that_no_disk_has_is_in_effect_and_fails_its_command() {
     let (node, data) = (TestNode::start("web"), tempfile::tempdir().unwrap());
     let settings = format!(
-        "[peer]\nid = 'lb-1'\ndata_dir = {:?}\n{LISTENER}{}",
+        r"
+        [peer]
+        id = 'lb-1'
+        data_dir = {:?}
+        {LISTENER}
+        {}
+        ",
         data.path(),
         pool(&node)
     );
@@ -282,16 +352,31 @@ fn metrics_count_failed_checks_recoveries_moves_and_shifts() {
     let [first, spare, far] = ["first", "spare", "far"].map(TestNode::start);
     let server = |node: &TestNode| {
         format!(
-            "[[server]]\nid = '{}'\nregion = 'eu'\naddress = '{}'\n",
+            r"
+            [[server]]
+            id = '{}'
+            region = 'eu'
+            address = '{}'
+            ",
             node.name(),
             node.address()
         )
     };
     let settings = format!(
-        "{LISTENER}{}{}[[pool]]\nname = 'web'\nfailover = {{ driver = 'static' }}\n\
-            health = {{ type = 'http', path = '/health', interval = '100ms', rise = 1, fall = 2 }}\n\
-            node = [{{ id = 'near', address = '{}', region = 'eu', server = 'first' }}, \
-                {{ id = 'far', address = '{}', region = 'us' }}]\n",
+        r"
+        {LISTENER}
+        {}
+        {}
+
+        [[pool]]
+        name = 'web'
+        failover = {{ driver = 'static' }}
+        health = {{ type = 'http', path = '/health', interval = '100ms', rise = 1, fall = 2 }}
+        node = [
+            {{ id = 'near', address = '{}', region = 'eu', server = 'first' }},
+            {{ id = 'far', address = '{}', region = 'us' }},
+        ]
+        ",
         server(&first),
         server(&spare),
         first.address(),
@@ -344,7 +429,14 @@ fn the_debug_log_names_picked_nodes_and_rebalance_names_skipped_pools() {
             "{{ id = '{name}-1', address = '{}', region = '{region}' }}",
             node.address()
         );
-        format!("[[pool]]\nname = '{name}'\n{line}\nnode = [{node}]\n")
+        format!(
+            r"
+            [[pool]]
+            name = '{name}'
+            {line}
+            node = [{node}]
+            "
+        )
     };
     let hashed = "strategy = 'ip_hash'";
     let pools = [

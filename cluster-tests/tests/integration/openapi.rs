@@ -101,8 +101,12 @@ print(route.when.host, route.when.header.name, route.then.rate_limit.burst)
 fn a_generated_client_lists_nodes_and_drains_one() {
     let programs = need::installed("python-client/bin");
     let nodes = [TestNode::start("web-1"), TestNode::start("web-2")];
-    let route = "[[route]]\nname = \"api\"\nwhen = { host = [\"a.test\"], header = { name = \"beta\" } }\n\
-        then = { rate_limit = { rate = \"1/s\", burst = 5 } }\n";
+    let route = r#"
+        [[route]]
+        name = "api"
+        when = { host = ["a.test"], header = { name = "beta" } }
+        then = { rate_limit = { rate = "1/s", burst = 5 } }
+        "#;
     let peer = Peer::start(&Settings::one("web", "http", nodes.iter().map(TestNode::address)).pool_line(route));
     let (folder, api) = (
         tempfile::tempdir().expect("a temporary folder"),

@@ -204,11 +204,25 @@ fn security_headers_do_not_replace_those_of_nodes_and_routes() {
         .serve("http", Pool::new("tls").unchecked().nodes([node.address()]))
         .listener_line("security_headers = \"basic\"")
         .over_tls(&file);
-    let routes = "[[route]]\nname = \"strict\"\nwhen = { path = \"/strict\" }\nthen = { security_headers = \
-        \"strict\", pool = \"web\" }\n[[route]]\nname = \"off\"\nwhen = { path = \"/off\" }\nthen = { \
-        security_headers = \"off\", refuse = 403 }\n[[route]]\nname = \"closed\"\nwhen = { path = \"/closed\" \
-        }\n[route.then]\nrefuse = 403\nanswer_headers = { remove = [\"Referrer-Policy\"], set = { \"X-Frame-Options\" \
-        = \"DENY\" } }\n";
+    let routes = r#"
+        [[route]]
+        name = "strict"
+        when = { path = "/strict" }
+        then = { security_headers = "strict", pool = "web" }
+
+        [[route]]
+        name = "off"
+        when = { path = "/off" }
+        then = { security_headers = "off", refuse = 403 }
+
+        [[route]]
+        name = "closed"
+        when = { path = "/closed" }
+
+        [route.then]
+        refuse = 403
+        answer_headers = { remove = ["Referrer-Policy"], set = { "X-Frame-Options" = "DENY" } }
+        "#;
     let peer = Peer::start_file(&format!("{}{routes}", settings.evenkeel_toml()), &[]);
     let mut web = RawClient::connect(peer.listener("web"));
     let fields = |response: &cluster_tests::raw::Response| {

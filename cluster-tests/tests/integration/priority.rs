@@ -15,10 +15,28 @@ fn only_the_cluster_thread_has_a_raised_priority() {
     let folder = tempfile::tempdir().unwrap();
     let of_command = folder.path().join("nice");
     let settings = format!(
-        "[peer]\ndata_dir = {:?}\nworkers = 2\n[api]\nlisten = '127.0.0.1:0'\n\
-         [[listener]]\nname = 'web'\nlisten = '127.0.0.1:0'\npool = 'web'\n\
-         [[command]]\nname = 'look'\ncommand = ['/bin/sh', '-c', '/usr/bin/nice > {}']\n\
-         [[pool]]\nname = 'web'\nnodes = ['127.0.0.1:9']\nhealth = {{ type = 'exec', command = 'look' }}\n",
+        r"
+        [peer]
+        data_dir = {:?}
+        workers = 2
+
+        [api]
+        listen = '127.0.0.1:0'
+
+        [[listener]]
+        name = 'web'
+        listen = '127.0.0.1:0'
+        pool = 'web'
+
+        [[command]]
+        name = 'look'
+        command = ['/bin/sh', '-c', '/usr/bin/nice > {}']
+
+        [[pool]]
+        name = 'web'
+        nodes = ['127.0.0.1:9']
+        health = {{ type = 'exec', command = 'look' }}
+        ",
         folder.path().join("data"),
         of_command.display()
     );

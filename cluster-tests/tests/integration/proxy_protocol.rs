@@ -257,8 +257,16 @@ fn the_header_decides_who_the_client_is_and_whether_it_is_trusted() {
 fn routes_and_limits_see_the_client_in_the_header() {
     let node = TestNode::start("a");
     let settings = Settings::one("web", "http", [node.address()]).listener_line(FROM_LOOPBACK);
-    let routes = "[[route]]\nname = \"block\"\nwhen.client = \"203.0.113.8\"\nthen.refuse = 403\n\
-        [[route]]\nname = \"limit\"\nthen.rate_limit = { rate = \"1/h\", burst = 1 }\n";
+    let routes = r#"
+        [[route]]
+        name = "block"
+        when.client = "203.0.113.8"
+        then.refuse = 403
+
+        [[route]]
+        name = "limit"
+        then.rate_limit = { rate = "1/h", burst = 1 }
+        "#;
     let peer = Peer::start_file(
         &(settings.listener_line("max_connections_per_client = 1").evenkeel_toml() + routes),
         &[],

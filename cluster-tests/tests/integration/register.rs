@@ -33,7 +33,15 @@ fn register(api: &str, script: &str, text: &str) -> (Process, SocketAddr) {
 }
 
 fn start_peer() -> Peer {
-    Peer::start_file("api.listen = '127.0.0.1:0'\n[[pool]]\nname = 'web'\n", &[])
+    Peer::start_file(
+        r"
+        api.listen = '127.0.0.1:0'
+
+        [[pool]]
+        name = 'web'
+        ",
+        &[],
+    )
 }
 
 #[test]

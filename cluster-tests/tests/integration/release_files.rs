@@ -333,7 +333,13 @@ fn the_profile_release_strips_the_program_and_dist_keeps_its_line_numbers() {
     };
     let manifest = include_str!("../../../Cargo.toml");
     let profiles = &manifest[manifest.find("[profile.release]").unwrap()..];
-    let package = "[workspace]\n[package]\nname = 'evenkeel'\nedition = '2024'\n";
+    let package = r"
+        [workspace]
+
+        [package]
+        name = 'evenkeel'
+        edition = '2024'
+        ";
     fs::write(workspace.path("Cargo.toml"), format!("{package}{profiles}")).unwrap();
     workspace.sh("mkdir src; echo 'fn main() {}' >src/main.rs");
 

@@ -28,7 +28,13 @@ fn start_peer(id: &str, key_file: &Path, seeds: &[SocketAddr]) -> Peer {
         .peer_line(format!("id = \"{id}\""))
         .serve("http", Pool::new("web").unchecked());
     let cluster = format!(
-        "[cluster]\nlisten = \"127.0.0.1:0\"\npreset = \"wan\"\nseeds = [{}]\nkey_file = {key_file:?}\n",
+        r#"
+        [cluster]
+        listen = "127.0.0.1:0"
+        preset = "wan"
+        seeds = [{}]
+        key_file = {key_file:?}
+        "#,
         seeds.join(", ")
     );
     Peer::start_file(&format!("{}{cluster}", settings.evenkeel_toml()), &[])

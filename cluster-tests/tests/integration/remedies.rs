@@ -20,7 +20,14 @@ fn each_pool_of_a_country_gets_its_remedy() {
         .serve("http", pool("cph", &copenhagen))
         .serve("http", pool("aar", &aarhus));
     let script = format!("sleep 1; echo '{}'", json!({ "address": started }));
-    let driver = format!("[[driver]]\nname = \"vpn\"\ntype = \"exec\"\ncommand = [\"/bin/sh\", \"-c\", {script:?}]\n");
+    let driver = format!(
+        r#"
+        [[driver]]
+        name = "vpn"
+        type = "exec"
+        command = ["/bin/sh", "-c", {script:?}]
+        "#
+    );
     let peer = Peer::start_file(&format!("{}\n{driver}", settings.evenkeel_toml()), &[]);
 
     // The alerts and the two plans follow each other. On busy cores, alerts are evaluated only every 5 s.

@@ -73,7 +73,15 @@ fn the_first_dns_answer_of_a_peer_has_no_node_that_is_down() {
     let settings = Settings::default()
         .serve("http", Pool::new("web").nodes(nodes))
         .evenkeel_toml();
-    let dns = "[dns]\nlisten = \"127.0.0.1:0\"\n[[dns.name]]\nname = \"web.example\"\npool = \"web\"\ncount = 3\n";
+    let dns = r#"
+        [dns]
+        listen = "127.0.0.1:0"
+
+        [[dns.name]]
+        name = "web.example"
+        pool = "web"
+        count = 3
+        "#;
     let folder = tempfile::tempdir().unwrap();
     let file = write_settings(folder.path(), &format!("{settings}{dns}"));
     let spawn = Spawn::new("evenkeel", &binary::evenkeel(), Signal::KILL)

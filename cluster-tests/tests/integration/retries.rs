@@ -141,7 +141,14 @@ fn nodes_with_an_untrusted_certificate_are_skipped() {
         .serve("http", pool("web"))
         .serve("tcp", pool("relay"));
     let ca = authority.write(folder.path());
-    let profile = format!("[[tls]]\nname = \"inner\"\nca_file = {ca:?}\nserver_name = \"db.test\"\n");
+    let profile = format!(
+        r#"
+        [[tls]]
+        name = "inner"
+        ca_file = {ca:?}
+        server_name = "db.test"
+        "#
+    );
     let peer = Peer::start_file(&format!("{}{profile}", settings.evenkeel_toml()), &[]);
     assert_eq!((get(peer.listener("web")), get(peer.listener("relay"))), (200, 200));
 }
@@ -150,7 +157,14 @@ fn nodes_with_an_untrusted_certificate_are_skipped() {
 fn a_node_whose_tls_handshake_hangs_is_left_soon() {
     let (authority, folder) = (Authority::new(), tempfile::tempdir().expect("a folder"));
     let ca = authority.write(folder.path());
-    let profile = format!("[[tls]]\nname = \"inner\"\nca_file = {ca:?}\nserver_name = \"db.test\"\n");
+    let profile = format!(
+        r#"
+        [[tls]]
+        name = "inner"
+        ca_file = {ca:?}
+        server_name = "db.test"
+        "#
+    );
     let healthy = TestNode::start_tls("healthy", &authority.server(&["db.test"]));
     for protocol in ["http", "tcp"] {
         // The kernel accepts the connections, as that of a frozen node does.
@@ -191,8 +205,12 @@ fn a_request_restricted_to_a_region_reaches_the_backup_there() {
         .fold(Pool::new("web").unchecked().line("retries = 1"), add_eu_node);
     let pool = pool.node(&near.address().to_string(), &["region = \"eu\"", "backup = true"]);
     let pool = pool.node(&far.address().to_string(), &["region = \"us\""]);
-    let route = "[[route]]\nname = \"eu\"\nwhen = { path = \"/eu/*\" }\nthen = { pool = \"web\", region = \"eu\", \
-        strict = true }\n";
+    let route = r#"
+        [[route]]
+        name = "eu"
+        when = { path = "/eu/*" }
+        then = { pool = "web", region = "eu", strict = true }
+        "#;
     let settings = Settings::default().serve("http", pool).evenkeel_toml();
     let peer = Peer::start_file(&format!("{settings}{route}"), &[]);
     assert_eq!(
@@ -363,8 +381,17 @@ fn requests_leave_a_failing_node_while_others_are_queued() {
     let settings = Settings::default()
         .serve("http", pool.nodes([failing.address(), free.address()]))
         .evenkeel_toml();
-    let routes = "[[route]]\nname = \"full\"\nwhen = { path = \"/delay/*\" }\nthen = { node = \"web-1\", strict = true \
-        }\n[[route]]\nname = \"failing\"\nwhen = { path = \"/failing/*\" }\nthen = { node = \"web-2\" }\n";
+    let routes = r#"
+        [[route]]
+        name = "full"
+        when = { path = "/delay/*" }
+        then = { node = "web-1", strict = true }
+
+        [[route]]
+        name = "failing"
+        when = { path = "/failing/*" }
+        then = { node = "web-2" }
+        "#;
     let peer = Peer::start_file(&format!("{settings}{routes}"), &[]);
     let _waiting = [("the request at its node", 0), ("the request in the queue", 1)].map(|(event, queued)| {
         let mut client = RawClient::connect(peer.listener("web"));
@@ -456,8 +483,12 @@ fn an_authorization_request_leaves_a_node_that_hangs() {
         pool.line("strategy = \"round_robin\"")
             .nodes([first.address(), second.address()]),
     );
-    let route = "[[route]]\nname = \"private\"\nwhen = { path = \"/*\" }\nthen = { check = { pool = \"auth\", \
-        path = \"/verify\", timeout = \"9s\" } }\n";
+    let route = r#"
+        [[route]]
+        name = "private"
+        when = { path = "/*" }
+        then = { check = { pool = "auth", path = "/verify", timeout = "9s" } }
+        "#;
     let peer = Peer::start_file(&format!("{}{route}", settings.evenkeel_toml()), &[]);
     let get_authorized = || assert_eq!(get(peer.listener("web")), 200);
     wait_until("authorization requests at both nodes", || {
@@ -480,8 +511,12 @@ fn an_authorization_request_leaves_a_node_that_cannot_be_connected_to() {
     let mut settings = Settings::one("web", "http", [web.address()]);
     let pool = Pool::new("auth").unchecked().line("strategy = \"round_robin\"");
     settings.pools.push(pool.nodes([dead, auth.address()]));
-    let route = "[[route]]\nname = \"private\"\nwhen = { path = \"/*\" }\nthen = { check = { pool = \"auth\", \
-        path = \"/verify\" } }\n";
+    let route = r#"
+        [[route]]
+        name = "private"
+        when = { path = "/*" }
+        then = { check = { pool = "auth", path = "/verify" } }
+        "#;
     let peer = Peer::start_file(&format!("{}{route}", settings.evenkeel_toml()), &[]);
     // While the machine is too slow, the peer does not leave the dead node.
     wait_until("a retry of an authorization request", || {

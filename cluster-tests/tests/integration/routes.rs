@@ -489,9 +489,23 @@ fn a_replaced_geoip_file_changes_the_regions_of_clients() {
     let first = fs::read("../src/core/geo/fixture.mmdb").unwrap();
     fs::write(&file, &first).unwrap();
     let routes = format!(
-        "[geoip]\nfile = {file:?}\n[[region]]\nname = \"de\"\ncountries = [\"DE\"]\n[[region]]\nname = \
-            \"fr\"\ncountries = [\"FR\"]\n[[route]]\nname = \"german\"\nwhen = {{ region = \"de\" }}\nthen = {{ pool \
-            = \"german\" }}\n"
+        r#"
+        [geoip]
+        file = {file:?}
+
+        [[region]]
+        name = "de"
+        countries = ["DE"]
+
+        [[region]]
+        name = "fr"
+        countries = ["FR"]
+
+        [[route]]
+        name = "german"
+        when = {{ region = "de" }}
+        then = {{ pool = "german" }}
+        "#
     );
     let peer = start(&web, vec![pool("german", [german.address()])], &routes);
     let get = |client: &str| -> Response {
@@ -551,7 +565,13 @@ fn routes_change_without_failing_requests() {
     let mut client = RawClient::connect(peer.listener("web"));
     for round in 0..10 {
         let expected = if round % 2 == 0 { "other" } else { "web" };
-        let route = format!("[[route]]\nname = \"all\"\nthen = {{ pool = \"{expected}\" }}\n");
+        let route = format!(
+            r#"
+            [[route]]
+            name = "all"
+            then = {{ pool = "{expected}" }}
+            "#
+        );
         write_settings(peer.process().folder(), &format!("{base}{route}"));
         peer.process().signal(Signal::HUP);
         wait_until("the new route", || client.get("/").text() == format!("{expected}\n"));
@@ -681,8 +701,12 @@ fn only_eligible_failures_use_the_fallback_pool() {
     ];
     let route = |name: &str, path: &str, pool: &str, on: &str| {
         format!(
-            "[[route]]\nname = \"{name}\"\nwhen = {{ path = \"{path}/*\" }}\nthen = {{ pool = \"{pool}\", fallback = \
-                {{ pool = \"spare\"{on} }} }}\n"
+            r#"
+            [[route]]
+            name = "{name}"
+            when = {{ path = "{path}/*" }}
+            then = {{ pool = "{pool}", fallback = {{ pool = "spare"{on} }} }}
+            "#
         )
     };
     let routes = [
@@ -747,7 +771,12 @@ fn a_new_listener_never_responds_without_its_routes() {
                 listen: new_address,
                 ..first
             });
-            let route = "[[route]]\nname = \"guard\"\nwhen = { listener = \"pub\" }\nthen = { refuse = 403 }\n";
+            let route = r#"
+                [[route]]
+                name = "guard"
+                when = { listener = "pub" }
+                then = { refuse = 403 }
+                "#;
             return format!("{}{route}", settings.evenkeel_toml());
         }
         settings.evenkeel_toml()
@@ -775,7 +804,11 @@ fn a_new_listener_never_responds_without_its_routes() {
 #[test]
 fn a_redirect_to_the_host_needs_a_valid_host_field() {
     let web = TestNode::start("web");
-    let routes = "[[route]]\nname = \"moved\"\nthen = { redirect = { to = \"https://{host}{target}\" } }\n";
+    let routes = r#"
+        [[route]]
+        name = "moved"
+        then = { redirect = { to = "https://{host}{target}" } }
+        "#;
     let peer = start(&web, Vec::new(), routes);
     for (request, status, location) in [
         (

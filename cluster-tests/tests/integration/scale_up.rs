@@ -21,7 +21,14 @@ fn a_country_is_not_scaled_with_the_pool_and_driver_of_another_country() {
         .serve("http", nordics)
         .serve("http", asia)
         .evenkeel_toml();
-    text += &format!("\n[[driver]]\nname = \"vpn\"\ntype = \"exec\"\ncommand = [\"/bin/echo\", '{answer}']\n");
+    text += &format!(
+        r#"
+        [[driver]]
+        name = "vpn"
+        type = "exec"
+        command = ["/bin/echo", '{answer}']
+        "#
+    );
     let peer = Peer::start_file(&text, &[]);
     let api = Api {
         address: peer.api(),

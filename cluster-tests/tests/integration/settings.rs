@@ -94,8 +94,17 @@ fn check_warns_about_a_missing_folder_and_an_unreachable_route() {
     let settings = settings::Settings::one("web", "http", [])
         .with_data_folder(folder.path())
         .listener_line(format!("access_log.to = \"file:{}/web.log\"", logs.display()));
-    let routes = "[[route]]\nname = \"files\"\nwhen = { path = \"/files/*\" }\nthen = { pool = \"web\" }\n\
-                  [[route]]\nname = \"private\"\nwhen = { path = \"/files/private/*\" }\nthen = { refuse = 403 }\n";
+    let routes = r#"
+        [[route]]
+        name = "files"
+        when = { path = "/files/*" }
+        then = { pool = "web" }
+
+        [[route]]
+        name = "private"
+        when = { path = "/files/private/*" }
+        then = { refuse = 403 }
+        "#;
     let file = write_settings(folder.path(), &(settings.evenkeel_toml() + routes));
     let file = file.to_str().unwrap();
     let warnings = || {
@@ -190,8 +199,16 @@ fn run_with_regional_endpoints() {
 
 /// Starts a peer with a listener for the pool of `REGIONAL_ENDPOINTS`, and with these environment variables.
 fn regional_peer(variables: &[(&str, &str)]) -> Peer {
-    let file = "[api]\nlisten = \"127.0.0.1:0\"\n[[listener]]\nname = \"regions\"\nlisten = \"127.0.0.1:0\"\n\
-                protocol = \"http\"\npool = \"regions\"\n";
+    let file = r#"
+        [api]
+        listen = "127.0.0.1:0"
+
+        [[listener]]
+        name = "regions"
+        listen = "127.0.0.1:0"
+        protocol = "http"
+        pool = "regions"
+        "#;
     Peer::start_file(file, variables)
 }
 
@@ -265,7 +282,15 @@ fn a_host_name_works_if_one_of_its_addresses_responds() {
 #[test]
 fn check_json_has_the_same_keys_for_valid_and_invalid_files() {
     let folder = tempfile::tempdir().unwrap();
-    let valid = "[[listener]]\nname = \"web\"\nlisten = \"127.0.0.1:8000\"\npool = \"web\"\n[[pool]]\nname = \"web\"\n";
+    let valid = r#"
+        [[listener]]
+        name = "web"
+        listen = "127.0.0.1:8000"
+        pool = "web"
+
+        [[pool]]
+        name = "web"
+        "#;
     let mut keys: Vec<Vec<String>> = Vec::new();
     for (text, ok, shape_only) in [
         (valid.to_owned(), true, false),
@@ -462,8 +487,16 @@ fn the_settings_of_the_package_may_name_pools_that_only_the_catalog_has() {
     let package = include_str!("../../../deploy/debian/evenkeel.toml").replace("0.0.0.0:443", "127.0.0.1:0");
     let package = package.replace("\"0.0.0.0:80\"", "'127.0.0.1:0'\npool = 'web'");
     let user = evenkeel(&["token", "api", &token, "--role", "register", "--pool", "api"], &[]).out;
-    let sources = "[[command]]\nname = 'none'\ncommand = ['/bin/true']\n\
-        [[discover]]\nfrom = 'exec'\ncommand = 'none'\npool = 'jobs'\n";
+    let sources = r"
+        [[command]]
+        name = 'none'
+        command = ['/bin/true']
+
+        [[discover]]
+        from = 'exec'
+        command = 'none'
+        pool = 'jobs'
+        ";
     for first_catalog in ["", "[[pool]]\nname = 'web'\n"] {
         let file = format!("{package}{user}{sources}{first_catalog}");
         let peer = Peer::start_file(&file, &[("EVENKEEL_API_LISTEN", "127.0.0.1:0")]);

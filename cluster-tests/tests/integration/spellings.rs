@@ -27,8 +27,17 @@ fn start(routes: &[&str], nodes: &[(&str, SocketAddr)]) -> Peer {
     );
     for (name, address) in nodes {
         toml += &format!(
-            "[[listener]]\nname = '{name}'\nlisten = '127.0.0.1:0'\npool = '{name}'\ntrusted_proxies = ['127.0.0.1']\n\
-             [[pool]]\nname = '{name}'\nnodes = ['{address}']\n"
+            r"
+            [[listener]]
+            name = '{name}'
+            listen = '127.0.0.1:0'
+            pool = '{name}'
+            trusted_proxies = ['127.0.0.1']
+
+            [[pool]]
+            name = '{name}'
+            nodes = ['{address}']
+            "
         );
     }
     Peer::start_file(&toml, &[])

@@ -13,13 +13,31 @@ use serde_json::json;
 fn sections(servers: [&TestNode; 2]) -> String {
     let [first, spare] = servers.map(TestNode::address);
     format!(
-        "[api]\nlisten = '127.0.0.1:0'\n\
-         [[listener]]\nname = 'web'\nlisten = '127.0.0.1:0'\npool = 'web'\n\
-         [[server]]\nid = 'first'\nregion = 'default'\naddress = '{first}'\n\
-         [[server]]\nid = 'spare'\nregion = 'default'\naddress = '{spare}'\n\
-         [[pool]]\nname = 'web'\nfailover = {{ driver = 'static' }}\n\
-         health = {{ type = 'tcp', interval = '250ms', timeout = '10s', rise = 1, fall = 2 }}\n\
-         node = [{{ id = 'web-1', address = '{first}', server = 'first' }}]\n"
+        r"
+        [api]
+        listen = '127.0.0.1:0'
+
+        [[listener]]
+        name = 'web'
+        listen = '127.0.0.1:0'
+        pool = 'web'
+
+        [[server]]
+        id = 'first'
+        region = 'default'
+        address = '{first}'
+
+        [[server]]
+        id = 'spare'
+        region = 'default'
+        address = '{spare}'
+
+        [[pool]]
+        name = 'web'
+        failover = {{ driver = 'static' }}
+        health = {{ type = 'tcp', interval = '250ms', timeout = '10s', rise = 1, fall = 2 }}
+        node = [{{ id = 'web-1', address = '{first}', server = 'first' }}]
+        "
     )
 }
 

@@ -124,7 +124,14 @@ fn an_early_response_over_tls_is_forwarded_although_its_node_resets_the_connecti
         .pool_line("tls = \"inner\"")
         .evenkeel_toml();
     let ca = authority.write(folder.path());
-    let profile = format!("[[tls]]\nname = \"inner\"\nca_file = {ca:?}\nserver_name = \"db.test\"\n");
+    let profile = format!(
+        r#"
+        [[tls]]
+        name = "inner"
+        ca_file = {ca:?}
+        server_name = "db.test"
+        "#
+    );
     let peer = Peer::start_file(&format!("{settings}{profile}"), &[]);
     let client = Http2::connect(peer.listener("web"));
     let body = Pattern::shared().body(16_000_000);
@@ -272,7 +279,12 @@ fn a_body_over_the_limit_of_its_pool_or_route_gets_413() {
     let settings = Settings::one("web", "http", [node.address()])
         .pool_line("max_body = \"100KB\"")
         .evenkeel_toml();
-    let routes = "[[route]]\nname = \"photos\"\nwhen = { path = \"/digest/*\" }\nthen = { max_body = \"1MB\" }\n";
+    let routes = r#"
+        [[route]]
+        name = "photos"
+        when = { path = "/digest/*" }
+        then = { max_body = "1MB" }
+        "#;
     let peer = Peer::start_file(&format!("{settings}{routes}"), &[]);
     let http_2 = Http2::connect(peer.listener("web"));
     for (path, size, status) in [

@@ -136,19 +136,64 @@ impl Cluster {
 fn settings(at: usize, addresses: &[SocketAddr; 3], data: &Path) -> String {
     let [one, two] = NODES;
     let seeds = addresses.map(|address| format!("\"{address}\"")).join(", ");
-    let servers = [1, 2, 3]
-        .map(|rack| format!("[[server]]\nid = \"rack-{rack}\"\nregion = \"default\"\naddress = \"127.1.0.{rack}\"\n"));
+    let servers = [1, 2, 3].map(|rack| {
+        format!(
+            r#"
+            [[server]]
+            id = "rack-{rack}"
+            region = "default"
+            address = "127.1.0.{rack}"
+            "#
+        )
+    });
     let servers = servers.concat();
-    let driver = "[[driver]]\nname = \"hand\"\ntype = \"exec\"\ncommand = [\"/bin/sh\", \"-c\", \"cat > /dev/null\"]\n";
+    let driver = r#"
+        [[driver]]
+        name = "hand"
+        type = "exec"
+        command = ["/bin/sh", "-c", "cat > /dev/null"]
+        "#;
     format!(
-        "[peer]\nid = \"{}\"\ndata_dir = {data:?}\nworkers = 2\n[api]\nlisten = \"127.0.0.1:0\"\n\
-            [cluster]\nlisten = \"{}\"\npreset = \"wan\"\nseeds = [{seeds}]\n\
-            electors = [\"p1\", \"p2\", \"p3\"]\n[history]\ninterval = \"1s\"\n{}[[listener]]\nname = \
-            \"web\"\nlisten = \"127.0.0.1:0\"\nprotocol = \"http\"\npool = \"web\"\n{servers}[[pool]]\nname = \
-            \"web\"\nhealth = {{ type = \"none\" }}\nfailover = {{ driver = \"hand\", enabled = false }}\nnode = [{{ \
-            id = \"web-1\", address = \"{one}\", server = \"rack-1\" }}, {{ id = \"web-2\", address = \"{two}\" \
-            }}]\n[[pool]]\nname = \"gone\"\nhealth = {{ type = \"tcp\", interval = \"250ms\", rise = 1, fall = 2 \
-            }}\nnode = [{{ id = \"gone-1\", address = \"127.1.0.9:9\" }}]\n",
+        r#"
+        [peer]
+        id = "{}"
+        data_dir = {data:?}
+        workers = 2
+
+        [api]
+        listen = "127.0.0.1:0"
+
+        [cluster]
+        listen = "{}"
+        preset = "wan"
+        seeds = [{seeds}]
+        electors = ["p1", "p2", "p3"]
+
+        [history]
+        interval = "1s"
+        {}
+
+        [[listener]]
+        name = "web"
+        listen = "127.0.0.1:0"
+        protocol = "http"
+        pool = "web"
+        {servers}
+
+        [[pool]]
+        name = "web"
+        health = {{ type = "none" }}
+        failover = {{ driver = "hand", enabled = false }}
+        node = [
+            {{ id = "web-1", address = "{one}", server = "rack-1" }},
+            {{ id = "web-2", address = "{two}" }},
+        ]
+
+        [[pool]]
+        name = "gone"
+        health = {{ type = "tcp", interval = "250ms", rise = 1, fall = 2 }}
+        node = [{{ id = "gone-1", address = "127.1.0.9:9" }}]
+        "#,
         PEERS[at],
         addresses[at],
         if at == 0 { driver } else { "" },

@@ -87,9 +87,26 @@ fn load(folder: &Path, toml: &str) -> Result<Loaded, Refused> {
 
 fn toml(listen: SocketAddr, api: SocketAddr, node: SocketAddr) -> String {
     format!(
-        "[peer]\nannounce = \"0s\"\n[api]\nlisten = \"{api}\"\n[[listener]]\nname = \"web\"\nlisten = \
-            \"{listen}\"\npool = \"web\"\n[[pool]]\nname = \"web\"\nhealth = {{ type = \"none\" }}\n[[pool.node]]\nid \
-            = \"web-1\"\naddress = \"{node}\"\n"
+        r#"
+        [peer]
+        announce = "0s"
+
+        [api]
+        listen = "{api}"
+
+        [[listener]]
+        name = "web"
+        listen = "{listen}"
+        pool = "web"
+
+        [[pool]]
+        name = "web"
+        health = {{ type = "none" }}
+
+        [[pool.node]]
+        id = "web-1"
+        address = "{node}"
+        "#
     )
 }
 
@@ -241,7 +258,12 @@ fn a_program_written_for_a_release_compiles_and_runs_a_peer() {
 
 /// Applies a changed settings file while the peer runs, as `evenkeel run` does on SIGHUP.
 fn reload(running: &Running, folder: &TempDir, before: &Settings, node: SocketAddr) {
-    let more = "[[listener]]\nname = \"more\"\nlisten = \"127.0.0.1:0\"\npool = \"web\"\n";
+    let more = r#"
+        [[listener]]
+        name = "more"
+        listen = "127.0.0.1:0"
+        pool = "web"
+        "#;
     let loaded = load(
         folder.path(),
         &format!("{}{more}", toml(free_address(), free_address(), node)),

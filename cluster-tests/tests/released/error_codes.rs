@@ -310,8 +310,13 @@ impl Codes {
         assert_eq!(evenkeel(&["keygen", &key], &[]).status.code(), Some(0));
         let (own, others) = (ports::free(), [ports::free(), ports::free()]);
         let cluster = format!(
-            "[cluster]\nlisten = \"{own}\"\nseeds = [\"{own}\", \"{}\", \"{}\"]\npreset = \"local\"\nkey_file = \
-                {key:?}\n",
+            r#"
+            [cluster]
+            listen = "{own}"
+            seeds = ["{own}", "{}", "{}"]
+            preset = "local"
+            key_file = {key:?}
+            "#,
             others[0], others[1]
         );
         let peer = Peer::start_file(

@@ -118,9 +118,20 @@ fn the_backup_of_every_release_is_restored() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().to_string_lossy();
         let settings = format!(
-            "peer.data_dir = '{path}/data'\ncatalog.follow_file = false\napi.listen = '127.0.0.1:0'\n\
-             [[listener]]\nname = 'web'\nlisten = '127.0.0.1:0'\n\
-             [[listener]]\nname = 'https'\nlisten = '127.0.0.1:0'\ntls = {{}}\n"
+            r"
+            peer.data_dir = '{path}/data'
+            catalog.follow_file = false
+            api.listen = '127.0.0.1:0'
+
+            [[listener]]
+            name = 'web'
+            listen = '127.0.0.1:0'
+
+            [[listener]]
+            name = 'https'
+            listen = '127.0.0.1:0'
+            tls = {{}}
+            "
         );
         let peer = Peer::start_file(&settings, &[("RUNTIME_DIRECTORY", &path)]);
         peer.wait_for_first_commit();

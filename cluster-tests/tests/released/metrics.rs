@@ -100,8 +100,15 @@ fn compare_metrics(databases: &[Postgres]) {
 
 fn pool(name: &str, health: &str, node: &str) -> String {
     format!(
-        "[[pool]]\nname = \"{name}\"\nhealth = {{ {health}, interval = \"250ms\" }}\n[[pool.node]]\nid = \
-            \"{name}-1\"\naddress = \"{node}\"\n"
+        r#"
+        [[pool]]
+        name = "{name}"
+        health = {{ {health}, interval = "250ms" }}
+
+        [[pool.node]]
+        id = "{name}-1"
+        address = "{node}"
+        "#
     )
 }
 

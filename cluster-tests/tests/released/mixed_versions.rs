@@ -57,16 +57,40 @@ impl Cluster {
         let spare = NodeProcess::start("web-2");
         let listed = servers.iter().enumerate().map(|(at, server)| {
             format!(
-                "[[server]]\nid = \"s-{at}\"\nregion = \"default\"\naddress = \"{}\"\n",
+                r#"
+                [[server]]
+                id = "s-{at}"
+                region = "default"
+                address = "{}"
+                "#,
                 server.address()
             )
         });
         let sections = format!(
-            "[api]\nlisten = \"127.0.0.1:0\"\n[[listener]]\nname = \"web\"\nlisten = \"127.0.0.1:0\"\npool = \
-                \"web\"\n{}[[pool]]\nname = \"web\"\nfailover = {{ cooldown = \"0s\" }}\nhealth = {{ type = \"http\", \
-                path = \"/health\", interval = \"250ms\", timeout = \"500ms\", rise = 1, fall = 2 \
-                }}\n[[pool.node]]\nid = \"web-1\"\nserver = \"s-0\"\naddress = \"{}\"\n[[pool.node]]\nid = \
-                \"web-2\"\naddress = \"{}\"\n",
+            r#"
+            [api]
+            listen = "127.0.0.1:0"
+
+            [[listener]]
+            name = "web"
+            listen = "127.0.0.1:0"
+            pool = "web"
+            {}
+
+            [[pool]]
+            name = "web"
+            failover = {{ cooldown = "0s" }}
+            health = {{ type = "http", path = "/health", interval = "250ms", timeout = "500ms", rise = 1, fall = 2 }}
+
+            [[pool.node]]
+            id = "web-1"
+            server = "s-0"
+            address = "{}"
+
+            [[pool.node]]
+            id = "web-2"
+            address = "{}"
+            "#,
             listed.collect::<String>(),
             servers[0].address(),
             spare.address(),

@@ -104,14 +104,29 @@ fn upgrade_under_load(release: &str, program: &Path) {
     let nodes = ["web-1", "web-2"].map(TestNode::start);
     let pool = nodes.iter().enumerate().map(|(index, node)| {
         format!(
-            "[[pool.node]]\nid = \"web-{}\"\naddress = \"{}\"\n",
+            r#"
+            [[pool.node]]
+            id = "web-{}"
+            address = "{}"
+            "#,
             index + 1,
             node.address()
         )
     });
     let sections = format!(
-        "[api]\nlisten = \"127.0.0.1:0\"\n[[listener]]\nname = \"web\"\nlisten = \"127.0.0.1:0\"\npool = \"web\"\n\
-         [[pool]]\nname = \"web\"\n{}",
+        r#"
+        [api]
+        listen = "127.0.0.1:0"
+
+        [[listener]]
+        name = "web"
+        listen = "127.0.0.1:0"
+        pool = "web"
+
+        [[pool]]
+        name = "web"
+        {}
+        "#,
         pool.collect::<String>()
     );
     let loopback = Loopback::new(PEERS).with_short_timers().with_announce("1s");

@@ -165,7 +165,13 @@ fn an_account_is_bound_with_a_key_and_a_command_writes_dns_records() {
                 "echo $EVENKEEL_ACTION $EVENKEEL_NAME ${{#EVENKEEL_VALUE}} >> {}",
                 calls.display()
             );
-            world.sections = format!("[[command]]\nname = \"dns\"\ncommand = [\"/bin/sh\", \"-c\", {script:?}]\n");
+            world.sections = format!(
+                r#"
+                [[command]]
+                name = "dns"
+                command = ["/bin/sh", "-c", {script:?}]
+                "#
+            );
             world.kill_peer(0);
             world.start_peer(0);
             world.apply(&format!("dns_command = \"dns\"\n{}", certificate(&[name])));

@@ -170,7 +170,12 @@ fn neither_a_hanging_order_nor_the_limit_of_another_domain_delays_a_certificate(
 fn a_name_whose_dns_record_cannot_be_written_is_left_out() {
     run_beside_others(|| {
         AcmeWorld::run(PEBBLE, 1, |mut world| {
-            world.sections = "[[command]]\nname = 'dns'\ncommand = ['/bin/false']\n".to_owned();
+            world.sections = r"
+                [[command]]
+                name = 'dns'
+                command = ['/bin/false']
+                "
+            .to_owned();
             world.kill_peer(0);
             world.start_peer(0);
 

@@ -220,7 +220,15 @@ fn running_copies(cluster: &Cluster) -> usize {
 fn start_cluster() -> Cluster {
     let driver = |peer: usize| {
         let command = json!(driver_command(peer));
-        format!("[[driver]]\nname = \"machines\"\ntype = \"exec\"\nlocates = true\ncommand = {command}\n")
+        format!(
+            r#"
+            [[driver]]
+            name = "machines"
+            type = "exec"
+            locates = true
+            command = {command}
+            "#
+        )
     };
     let special = ClusterOptions {
         catalog: CATALOG,

@@ -17,11 +17,20 @@ const HEALTH: &str =
 
 /// Number of nodes. The webhook runs on the first spare server, whose address depends on this number.
 const NODES: u8 = 4;
-const CATALOG: &str = "[alerts]\nnotify = [\"hook\"]\ndown_for = \"1s\"\nclear_after = \"2s\"\n";
+const CATALOG: &str = r#"
+    [alerts]
+    notify = ["hook"]
+    down_for = "1s"
+    clear_after = "2s"
+    "#;
 
 /// Returns the webhook's settings for the third peer only: the other peers send their notifications through it.
 fn webhook_section(peer: usize) -> String {
-    let section = "[[webhook]]\nname = \"hook\"\nurl = \"http://10.77.0.8:9100/hook\"\n";
+    let section = r#"
+        [[webhook]]
+        name = "hook"
+        url = "http://10.77.0.8:9100/hook"
+        "#;
     if peer == 2 { section.to_owned() } else { String::new() }
 }
 

@@ -54,12 +54,23 @@ fn no_client_reaches_another_region_when_containers_swap_addresses() {
         }
         let routes = ["us", "jp"].map(|region| {
             format!(
-                "[[route]]\nname = \"{region}\"\nwhen = {{ host = \"{region}.test\" }}\n\
-             then = {{ pool = \"exits\", region = \"{region}\", strict = true }}\n"
+                r#"
+                [[route]]
+                name = "{region}"
+                when = {{ host = "{region}.test" }}
+                then = {{ pool = "exits", region = "{region}", strict = true }}
+                "#
             )
         });
         let driver = format!(
-            "[[driver]]\nname = \"docker\"\ntype = \"docker\"\nimage = {:?}\nport = 8000\nnetworks = [{network:?}]\n",
+            r#"
+            [[driver]]
+            name = "docker"
+            type = "docker"
+            image = {:?}
+            port = 8000
+            networks = [{network:?}]
+            "#,
             engine.image()
         );
         let toml = Settings::default().serve("http", pool).evenkeel_toml();

@@ -26,7 +26,11 @@ fn start_cluster() -> Cluster {
             "trusted_proxies = [\"10.0.0.0/8\"]".to_owned(),
             "region_header = \"x-region\"".to_owned(),
         ],
-        catalog: "[[region]]\nname = \"eu\"\ncapacity = \"20/s\"\n",
+        catalog: r#"
+            [[region]]
+            name = "eu"
+            capacity = "20/s"
+            "#,
         ..ClusterOptions::default()
     };
     let cluster = Cluster::start_with_options(shape, options);

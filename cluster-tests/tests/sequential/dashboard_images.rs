@@ -61,18 +61,41 @@ fn nodes() -> Vec<PastNode> {
 /// Returns the settings: a listener with its certificate, a floating address, and a site for each pool.
 fn catalog(nodes: &[PastNode], processes: &[NodeProcess], certificate: &Path) -> String {
     let mut text = format!(
-        "[[listener]]\nname = 'web'\nlisten = '0.0.0.0:0'\n[[address]]\naddress = '203.0.113.10/24'\n\
-         [[listener]]\nname = 'https'\nlisten = '127.0.0.1:0'\ntls.certificates.certificate_file = {certificate:?}\n"
+        r"
+        [[listener]]
+        name = 'web'
+        listen = '0.0.0.0:0'
+
+        [[address]]
+        address = '203.0.113.10/24'
+
+        [[listener]]
+        name = 'https'
+        listen = '127.0.0.1:0'
+        tls.certificates.certificate_file = {certificate:?}
+        "
     );
     for (pool, ..) in POOLS {
         text.push_str(&format!(
-            "[[site]]\nhost = '{pool}.example.com'\npool = {pool:?}\n[[pool]]\nname = {pool:?}\n\
-             health = {{ type = \"http\", path = \"/health\", interval = \"500ms\", timeout = \"400ms\" }}\n"
+            r#"
+            [[site]]
+            host = '{pool}.example.com'
+            pool = {pool:?}
+
+            [[pool]]
+            name = {pool:?}
+            health = {{ type = "http", path = "/health", interval = "500ms", timeout = "400ms" }}
+            "#
         ));
         for (node, process) in nodes.iter().zip(processes).filter(|(node, _)| node.pool == pool) {
             let (id, address, region) = (&node.id, process.address(), node.region);
             text.push_str(&format!(
-                "[[pool.node]]\nid = {id:?}\naddress = \"{address}\"\nregion = {region:?}\n"
+                r#"
+                [[pool.node]]
+                id = {id:?}
+                address = "{address}"
+                region = {region:?}
+                "#
             ));
         }
     }

@@ -26,8 +26,18 @@ fn the_overview_shows_one_three_and_twenty_peers_with_the_traffic_between_their_
             binary::evenkeel(),
         );
         let sections = format!(
-            "[api]\nlisten = '127.0.0.1:0'\n[[listener]]\nname = 'web'\nlisten = '127.0.0.1:0'\n\
-             [[site]]\nhost = 'shop.test'\nnodes = {{ eu-west = ['{}'] }}\n",
+            r"
+            [api]
+            listen = '127.0.0.1:0'
+
+            [[listener]]
+            name = 'web'
+            listen = '127.0.0.1:0'
+
+            [[site]]
+            host = 'shop.test'
+            nodes = {{ eu-west = ['{}'] }}
+            ",
             node.address()
         );
         for count in [1, 3, 20] {

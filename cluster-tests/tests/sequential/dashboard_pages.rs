@@ -40,7 +40,14 @@ pub(super) const PAGES: [&str; 19] = [
 /// Returns a cluster with a dead node, a shifted region, and texts of users that look like markup.
 fn troubled_cluster() -> DashboardCluster {
     let labels = format!("labels = {{ team = {} }}", json!(MARKUP));
-    let mut cluster = DashboardCluster::start_with_labels("[[site]]\nhost = 'shop.example'\npool = 'web'", &labels);
+    let mut cluster = DashboardCluster::start_with_labels(
+        r"
+        [[site]]
+        host = 'shop.example'
+        pool = 'web'
+        ",
+        &labels,
+    );
     cluster.leader();
     cluster
         .nodes

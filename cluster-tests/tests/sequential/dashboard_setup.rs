@@ -39,15 +39,33 @@ impl DashboardCluster {
             let labels = if at == 0 { labels } else { "" };
             let region = if at == 2 { "us-east" } else { "eu-west" };
             format!(
-                "[[pool.node]]\nid = \"web-{}\"\naddress = \"{}\"\nregion = {region:?}\n{labels}\n",
+                r#"
+                [[pool.node]]
+                id = "web-{}"
+                address = "{}"
+                region = {region:?}
+                {labels}
+                "#,
                 at + 1,
                 node.address()
             )
         });
         let catalog = format!(
-            "[history]\ninterval = \"5s\"\n[[listener]]\nname = \"web\"\nlisten = \"127.0.0.1:0\"\nprotocol = \
-                \"http\"\npool = \"web\"\n[[pool]]\nname = \"web\"\nhealth = {{ type = \"http\", path = \"/health\", \
-                interval = \"250ms\", timeout = \"1s\", rise = 1, fall = 2 }}\n{}",
+            r#"
+            [history]
+            interval = "5s"
+
+            [[listener]]
+            name = "web"
+            listen = "127.0.0.1:0"
+            protocol = "http"
+            pool = "web"
+
+            [[pool]]
+            name = "web"
+            health = {{ type = "http", path = "/health", interval = "250ms", timeout = "1s", rise = 1, fall = 2 }}
+            {}
+            "#,
             written.collect::<String>()
         );
         Self::start_peers(Loopback::new(3), nodes, format!("{sections}\n{catalog}"))

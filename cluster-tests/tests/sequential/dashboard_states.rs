@@ -96,9 +96,24 @@ const NO_LEADER: Expected = Expected {
 /// Returns the settings of each peer, which have no catalog.
 fn settings(folder: &Path) -> String {
     let certificate = Authority::new().issue_in_one(folder, &["shop.example.com", "wiki.example.com"]);
-    let listener = |name: &str| format!("[[listener]]\nname = {name:?}\nlisten = \"127.0.0.1:0\"\npool = \"web\"\n");
+    let listener = |name: &str| {
+        format!(
+            r#"
+            [[listener]]
+            name = {name:?}
+            listen = "127.0.0.1:0"
+            pool = "web"
+            "#
+        )
+    };
     format!(
-        "[history]\ninterval = \"1s\"\n{}{}tls.certificates = {{ certificate_file = {certificate:?}, key_file = {certificate:?} }}\n",
+        r#"
+        [history]
+        interval = "1s"
+        {}
+        {}
+        tls.certificates = {{ certificate_file = {certificate:?}, key_file = {certificate:?} }}
+        "#,
         listener("web"),
         listener("https")
     )
@@ -106,12 +121,25 @@ fn settings(folder: &Path) -> String {
 
 /// Applies a catalog with a route, and a pool of the cluster's nodes.
 fn apply_catalog(cluster: &DashboardCluster, folder: &Path) {
-    let mut catalog = "[[route]]\nname = \"wiki\"\nwhen.host = \"wiki.example.com\"\nthen.pool = \"web\"\n\
-        [[pool]]\nname = \"web\"\nhealth = { type = \"http\", path = \"/health\", interval = \"250ms\", timeout = \"1s\" }\n"
-        .to_owned();
+    let mut catalog = r#"
+        [[route]]
+        name = "wiki"
+        when.host = "wiki.example.com"
+        then.pool = "web"
+
+        [[pool]]
+        name = "web"
+        health = { type = "http", path = "/health", interval = "250ms", timeout = "1s" }
+        "#
+    .to_owned();
     for ((number, region), node) in (1..).zip(["eu-west", "eu-west", "us-east"]).zip(&cluster.nodes) {
         catalog += &format!(
-            "[[pool.node]]\nid = \"web-{number}\"\naddress = \"{}\"\nregion = {region:?}\n",
+            r#"
+            [[pool.node]]
+            id = "web-{number}"
+            address = "{}"
+            region = {region:?}
+            "#,
             node.address()
         );
     }

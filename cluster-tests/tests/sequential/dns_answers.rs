@@ -272,9 +272,21 @@ fn answers_avoid_a_lost_region_as_soon_if_it_is_far_away() {
 fn every_query_for_a_listed_name_succeeds_and_others_are_refused() {
     run_beside_others(|| {
         let settings = format!(
-            "[api]\nlisten = \"127.0.0.1:0\"\n[dns]\nlisten = \"127.0.0.1:0\"\npublic_addresses = \
-             \"192.0.2.1\"\n[[dns.name]]\nname = \"{NAME}\"\n[[pool]]\nname = \"web\"\nnode = [{{ id = \"web-1\", \
-             address = \"127.0.0.1:9\" }}]\n"
+            r#"
+            [api]
+            listen = "127.0.0.1:0"
+
+            [dns]
+            listen = "127.0.0.1:0"
+            public_addresses = "192.0.2.1"
+
+            [[dns.name]]
+            name = "{NAME}"
+
+            [[pool]]
+            name = "web"
+            node = [{{ id = "web-1", address = "127.0.0.1:9" }}]
+            "#
         );
         let peer = Peer::start_file(&settings, &[]);
         let server = peer.dns();

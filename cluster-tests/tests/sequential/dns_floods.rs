@@ -33,9 +33,22 @@ const GROWTH_MAX: u64 = 4 * 1024 * 1024;
 /// Starts a peer that answers for [`NAME`] with one address.
 fn start_peer(rate_limit: &str) -> Peer {
     let settings = format!(
-        "[api]\nlisten = \"127.0.0.1:0\"\n[dns]\nlisten = \"127.0.0.1:0\"\npublic_addresses = \
-         \"192.0.2.1\"\nrate_limit = \"{rate_limit}\"\n[[dns.name]]\nname = \"{NAME}\"\n[[pool]]\nname = \
-         \"web\"\nnode = [{{ id = \"web-1\", address = \"127.0.0.1:9\" }}]\n"
+        r#"
+        [api]
+        listen = "127.0.0.1:0"
+
+        [dns]
+        listen = "127.0.0.1:0"
+        public_addresses = "192.0.2.1"
+        rate_limit = "{rate_limit}"
+
+        [[dns.name]]
+        name = "{NAME}"
+
+        [[pool]]
+        name = "web"
+        node = [{{ id = "web-1", address = "127.0.0.1:9" }}]
+        "#
     );
     Peer::start_file(&settings, &[])
 }

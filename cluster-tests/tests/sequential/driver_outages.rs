@@ -26,14 +26,33 @@ const RECORDED_MAX: Duration = Duration::from_secs(30);
 /// Returns the settings for nodes of two countries at these addresses.
 fn sections(traffic: SocketAddr, addresses: [SocketAddr; 2]) -> String {
     let mut toml = format!(
-        "[api]\nlisten = \"127.0.0.1:0\"\n[[listener]]\nname = \"exits\"\nlisten = \"{traffic}\"\npool = \"exits\"\n\
-         [[pool]]\nname = \"exits\"\nhealth = {{ type = \"tcp\", interval = \"5s\" }}\n"
+        r#"
+        [api]
+        listen = "127.0.0.1:0"
+
+        [[listener]]
+        name = "exits"
+        listen = "{traffic}"
+        pool = "exits"
+
+        [[pool]]
+        name = "exits"
+        health = {{ type = "tcp", interval = "5s" }}
+        "#
     );
     for (country, address) in COUNTRIES.iter().zip(addresses) {
         toml += &format!(
-            "[[pool.node]]\nid = {country:?}\naddress = \"{address}\"\nregion = {country:?}\n[[route]]\n\
-             name = {country:?}\nwhen = {{ host = \"{country}.test\" }}\n\
-             then = {{ pool = \"exits\", region = {country:?}, strict = true }}\n"
+            r#"
+            [[pool.node]]
+            id = {country:?}
+            address = "{address}"
+            region = {country:?}
+
+            [[route]]
+            name = {country:?}
+            when = {{ host = "{country}.test" }}
+            then = {{ pool = "exits", region = {country:?}, strict = true }}
+            "#
         );
     }
     toml
@@ -165,7 +184,11 @@ fn a_restarted_peer_waits_for_the_engine_before_it_uses_containers() {
     );
     let toml = |driver: &str| {
         let peer = format!(
-            "[peer]\nannounce = \"0s\"\ndata_dir = {:?}\n",
+            r#"
+            [peer]
+            announce = "0s"
+            data_dir = {:?}
+            "#,
             folder.path().join("state")
         );
         format!(
@@ -200,7 +223,16 @@ fn a_restarted_peer_waits_for_the_engine_before_it_uses_containers() {
 /// Returns the settings of the same driver, whose engine does not respond.
 fn unreachable_driver() -> String {
     let engine = format!("http://{}", ports::free());
-    format!("[[driver]]\nname = \"exits\"\ntype = \"docker\"\nimage = \"node\"\nport = 8000\nengine = {engine:?}\n")
+    format!(
+        r#"
+        [[driver]]
+        name = "exits"
+        type = "docker"
+        image = "node"
+        port = 8000
+        engine = {engine:?}
+        "#
+    )
 }
 
 /// Prints the file with the addresses of the nodes. Without the file, the program fails, as before its network is up.
@@ -228,8 +260,19 @@ fn nodes_of_a_program_are_found_at_their_new_addresses_after_a_restart_of_the_ma
     let [fr, de] = nodes.each_ref().map(TestNode::address);
     write_list(&nodes);
     let toml = format!(
-        "[peer]\nannounce = \"0s\"\ndata_dir = {:?}\n{}[[driver]]\nname = \"exits\"\ntype = \"exec\"\n\
-         command = [\"/bin/sh\", \"-c\", {LOCATE:?}]\nenvironment = {{ NODES = {list:?} }}\nlocates = true\n",
+        r#"
+        [peer]
+        announce = "0s"
+        data_dir = {:?}
+        {}
+
+        [[driver]]
+        name = "exits"
+        type = "exec"
+        command = ["/bin/sh", "-c", {LOCATE:?}]
+        environment = {{ NODES = {list:?} }}
+        locates = true
+        "#,
         folder.path().join("state"),
         sections(traffic, [fr, de])
     );

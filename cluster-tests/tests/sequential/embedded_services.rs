@@ -33,9 +33,22 @@ impl Shop {
     fn start() -> Self {
         let mut regions = Regions::new(0.0);
         let private = REGIONS
-            .map(|name| format!("[[region]]\nname = {name:?}\nprivate = true\n"))
+            .map(|name| {
+                format!(
+                    r"
+                    [[region]]
+                    name = {name:?}
+                    private = true
+                    "
+                )
+            })
             .concat();
-        let listener = "[[listener]]\nname = 'web'\nlisten = '127.0.0.1:8000'\npool = 'orders'\n";
+        let listener = r"
+            [[listener]]
+            name = 'web'
+            listen = '127.0.0.1:8000'
+            pool = 'orders'
+            ";
         // The times of responses depend on the tests that run beside this one.
         let alerts = "[alerts]\nresponse_ms = 30000\n";
         regions.start(&["eu-1"], |_| {
@@ -288,8 +301,15 @@ fn come_and_go(ids: std::ops::Range<u32>, cluster: &Loopback) {
 fn two_hundred_replicas_come_and_go_and_leave_nothing_behind() {
     run_alone(|| {
         let (cluster, program) = (Loopback::new(3).with_peer_lines("workers = 1\n"), binary::evenkeel());
-        let sections =
-            "[api]\nlisten = '127.0.0.1:0'\n[[listener]]\nname = 'web'\nlisten = '127.0.0.1:0'\npool = 'web'\n";
+        let sections = r"
+            [api]
+            listen = '127.0.0.1:0'
+
+            [[listener]]
+            name = 'web'
+            listen = '127.0.0.1:0'
+            pool = 'web'
+            ";
         let peers = cluster.start(&[program.as_path(); 3], sections);
         peers.iter().for_each(Peer::wait_for_first_commit);
         let (settings, folder) = (cluster.settings_of_transient_peer(), tempfile::tempdir().unwrap());

@@ -98,28 +98,51 @@ impl<'e> Deployment<'e> {
                 .expect("the container has an address")
                 .to_owned();
             catalog += &format!(
-                "[[pool.node]]\nid = {id:?}\naddress = \"{ip}:8000\"\nregion = {country:?}\nserver = \"{country}-a\"\n"
+                r#"
+                [[pool.node]]
+                id = {id:?}
+                address = "{ip}:8000"
+                region = {country:?}
+                server = "{country}-a"
+                "#
             );
         }
         for (id, server) in &servers {
             let country = &id[..2];
             catalog += &format!(
-                "[[server]]\nid = {id:?}\nregion = {country:?}\naddress = \"{}\"\n",
+                r#"
+                [[server]]
+                id = {id:?}
+                region = {country:?}
+                address = "{}"
+                "#,
                 server.address()
             );
         }
         for country in COUNTRIES {
             catalog += &format!(
-                "[[route]]\nname = {country:?}\nwhen = {{ host = \"{country}.test\" }}\n\
-                 then = {{ pool = \"exits\", region = {country:?}, strict = true }}\n"
+                r#"
+                [[route]]
+                name = {country:?}
+                when = {{ host = "{country}.test" }}
+                then = {{ pool = "exits", region = {country:?}, strict = true }}
+                "#
             );
         }
         let sections: Vec<String> = traffic
             .iter()
             .map(|at| {
                 format!(
-                    "[api]\nlisten = \"127.0.0.1:0\"\n[[listener]]\nname = \"exits\"\nlisten = \"{at}\"\npool = \
-                        \"exits\"\n{catalog}"
+                    r#"
+                    [api]
+                    listen = "127.0.0.1:0"
+
+                    [[listener]]
+                    name = "exits"
+                    listen = "{at}"
+                    pool = "exits"
+                    {catalog}
+                    "#
                 )
             })
             .collect();

@@ -211,7 +211,15 @@ fn exec_driver(peer: usize) -> String {
     std::fs::write(&script, text).expect("a temporary folder is writable");
     std::fs::set_permissions(&script, std::os::unix::fs::PermissionsExt::from_mode(0o755))
         .expect("the mode of the script can be changed");
-    format!("[[driver]]\nname = \"vpn\"\ntype = \"exec\"\ncommand = [{script:?}]\nprobes = true\n")
+    format!(
+        r#"
+        [[driver]]
+        name = "vpn"
+        type = "exec"
+        command = [{script:?}]
+        probes = true
+        "#
+    )
 }
 
 /// Returns the journal entries of all peers: `(begin, action, intent, term, again)`.

@@ -21,9 +21,17 @@ fn settings(image: &str, pool: Pool, more: &str) -> String {
     let mut text = Settings::default().serve("http", pool).evenkeel_toml();
     write!(
         text,
-        "\n[[driver]]\nname = \"exits\"\ntype = \"docker\"\nimage = {image:?}\nport = 8000\npublish = \
-            \"127.0.0.1\"\nstop_timeout = \"1s\"\ncommand = [\"--name\", \"{{node}}.{{intent}}\", \"--listen\", \
-            \"0.0.0.0:8000\"]\n{more}"
+        r#"
+        [[driver]]
+        name = "exits"
+        type = "docker"
+        image = {image:?}
+        port = 8000
+        publish = "127.0.0.1"
+        stop_timeout = "1s"
+        command = ["--name", "{{node}}.{{intent}}", "--listen", "0.0.0.0:8000"]
+        {more}
+        "#
     )
     .expect("writing to a string cannot fail");
     text
@@ -75,8 +83,16 @@ fn a_node_moves_to_another_server_when_its_container_dies() {
             .line("failover = { driver = \"exits\", cooldown = \"0s\" }");
         pool = pool.node(&address_of(&engine, &first), &["region = \"us\"", "server = \"us-a\""]);
         pool.nodes[0].id.clone_from(&id);
-        let servers = ["us-a", "us-b"]
-            .map(|server| format!("[[server]]\nid = \"{server}\"\nregion = \"us\"\naddress = \"{server}.example\"\n"));
+        let servers = ["us-a", "us-b"].map(|server| {
+            format!(
+                r#"
+                [[server]]
+                id = "{server}"
+                region = "us"
+                address = "{server}.example"
+                "#
+            )
+        });
         let more = format!(
             "environment = {{ VPN_SERVER = \"{{server.host}}\" }}\n{}",
             servers.concat()

@@ -46,9 +46,20 @@ fn missing_nodes_and_peers_are_reported_and_delay_no_command() {
         let node_list =
             node_list.map(|(at, node)| format!("{{ id = \"api-{}\", address = \"{}\" }}", at + 1, node.address()));
         let sections = format!(
-            "[api]\nlisten = \"127.0.0.1:0\"\n[[listener]]\nname = \"api\"\nlisten = \"127.0.0.1:0\"\npool = \
-                \"api\"\n[[pool]]\nname = \"api\"\nhealth = {{ type = \"tcp\", interval = \"250ms\", rise = 1, fall = \
-                2 }}\nnode = [{}]\n",
+            r#"
+            [api]
+            listen = "127.0.0.1:0"
+
+            [[listener]]
+            name = "api"
+            listen = "127.0.0.1:0"
+            pool = "api"
+
+            [[pool]]
+            name = "api"
+            health = {{ type = "tcp", interval = "250ms", rise = 1, fall = 2 }}
+            node = [{}]
+            "#,
             node_list.collect::<Vec<_>>().join(", ")
         );
         let (loopback, program) = (Loopback::new(3).with_short_timers(), binary::evenkeel());

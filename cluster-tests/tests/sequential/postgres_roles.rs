@@ -43,7 +43,13 @@ impl Peers {
                 .collect();
             let settings = role_settings(servers, "").peer_line(format!("id = \"p{number}\""));
             let cluster = format!(
-                "[cluster]\nlisten = \"127.0.0.1:0\"\nseeds = [{}]\nkey_file = {key_file:?}\nexpect = {count}\n",
+                r#"
+                [cluster]
+                listen = "127.0.0.1:0"
+                seeds = [{}]
+                key_file = {key_file:?}
+                expect = {count}
+                "#,
                 seeds.join(", ")
             );
             peers.push(Peer::start_file(&format!("{}{cluster}", settings.evenkeel_toml()), &[]));

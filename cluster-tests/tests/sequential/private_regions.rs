@@ -226,12 +226,25 @@ fn other_protocols_pass_unchanged() {
             ("postgres", "tcp", postgres.address(), ""),
             ("counter", "tcp", counter, ""),
         ];
-        let sections = services.iter().zip(8_001..).map(|((name, protocol, node, line), port)| {
-            format!(
-                "[[listener]]\nname = {name:?}\nprotocol = {protocol:?}\nlisten = \"127.0.0.1:{port}\"\npool = {name:?}\n\
-                 [[pool]]\nname = {name:?}\nnodes = {{ ap = [\"{node}\"] }}\n{line}\n"
-            )
-        });
+        let sections = services
+            .iter()
+            .zip(8_001..)
+            .map(|((name, protocol, node, line), port)| {
+                format!(
+                    r#"
+                    [[listener]]
+                    name = {name:?}
+                    protocol = {protocol:?}
+                    listen = "127.0.0.1:{port}"
+                    pool = {name:?}
+
+                    [[pool]]
+                    name = {name:?}
+                    nodes = {{ ap = ["{node}"] }}
+                    {line}
+                    "#
+                )
+            });
         let sections: String = sections.collect();
         let carry_to = "carry_to = [\"10.99.0.0/24\", \"127.0.0.1\"]";
         regions.start(&["eu-1", "ap-1"], |_| {
@@ -380,9 +393,24 @@ fn assert_zero_for_all_nodes(regions: &Regions, metrics: &[&str]) {
 fn slow_requests_blame_no_node_for_a_frozen_peer_in_between() {
     run_alone(|| {
         let (mut regions, ids) = (Regions::new(0.0), ["us-1", "ap-1", "ap-2"]);
-        let pool = "[[pool]]\nname = \"web\"\nresponse_timeout = \"3s\"\nnodes = { ap = [\"10.99.0.11:9000\"] }\n";
+        let pool = r#"
+            [[pool]]
+            name = "web"
+            response_timeout = "3s"
+            nodes = { ap = ["10.99.0.11:9000"] }
+            "#;
         regions.start(&ids, |_| {
-            format!("{CARRY_TO}{LISTENER}[[region]]\nname = \"ap\"\nprivate = true\n{pool}")
+            format!(
+                r#"
+                {CARRY_TO}
+                {LISTENER}
+
+                [[region]]
+                name = "ap"
+                private = true
+                {pool}
+                "#
+            )
         });
         regions.wait_for_nodes("us-1", 1);
         wait_until("both paths", || regions.paths("us-1").len() == 2);
@@ -494,8 +522,12 @@ fn a_server_at_home_is_reached_despite_other_mistakes_until_the_port_is_blocked(
         regions.put_behind_nat("ap");
         // The address of a cloud machine that does not know its public one.
         regions.advertised.insert("us-1", "10.99.0.250");
-        let never_checked = "[[pool]]\nname = \"other\"\nhealth = { type = \"exec\", command = \"missing\" }\n\
-            nodes = { ap = [\"10.99.0.11:9001\"] }\n";
+        let never_checked = r#"
+            [[pool]]
+            name = "other"
+            health = { type = "exec", command = "missing" }
+            nodes = { ap = ["10.99.0.11:9001"] }
+            "#;
         let own = |id: &str| if id == "ap-1" { CARRY_TO } else { LISTENER };
         regions.start(&["us-1", "ap-1"], |id| {
             format!("{}{}{never_checked}", own(id), catalog())
@@ -563,7 +595,11 @@ fn transfers_that_fill_all_cores_cause_no_election() {
         let options = ClusterOptions {
             peer_regions: vec!["ap", "eu", "eu"],
             node_regions: vec!["ap"],
-            catalog: "[[region]]\nname = \"ap\"\nprivate = true\n",
+            catalog: r#"
+                [[region]]
+                name = "ap"
+                private = true
+                "#,
             variables: vec![("EVENKEEL_PEER_CARRY_TO", "10.77.0.0/24".into())],
             ..ClusterOptions::default()
         };
@@ -603,8 +639,16 @@ fn transfers_that_fill_all_cores_cause_no_election() {
 fn discovered_nodes_may_have_the_same_address_in_two_regions() {
     run_beside_others(|| {
         let mut regions = Regions::new(0.0);
-        let source = "[[command]]\nname = \"list\"\ncommand = [\"/bin/echo\", '[\"10.99.0.11:9000\"]']\n\
-            [[discover]]\nfrom = \"exec\"\ncommand = \"list\"\npool = \"web\"\n";
+        let source = r#"
+            [[command]]
+            name = "list"
+            command = ["/bin/echo", '["10.99.0.11:9000"]']
+
+            [[discover]]
+            from = "exec"
+            command = "list"
+            pool = "web"
+            "#;
         let catalog = catalog().replace(POOL, "[[pool]]\nname = \"web\"\n");
         let ids = ["eu-1", "ap-1"];
         regions.start(&ids, |_| format!("{CARRY_TO}{LISTENER}{source}{catalog}"));

@@ -123,14 +123,30 @@ fn ten_things_that_break_are_named_with_the_same_words_everywhere() {
         };
         let pool = |name: &str, lines: &str, nodes: &[String]| {
             format!(
-                "[[listener]]\nname = \"{name}\"\nlisten = \"127.0.0.1:0\"\npool = \"{name}\"\n\
-                    [[pool]]\nname = \"{name}\"\n{lines}\nnode = [{}]\n",
+                r#"
+                [[listener]]
+                name = "{name}"
+                listen = "127.0.0.1:0"
+                pool = "{name}"
+
+                [[pool]]
+                name = "{name}"
+                {lines}
+                node = [{}]
+                "#,
                 nodes.join(", ")
             )
         };
         let sections = [
-            "[api]\nlisten = \"127.0.0.1:0\"\n[alerts]\ndown_for = \"2s\"\nconnections_percent = \"never\"\n"
-                .to_owned(),
+            r#"
+            [api]
+            listen = "127.0.0.1:0"
+
+            [alerts]
+            down_for = "2s"
+            connections_percent = "never"
+            "#
+            .to_owned(),
             pool(
                 "web",
                 CHECKED,

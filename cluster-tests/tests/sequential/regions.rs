@@ -22,11 +22,33 @@ const SERVED_WITHIN_WORST: Duration = Duration::from_secs(3);
 const PROMPT_MAX: Duration = Duration::from_secs(1);
 
 /// The capacities of the regions, in requests per second.
-const CAPACITIES: &str = "[[region]]\nname = \"eu\"\ncapacity = \"200/s\"\n[[region]]\nname = \"us\"\ncapacity = \
-    \"120/s\"\n[[region]]\nname = \"ap\"\ncapacity = \"120/s\"\n";
+const CAPACITIES: &str = r#"
+    [[region]]
+    name = "eu"
+    capacity = "200/s"
+
+    [[region]]
+    name = "us"
+    capacity = "120/s"
+
+    [[region]]
+    name = "ap"
+    capacity = "120/s"
+    "#;
 /// Capacities with `EVENKEEL_SOAK=1`, five times as high.
-const SOAK_CAPACITIES: &str = "[[region]]\nname = \"eu\"\ncapacity = \"1000/s\"\n[[region]]\nname = \
-    \"us\"\ncapacity = \"600/s\"\n[[region]]\nname = \"ap\"\ncapacity = \"600/s\"\n";
+const SOAK_CAPACITIES: &str = r#"
+    [[region]]
+    name = "eu"
+    capacity = "1000/s"
+
+    [[region]]
+    name = "us"
+    capacity = "600/s"
+
+    [[region]]
+    name = "ap"
+    capacity = "600/s"
+    "#;
 
 /// Way in which a region is lost.
 #[derive(Clone, Copy, Debug)]

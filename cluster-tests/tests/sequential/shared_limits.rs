@@ -18,12 +18,23 @@ use cluster_tests::{binary, report, tcp_server};
 use evenkeel::sys;
 
 const RATE: usize = 10;
-const LIMIT: &str = "[[route]]\nname = \"limit\"\nthen.answer.status = 200\n\
-    then.rate_limit = { rate = \"10/s\", burst = 10, count = \"cluster\" }\n";
+const LIMIT: &str = r#"
+    [[route]]
+    name = "limit"
+    then.answer.status = 200
+    then.rate_limit = { rate = "10/s", burst = 10, count = "cluster" }
+    "#;
 /// The API and the listener of each peer on loopback, for which the test is a trusted proxy.
-const LISTENER: &str = "[api]\nlisten = \"127.0.0.1:0\"\n\
-    [[listener]]\nname = \"web\"\nlisten = \"127.0.0.1:0\"\npool = \"web\"\n\
-    trusted_proxies = [\"127.0.0.1\", \"192.0.2.9\"]\n";
+const LISTENER: &str = r#"
+    [api]
+    listen = "127.0.0.1:0"
+
+    [[listener]]
+    name = "web"
+    listen = "127.0.0.1:0"
+    pool = "web"
+    trusted_proxies = ["127.0.0.1", "192.0.2.9"]
+    "#;
 
 fn request_of(client: &str, path: &str) -> String {
     format!("GET {path} HTTP/1.1\r\nHost: test\r\nX-Forwarded-For: {client}\r\n\r\n")
@@ -132,7 +143,11 @@ fn clients_get_their_rate_however_they_spread_over_the_peers() {
 fn connections_count_at_all_peers() {
     run_beside_others(|| {
         let node = TestNode::start("a");
-        let route = "[[route]]\nname = \"limit\"\nthen.connection_limit = { max = 2, count = \"cluster\" }\n";
+        let route = r#"
+            [[route]]
+            name = "limit"
+            then.connection_limit = { max = 2, count = "cluster" }
+            "#;
         let (_loopback, peers, _) = start_peers(&format!("nodes = [\"{}\"]", node.address()), route);
         let hold = |peer: &Peer| {
             let mut client = RawClient::connect(peer.listener("web"));
@@ -238,11 +253,25 @@ fn a_server_with_one_connection_answers_all_requests() {
 #[test]
 fn a_ban_applies_at_all_peers_and_never_to_their_own_addresses() {
     let node = TestNode::start("a");
-    let sections = "[[route]]\nname = \"login\"\nwhen.path = \"/login\"\n\
-        then.rate_limit = { rate = \"1/h\", ban = \"10m\", count = \"cluster\" }\n\
-        [[pool]]\nname = \"other\"\nnodes = [\"192.0.2.5:80\"]\nhealth.type = \"none\"\n\
-        [[listener]]\nname = \"relay\"\nlisten = \"127.0.0.1:0\"\nprotocol = \"tcp\"\npool = \"web\"\n\
-        proxy_protocol = true\ntrusted_proxies = [\"127.0.0.1\"]\n";
+    let sections = r#"
+        [[route]]
+        name = "login"
+        when.path = "/login"
+        then.rate_limit = { rate = "1/h", ban = "10m", count = "cluster" }
+
+        [[pool]]
+        name = "other"
+        nodes = ["192.0.2.5:80"]
+        health.type = "none"
+
+        [[listener]]
+        name = "relay"
+        listen = "127.0.0.1:0"
+        protocol = "tcp"
+        pool = "web"
+        proxy_protocol = true
+        trusted_proxies = ["127.0.0.1"]
+        "#;
     let (loopback, mut peers, sections) = start_peers(&format!("nodes = [\"{}\"]", node.address()), sections);
     wait_until("three peers", || {
         peers
@@ -332,9 +361,21 @@ fn all_peers_use_the_lists_that_the_leader_reads() {
         stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 19\r\n\r\n198.51.100.7 ; bad\n")
     });
     let sections = format!(
-        "[[list]]\nname = \"own\"\nfile = {:?}\ninterval = \"1s\"\n\
-         [[list]]\nname = \"feed\"\nurl = \"http://{feed}/a\"\n\
-         [[route]]\nname = \"block\"\nwhen.client = [\"@own\", \"@feed\"]\nthen.refuse = 403\n",
+        r#"
+        [[list]]
+        name = "own"
+        file = {:?}
+        interval = "1s"
+
+        [[list]]
+        name = "feed"
+        url = "http://{feed}/a"
+
+        [[route]]
+        name = "block"
+        when.client = ["@own", "@feed"]
+        then.refuse = 403
+        "#,
         folder.path().join("list")
     );
     let (_loopback, peers, _) = start_peers(&format!("nodes = [\"{}\"]", node.address()), &sections);
@@ -377,13 +418,33 @@ fn a_list_is_read_after_five_redirects_from_a_server_with_a_private_authority() 
     feed.set_behavior("/6", Behavior::raw(response, Then::Close));
     let list = |path| {
         format!(
-            "[[list]]\nname = 'l{path}'\nurl = 'https://{}/{path}'\ntls = 'own'\n",
+            r"
+            [[list]]
+            name = 'l{path}'
+            url = 'https://{}/{path}'
+            tls = 'own'
+            ",
             feed.address()
         )
     };
     let settings = format!(
-        "{LISTENER}[[pool]]\nname = 'web'\nnodes = ['{}']\n[[tls]]\nname = 'own'\nca_file = {:?}\n{}\
-         [[route]]\nname = 'block'\nwhen.client = '@l1'\nthen.refuse = 403\n",
+        r"
+        {LISTENER}
+
+        [[pool]]
+        name = 'web'
+        nodes = ['{}']
+
+        [[tls]]
+        name = 'own'
+        ca_file = {:?}
+        {}
+
+        [[route]]
+        name = 'block'
+        when.client = '@l1'
+        then.refuse = 403
+        ",
         node.address(),
         authority.write(folder.path()),
         ["0", "1", "plain", "local"].map(list).concat()

@@ -315,7 +315,13 @@ fn a_speed_test_in_a_container_uses_the_network_of_the_container() {
         }
         let ids: Vec<String> = pool.nodes.iter().map(|node| node.id.clone()).collect();
         let driver = format!(
-            "[[driver]]\nname = \"exits\"\ntype = \"docker\"\nimage = {:?}\nport = 8000\n",
+            r#"
+            [[driver]]
+            name = "exits"
+            type = "docker"
+            image = {:?}
+            port = 8000
+            "#,
             engine.image()
         );
         let peer = peer(pool, &format!("{LOOPBACK}{driver}"));

@@ -30,7 +30,13 @@ fn a_peer_serves_soon_although_no_seed_and_not_every_node_responds() {
         std::fs::write(&key_file, ClusterKey::generate().expect("a key").to_text().as_bytes()).unwrap();
         let pool = Pool::new("web").nodes([node.address(), silent_node]);
         let cluster = format!(
-            "[cluster]\nlisten = \"127.0.0.1:0\"\npreset = \"local\"\nseeds = [\"{seed}\"]\nkey_file = {key_file:?}\n"
+            r#"
+            [cluster]
+            listen = "127.0.0.1:0"
+            preset = "local"
+            seeds = ["{seed}"]
+            key_file = {key_file:?}
+            "#
         );
         let settings = Settings::default().serve("http", pool);
         let usual = Peer::start(&Settings::one("web", "http", [node.address()])).ready_after();

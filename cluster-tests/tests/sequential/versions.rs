@@ -119,9 +119,23 @@ impl LaterVersion {
 
 fn settings(id: &str, seed: SocketAddr) -> String {
     format!(
-        "[peer]\nid = \"{id}\"\n[api]\nlisten = \"127.0.0.1:0\"\n[cluster]\nlisten = \"127.0.0.1:0\"\nseeds = \
-            [\"{seed}\"]\npreset = \"wan\"\nelectors = [\"later\"]\n[[pool]]\nname = \"own\"\n\
-            node = [{{ id = \"own-1\", address = \"127.0.0.1:9\" }}]\n"
+        r#"
+        [peer]
+        id = "{id}"
+
+        [api]
+        listen = "127.0.0.1:0"
+
+        [cluster]
+        listen = "127.0.0.1:0"
+        seeds = ["{seed}"]
+        preset = "wan"
+        electors = ["later"]
+
+        [[pool]]
+        name = "own"
+        node = [{{ id = "own-1", address = "127.0.0.1:9" }}]
+        "#
     )
 }
 

@@ -13,14 +13,36 @@ const CLUSTERS: usize = 3;
 
 fn settings(id: &str, listen: SocketAddr, seed: SocketAddr, serves: &str) -> String {
     format!(
-        "[peer]\nid = \"{id}\"\n[api]\nlisten = \"127.0.0.1:0\"\n[cluster]\nlisten = \"{listen}\"\npreset = \"wan\"\n\
-         seeds = [\"{seed}\"]\nelectors = [\"a\", \"b\", \"w\"]\n{serves}"
+        r#"
+        [peer]
+        id = "{id}"
+
+        [api]
+        listen = "127.0.0.1:0"
+
+        [cluster]
+        listen = "{listen}"
+        preset = "wan"
+        seeds = ["{seed}"]
+        electors = ["a", "b", "w"]
+        {serves}
+        "#
     )
 }
 
-const LISTENS: &str = "[[listener]]\nname = \"web\"\nlisten = \"127.0.0.1:0\"\nprotocol = \"http\"\npool = \"web\"\n";
-const POOL: &str = "[[pool]]\nname = \"web\"\nhealth = { type = \"none\" }\n\
-                    node = [{ id = \"web-1\", address = \"127.0.0.1:9\" }]\n";
+const LISTENS: &str = r#"
+    [[listener]]
+    name = "web"
+    listen = "127.0.0.1:0"
+    protocol = "http"
+    pool = "web"
+    "#;
+const POOL: &str = r#"
+    [[pool]]
+    name = "web"
+    health = { type = "none" }
+    node = [{ id = "web-1", address = "127.0.0.1:9" }]
+    "#;
 
 #[test]
 fn a_new_cluster_takes_its_catalog_from_a_serving_peer_and_the_witness_votes() {

@@ -338,7 +338,12 @@ fn setup(peers: usize, witness: Option<usize>) -> Setup {
     let electors: Vec<String> = (0..peers).map(|peer| peer_id(peer).to_string()).collect();
     let server = |number| {
         format!(
-            "[[server]]\nid = \"s{number}\"\nregion = \"default\"\naddress = \"{}\"\n",
+            r#"
+            [[server]]
+            id = "s{number}"
+            region = "default"
+            address = "{}"
+            "#,
             nodes::address(number)
         )
     };

@@ -31,7 +31,14 @@ async fn with_backup(first: SocketAddr, backup: SocketAddr, lines: &str) -> Peer
     let nodes =
         format!("[{{ id = 'first', address = '{first}' }}, {{ id = 'backup', address = '{backup}', backup = true }}]");
     let pool = format!(
-        "[[pool]]\nname = 'web'\nhealth = {{ type = 'none' }}\navoid_failing_nodes = false\nnode = {nodes}\n{lines}"
+        r"
+        [[pool]]
+        name = 'web'
+        health = {{ type = 'none' }}
+        avoid_failing_nodes = false
+        node = {nodes}
+        {lines}
+        "
     );
     Peer::builder("client")
         .settings(pool)

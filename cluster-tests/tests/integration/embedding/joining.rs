@@ -191,7 +191,12 @@ async fn a_program_serves_the_api_below_a_path_and_only_to_its_users() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_peer_without_listeners_is_sent_no_secrets() {
     let folder = tempfile::tempdir().unwrap();
-    let listener = "[[listener]]\nname = \"web\"\nlisten = \"127.0.0.1:0\"\npool = \"web\"\n";
+    let listener = r#"
+        [[listener]]
+        name = "web"
+        listen = "127.0.0.1:0"
+        pool = "web"
+        "#;
     let start = |id: &str, seeds: &[&Peer], sections: &str| {
         builder(id, seeds)
             .data_dir(folder.path().join(id))

@@ -96,7 +96,13 @@ async fn a_drain_waits_for_the_requests_of_other_peers() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_declared_pool_keeps_its_settings_and_the_api_creates_none() {
     let folder = tempfile::tempdir().unwrap();
-    let settings = "cluster.preset = \"wan\"\n[[pool]]\nname = \"declared\"\nretries = 7\n";
+    let settings = r#"
+        cluster.preset = "wan"
+
+        [[pool]]
+        name = "declared"
+        retries = 7
+        "#;
     let seed = builder("seed", &[])
         .data_dir(folder.path())
         .api("127.0.0.1:0")

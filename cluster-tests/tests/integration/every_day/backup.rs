@@ -39,7 +39,13 @@ impl Machine {
 fn a_backup_is_restored_whole_or_not_at_all_and_names_the_users_that_it_brings_back() {
     let node = TestNode::start("wiki");
     let site = format!(
-        "[[site]]\nhost = 'wiki.test'\nnodes = ['{}']\nhttps = true\nlogin.users = '*'\n",
+        r"
+        [[site]]
+        host = 'wiki.test'
+        nodes = ['{}']
+        https = true
+        login.users = '*'
+        ",
         node.address()
     );
     let (old, new) = (
@@ -125,7 +131,14 @@ fn a_backup_is_restored_whole_or_not_at_all_and_names_the_users_that_it_brings_b
     assert!(new.sudo(&format!("restore {file} --yes")).status.success());
     assert_eq!(new.status(ADA), 200);
 
-    let witness = Machine::start("catalog.follow_file = false\n[api]\nlisten = '127.0.0.1:0'\n");
+    let witness = Machine::start(
+        r"
+        catalog.follow_file = false
+
+        [api]
+        listen = '127.0.0.1:0'
+        ",
+    );
     for line in [format!("backup {file}.new"), format!("restore {file}")] {
         assert!(
             witness.sudo(&line).err.contains("keeps no users and certificates"),

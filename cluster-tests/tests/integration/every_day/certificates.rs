@@ -51,7 +51,14 @@ impl Seller {
 }
 
 fn listener(name: &str, tls: &str) -> String {
-    format!("[[listener]]\nname = '{name}'\nlisten = '127.0.0.1:0'\ntls = {{ {tls} }}\n")
+    format!(
+        r"
+        [[listener]]
+        name = '{name}'
+        listen = '127.0.0.1:0'
+        tls = {{ {tls} }}
+        "
+    )
 }
 
 fn start_peer(sections: &str) -> Peer {
@@ -178,8 +185,17 @@ fn names_that_no_file_covers_get_the_certificates_of_the_cluster_unless_a_key_fo
 fn an_import_ends_the_warning_about_a_site_without_a_certificate() {
     let seller = Seller::new();
     let file = format!("certificates.certificate_file = '{}'", seller.issue(&["file.test"]));
-    let plain = "[[listener]]\nname = 'plain'\nlisten = '127.0.0.1:0'\n";
-    let site = "[[site]]\nhost = 'www.a.test'\nhttps = true\nredirect = 'https://file.test'\n";
+    let plain = r"
+        [[listener]]
+        name = 'plain'
+        listen = '127.0.0.1:0'
+        ";
+    let site = r"
+        [[site]]
+        host = 'www.a.test'
+        https = true
+        redirect = 'https://file.test'
+        ";
     let peer = Peer::start_file(&format!("{PORTS}{plain}{}{site}", listener("https", &file)), &[]);
 
     let warns = || {

@@ -26,11 +26,27 @@ fn start(health: &str) -> (Vec<NodeProcess>, Loopback, Vec<Peer>) {
     };
     let pool = |name: &str| {
         let keys = format!("avoid_silent_nodes = false\nhealth = {{ {health}, interval = '500ms', timeout = '3s' }}");
-        format!("[[pool]]\nname = '{name}'\n{keys}\nnode = [{}]\n", written(name))
+        format!(
+            r"
+            [[pool]]
+            name = '{name}'
+            {keys}
+            node = [{}]
+            ",
+            written(name)
+        )
     };
     // The pool `admin` has the same servers, and gets a part of the requests.
-    let routes = "[[route]]\nname = 'admin'\nwhen.path = '/admin'\nthen.pool = 'admin'\n\
-        [[route]]\nname = 'all'\nthen.pool = 'web'\n";
+    let routes = r"
+        [[route]]
+        name = 'admin'
+        when.path = '/admin'
+        then.pool = 'admin'
+
+        [[route]]
+        name = 'all'
+        then.pool = 'web'
+        ";
     let (cluster, peers) = start_three_peers(&format!(
         "[alerts]\nresponse_ms = 30000\n{routes}{}{}",
         pool("web"),

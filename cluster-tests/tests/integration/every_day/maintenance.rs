@@ -10,8 +10,23 @@ use super::{PORTS, get, output, run, start_three_peers};
 #[test]
 fn maintenance_applies_at_all_peers_outlasts_apply_and_a_restart_and_ends() {
     let (node, folder) = (TestNode::start("app"), tempfile::tempdir().unwrap());
-    let site = |hosts: &str| format!("[[site]]\nhost = {hosts}\nnodes = ['{}']\n", node.address());
-    let rest = site("'*.test'") + "[[route]]\nname = 'api'\nwhen.path = '/api'\nthen.answer.body = 'api'\n";
+    let site = |hosts: &str| {
+        format!(
+            r"
+            [[site]]
+            host = {hosts}
+            nodes = ['{}']
+            ",
+            node.address()
+        )
+    };
+    let rest = site("'*.test'")
+        + r"
+            [[route]]
+            name = 'api'
+            when.path = '/api'
+            then.answer.body = 'api'
+            ";
     let catalog = site("['shop.test', 'www.shop.test']") + &rest;
     let (cluster, mut peers) = start_three_peers(&catalog);
     let statuses =

@@ -14,8 +14,15 @@ use cluster_tests::peer::{CommandOutput, Peer, evenkeel};
 use cluster_tests::raw::{RawClient, Response};
 
 /// The API, and a listener for which the test is a trusted proxy.
-const PORTS: &str = "[api]\nlisten = '127.0.0.1:0'\n\
-    [[listener]]\nname = 'web'\nlisten = '127.0.0.1:0'\ntrusted_proxies = ['127.0.0.1']\n";
+const PORTS: &str = r"
+    [api]
+    listen = '127.0.0.1:0'
+
+    [[listener]]
+    name = 'web'
+    listen = '127.0.0.1:0'
+    trusted_proxies = ['127.0.0.1']
+    ";
 
 fn start_three_peers(catalog: &str) -> (Loopback, Vec<Peer>) {
     let (loopback, program) = (Loopback::new(3), binary::evenkeel());

@@ -23,12 +23,28 @@ fn any_peer_names_the_cause_of_a_crash_a_slow_node_a_limit_and_a_login() {
         node.set_behavior("/error", Behavior::status(500));
     }
     let (_cluster, peers) = start_three_peers(&format!(
-        "[alerts]\nresponse_ms = 2000\n\
-         [[pool]]\nname = 'shop'\navoid_silent_nodes = false\n\
-         node = [{{ id = 'shop-1', address = '{}' }}, {{ id = 'shop-2', address = '{}' }}]\n\
-         [[site]]\nhost = 'shop.test'\npool = 'shop'\nhttps = true\n\
-         [[site.path]]\npath = '/search'\nrate_limit = {{ rate = '1/h', burst = 1 }}\n\
-         [[site.path]]\npath = '/admin'\nlogin = {{ users = ['ada'] }}\n",
+        r"
+        [alerts]
+        response_ms = 2000
+
+        [[pool]]
+        name = 'shop'
+        avoid_silent_nodes = false
+        node = [{{ id = 'shop-1', address = '{}' }}, {{ id = 'shop-2', address = '{}' }}]
+
+        [[site]]
+        host = 'shop.test'
+        pool = 'shop'
+        https = true
+
+        [[site.path]]
+        path = '/search'
+        rate_limit = {{ rate = '1/h', burst = 1 }}
+
+        [[site.path]]
+        path = '/admin'
+        login = {{ users = ['ada'] }}
+        ",
         nodes[0].address(),
         nodes[1].address()
     ));

@@ -14,8 +14,17 @@ use super::{Cleanup, SOURCE, own_name};
 
 const PASSWORD: &str = "correct-horse";
 /// The catalog of the peer that stands in for the servers of both sites.
-const NODES: &str = "[[route]]\nname = 'shop'\nwhen.host = 'shop.example.com'\nthen.answer.body = 'the shop'\n\
-    [[route]]\nname = 'wiki'\nwhen.header = { name = 'remote-user', value = 'ada' }\nthen.answer.body = 'the wiki'\n";
+const NODES: &str = r"
+    [[route]]
+    name = 'shop'
+    when.host = 'shop.example.com'
+    then.answer.body = 'the shop'
+
+    [[route]]
+    name = 'wiki'
+    when.header = { name = 'remote-user', value = 'ada' }
+    then.answer.body = 'the wiki'
+    ";
 
 fn write(machine: &Machine<'_>, file: &str, text: &str) {
     machine.sh(&format!("mkdir -p $(dirname {file}); cat >{file} <<'END'\n{text}\nEND"));

@@ -13,7 +13,12 @@ use super::{output, run, start_one_peer};
 fn start_site(node: &TestNode) -> Peer {
     let health = "health = { type = 'http', path = '/ready' }";
     let peer = start_one_peer(&format!(
-        "[[site]]\nhost = 'a.test'\nnodes = ['{}']\n{health}",
+        r"
+        [[site]]
+        host = 'a.test'
+        nodes = ['{}']
+        {health}
+        ",
         node.address()
     ));
     wait_until("the node", || {
@@ -43,7 +48,13 @@ fn deploy_with_script(peer: &Peer, hangup: &str, script: &str) -> String {
 
 #[test]
 fn an_address_that_is_no_plain_word_stops_a_deployment_before_its_first_node() {
-    let peer = start_one_peer("[[site]]\nhost = 'a.test'\nnodes = ['127.0.0.1:9', 'unix:/nowhere/my app.sock']");
+    let peer = start_one_peer(
+        r"
+        [[site]]
+        host = 'a.test'
+        nodes = ['127.0.0.1:9', 'unix:/nowhere/my app.sock']
+        ",
+    );
 
     let refused = run(&peer, "deploy a.test --force -- /bin/echo started");
 

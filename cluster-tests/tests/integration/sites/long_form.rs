@@ -52,7 +52,14 @@ fn the_check_of_a_site_looks_like_its_requests_unless_keys_are_written() {
     let mut catalog = String::new();
     for (number, (site, check, ..)) in cases.iter().enumerate() {
         let health = format!("[{{ type = 'tcp' }}, {{ type = 'http', path = '/ready-{number}'{check} }}]");
-        catalog += &format!("[[site]]\n{site}\nnodes = ['{address}']\nhealth = {health}\n");
+        catalog += &format!(
+            r"
+            [[site]]
+            {site}
+            nodes = ['{address}']
+            health = {health}
+            "
+        );
     }
     let _peer = start_one_peer(&catalog);
 
@@ -70,7 +77,12 @@ fn the_check_of_a_site_looks_like_its_requests_unless_keys_are_written() {
 fn apply_announces_changed_checks_and_never_shows_their_headers() {
     let node = TestNode::start("app");
     let site = format!(
-        "[[site]]\nhost = 'a.test'\nnodes = ['{}']\nhealth.type = 'http'\n",
+        r"
+        [[site]]
+        host = 'a.test'
+        nodes = ['{}']
+        health.type = 'http'
+        ",
         node.address()
     );
     let peer = start_one_peer(&format!("{site}health_like_requests = false"));
@@ -117,7 +129,15 @@ fn apply_reads_the_standard_input_and_names_it_in_errors() {
 
 #[test]
 fn the_redirect_to_https_has_the_port_of_the_site() {
-    let peer = start_one_peer("[[site]]\nhost = 'a.test'\nhttps = true\nhttps_port = 9443\nnodes = ['127.0.0.1:9']");
+    let peer = start_one_peer(
+        r"
+        [[site]]
+        host = 'a.test'
+        https = true
+        https_port = 9443
+        nodes = ['127.0.0.1:9']
+        ",
+    );
 
     let request = "GET /cart?item=7 HTTP/1.1\r\nHost: a.test:9080\r\n\r\n";
     let response = RawClient::connect(peer.listener("web")).request(request).unwrap();
@@ -129,10 +149,24 @@ fn the_redirect_to_https_has_the_port_of_the_site() {
 fn a_path_without_its_last_slash_is_rewritten_unless_that_avoids_a_route() {
     let node = TestNode::start("app");
     let peer = start_one_peer(&format!(
-        "[[site]]\nhost = 'a.test'\nnodes = ['{}']\n\
-         [[site.path]]\npath = '/wiki'\nrewrite = {{ prefix = '/wiki/', to = '/wiki/en/' }}\n\
-         [[site.path]]\npath = '/ops'\nrewrite = {{ prefix = '/ops/', to = '/secret/' }}\n\
-         [[route]]\nname = 'closed'\nwhen.path = '/ops/*'\nthen.refuse = 403",
+        r"
+        [[site]]
+        host = 'a.test'
+        nodes = ['{}']
+
+        [[site.path]]
+        path = '/wiki'
+        rewrite = {{ prefix = '/wiki/', to = '/wiki/en/' }}
+
+        [[site.path]]
+        path = '/ops'
+        rewrite = {{ prefix = '/ops/', to = '/secret/' }}
+
+        [[route]]
+        name = 'closed'
+        when.path = '/ops/*'
+        then.refuse = 403
+        ",
         node.address()
     ));
     wait_until("the node", || peer.json("/api/v1/cluster")["nodes"]["usable"] == 1);
@@ -156,7 +190,15 @@ fn a_path_without_its_last_slash_is_rewritten_unless_that_avoids_a_route() {
 
 #[test]
 fn apply_says_what_a_new_first_host_ends() {
-    let site = |hosts: &str| format!("[[site]]\nhost = [{hosts}]\nnodes = ['127.0.0.1:9', '127.0.0.2:9']\n");
+    let site = |hosts: &str| {
+        format!(
+            r"
+            [[site]]
+            host = [{hosts}]
+            nodes = ['127.0.0.1:9', '127.0.0.2:9']
+            "
+        )
+    };
     let peer = start_one_peer(&site("'a.test', 'b.test', 'c.test'"));
     output(&peer, "drain 127.0.0.2:9 --no-wait");
 

@@ -105,9 +105,16 @@ fn a_redirect_to_a_port_without_https_gets_a_warning() {
 
     for (port, keys, warns) in [(9443, "", true), (443, "", false), (9443, "https_port = 443", false)] {
         let listeners = format!(
-            "[[listener]]\nname = 'plain'\nlisten = '127.0.0.1:9080'\n\
-             [[listener]]\nname = 'tls'\nlisten = '127.0.0.1:{port}'\n\
-             tls.certificates = {{ certificate_file = '{pem}', key_file = '{pem}' }}\n"
+            r"
+            [[listener]]
+            name = 'plain'
+            listen = '127.0.0.1:9080'
+
+            [[listener]]
+            name = 'tls'
+            listen = '127.0.0.1:{port}'
+            tls.certificates = {{ certificate_file = '{pem}', key_file = '{pem}' }}
+            "
         );
         let (is_valid, said) = check(&(listeners + &site("blog.test", &format!("{NODES}\nhttps = true\n{keys}"))));
 

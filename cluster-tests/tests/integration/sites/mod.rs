@@ -11,8 +11,17 @@ use std::process::Command;
 use cluster_tests::binary;
 use cluster_tests::peer::{CommandOutput, Peer, evenkeel};
 
-const SETTINGS: &str = "[catalog]\nfollow_file = false\n[api]\nlisten = '127.0.0.1:0'\n\
-    [[listener]]\nname = 'web'\nlisten = '127.0.0.1:0'\n";
+const SETTINGS: &str = r"
+    [catalog]
+    follow_file = false
+
+    [api]
+    listen = '127.0.0.1:0'
+
+    [[listener]]
+    name = 'web'
+    listen = '127.0.0.1:0'
+    ";
 
 fn start_one_peer(catalog: &str) -> Peer {
     let peer = Peer::start_file(&format!("{SETTINGS}{catalog}"), &[]);

@@ -4,10 +4,19 @@ use serde_json::{Value, json};
 
 use super::{output, run, start_one_peer};
 
-const SITES: &str = "\
-    [[site]]\nhost = ['blog.test', 'www.blog.test', '*.blog.test']\nnodes = ['127.0.0.1:9', '127.0.0.2:9']\n\
-    [[site.path]]\npath = '/feed'\nnodes = ['127.0.0.2:9', 'unix:/nowhere/feed.sock']\n\
-    [[site]]\nhost = 'blogs.test'\nredirect = 'https://blog.test/'\n";
+const SITES: &str = r"
+    [[site]]
+    host = ['blog.test', 'www.blog.test', '*.blog.test']
+    nodes = ['127.0.0.1:9', '127.0.0.2:9']
+
+    [[site.path]]
+    path = '/feed'
+    nodes = ['127.0.0.2:9', 'unix:/nowhere/feed.sock']
+
+    [[site]]
+    host = 'blogs.test'
+    redirect = 'https://blog.test/'
+    ";
 
 #[test]
 fn a_site_is_found_by_any_of_its_hosts() {
@@ -72,10 +81,27 @@ fn a_node_is_found_by_its_address_unless_several_have_it() {
 #[test]
 fn equal_addresses_in_two_private_regions_are_two_machines() {
     let peer = start_one_peer(
-        "[[region]]\nname = 'home'\nprivate = true\n[[region]]\nname = 'office'\nprivate = true\n\
-         [[site]]\nhost = 'a.test'\nnodes.home = ['127.0.0.1:9']\n\
-         [[site]]\nhost = 'b.test'\nnodes.office = ['127.0.0.1:9']\n\
-         [[site]]\nhost = 'c.test'\nnodes.home = ['127.0.0.1:9']\n",
+        r"
+        [[region]]
+        name = 'home'
+        private = true
+
+        [[region]]
+        name = 'office'
+        private = true
+
+        [[site]]
+        host = 'a.test'
+        nodes.home = ['127.0.0.1:9']
+
+        [[site]]
+        host = 'b.test'
+        nodes.office = ['127.0.0.1:9']
+
+        [[site]]
+        host = 'c.test'
+        nodes.home = ['127.0.0.1:9']
+        ",
     );
 
     let failed: Value = serde_json::from_str(&run(&peer, "deploy a.test --force --json -- /bin/false").out).unwrap();

@@ -23,12 +23,32 @@ use rustix::process::{Pid, Resource, Rlimit, Signal, prlimit};
 /// Starts a peer that serves this folder under `/static/`, and as a single-page application under `/app/`.
 fn start(node: &TestNode, site: &Path) -> Peer {
     let routes = format!(
-        "[[files]]\nname = \"site\"\nroot = {site:?}\n[[route]]\nname = \"static\"\nwhen = {{ path = \"/static/*\" \
-            }}\n[route.then]\nrewrite = {{ prefix = \"/static/\", to = \"/\" }}\nfiles = {{ folder = \"site\", cache \
-            = \"365d\", immutable = true }}\n[[route]]\nname = \"app\"\nwhen = {{ path = \"/app/*\" \
-            }}\n[route.then]\nrewrite = {{ prefix = \"/app/\", to = \"/\" }}\nfiles = {{ folder = \"site\", cache = \
-            \"1h\", fallback = \"/index.html\" }}\n[[route]]\nname = \"elsewhere\"\nwhen = {{ path = \"/elsewhere/*\" \
-            }}\nthen = {{ files = {{ folder = \"other\" }} }}\n"
+        r#"
+        [[files]]
+        name = "site"
+        root = {site:?}
+
+        [[route]]
+        name = "static"
+        when = {{ path = "/static/*" }}
+
+        [route.then]
+        rewrite = {{ prefix = "/static/", to = "/" }}
+        files = {{ folder = "site", cache = "365d", immutable = true }}
+
+        [[route]]
+        name = "app"
+        when = {{ path = "/app/*" }}
+
+        [route.then]
+        rewrite = {{ prefix = "/app/", to = "/" }}
+        files = {{ folder = "site", cache = "1h", fallback = "/index.html" }}
+
+        [[route]]
+        name = "elsewhere"
+        when = {{ path = "/elsewhere/*" }}
+        then = {{ files = {{ folder = "other" }} }}
+        "#
     );
     let settings = Settings::one("web", "http", [node.address()]);
     Peer::start_file(&format!("{}{routes}", settings.evenkeel_toml()), &[])
@@ -411,7 +431,16 @@ fn a_disk_that_hangs_delays_no_other_request() {
     let mut settings = settings.listener_line("stream_idle_timeout = \"5s\"").evenkeel_toml();
     for (name, root) in [("site", &site), ("hanging", &hanging)] {
         settings += &format!(
-            "[[files]]\nname = {name:?}\nroot = {root:?}\n[[route]]\nname = {name:?}\nwhen.host = {name:?}\nthen.files.folder = {name:?}\n"
+            r"
+            [[files]]
+            name = {name:?}
+            root = {root:?}
+
+            [[route]]
+            name = {name:?}
+            when.host = {name:?}
+            then.files.folder = {name:?}
+            "
         );
     }
     let spawn = Spawn::new("evenkeel", &need::program("unshare"), Signal::KILL)

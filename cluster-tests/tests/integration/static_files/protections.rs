@@ -45,8 +45,21 @@ impl FileServer {
         }
 
         let settings = format!(
-            "{sections}\n[api]\nlisten = '127.0.0.1:0'\n[[files]]\nname = 'www'\nroot = '{path}'\n\
-             [[listener]]\nname = 'web'\nlisten = '127.0.0.1:0'\ntrusted_proxies = ['127.0.0.1']\n"
+            r"
+            {sections}
+
+            [api]
+            listen = '127.0.0.1:0'
+
+            [[files]]
+            name = 'www'
+            root = '{path}'
+
+            [[listener]]
+            name = 'web'
+            listen = '127.0.0.1:0'
+            trusted_proxies = ['127.0.0.1']
+            "
         );
         let peer = Peer::start_file(&settings, &[]);
         assert!(peer.users(&["set", "ada"], PASSWORD).status.success());
@@ -106,7 +119,15 @@ impl RandomSite {
 
     fn toml(&self) -> String {
         let Self { host, prefix, .. } = self;
-        let mut toml = format!("[[site]]\nhost = '{host}'\nhttps = true\nfiles.folder = 'www'\nfiles.cache = '1h'\n");
+        let mut toml = format!(
+            r"
+            [[site]]
+            host = '{host}'
+            https = true
+            files.folder = 'www'
+            files.cache = '1h'
+            "
+        );
         if let Some(fallback) = self.fallback {
             toml += &format!("files.fallback = '{fallback}'\n");
         }
@@ -210,14 +231,44 @@ fn no_protected_file_of_a_random_site_is_served_without_its_login() {
 #[test]
 fn a_file_keeps_its_refusal_but_gets_no_protection_of_other_content() {
     let mut server = FileServer::start(
-        "[[route]]\nname = 'closed'\nwhen = { host = 'refused.test', path = '/pay.txt' }\nthen.refuse = 403\n\
-         [[site]]\nhost = 'refused.test'\nfiles = { folder = 'www', fallback = '/pay.txt' }\n\
-         [[site]]\nhost = 'paths.test'\n\
-         [[site.path]]\npath = '/a'\nfiles = { folder = 'www', fallback = '/index.html' }\n\
-         [[site]]\nhost = 'other.test'\nhttps = true\nlogin.users = 'ada'\nredirect = 'https://paths.test/'\n\
-         [[site.path]]\npath = '/a'\nlogin = false\nfiles = { folder = 'www', fallback = '/index.html' }\n\
-         [[site]]\nhost = 'download.test'\nhttps = true\nlogin.users = 'ada'\nfiles = 'www'\n\
-         [[site.path]]\npath = '/pay.txt.gz'\nlogin = false\n",
+        r"
+        [[route]]
+        name = 'closed'
+        when = { host = 'refused.test', path = '/pay.txt' }
+        then.refuse = 403
+
+        [[site]]
+        host = 'refused.test'
+        files = { folder = 'www', fallback = '/pay.txt' }
+
+        [[site]]
+        host = 'paths.test'
+
+        [[site.path]]
+        path = '/a'
+        files = { folder = 'www', fallback = '/index.html' }
+
+        [[site]]
+        host = 'other.test'
+        https = true
+        login.users = 'ada'
+        redirect = 'https://paths.test/'
+
+        [[site.path]]
+        path = '/a'
+        login = false
+        files = { folder = 'www', fallback = '/index.html' }
+
+        [[site]]
+        host = 'download.test'
+        https = true
+        login.users = 'ada'
+        files = 'www'
+
+        [[site.path]]
+        path = '/pay.txt.gz'
+        login = false
+        ",
     );
 
     for (host, path, status) in [
@@ -325,13 +376,32 @@ fn files_are_private_behind_a_login_a_check_or_client_certificates() {
     let certificate = authority.issue_in_one(folder.path(), &["open.test"]);
     let auth = TestNode::start("auth");
     let mut server = FileServer::start(&format!(
-        "[[listener]]\nname = 'mutual'\nlisten = '127.0.0.1:0'\ntls.certificates.certificate_file = {certificate:?}\n\
-         tls.client_certificates = {{ ca_file = {ca:?}, required = false }}\n\
-         [[pool]]\nname = 'auth'\nnodes = ['{}']\n\
-         [[route]]\nname = 'checked'\nwhen.path = '/a/pay.txt'\nthen.check = {{ pool = 'auth', path = '/' }}\n\
-         [[site]]\nhost = 'open.test'\nfiles = {{ folder = 'www', cache = '2m', immutable = true }}\n\
-         [[site]]\nhost = 'staff.test'\nhttps = true\nlogin.users = 'ada'\n\
-         files = {{ folder = 'www', fallback = '/index.html' }}\n",
+        r"
+        [[listener]]
+        name = 'mutual'
+        listen = '127.0.0.1:0'
+        tls.certificates.certificate_file = {certificate:?}
+        tls.client_certificates = {{ ca_file = {ca:?}, required = false }}
+
+        [[pool]]
+        name = 'auth'
+        nodes = ['{}']
+
+        [[route]]
+        name = 'checked'
+        when.path = '/a/pay.txt'
+        then.check = {{ pool = 'auth', path = '/' }}
+
+        [[site]]
+        host = 'open.test'
+        files = {{ folder = 'www', cache = '2m', immutable = true }}
+
+        [[site]]
+        host = 'staff.test'
+        https = true
+        login.users = 'ada'
+        files = {{ folder = 'www', fallback = '/index.html' }}
+        ",
         auth.address()
     ));
 

@@ -19,8 +19,23 @@ fn set_command(script: &str) {
 /// Returns the settings of the first peer with a source that has this further key. The second one has no source.
 fn source(peer: usize, key: &str) -> String {
     let list = write_file("list", "#!/bin/sh\necho '[]'\n");
-    let command = format!("[[command]]\nname = \"list\"\ncommand = [{list:?}]\ntimeout = \"1s\"\n");
-    let source = format!("[[discover]]\nfrom = \"exec\"\ncommand = \"list\"\ninterval = \"1s\"\n{key}\n");
+    let command = format!(
+        r#"
+        [[command]]
+        name = "list"
+        command = [{list:?}]
+        timeout = "1s"
+        "#
+    );
+    let source = format!(
+        r#"
+        [[discover]]
+        from = "exec"
+        command = "list"
+        interval = "1s"
+        {key}
+        "#
+    );
     if peer == 0 && !file("without-source").exists() {
         command + &source
     } else {
@@ -93,9 +108,16 @@ fn the_last_list_stays_while_a_command_fails() {
 fn nodes_move_only_to_servers_of_the_current_list() {
     run_beside_others(|| {
         let sections = Some((|peer| source(peer, "servers = true")) as fn(usize) -> String);
-        let catalog = "[[pool]]\nname = \"exits\"\nfailover = { driver = \"static\", cooldown = \"0s\" }\n\
-            health = { type = \"tcp\", interval = \"250ms\", rise = 1 }\n\
-            [[pool.node]]\nid = \"exit\"\naddress = \"10.77.0.3:9100\"\n";
+        let catalog = r#"
+            [[pool]]
+            name = "exits"
+            failover = { driver = "static", cooldown = "0s" }
+            health = { type = "tcp", interval = "250ms", rise = 1 }
+
+            [[pool.node]]
+            id = "exit"
+            address = "10.77.0.3:9100"
+            "#;
         let options = ClusterOptions {
             sections,
             catalog,

@@ -30,8 +30,23 @@ fn run_app(engine: &HostEngine, name: &str, options: &[&str]) {
 /// Starts a peer in the network namespace of this thread.
 fn start_peer(folder: &Path) -> Peer {
     let settings = format!(
-        "[api]\nlisten = \"127.0.0.1:0\"\n[[listener]]\nname = \"web\"\nlisten = \"127.0.0.1:0\"\npool = \"web\"\n\
-         [[pool]]\nname = \"web\"\n[[discover]]\nfrom = \"docker\"\nhosts = [\"*.example.net\"]\nengine = {:?}\n",
+        r#"
+        [api]
+        listen = "127.0.0.1:0"
+
+        [[listener]]
+        name = "web"
+        listen = "127.0.0.1:0"
+        pool = "web"
+
+        [[pool]]
+        name = "web"
+
+        [[discover]]
+        from = "docker"
+        hosts = ["*.example.net"]
+        engine = {:?}
+        "#,
         HostEngine::socket(folder)
     );
     Peer::start_file(&settings, &[])

@@ -16,7 +16,14 @@ const WIKI: &str = "wiki.example.com";
 
 fn settings(peer: usize) -> String {
     let engine = HostEngine::socket(&file(&peer.to_string()));
-    format!("[[discover]]\nfrom = \"docker\"\nhosts = [\"*.example.com\"]\nengine = {engine:?}\n")
+    format!(
+        r#"
+        [[discover]]
+        from = "docker"
+        hosts = ["*.example.com"]
+        engine = {engine:?}
+        "#
+    )
 }
 
 /// Starts a container of a service, which claims a host.
@@ -109,9 +116,18 @@ fn other_peers_reach_a_container_without_a_published_port_through_its_peer() {
 }
 
 fn follow_containers(kind: EngineKind) {
-    let catalog = "[[pool]]\nname = \"wiki.example.com\"\nstrategy = \"round_robin\"\nslow_start = \"0s\"\n\
-            health = { type = \"http\", interval = \"250ms\" }\n\
-            [[route]]\nname = \"others\"\npriority = 65535\nthen = { answer = { status = 404 } }\n";
+    let catalog = r#"
+        [[pool]]
+        name = "wiki.example.com"
+        strategy = "round_robin"
+        slow_start = "0s"
+        health = { type = "http", interval = "250ms" }
+
+        [[route]]
+        name = "others"
+        priority = 65535
+        then = { answer = { status = 404 } }
+        "#;
     let options = ClusterOptions {
         sections: Some(settings),
         catalog,

@@ -155,7 +155,16 @@ fn a_token_registers_only_its_own_address_in_its_own_pool() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("token").display().to_string();
     let user = evenkeel(&["token", "web", &file, "--role", "register", "--pool", "web"], &[]).out;
-    let settings = "[api]\nlisten = \"127.0.0.1:0\"\n[[pool]]\nname = \"web\"\n[[pool]]\nname = \"db\"\n";
+    let settings = r#"
+        [api]
+        listen = "127.0.0.1:0"
+
+        [[pool]]
+        name = "web"
+
+        [[pool]]
+        name = "db"
+        "#;
     let peer = Peer::start_file(
         &format!("{settings}{user}addresses = [\"127.0.1.0/24\", \"169.254.0.0/16\"]\n"),
         &[],

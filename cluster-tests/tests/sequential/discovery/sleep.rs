@@ -42,7 +42,14 @@ fn driver(_: usize) -> String {
         "driver",
         &format!("#!/bin/sh\nif grep -q '\"action\": *\"start\"'; then {start}; fi\n"),
     );
-    format!("[[driver]]\nname = \"apps\"\ntype = \"exec\"\ncommand = [{script:?}]\n")
+    format!(
+        r#"
+        [[driver]]
+        name = "apps"
+        type = "exec"
+        command = [{script:?}]
+        "#
+    )
 }
 
 fn count_starts() -> usize {

@@ -217,8 +217,16 @@ fn a_command_moves_the_address_where_arp_does_not() {
             let script = "echo $EVENKEEL_PEER $EVENKEEL_ADDRESS >> $0";
             let file = routes_file();
             format!(
-                "[[address]]\naddress = \"198.51.100.7\"\ninterface = \"wire\"\ncommand = \"route\"\n\
-                 [[command]]\nname = \"route\"\ncommand = [\"/bin/sh\", \"-c\", {script:?}, {file:?}]\n"
+                r#"
+                [[address]]
+                address = "198.51.100.7"
+                interface = "wire"
+                command = "route"
+
+                [[command]]
+                name = "route"
+                command = ["/bin/sh", "-c", {script:?}, {file:?}]
+                "#
             )
         };
         let routes = tempfile::TempPath::try_from_path(routes_file()).unwrap();

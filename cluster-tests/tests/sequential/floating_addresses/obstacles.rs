@@ -11,8 +11,21 @@ use rustix::process::Signal;
 
 use super::{IPV4, IPV4_SETTINGS, IPV6, IPV6_SETTINGS, Site};
 
-const LISTENER: &str = "api.listen = \"127.0.0.1:0\"\n[[listener]]\nname = \"web\"\nlisten = \"10.77.0.250:80\"\npool = \
-    \"web\"\n[[pool]]\nname = \"web\"\n[[route]]\nname = \"all\"\nthen = { answer = { body = \"hello\" } }\n";
+const LISTENER: &str = r#"
+    api.listen = "127.0.0.1:0"
+
+    [[listener]]
+    name = "web"
+    listen = "10.77.0.250:80"
+    pool = "web"
+
+    [[pool]]
+    name = "web"
+
+    [[route]]
+    name = "all"
+    then = { answer = { body = "hello" } }
+    "#;
 
 #[test]
 #[ignore = "system: needs root"]

@@ -29,7 +29,11 @@ fn start_exit(region: &'static str) -> SocketAddr {
 /// Starts a peer with exits in `jp`, which it prefers, and in `se`.
 fn start(more: &str) -> Peer {
     let nodes = node("jp-1", start_exit("jp")) + &node("se-1", start_exit("se"));
-    let region = "[[region]]\nname = 'default'\nprefer = ['jp']\n";
+    let region = r"
+        [[region]]
+        name = 'default'
+        prefer = ['jp']
+        ";
     let toml = format!(
         "{API}{}[[pool]]\nname = 'exits'\n{nodes}{region}{more}",
         listener("exits", "")
@@ -70,7 +74,17 @@ fn routes_and_exits_get_the_same_name_with_hyphens_anywhere() {
 
 #[test]
 fn rules_of_the_controller_choose_the_exit() {
-    let peer = start("[[listener]]\nname = 'web'\nlisten = '127.0.0.1:0'\npool = 'web'\n[[pool]]\nname = 'web'\n");
+    let peer = start(
+        r"
+        [[listener]]
+        name = 'web'
+        listen = '127.0.0.1:0'
+        pool = 'web'
+
+        [[pool]]
+        name = 'web'
+        ",
+    );
     let api = Api {
         address: peer.api(),
         namespace: None,

@@ -66,7 +66,16 @@ fn a_failed_exit_is_replaced_within_its_country_or_the_error_says_why() {
         ),
     ];
     let mut toml = format!(
-        "{API}{}[[pool]]\nname = 'exits'\nhealth.type = 'none'\nexit.timeout = '300ms'\nqueue_timeout = '200ms'\n",
+        r"
+        {API}
+        {}
+
+        [[pool]]
+        name = 'exits'
+        health.type = 'none'
+        exit.timeout = '300ms'
+        queue_timeout = '200ms'
+        ",
         listener("exits", "tunnel_timeout = '1500ms'")
     );
     for (fault, response, ..) in faults {
@@ -77,7 +86,14 @@ fn a_failed_exit_is_replaced_within_its_country_or_the_error_says_why() {
         toml += &node(&format!("{fault}-2"), start_exit("HTTP/1.1 200 OK\r\n\r\ngood"));
     }
     let (good, silent) = (|| start_exit("HTTP/1.1 200 OK\r\n\r\ngood"), start_exit(""));
-    toml += &format!("[[pool.node]]\nid = 'anywhere'\naddress = '{}'\n", good());
+    toml += &format!(
+        r"
+        [[pool.node]]
+        id = 'anywhere'
+        address = '{}'
+        ",
+        good()
+    );
     toml += &format!(
         "{}[[pool]]\nname = 'spare'\n{}{ROUTES}",
         node("spared-1", silent),
@@ -139,13 +155,30 @@ fn tunnels_on_other_exits_stay_while_exits_are_moved_scaled_and_restarted() {
         let mut exits: Vec<_> = exits.collect();
         let server = |at: usize| {
             format!(
-                "[[server]]\nid = 's{at}'\nregion = 'us'\naddress = '{}'\n",
+                r"
+                [[server]]
+                id = 's{at}'
+                region = 'us'
+                address = '{}'
+                ",
                 exits[at - 1].address()
             )
         };
         let mut sections = format!(
-            "{API}{}{}{}[[pool]]\nname = 'exits'\nexit.protocol = 'socks5'\nfailover.cooldown = '0s'\n\
-             health = {{ interval = '500ms', rise = 1 }}\n{}server = 's1'\n",
+            r"
+            {API}
+            {}
+            {}
+            {}
+
+            [[pool]]
+            name = 'exits'
+            exit.protocol = 'socks5'
+            failover.cooldown = '0s'
+            health = {{ interval = '500ms', rise = 1 }}
+            {}
+            server = 's1'
+            ",
             listener("exits", ""),
             server(1),
             server(7),

@@ -15,9 +15,17 @@ const FORM: &str = "Content-Type: application/x-www-form-urlencoded\r\n";
 /// Returns the sites of the dashboard and of a shop.
 fn sites(host: &str) -> String {
     format!(
-        "[[site]]\nhost = '{host}'\nhttps = true\nlogin.users = '*'\n\
-         dashboard = {{ admins = 'ada', operators = 'otto', viewers = 'v*' }}\n\
-         [[site]]\nhost = 'shop.test'\npool = 'wiki'\n"
+        r"
+        [[site]]
+        host = '{host}'
+        https = true
+        login.users = '*'
+        dashboard = {{ admins = 'ada', operators = 'otto', viewers = 'v*' }}
+
+        [[site]]
+        host = 'shop.test'
+        pool = 'wiki'
+        "
     )
 }
 
@@ -27,9 +35,22 @@ fn shop_status(site: &Site) -> u16 {
 
 #[test]
 fn only_the_role_of_a_user_at_the_site_decides_what_the_user_can_do() {
-    let routes = "[[route]]\nname = 'api'\nwhen.path = '/api/*'\nthen.pool = 'wiki'\n\
-        [[route]]\nname = 'block'\nwhen.client = '203.0.113.7'\nthen.refuse = 451\n\
-        [[route]]\nname = 'rest'\npriority = 65535\nthen.refuse = 410\n";
+    let routes = r"
+        [[route]]
+        name = 'api'
+        when.path = '/api/*'
+        then.pool = 'wiki'
+
+        [[route]]
+        name = 'block'
+        when.client = '203.0.113.7'
+        then.refuse = 451
+
+        [[route]]
+        name = 'rest'
+        priority = 65535
+        then.refuse = 410
+        ";
     let site = Site::start(2, &(sites("wiki.test") + routes));
     let [ada, otto, vera, eve] = ["ada", "otto", "vera", "eve"].map(|user| {
         site.set_password(user, PASSWORD);
@@ -130,7 +151,14 @@ fn a_dashboard_without_a_login_or_https_or_with_paths_is_rejected() {
     ] {
         std::fs::write(
             &file,
-            format!("[[site]]\nhost = 'lb.test'\ndashboard.viewers = '*'\n{keys}\n"),
+            format!(
+                r"
+                [[site]]
+                host = 'lb.test'
+                dashboard.viewers = '*'
+                {keys}
+                "
+            ),
         )
         .unwrap();
         let checked = evenkeel(&["check", file.to_str().unwrap()], &[]);

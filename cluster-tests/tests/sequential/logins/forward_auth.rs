@@ -38,9 +38,21 @@ fn oauth2_proxy_logs_a_browser_in_as_the_manual_says() {
         let browser = Chromium::start();
         let (auth, port) = (ports::free(), ports::free().port());
         let sections = format!(
-            "[[pool]]\nname = 'auth'\nnodes = ['{auth}']\nhealth.type = 'none'\n\
-             [[route]]\nname = 'oauth2'\nwhen.path = '/oauth2/*'\nthen.pool = 'auth'\n\
-             [[route]]\nname = 'wiki'\nthen.check = {{ pool = 'auth', path = '/', copy = ['X-Auth-Request-Email'] }}\n"
+            r"
+            [[pool]]
+            name = 'auth'
+            nodes = ['{auth}']
+            health.type = 'none'
+
+            [[route]]
+            name = 'oauth2'
+            when.path = '/oauth2/*'
+            then.pool = 'auth'
+
+            [[route]]
+            name = 'wiki'
+            then.check = {{ pool = 'auth', path = '/', copy = ['X-Auth-Request-Email'] }}
+            "
         );
         let site = Site::start(1, &sections);
         let _provider = start_provider(port, &[site.url(0, "/oauth2/callback")]);
@@ -93,8 +105,15 @@ fn authelia_and_authentik_get_and_set_the_headers_that_they_document() {
     ] {
         let auth = TestNode::start("auth");
         let sections = format!(
-            "[[pool]]\nname = 'auth'\nnodes = ['{}']\n\
-             [[route]]\nname = 'wiki'\nthen.check = {{ pool = 'auth', path = '{path}', copy = ['{user}'] }}\n",
+            r"
+            [[pool]]
+            name = 'auth'
+            nodes = ['{}']
+
+            [[route]]
+            name = 'wiki'
+            then.check = {{ pool = 'auth', path = '{path}', copy = ['{user}'] }}
+            ",
             auth.address()
         );
         let site = Site::start(1, &sections);

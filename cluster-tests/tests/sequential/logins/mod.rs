@@ -42,11 +42,27 @@ impl Site {
         std::fs::write(folder.path().join("secret"), "client/secret+1\r\n").expect("can write the secret");
         let certificate = Authority::new().issue_in_one(folder.path(), &["127.0.0.1", "localhost"]);
         let sections = format!(
-            "[api]\nlisten = '127.0.0.1:0'\n\
-             [[listener]]\nname = 'web'\nlisten = '127.0.0.1:0'\npool = 'wiki'\ntrusted_proxies = ['127.0.0.1']\n\
-             [[listener]]\nname = 'https'\nlisten = '127.0.0.1:0'\npool = 'wiki'\n\
-             tls.certificates.certificate_file = {certificate:?}\n\
-             [[pool]]\nname = 'wiki'\nnodes = ['{}']\n{}",
+            r"
+            [api]
+            listen = '127.0.0.1:0'
+
+            [[listener]]
+            name = 'web'
+            listen = '127.0.0.1:0'
+            pool = 'wiki'
+            trusted_proxies = ['127.0.0.1']
+
+            [[listener]]
+            name = 'https'
+            listen = '127.0.0.1:0'
+            pool = 'wiki'
+            tls.certificates.certificate_file = {certificate:?}
+
+            [[pool]]
+            name = 'wiki'
+            nodes = ['{}']
+            {}
+            ",
             app.address(),
             sections.replace("FOLDER", &folder.path().to_string_lossy())
         );

@@ -41,10 +41,23 @@ fn a_browser_logs_in_at_a_provider_that_fails_and_changes_its_keys() {
         let browser = Chromium::start();
         let address = ports::free();
         let sections = format!(
-            "[[oidc]]\nname = 'company'\nissuer = 'http://localhost:{}'\nclient_id = 'evenkeel'\n\
-             secret_file = 'FOLDER/secret'\ntimeout = '3s'\n\
-             [[route]]\nname = 'short'\nwhen.path = '/short'\nthen.login = {{ oidc = 'company', session = '2s' }}\n\
-             [[route]]\nname = 'wiki'\nthen.login = {{ oidc = 'company', groups = 'staff', headers.user = 'X-User' }}\n",
+            r"
+            [[oidc]]
+            name = 'company'
+            issuer = 'http://localhost:{}'
+            client_id = 'evenkeel'
+            secret_file = 'FOLDER/secret'
+            timeout = '3s'
+
+            [[route]]
+            name = 'short'
+            when.path = '/short'
+            then.login = {{ oidc = 'company', session = '2s' }}
+
+            [[route]]
+            name = 'wiki'
+            then.login = {{ oidc = 'company', groups = 'staff', headers.user = 'X-User' }}
+            ",
             address.port()
         );
         let mut site = Site::start(2, &sections);

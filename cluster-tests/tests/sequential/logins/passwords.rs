@@ -13,8 +13,17 @@ use evenkeel::sys;
 
 use super::{PAGE, PASSWORD, Site, basic, send};
 
-const ROUTE: &str = "[[route]]\nname = 'wiki'\nwhen.path = '/private/*'\nthen.login.users = ['ada', 'bob']\n\
-    [[route]]\nname = 'forged'\nwhen.header.name = 'remote-user'\nthen.refuse = 418\n";
+const ROUTE: &str = r"
+    [[route]]
+    name = 'wiki'
+    when.path = '/private/*'
+    then.login.users = ['ada', 'bob']
+
+    [[route]]
+    name = 'forged'
+    when.header.name = 'remote-user'
+    then.refuse = 418
+    ";
 
 #[test]
 #[ignore = "system: needs chromium"]

@@ -59,10 +59,28 @@ impl Provider {
     fn site(&self, (oidc, jwt): (&str, &str), routes: &str) -> Site {
         let (url, ca) = (&self.url, self.folder.path().join("ca.pem"));
         let sections = format!(
-            "[[tls]]\nname = 'own'\nca_file = {ca:?}\n\
-             [[oidc]]\nname = 'id'\nissuer = '{url}'\nclient_id = 'api'\nsecret_file = 'FOLDER/secret'\ntls = 'own'\n\
-             {oidc}\n[[jwt]]\nname = 'api'\nkeys_url = '{url}/keys'\nissuer = 'https://id.test'\naudience = 'api'\n\
-             tls = 'own'\n{jwt}\n{routes}"
+            r"
+            [[tls]]
+            name = 'own'
+            ca_file = {ca:?}
+
+            [[oidc]]
+            name = 'id'
+            issuer = '{url}'
+            client_id = 'api'
+            secret_file = 'FOLDER/secret'
+            tls = 'own'
+            {oidc}
+
+            [[jwt]]
+            name = 'api'
+            keys_url = '{url}/keys'
+            issuer = 'https://id.test'
+            audience = 'api'
+            tls = 'own'
+            {jwt}
+            {routes}
+            "
         );
         Site::start(1, &sections)
     }
@@ -114,8 +132,13 @@ fn cookie_of(response: &Response) -> String {
 #[test]
 fn with_a_provider_the_roles_of_the_dashboard_name_groups() {
     let provider = Provider::start();
-    let site = "[[site]]\nhost = 'wiki.test'\nhttps = true\nlogin.oidc = 'id'\n\
-        dashboard = { admins = 'ops', viewers = ['staff', 'ada'] }\n";
+    let site = r"
+        [[site]]
+        host = 'wiki.test'
+        https = true
+        login.oidc = 'id'
+        dashboard = { admins = 'ops', viewers = ['staff', 'ada'] }
+        ";
     let site = provider.site(("", ""), site);
     let many = (0..600)
         .map(|number| format!("group-{number}"))
@@ -136,8 +159,11 @@ fn with_a_provider_the_roles_of_the_dashboard_name_groups() {
 fn only_verified_addresses_are_names_and_refusals_say_why() {
     let provider = Provider::start();
     let keys = ("user_claim = 'email'", "user_claim = 'email'\ntrust_email = true");
-    let route = "[[route]]\nname = 'wiki'\n\
-        then.login = { oidc = 'id', jwt = 'api', users = ['*@corp.test', 'root'], groups = 'staff' }\n";
+    let route = r"
+        [[route]]
+        name = 'wiki'
+        then.login = { oidc = 'id', jwt = 'api', users = ['*@corp.test', 'root'], groups = 'staff' }
+        ";
     let site = provider.site(keys, route);
     for (claims, expected) in [
         (
@@ -205,8 +231,17 @@ fn only_verified_addresses_are_names_and_refusals_say_why() {
 #[test]
 fn a_session_counts_when_steps_are_repeated_and_beside_other_tokens() {
     let provider = Provider::start();
-    let routes = "[[route]]\nname = 'form'\nwhen.path = '/form'\nthen.login.users = 'bo@corp.test'\n\
-        [[route]]\nname = 'wiki'\nwhen.path = '/page'\nthen.login = { oidc = 'id', jwt = 'api' }\n";
+    let routes = r"
+        [[route]]
+        name = 'form'
+        when.path = '/form'
+        then.login.users = 'bo@corp.test'
+
+        [[route]]
+        name = 'wiki'
+        when.path = '/page'
+        then.login = { oidc = 'id', jwt = 'api' }
+        ";
     let site = provider.site(("", "audience_claim = 'client_id'"), routes);
     let (callback, pending) = provider.begin(&site, &json!({}));
     let declined = format!("{callback}&error=invalid_scope&error_description=Invalid+scopes%3A+roles");
@@ -280,9 +315,21 @@ fn a_session_counts_when_steps_are_repeated_and_beside_other_tokens() {
 
 #[test]
 fn a_preflight_passes_without_a_user_and_gets_nothing_of_the_page() {
-    let routes = "[[route]]\nname = 'strict'\nwhen.path = '/strict'\nthen.login.jwt = 'api'\n\
-        [[route]]\nname = 'api'\nthen.login = { jwt = 'api', preflight = true }\n\
-        [[route]]\nname = 'fixed'\nwhen.path = '/fixed'\nthen.answer = { status = 200, body = 'secret' }\n";
+    let routes = r"
+        [[route]]
+        name = 'strict'
+        when.path = '/strict'
+        then.login.jwt = 'api'
+
+        [[route]]
+        name = 'api'
+        then.login = { jwt = 'api', preflight = true }
+
+        [[route]]
+        name = 'fixed'
+        when.path = '/fixed'
+        then.answer = { status = 200, body = 'secret' }
+        ";
     let provider = Provider::start();
     let site = provider.site(("", ""), routes);
     let page = "HTTP/1.1 103 Early Hints\r\nLink: </secret>\r\n\r\nHTTP/1.1 200 OK\r\nVary: Origin\r\n\
@@ -315,7 +362,14 @@ fn a_preflight_passes_without_a_user_and_gets_nothing_of_the_page() {
 #[test]
 fn an_expired_secret_is_a_problem_and_a_wrong_code_is_none() {
     let provider = Provider::start();
-    let site = provider.site(("", ""), "[[route]]\nname = 'wiki'\nthen.login.oidc = 'id'\n");
+    let site = provider.site(
+        ("", ""),
+        r"
+        [[route]]
+        name = 'wiki'
+        then.login.oidc = 'id'
+        ",
+    );
     let health = || site.peers[0].get("/api/health").text();
     for (status, code, is_problem) in [(400, "invalid_grant", false), (401, "invalid_client", true)] {
         let (callback, pending) = provider.begin(&site, &json!({}));
@@ -337,7 +391,11 @@ fn a_provider_that_cannot_be_read_is_a_problem_until_it_is_back() {
     provider.node.set_behavior("*", Behavior::status(502));
     let site = provider.site(
         ("", ""),
-        "[[route]]\nname = 'wiki'\nthen.login = { oidc = 'id', jwt = 'api' }\n",
+        r"
+        [[route]]
+        name = 'wiki'
+        then.login = { oidc = 'id', jwt = 'api' }
+        ",
     );
     let health = || site.peers[0].get("/api/health").text();
     let reasons = [
@@ -359,7 +417,11 @@ fn a_provider_that_cannot_be_read_is_a_problem_until_it_is_back() {
 #[test]
 fn a_user_with_many_groups_logs_in_and_a_large_bearer_token_gets_its_reason() {
     let provider = Provider::start();
-    let route = "[[route]]\nname = 'wiki'\nthen.login = { oidc = 'id', jwt = 'api', groups = 'staff' }\n";
+    let route = r"
+        [[route]]
+        name = 'wiki'
+        then.login = { oidc = 'id', jwt = 'api', groups = 'staff' }
+        ";
     let site = provider.site(("", ""), route);
     let groups: Vec<String> = (0..450)
         .map(|number| format!("{number:036}"))

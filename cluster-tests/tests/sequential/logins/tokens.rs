@@ -154,11 +154,32 @@ fn only_valid_tokens_pass_and_their_claims_select_routes() {
     let (issuer, none) = (TestNode::start("issuer"), json!({}));
     let [key, next, third] = ["1", "2", "3"].map(SigningKey::new);
     let sections = format!(
-        "[[jwt]]\nname = 'api'\nkeys_url = 'http://{}/keys'\nissuer = 'https://id.test'\naudience = 'api'\n\
-         [[route]]\nname = 'gold'\nwhen.claim = {{ name = 'scope', value = 'gold' }}\nthen.answer.status = 202\n\
-         [[route]]\nname = 'admin'\nwhen.path = '/admin'\nthen.login = {{ jwt = 'api', groups = 'admin' }}\n\
-         [[route]]\nname = 'api'\nthen.login.jwt = 'api'\n\
-         [[route]]\nname = 'write'\nwhen = {{ path = '/write', not.claim.name = 'writes' }}\nthen.refuse = 403\n",
+        r"
+        [[jwt]]
+        name = 'api'
+        keys_url = 'http://{}/keys'
+        issuer = 'https://id.test'
+        audience = 'api'
+
+        [[route]]
+        name = 'gold'
+        when.claim = {{ name = 'scope', value = 'gold' }}
+        then.answer.status = 202
+
+        [[route]]
+        name = 'admin'
+        when.path = '/admin'
+        then.login = {{ jwt = 'api', groups = 'admin' }}
+
+        [[route]]
+        name = 'api'
+        then.login.jwt = 'api'
+
+        [[route]]
+        name = 'write'
+        when = {{ path = '/write', not.claim.name = 'writes' }}
+        then.refuse = 403
+        ",
         issuer.address()
     );
     let site = Site::start(1, &sections);
