@@ -53,6 +53,7 @@ async fn begin(input: &ActionInput) -> Result<ActionOutcome, PageError> {
         .collect::<Result<_, _>>()
         .map_err(|error| ApiError::bad_field("allow", error))?;
     let duration = input.text("for").unwrap_or_else(|| DURATION_DEFAULT.to_owned());
+
     let change = input
         .call(BeginMaintenance {
             host: input.subject(),

@@ -38,12 +38,12 @@ pub(crate) struct MaintenanceArgs {
 }
 
 const COLUMNS: [Column<MaintenanceResponse>; 5] = [
-    ("HOST", |of| of.host.clone()),
-    ("~SINCE", |of| of.since.clone()),
-    ("UNTIL", |of| of.until.clone()),
-    ("BY", |of| of.by.clone()),
-    ("ALLOWED", |of| {
-        or_dash(Some(of.allow.join(", ")).filter(|text| !text.is_empty()))
+    ("HOST", |period| period.host.clone()),
+    ("~SINCE", |period| period.since.clone()),
+    ("UNTIL", |period| period.until.clone()),
+    ("BY", |period| period.by.clone()),
+    ("ALLOWED", |period| {
+        or_dash(Some(period.allow.join(", ")).filter(|text| !text.is_empty()))
     }),
 ];
 
@@ -56,17 +56,8 @@ pub(crate) async fn maintenance(args: &MaintenanceArgs, color: bool) -> Result<(
         request,
         ..
     } = args.clone();
-    let describe = |MaintenanceChangeResponse {
-                        maintenance: of,
-                        warnings,
-                    }| {
-        let line = match (args.end, of.allow.join(", ")) {
-            (true, _) => format!("The maintenance of {} has ended", of.host),
-            (_, allowed) if allowed.is_empty() => format!("{} is in maintenance until {}", of.host, of.until),
-            (_, allowed) => format!("{} is in maintenance until {}, except for {allowed}", of.host, of.until),
-        };
-        format!("{line}\n{}", format_warnings(&warnings))
-    };
+    let describe = |change: MaintenanceChangeResponse| change_text(&change, args.end);
+
     match (host, duration) {
         (Some(host), Some(duration)) => {
             request
@@ -83,4 +74,18 @@ pub(crate) async fn maintenance(args: &MaintenanceArgs, color: bool) -> Result<(
                 .await
         }
     }
+}
+
+fn change_text(change: &MaintenanceChangeResponse, has_ended: bool) -> String {
+    let MaintenanceResponse { host, until, allow, .. } = &change.maintenance;
+    let allowed = allow.join(", ");
+
+    let line = if has_ended {
+        format!("The maintenance of {host} has ended")
+    } else if allowed.is_empty() {
+        format!("{host} is in maintenance until {until}")
+    } else {
+        format!("{host} is in maintenance until {until}, except for {allowed}")
+    };
+    format!("{line}\n{}", format_warnings(&change.warnings))
 }

@@ -46,23 +46,13 @@ pub(crate) struct MaintenanceResponse {
 }
 
 impl From<Maintenance> for MaintenanceResponse {
-    fn from(
-        Maintenance {
-            host,
-            since_ms,
-            until_ms,
-            allow,
-            by,
-            ..
-        }: Maintenance,
-    ) -> Self {
-        let allow = allow.iter().map(ToString::to_string).collect();
+    fn from(period: Maintenance) -> Self {
         Self {
-            host,
-            since: rfc3339_from_ms(since_ms),
-            until: rfc3339_from_ms(until_ms),
-            allow,
-            by,
+            host: period.host,
+            since: rfc3339_from_ms(period.since_ms),
+            until: rfc3339_from_ms(period.until_ms),
+            allow: period.allow.iter().map(ToString::to_string).collect(),
+            by: period.by,
         }
     }
 }
@@ -103,7 +93,7 @@ impl Operation for ListMaintenance {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         Ok(call.paginate(
             call.handles.maintenance.active(),
-            |of| of.host.clone(),
+            |period| period.host.clone(),
             MaintenanceResponse::from,
         ))
     }
@@ -132,7 +122,8 @@ impl Operation for BeginMaintenance {
     type Response = MaintenanceChangeResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (by, handles) = (call.author()?.as_str().to_owned(), &call.handles);
+        let by = call.author()?.as_str().to_owned();
+        let handles = &call.handles;
         let duration = parse_duration_field("duration", Some(&self.duration), Duration::from_secs(1)..=DURATION_MAX)?;
         if self.allow.len() > ALLOWED_MAX {
             return Err(ApiError::bad_field(
@@ -140,6 +131,7 @@ impl Operation for BeginMaintenance {
                 format_args!("it has more than {ALLOWED_MAX} ranges"),
             ));
         }
+
         let (host, mut warnings) = resolve_host(handles, &self.host)?;
         let since_ms = sys::wall_now_ms();
         let until_ms = since_ms + duration.map_or(0, whole_ms);
@@ -152,6 +144,7 @@ impl Operation for BeginMaintenance {
             allow: self.allow,
             by,
         };
+
         let is_replaced = |earlier: &Maintenance| earlier.hosts.iter().all(|host| period.hosts.contains(host));
         let replaced = Vec::from_iter(handles.maintenance.active().into_iter().filter(is_replaced));
         let delivery = handles.maintenance.begin(&period).await.map_err(|error| {
@@ -162,6 +155,7 @@ impl Operation for BeginMaintenance {
                 "Use a route with then.answer.",
             )
         })?;
+
         for earlier in replaced {
             let refused = earlier.allow.iter().filter(|range| !period.allow.contains(range));
             warnings.extend(refused.map(|range| format!("{range} is no longer in the list of allowed clients.")));
@@ -175,6 +169,7 @@ impl Operation for BeginMaintenance {
             duration = self.duration,
             "A maintenance has begun"
         );
+
         let state = handles.state();
         let living = state.peers.iter().filter(|row| row.state != PeerState::Dead);
         let outdated = living.filter(|row| row.level.is_some_and(|level| level < CatalogLevel::V0_2));
@@ -191,6 +186,7 @@ fn resolve_host(handles: &Handles, text: &str) -> Result<(String, Vec<String>), 
         ApiError::unknown("site", text, hosts.map(HostPattern::as_str))
     };
     let host = canonical_host(catalog, text).ok_or_else(unknown)?;
+
     let has_host = |route: &&Route| {
         route
             .when
@@ -200,12 +196,8 @@ fn resolve_host(handles: &Handles, text: &str) -> Result<(String, Vec<String>), 
     };
     let of_host: Vec<&Route> = catalog.routes().iter().filter(has_host).collect();
     let is_own = |route: &&Route| route.site.as_ref().is_some_and(|site| site.as_str() == host);
-    if of_host
-        .iter()
-        .copied()
-        .filter(is_own)
-        .any(|route| route.then.dashboard.is_some())
-    {
+    let mut of_site = of_host.iter().copied().filter(is_own);
+    if of_site.any(|route| route.then.dashboard.is_some()) {
         let hint = "It stays available, so that you can end the maintenance of other sites.";
         return Err(ApiError::new(
             StatusCode::CONFLICT,
@@ -214,18 +206,18 @@ fn resolve_host(handles: &Handles, text: &str) -> Result<(String, Vec<String>), 
             hint,
         ));
     }
-    // Without sites, a listener or a route for all hosts may serve any name.
-    match (
-        of_host.is_empty(),
-        catalog.routes().iter().any(|route| route.site.is_some()),
-    ) {
-        (false, _) => Ok((host, Vec::new())),
-        (true, true) if handles.listeners.now().iter().all(|listener| listener.pool.is_none()) => Err(unknown()),
-        (true, _) => Ok((
-            host.clone(),
-            vec![format!("No site or route names {host}. Check its spelling.")],
-        )),
+    if !of_host.is_empty() {
+        return Ok((host, Vec::new()));
     }
+
+    // Without sites, a listener or a route for all hosts may serve any name.
+    let has_sites = catalog.routes().iter().any(|route| route.site.is_some());
+    if has_sites && handles.listeners.now().iter().all(|listener| listener.pool.is_none()) {
+        return Err(unknown());
+    }
+
+    let warning = format!("No site or route names {host}. Check its spelling.");
+    Ok((host, vec![warning]))
 }
 
 /// Returns the first host of the site that has this host, or else the host in lower case; `None`: it is no host.
@@ -259,18 +251,19 @@ impl Operation for EndMaintenance {
     type Response = MaintenanceChangeResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (by, handles) = (call.author()?, &call.handles);
+        let by = call.author()?;
+        let handles = &call.handles;
         let catalog = &handles.catalog.applied().catalog;
         let hosts = hosts_of_site(catalog, &canonical_host(catalog, &self.host).unwrap_or_default());
+
         let mut ended = None;
-        for period in handles
-            .maintenance
-            .active()
-            .into_iter()
-            .filter(|period| period.is_for_any(&hosts))
-        {
-            ended = Some((handles.maintenance.end(&period.host).await, period));
+        for period in handles.maintenance.active() {
+            if period.is_for_any(&hosts) {
+                let delivery = handles.maintenance.end(&period.host).await;
+                ended = Some((delivery, period));
+            }
         }
+
         let Some((delivery, period)) = ended else {
             let message = format!(
                 "{:?} is not in maintenance",
@@ -284,6 +277,7 @@ impl Operation for EndMaintenance {
                 hint,
             ));
         };
+
         tracing::info!(by = by.as_str(), host = period.host, "A maintenance was ended");
         MaintenanceChangeResponse::new(
             Maintenance {
