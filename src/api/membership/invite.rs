@@ -80,39 +80,47 @@ pub(crate) async fn invite(args: &InviteArgs) -> Result<(), CliError> {
 /// Writes `[cluster]`, or the new address in it, and restarts the peer with the catalog that it has.
 async fn open_cluster(args: &InviteArgs, machine: &MachineResponse) -> Result<(), CliError> {
     let mut file = args.machine.read_settings(machine)?;
-    let AddressArgs { listen, advertise } = args.address;
-    let families: [IpAddr; 2] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
-    let own = advertise.or(listen.map(|listen| listen.ip()).filter(|ip| !ip.is_unspecified()));
-    let own = own
-        .or_else(|| families.into_iter().find_map(sys::outgoing_address))
-        .ok_or_else(|| {
-            let hint = "Add --advertise with the IP address at which the other machines reach this one.";
-            CliError::new("This machine has no default route that shows its address", hint)
-        })?;
+    let own = own_address(&args.address)?;
+
     // With a `[cluster]`, the default is another one.
     file.set("catalog", "follow_file", machine.follow_file);
     args.address.write(&mut file, machine.has_cluster, own)?;
+
     if !machine.has_cluster {
         let key = ClusterKey::generate().ok_or_else(|| CliError::new("The system has no random data", "Try again."))?;
         let keys = Zeroizing::new(format!("{}\n", *key.to_text()));
         file.write_keys(&keys, args.machine.service_account(machine)?)?;
     }
+
     if machine.founds_alone {
         args.machine.prepare_next_start(NextStart::Keep).await?;
         file.set("cluster", "existing", true);
     }
+
     file.save()?;
     args.machine.restart(machine).await
 }
 
-fn invitation_text(
-    InvitationResponse {
-        invitation,
-        address,
-        valid_ms,
-    }: &InvitationResponse,
-) -> String {
-    let (validity, ip, port) = (format_ms(*valid_ms), address.ip(), address.port());
+/// Returns the address of this machine from the options, or else that of its default route.
+fn own_address(args: &AddressArgs) -> Result<IpAddr, CliError> {
+    let listen_ip = args.listen.map(|listen| listen.ip()).filter(|ip| !ip.is_unspecified());
+    if let Some(ip) = args.advertise.or(listen_ip) {
+        return Ok(ip);
+    }
+
+    let families: [IpAddr; 2] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
+    families.into_iter().find_map(sys::outgoing_address).ok_or_else(|| {
+        let hint = "Add --advertise with the IP address at which the other machines reach this one.";
+        CliError::new("This machine has no default route that shows its address", hint)
+    })
+}
+
+fn invitation_text(response: &InvitationResponse) -> String {
+    let invitation = &response.invitation;
+    let validity = format_ms(response.valid_ms);
+    let ip = response.address.ip();
+    let port = response.address.port();
+
     format!(
         "Run `sudo evenkeel join` on each other machine within {validity}, and paste:\n\n{invitation}\n\n\
          They connect to {ip} at UDP port {port}. For another address, run this command with --advertise.\n"

@@ -3,6 +3,7 @@
 //! It can be killed at any step and run again: the key file comes first, then the settings, then the request to move
 //! the own data aside, and last the restart. Until that request, every start keeps the data.
 
+use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
@@ -70,29 +71,26 @@ pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
     if !machine.has_cluster {
         check_that_nothing_is_lost(args, &machine)?;
     }
+
     let invitation = read_invitation(args.file.as_deref())?;
     let (admission, round_trip) = invitation
         .present(&machine.id)
         .await
         .map_err(|error| invitation_error(&error))?;
-    let (keys, details) = (
-        Zeroizing::new(admission.keys),
-        serde_json::from_value::<ClusterDetails>(admission.details),
-    );
-    let unusable = |why: String| CliError::new(format_args!("Cannot join this cluster: {why}"), "Nothing was changed.");
-    let mut details = details.map_err(|error| unusable(error.to_string()))?;
+    let keys = Zeroizing::new(admission.keys);
+    let mut details = serde_json::from_value::<ClusterDetails>(admission.details).map_err(unusable_cluster)?;
     let mut warnings = describe_differences(&machine, &details);
 
     let is_new = !is_member(&machine, &details);
     let has_options = args.region.is_some() || args.address.listen.is_some() || args.address.advertise.is_some();
     // A member without links may have missed a change of the key.
     if is_new || machine.others.is_empty() || has_options {
-        is_new.then(|| check_that_nothing_is_lost(args, &machine)).transpose()?;
+        if is_new {
+            check_that_nothing_is_lost(args, &machine)?;
+        }
         check_that_id_is_free(&machine, &details)?;
-        let ring = KeyRing::parse(&keys).map_err(|error| unusable(error.to_string()))?;
-        TrustSource::Keys(ring)
-            .check(&details.name, &machine.id)
-            .map_err(|error| unusable(error.to_string()))?;
+        check_keys(&keys, &machine, &details)?;
+
         if details.preset != Preset::Wan && round_trip > LAN_ROUND_TRIP_MAX {
             details.preset = Preset::Wan;
             warnings.push(format!(
@@ -102,19 +100,32 @@ pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
                 round_trip.as_millis()
             ));
         }
+
         write_settings(args, &mut file, &machine, &details)?;
         file.write_keys(&keys, args.machine.service_account(&machine)?)?;
         file.save()?;
-        args.machine
-            .prepare_next_start(if is_new { NextStart::Discard } else { NextStart::Keep })
-            .await?;
+
+        let next_start = if is_new { NextStart::Discard } else { NextStart::Keep };
+        args.machine.prepare_next_start(next_start).await?;
         args.machine.restart(&machine).await?;
     }
+
     let joined = wait_until_joined(&args.machine, &details).await?;
     let json = json!({ "id": joined.id, "others": joined.others, "election": joined.election, "warnings": warnings });
-    args.machine
-        .request
-        .print(&json, &(joined_text(&joined) + &format_warnings(&warnings)))
+    let text = joined_text(&joined) + &format_warnings(&warnings);
+    args.machine.request.print(&json, &text)
+}
+
+fn check_keys(keys: &str, machine: &MachineResponse, details: &ClusterDetails) -> Result<(), CliError> {
+    let ring = KeyRing::parse(keys).map_err(unusable_cluster)?;
+    TrustSource::Keys(ring)
+        .check(&details.name, &machine.id)
+        .map_err(unusable_cluster)?;
+    Ok(())
+}
+
+fn unusable_cluster(why: impl Display) -> CliError {
+    CliError::new(format_args!("Cannot join this cluster: {why}"), "Nothing was changed.")
 }
 
 fn is_member(machine: &MachineResponse, details: &ClusterDetails) -> bool {
@@ -130,6 +141,7 @@ fn check_that_nothing_is_lost(args: &JoinArgs, machine: &MachineResponse) -> Res
             "Run `sudo evenkeel leave` first.",
         ));
     }
+
     if machine.has_data && !args.discard {
         return Err(CliError::new(
             "This machine has a catalog, users, certificates or bans of its own, and the cluster would replace them",
@@ -141,12 +153,12 @@ fn check_that_nothing_is_lost(args: &JoinArgs, machine: &MachineResponse) -> Res
 }
 
 fn check_that_id_is_free(machine: &MachineResponse, details: &ClusterDetails) -> Result<(), CliError> {
+    let known_address = details.peers.get(&machine.id);
+    let is_elsewhere = known_address.is_some_and(|address| address.ip() != details.seen_at);
     // An earlier run of this command may have got far enough for the others to know this peer.
-    let is_other = details
-        .peers
-        .get(&machine.id)
-        .is_some_and(|of| !machine.has_cluster && of.ip() != details.seen_at);
-    if details.inviter == machine.id || is_other {
+    let is_id_taken = is_elsewhere && !machine.has_cluster;
+
+    if details.inviter == machine.id || is_id_taken {
         let hint = "Give this machine another host name, or set `id` in [peer]. Then restart the peer, and join again.";
         return Err(CliError::new(
             format_args!("The cluster has a peer with the id {} already", machine.id),
@@ -159,6 +171,7 @@ fn check_that_id_is_free(machine: &MachineResponse, details: &ClusterDetails) ->
 fn read_invitation(file: Option<&Path>) -> Result<Invitation, CliError> {
     let mut bytes = Zeroizing::new(Vec::new());
     let mut input = io::stdin().lock().take(INPUT_BYTES_MAX);
+
     match file.filter(|path| *path != Path::new("-")) {
         Some(path) if path.to_string_lossy().parse::<Invitation>().is_ok() => {
             let message = "An invitation cannot be an argument, because all users of this machine can read those";
@@ -167,16 +180,24 @@ fn read_invitation(file: Option<&Path>) -> Result<Invitation, CliError> {
                 "Run `sudo evenkeel join` without it, and paste it at the prompt.",
             ));
         }
-        Some(path) => File::open(path)
-            .and_then(|file| file.take(INPUT_BYTES_MAX).read_to_end(&mut bytes))
-            .map_err(|error| file_error("read", path, &error))?,
+        Some(path) => {
+            let read_error = |error: io::Error| file_error("read", path, &error);
+            let file = File::open(path).map_err(read_error)?;
+            file.take(INPUT_BYTES_MAX).read_to_end(&mut bytes).map_err(read_error)?;
+        }
         None if io::stdin().is_terminal() => {
             write!(io::stderr(), "Invitation: ")?;
-            while bytes.trim_ascii().is_empty() && input.read_until(b'\n', &mut bytes)? > 0 {}
-            bytes.len()
+            while bytes.trim_ascii().is_empty() {
+                if input.read_until(b'\n', &mut bytes)? == 0 {
+                    break;
+                }
+            }
         }
-        None => input.read_to_end(&mut bytes)?,
-    };
+        None => {
+            input.read_to_end(&mut bytes)?;
+        }
+    }
+
     decode_text(&bytes)
         .unwrap_or_default()
         .parse()
@@ -205,53 +226,55 @@ fn write_settings(
 ) -> Result<(), CliError> {
     // Otherwise this file would replace the catalog of the cluster.
     file.set("catalog", "follow_file", false);
-    args.region
-        .iter()
-        .for_each(|region| file.set("peer", "region", region.as_str()));
+    if let Some(region) = &args.region {
+        file.set("peer", "region", region.as_str());
+    }
+
     let has_address = args.address.listen.is_some_and(|listen| !listen.ip().is_unspecified())
         || file.text("cluster", "advertise").is_some()
         || sys::outgoing_address(details.seen_at) == Some(details.seen_at);
-    let advertise = args.address.advertise.or((!has_address).then_some(details.seen_at));
-    AddressArgs {
-        advertise,
-        ..args.address
+    let mut address = args.address.clone();
+    if address.advertise.is_none() && !has_address {
+        address.advertise = Some(details.seen_at);
     }
-    .write(file, machine.has_cluster, details.seen_at)?;
-    REPLACED_KEYS.iter().for_each(|key| file.remove("cluster", key));
-    file.set(
-        "cluster",
-        "seeds",
-        Array::from_iter(details.seeds.iter().map(ToString::to_string)),
-    );
+    address.write(file, machine.has_cluster, details.seen_at)?;
+
+    for key in REPLACED_KEYS {
+        file.remove("cluster", key);
+    }
+    let seeds = Array::from_iter(details.seeds.iter().map(ToString::to_string));
+    file.set("cluster", "seeds", seeds);
     file.set("cluster", "existing", true);
+
     if details.name.as_str() != "evenkeel" {
         file.set("cluster", "name", details.name.as_str());
     }
     if details.preset != Preset::default() || file.text("cluster", "preset").is_some() {
         file.set("cluster", "preset", details.preset.name());
     }
-    details
-        .election_timeout_ms
-        .iter()
-        .for_each(|ms| file.set("cluster", "election_timeout", format!("{ms}ms")));
+    if let Some(ms) = details.election_timeout_ms {
+        file.set("cluster", "election_timeout", format!("{ms}ms"));
+    }
     Ok(())
 }
 
 /// Describes the settings that are not shared, and that differ from those of the inviting peer.
 fn describe_differences(machine: &MachineResponse, details: &ClusterDetails) -> Vec<String> {
     let inviter = &details.inviter;
-    let (own, theirs) = (&machine.listeners, &details.listeners);
-    let there = theirs
-        .difference(own)
-        .map(|listener| format!("only {inviter} has the listener {listener}"));
-    let here = own
-        .difference(theirs)
-        .map(|listener| format!("only this peer has the listener {listener}"));
-    let cookie_key = format!("{inviter} has `cluster.cookie_key_file`; this peer needs the same file and key");
-    there
-        .chain(here)
-        .chain(details.has_cookie_key_file.then_some(cookie_key))
-        .collect()
+    let mut differences = Vec::new();
+
+    for listener in details.listeners.difference(&machine.listeners) {
+        differences.push(format!("only {inviter} has the listener {listener}"));
+    }
+    for listener in machine.listeners.difference(&details.listeners) {
+        differences.push(format!("only this peer has the listener {listener}"));
+    }
+    if details.has_cookie_key_file {
+        differences.push(format!(
+            "{inviter} has `cluster.cookie_key_file`; this peer needs the same file and key"
+        ));
+    }
+    differences
 }
 
 /// Waits until the peer has the catalog of the cluster, and until a third peer has made three electors.
@@ -259,17 +282,11 @@ async fn wait_until_joined(args: &MachineArgs, details: &ClusterDetails) -> Resu
     let began = sys::now();
     loop {
         let machine = args.read_state().await?;
-        let is_member = is_member(&machine, details) && !machine.others.is_empty();
-        let others = machine
-            .others
-            .len()
-            .max(details.peers.keys().filter(|id| **id != machine.id).count() + 1);
-        let gets_electors = machine.adds_electors && others > 1 && machine.election.electors.len() < 3;
-        let is_led = machine.election.committed_revision.is_some() && machine.election.leader.is_some();
-        let is_settled = is_led && machine.others.len() == others && !gets_electors;
-        if is_member && (is_settled || began.elapsed() > JOINED_WITHIN) {
+        let has_joined = is_member(&machine, details) && !machine.others.is_empty();
+        if has_joined && (is_settled(&machine, details) || began.elapsed() > JOINED_WITHIN) {
             return Ok(machine);
         }
+
         if began.elapsed() > JOINED_WITHIN {
             let port = details
                 .seeds
@@ -281,19 +298,33 @@ async fn wait_until_joined(args: &MachineArgs, details: &ClusterDetails) -> Resu
                 hint,
             ));
         }
+
         sleep(CHECK_INTERVAL).await;
     }
 }
 
-fn joined_text(
-    MachineResponse {
+/// Returns true if the peer knows the leader and all running peers, and the leader adds no more electors.
+fn is_settled(machine: &MachineResponse, details: &ClusterDetails) -> bool {
+    // The list lacks the inviting peer.
+    let expected_others = details.peers.keys().filter(|id| **id != machine.id).count() + 1;
+    let knows_all = machine.others.len() >= expected_others;
+
+    let election = &machine.election;
+    let has_leader = election.committed_revision.is_some() && election.leader.is_some();
+    let awaits_electors = machine.adds_electors && machine.others.len() > 1 && election.electors.len() < 3;
+
+    has_leader && knows_all && !awaits_electors
+}
+
+fn joined_text(machine: &MachineResponse) -> String {
+    let MachineResponse {
         id,
         others,
         election,
         adds_electors,
         ..
-    }: &MachineResponse,
-) -> String {
+    } = machine;
+
     let leader = election
         .leader
         .as_ref()
@@ -305,6 +336,7 @@ fn joined_text(
         _ if *adds_electors => "Not yet three electors: check that all peers reach each other.".to_owned(),
         _ => format!("Only {electors} can vote; for three electors, use `evenkeel electors add`."),
     };
+
     format!(
         "Joined as {id}. {} peers; the leader is {leader}. {outlook}\n",
         others.len() + 1

@@ -3,11 +3,12 @@
 use std::fs;
 
 use clap::Args;
+use evenkeel_core::model::PeerId;
 use serde_json::json;
 
 use super::MachineResponse;
 use super::machine::MachineArgs;
-use super::settings_file::file_error;
+use super::settings_file::{SettingsFile, file_error};
 use crate::api::addresses::command::move_and_wait;
 use crate::api::client::{ApiConnection, CliError, confirm, format_warnings, report_progress};
 use crate::api::election::{AddElector, RemoveElector};
@@ -31,7 +32,8 @@ pub(crate) struct LeaveArgs {
 
 /// Runs `evenkeel leave`.
 pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), CliError> {
-    let (machine, request) = (args.machine.read_state().await?, &args.machine.request);
+    let machine = args.machine.read_state().await?;
+    let request = &args.machine.request;
     let id = &machine.id;
     if !machine.has_cluster {
         return request.print(
@@ -39,10 +41,11 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), CliError> {
             &format!("{id} is in no cluster\n"),
         );
     }
+
     let mut file = args.machine.read_settings(&machine)?;
     // It may have the last copy.
     let keeps_data = machine.others.is_empty();
-    let data = if keeps_data {
+    let consequence = if keeps_data {
         "keeps its catalog and users"
     } else {
         "deletes its catalog and users"
@@ -50,9 +53,10 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), CliError> {
     if !args.yes {
         confirm(
             request,
-            &format!("Take {id} out of its cluster? It then runs alone, and {data}."),
+            &format!("Take {id} out of its cluster? It then runs alone, and {consequence}."),
         )?;
     }
+
     let warnings = match hand_over(&request.api, &machine).await {
         Ok(warnings) => warnings,
         Err(error) if args.force => vec![format!("{error}; check `evenkeel electors` in the cluster")],
@@ -63,28 +67,39 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), CliError> {
             ));
         }
     };
-    args.machine
-        .prepare_next_start(if keeps_data { NextStart::Keep } else { NextStart::Delete })
-        .await?;
-    // Alone, it would take the addresses of the cluster.
-    file.comment_out("address");
-    let keys = ["cookie_key_file", "certificate_key_file"]
-        .iter()
-        .filter_map(|key| file.named_file(key));
-    let keys: Vec<_> = keys.chain([file.key_path()]).filter(|path| path.exists()).collect();
-    file.comment_out("cluster");
-    // Without a `[cluster]`, the default is another one.
-    file.set("catalog", "follow_file", machine.follow_file);
-    file.save()?;
-    for path in keys {
-        fs::remove_file(&path).map_err(|error| file_error("delete", &path, &error))?;
-    }
+
+    let next_start = if keeps_data { NextStart::Keep } else { NextStart::Delete };
+    args.machine.prepare_next_start(next_start).await?;
+    remove_cluster_settings(&mut file, &machine)?;
     args.machine.restart(&machine).await?;
-    let text = format!("{id} has left its cluster, and {data}. Other peers need it in `seeds` no more.\n");
+
+    let text = format!("{id} has left its cluster, and {consequence}. Other peers need it in `seeds` no more.\n");
     request.print(
         &json!({ "id": id, "changed": true, "warnings": warnings }),
         &(text + &format_warnings(&warnings)),
     )
+}
+
+/// Saves the settings without the cluster, and then deletes its key files.
+fn remove_cluster_settings(file: &mut SettingsFile, machine: &MachineResponse) -> Result<(), CliError> {
+    let key_files: Vec<_> = ["cookie_key_file", "certificate_key_file"]
+        .iter()
+        .filter_map(|key| file.named_file(key))
+        .chain([file.key_path()])
+        .filter(|path| path.exists())
+        .collect();
+
+    // Alone, the peer would take the addresses of the cluster.
+    file.comment_out("address");
+    file.comment_out("cluster");
+    // Without a `[cluster]`, the default is another one.
+    file.set("catalog", "follow_file", machine.follow_file);
+    file.save()?;
+
+    for path in key_files {
+        fs::remove_file(&path).map_err(|error| file_error("delete", &path, &error))?;
+    }
+    Ok(())
 }
 
 /// Gives the other peers what only this one has. Returns warnings about the electors that are left.
@@ -92,9 +107,10 @@ async fn hand_over(api: &ApiConnection, machine: &MachineResponse) -> Result<Vec
     let electors = &machine.election.electors;
     if machine.others.is_empty() {
         let is_last = machine.dead.is_empty() && electors.iter().all(|elector| elector.id == machine.id);
-        return is_last
-            .then(Vec::new)
-            .ok_or_else(|| CliError::new("No other peer of the cluster is running", ""));
+        if is_last {
+            return Ok(Vec::new());
+        }
+        return Err(CliError::new("No other peer of the cluster is running", ""));
     }
     if machine.has_only_secrets {
         return Err(CliError::new(
@@ -102,23 +118,23 @@ async fn hand_over(api: &ApiConnection, machine: &MachineResponse) -> Result<Vec
             "",
         ));
     }
+
     for address in &machine.held_addresses {
         move_and_wait(api, *address, None).await?;
     }
-    if electors.iter().all(|elector| elector.id != machine.id) {
+
+    let is_elector = |id: &PeerId| electors.iter().any(|elector| elector.id == *id);
+    if !is_elector(&machine.id) {
         return Ok(Vec::new());
     }
-    if let Some(successor) = machine
-        .others
-        .iter()
-        .find(|id| electors.iter().all(|elector| elector.id != **id))
-    {
+    if let Some(successor) = machine.others.iter().find(|id| !is_elector(id)) {
         report_progress(format_args!("Giving the vote to {successor}"));
         api.call(&AddElector {
             id: successor.to_string(),
         })
         .await?;
     }
+
     let changed = api
         .call(&RemoveElector {
             peer: machine.id.to_string(),

@@ -47,18 +47,17 @@ impl MachineArgs {
                 "Start it with `evenkeel run --config FILE`.",
             ));
         };
-        match self
-            .config
-            .canonicalize()
-            .ok()
-            .filter(|named| used.canonicalize().is_ok_and(|used| used == *named))
-        {
-            Some(_) => SettingsFile::read(&std::path::absolute(&self.config)?),
-            None => Err(CliError::new(
+
+        let named = self.config.canonicalize();
+        let is_same_file = named.is_ok_and(|named| used.canonicalize().is_ok_and(|used| used == named));
+        if !is_same_file {
+            return Err(CliError::new(
                 format_args!("The peer does not use {}", self.config.display()),
                 format_args!("If its settings are in {0}, add --config {0}.", used.display()),
-            )),
+            ));
         }
+
+        SettingsFile::read(&std::path::absolute(&self.config)?)
     }
 
     /// Returns the account that runs the peer. Its user is the owner of the command socket.
@@ -113,17 +112,20 @@ impl AddressArgs {
         };
         let written = file.text("cluster", "listen").and_then(|text| text.parse().ok());
         let listen = self.listen.or(written).unwrap_or(SocketAddr::new(any, CLUSTER_PORT));
-        // Otherwise the peer would fail only after it has given up its data.
-        if !has_cluster || written.is_some_and(|written: SocketAddr| written.port() != listen.port()) {
+
+        // Try a new port now. Otherwise the peer would fail only after it has given up its data.
+        let changes_port = written.is_some_and(|written: SocketAddr| written.port() != listen.port());
+        if !has_cluster || changes_port {
             UdpSocket::bind(listen).map_err(|error| {
                 let hint = "Nothing was changed. Stop the other program, or choose another address with --listen.";
                 CliError::new(format_args!("Cannot listen for peers on {listen} (UDP): {error}"), hint)
             })?;
         }
+
         file.set("cluster", "listen", listen.to_string());
-        self.advertise
-            .iter()
-            .for_each(|ip| file.set("cluster", "advertise", ip.to_string()));
+        if let Some(ip) = self.advertise {
+            file.set("cluster", "advertise", ip.to_string());
+        }
         Ok(())
     }
 }

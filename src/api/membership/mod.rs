@@ -87,7 +87,8 @@ impl Operation for GetMachine {
     type Response = MachineResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (handles, state) = (&call.handles, call.handles.state());
+        let handles = &call.handles;
+        let state = handles.state();
         let settings_file = call
             .api
             .settings
@@ -97,13 +98,19 @@ impl Operation for GetMachine {
                 ValueOrigin::File { path, .. } => std::path::absolute(&**path).ok(),
                 _ => None,
             });
+
         let status = handles.settings.load_full();
         let cluster = status.as_ref().and_then(|status| status.settings.cluster.as_ref());
-        let is_own = |seed: &Seed| handles.cluster.iter().any(|of| *seed == Seed::Address(of.advertise));
+        let own_seed = handles.cluster.as_ref().map(|cluster| Seed::Address(cluster.advertise));
+        let is_own = |seed: &Seed| own_seed.as_ref() == Some(seed);
+        let founds_alone =
+            cluster.is_none_or(|cluster| cluster.founders == Founders::Seeds && cluster.seeds.iter().all(is_own));
+
         let has_secrets = handles.secrets.table().has_saved_entries();
         // A transient peer has no copy of anything.
         let is_ordinary = |id: &&PeerId| state.peers.iter().all(|row| row.id != **id || !row.is_transient);
         let keepers = handles.secrets.keepers().unwrap_or_default();
+
         Ok(MachineResponse {
             id: handles.id.clone(),
             settings_file,
@@ -114,7 +121,7 @@ impl Operation for GetMachine {
                 .map_or(0, |status| whole_ms(status.settings.proxy.drain)),
             listeners: describe_listeners(&handles.listeners.now()),
             has_cluster: handles.cluster.is_some(),
-            founds_alone: cluster.is_none_or(|of| of.founders == Founders::Seeds && of.seeds.iter().all(is_own)),
+            founds_alone,
             has_data: !state.applied.desired().is_empty() || has_secrets || !handles.limits.bans().is_empty(),
             has_only_secrets: has_secrets && keepers.iter().filter(is_ordinary).all(|peer| *peer == handles.id),
             adds_electors: state
@@ -137,13 +144,14 @@ impl Operation for GetMachine {
 
 /// Describes listeners by what is usually the same on all machines.
 fn describe_listeners(listeners: &[BoundListener]) -> BTreeSet<String> {
-    let describe = |BoundListener {
-                        name,
-                        protocol,
-                        address,
-                        pool,
-                        ..
-                    }: &BoundListener| {
+    let describe = |listener: &BoundListener| {
+        let BoundListener {
+            name,
+            protocol,
+            address,
+            pool,
+            ..
+        } = listener;
         let pool = if pool.is_none() {
             String::new()
         } else {
@@ -219,19 +227,23 @@ impl Operation for CreateInvitation {
     type Response = InvitationResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (handles, validity) = (&call.handles, self.validity()?);
+        let handles = &call.handles;
+        let validity = self.validity()?;
+
         let settings = handles
             .settings
             .load()
             .as_ref()
             .and_then(|status| status.settings.cluster.clone());
-        let has_key = |of: &ClusterSettings| of.trust != TrustSource::Keys(KeyRing::of_loopback(&of.name));
+        let has_key =
+            |cluster: &ClusterSettings| cluster.trust != TrustSource::Keys(KeyRing::of_loopback(&cluster.name));
         let (Some(link), Some(settings)) = (quic_link(handles), settings.filter(has_key)) else {
             return Err(refused(
                 "This peer has no cluster key",
                 "Add `key_file` to [cluster] on all peers.",
             ));
         };
+
         let invitation = link.invite(validity, on_admission(handles, settings));
         let hint = "To add a machine without an invitation, see docs/manual/cluster-changes.md.";
         let invitation = invitation.map_err(|error| refused(format!("Cannot invite: {error}"), hint))?;
@@ -240,6 +252,7 @@ impl Operation for CreateInvitation {
             seconds = validity.as_secs(),
             "Opened an invitation"
         );
+
         let address = invitation.address;
         Ok(InvitationResponse {
             invitation: invitation.to_text(),
@@ -252,17 +265,18 @@ impl Operation for CreateInvitation {
 /// Returns the function that records the use of an invitation, and describes the cluster. The link keeps it, so it must
 /// not have the link.
 fn on_admission(handles: &Handles, settings: ClusterSettings) -> OnAdmission {
-    let (cell, events) = (handles.context().state.clone(), handles.context().events.clone());
-    let (own, listeners) = (handles.id.clone(), handles.listeners.clone());
+    let state_cell = handles.context().state.clone();
+    let events = handles.context().events.clone();
+    let own = handles.id.clone();
+    let listeners = handles.listeners.clone();
     let advertised = handles.cluster.as_ref().map(|cluster| cluster.advertise);
+
     Arc::new(move |member, address| {
-        let (happened, at_ms) = (
-            EventKind::InvitationUsed {
-                member: member.clone(),
-                address,
-            },
-            sys::wall_now_ms(),
-        );
+        let happened = EventKind::InvitationUsed {
+            member: member.clone(),
+            address,
+        };
+        let at_ms = sys::wall_now_ms();
         tracing::info!("{happened}");
         events.push(Event {
             id: format!("invitation-{own}-{member}-{at_ms}"),
@@ -270,13 +284,15 @@ fn on_admission(handles: &Handles, settings: ClusterSettings) -> OnAdmission {
             peer: own.clone(),
             happened,
         });
-        let state = cell.load();
+
+        let state = state_cell.load();
         let running = state
             .peers
             .iter()
             .filter(|row| row.state != PeerState::Dead && !row.is_transient);
         let is_elector = |id: &PeerId| state.election.electors.as_ref().is_some_and(|all| all.contains(id));
         let electors = running.clone().filter(|row| is_elector(&row.id) && row.id != *member);
+
         json!(ClusterDetails {
             inviter: own.clone(),
             seen_at: address,

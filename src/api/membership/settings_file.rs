@@ -33,14 +33,17 @@ impl SettingsFile {
     pub(super) fn read(path: &Path) -> Result<Self, CliError> {
         let bytes = fs::read(path).map_err(|error| file_error("read", path, &error))?;
         let text = decode_text(&bytes).unwrap_or_default();
+
         // The error of the parser could quote a secret.
-        let document = text.parse().ok().filter(|_| !text.is_empty()).ok_or_else(|| {
+        let document = if text.is_empty() { None } else { text.parse().ok() };
+        let document = document.ok_or_else(|| {
             let hint = format!(
                 "Nothing was changed. `evenkeel check {}` shows the errors.",
                 path.display()
             );
             CliError::new(format_args!("{} is not valid", path.display()), hint)
         })?;
+
         Ok(Self {
             path: path.to_owned(),
             document,
@@ -61,20 +64,26 @@ impl SettingsFile {
             table.decor_mut().set_prefix(format!("{}\n", self.take_last_comments()));
             self.document.insert(section, Item::Table(table));
         }
-        let (Some(table), mut value) = (self.section(section), value.into()) else {
+        let Some(table) = self.section(section) else {
             return;
         };
+
+        let mut value: Value = value.into();
         match table.get_mut(key).and_then(Item::as_value_mut) {
             Some(old) => {
                 value.decor_mut().clone_from(old.decor());
                 *old = value;
             }
-            None => drop(table.insert(key, Item::Value(value))),
+            None => {
+                table.insert(key, Item::Value(value));
+            }
         }
     }
 
     pub(super) fn remove(&mut self, section: &str, key: &str) {
-        self.section(section).and_then(|table| table.remove(key));
+        if let Some(table) = self.section(section) {
+            table.remove(key);
+        }
     }
 
     /// Turns a section, or a list of them, into comments at the end of the file.
@@ -82,16 +91,16 @@ impl SettingsFile {
         let Some(removed) = self.document.remove(section) else {
             return;
         };
+
         let text = DocumentMut::from(Table::from_iter([(section, removed)])).to_string();
-        let comment = |line: &str| {
-            if line.is_empty() || line.starts_with('#') {
-                ""
-            } else {
-                "# "
+        let mut comments = self.take_last_comments();
+        for line in text.lines() {
+            if !line.is_empty() && !line.starts_with('#') {
+                comments.push_str("# ");
             }
-        };
-        let lines = text.lines().flat_map(|line| [comment(line), line, "\n"]);
-        let comments = lines.fold(self.take_last_comments(), |all, part| all + part);
+            comments.push_str(line);
+            comments.push('\n');
+        }
         self.document.set_trailing(comments);
     }
 
@@ -113,18 +122,15 @@ impl SettingsFile {
         } else {
             text
         };
+
         let write = || {
             let path = self.path.canonicalize()?;
             let old = path.metadata()?;
-            replace_file(
-                &path,
-                text.as_bytes(),
-                old.mode(),
-                Owner {
-                    user: old.uid(),
-                    group: old.gid(),
-                },
-            )
+            let owner = Owner {
+                user: old.uid(),
+                group: old.gid(),
+            };
+            replace_file(&path, text.as_bytes(), old.mode(), owner)
         };
         write().map_err(|error| file_error("write", &self.path, &error))
     }
@@ -168,11 +174,13 @@ fn replace_file(path: &Path, content: &[u8], mode: u32, owner: Owner) -> io::Res
     let new = path.with_extension("being-written");
     // A command that was killed may have left it.
     let _ = fs::remove_file(&new);
+
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
     file.write_all(content)?;
     fchown(&file, Some(owner.user), Some(owner.group))?;
     file.set_permissions(Permissions::from_mode(mode))?;
     file.sync_all()?;
+
     fs::rename(&new, path)?;
     File::open(path.parent().unwrap_or(path))?.sync_all()
 }
@@ -220,8 +228,26 @@ mod tests {
 
     #[test]
     fn sections_that_are_switched_off_stay_as_comments() {
-        let before = "[peer]\nid = \"a\"\n\n# mine\n[[address]]\nip = \"10.0.0.9\"\n\n[log]\nlevel = \"warn\"\n";
-        let after = "[peer]\nid = \"a\"\n\n[log]\nlevel = \"warn\"\n\n# mine\n# [[address]]\n# ip = \"10.0.0.9\"\n";
+        let before = r#"[peer]
+id = "a"
+
+# mine
+[[address]]
+ip = "10.0.0.9"
+
+[log]
+level = "warn"
+"#;
+        let after = r#"[peer]
+id = "a"
+
+[log]
+level = "warn"
+
+# mine
+# [[address]]
+# ip = "10.0.0.9"
+"#;
         assert_eq!(changed(before, |file| file.comment_out("address")), after);
     }
 }
