@@ -54,6 +54,7 @@ impl Collector for MetricsCollector {
         let Self(state) = self;
         let mut page = MetricsWriter::new(encoder);
         health::metrics::write_metrics(state, &mut page)?;
+
         let subjects = [
             certificates::write_metrics,
             addresses::write_metrics,
@@ -67,8 +68,9 @@ impl Collector for MetricsCollector {
             listeners::write_metrics,
             dns::write_metrics,
         ];
-        subjects
-            .into_iter()
-            .try_for_each(|write| write(state.problems.handles(), &mut page))
+        for write in subjects {
+            write(state.problems.handles(), &mut page)?;
+        }
+        Ok(())
     }
 }

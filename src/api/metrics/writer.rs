@@ -81,6 +81,7 @@ impl<'a> MetricsWriter<'a> {
             metrics::Unit::Seconds => Unit::Seconds,
         });
         let mut family = self.0.encode_descriptor(stem, metric.help, unit.as_ref(), kind)?;
+
         for (values, value) in samples {
             let value = value.into_f64();
             let labels: Vec<_> = metric
@@ -108,6 +109,7 @@ impl<'a> MetricsWriter<'a> {
         let mut family = self
             .0
             .encode_descriptor(stem, metric.help, Some(&Unit::Seconds), MetricType::Histogram)?;
+
         for (pool, times) in of_pools {
             let bounds = BOUNDS_MS
                 .iter()
@@ -116,10 +118,11 @@ impl<'a> MetricsWriter<'a> {
             let counts = times.counts();
             let buckets: Vec<(f64, u64)> = bounds.zip(counts).collect();
             let labels = [(metric.labels[0], pool)];
-            let (sum, all) = (times.sum().as_secs_f64(), counts.iter().sum());
+            let sum = times.sum().as_secs_f64();
+            let count = counts.iter().sum();
             family
                 .encode_family(&labels)?
-                .encode_histogram::<NoLabelSet>(sum, all, &buckets, None)?;
+                .encode_histogram::<NoLabelSet>(sum, count, &buckets, None)?;
         }
         Ok(())
     }
