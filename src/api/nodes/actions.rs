@@ -87,7 +87,10 @@ const WEIGHT: Action = Action {
 
 /// Returns the buttons for a node.
 pub(super) fn node_action_buttons(page: &PageContext, pool: &PoolView, node: &NodeView) -> Markup {
-    let (id, admin, can_change) = (&node.node.id, node.node.admin, page.can_change());
+    let id = &node.node.id;
+    let admin = node.node.admin;
+    let can_change = page.can_change();
+
     let candidates = [
         (DRAIN, can_change && admin == AdminState::Enabled),
         (UNDRAIN, can_change && matches!(admin, AdminState::Draining { .. })),
@@ -114,11 +117,10 @@ async fn check(input: &ActionInput) -> Result<ActionOutcome, PageError> {
     Ok(describe_checks(&input.call(checks).await?))
 }
 
-fn describe_checks(
-    CheckNodesResponse {
+fn describe_checks(response: &CheckNodesResponse) -> ActionOutcome {
+    let CheckNodesResponse {
         items, missing_peers, ..
-    }: &CheckNodesResponse,
-) -> ActionOutcome {
+    } = response;
     let describe = |NodeCheckResponse { peer, row }: &NodeCheckResponse| {
         let found = row
             .found
@@ -129,6 +131,7 @@ fn describe_checks(
             row.result
         )
     };
+
     let message = match (items.is_empty(), missing_peers.is_empty()) {
         (true, true) => "no peer checks the node.",
         (true, false) => "no peer that checks the node responded.",
@@ -165,7 +168,8 @@ fn describe_speed_tests(SpeedTestsResponse { results, not_done }: &SpeedTestsRes
     });
     let failed = not_done
         .iter()
-        .map(|of| format!("Measured by peer {}: failed, {}", of.test.peer, of.failure));
+        .map(|skipped| format!("Measured by peer {}: failed, {}", skipped.test.peer, skipped.failure));
+
     let message = if results.is_empty() {
         "no peer can test the node."
     } else {
@@ -180,19 +184,20 @@ fn describe_speed_tests(SpeedTestsResponse { results, not_done }: &SpeedTestsRes
 /// Records a test as an event, so that every peer shows it. The history of the catalog has the other actions.
 fn record_test(input: &ActionInput, test: &str) {
     // The page shows an error for an invalid id.
-    let (handles, Ok(node)) = (&input.dashboard.handles, input.subject().parse()) else {
+    let Ok(node) = input.subject().parse() else {
         return;
     };
+
     let happened = EventKind::NodeTested {
         node,
         test: test.to_owned(),
         by: input.visitor.name(),
     };
-    let (id, peer) = (format!("test-{}", input.id), handles.id.clone());
+    let handles = &input.dashboard.handles;
     handles.context().events.push(Event {
-        id,
+        id: format!("test-{}", input.id),
         at_ms: sys::wall_now_ms(),
-        peer,
+        peer: handles.id.clone(),
         happened,
     });
 }
@@ -204,6 +209,7 @@ async fn change_weight(input: &ActionInput) -> Result<ActionOutcome, PageError> 
         let message = "The node has no settings in the catalog, because it was started by scaling";
         return Err(PageError::bad_request(message, "Nothing was changed."));
     };
+
     let etag = Etag::of(&body);
     body.insert("weight".to_owned(), weight.into());
     let change = PutNode {

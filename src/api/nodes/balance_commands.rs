@@ -7,26 +7,23 @@ use crate::api::operation::join_values;
 
 /// Runs `evenkeel rebalance`.
 pub(crate) async fn rebalance(args: &OperationArgs<Rebalance>) -> Result<(), CliError> {
-    let text = |_: &_,
-                RebalanceResponse {
-                    rebalanced_connections: closed,
-                    missing_peers,
-                    skipped_pools,
-                    ..
-                }| {
-        let missing = match join_values(missing_peers) {
-            missing if missing.is_empty() => missing,
-            missing => format!("; no response from {missing}"),
-        };
-        let skipped = skipped_pools.iter().map(|SkippedPool { pool, reason }| {
-            format!("Skipped pool {pool}: with {reason}, its clients would return to the same nodes\n")
-        });
-        format!(
-            "Connections closed for rebalancing: {closed}{missing}\n{}",
-            skipped.collect::<String>()
-        )
-    };
-    args.show(text).await
+    args.show(|_, response| rebalance_text(&response)).await
+}
+
+fn rebalance_text(response: &RebalanceResponse) -> String {
+    let mut text = format!(
+        "Connections closed for rebalancing: {}",
+        response.rebalanced_connections
+    );
+    if !response.missing_peers.is_empty() {
+        text += &format!("; no response from {}", join_values(&response.missing_peers));
+    }
+    text.push('\n');
+
+    for SkippedPool { pool, reason } in &response.skipped_pools {
+        text += &format!("Skipped pool {pool}: with {reason}, its clients would return to the same nodes\n");
+    }
+    text
 }
 
 const COLUMNS: [Column<EndpointResponse>; 7] = [

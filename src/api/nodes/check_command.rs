@@ -39,11 +39,10 @@ pub(crate) async fn check_node(args: &CheckNodeArgs, color: bool) -> Result<(), 
 }
 
 /// Returns true if a critical check found the node down, or if no peer responded that could have checked it.
-fn has_failed(
-    CheckNodesResponse {
+fn has_failed(response: &CheckNodesResponse) -> bool {
+    let CheckNodesResponse {
         items, missing_peers, ..
-    }: &CheckNodesResponse,
-) -> bool {
+    } = response;
     let is_down = |check: &NodeCheckResponse| check.row.critical && check.row.found == Some(Health::Down);
     items.iter().any(is_down) || (items.is_empty() && !missing_peers.is_empty())
 }

@@ -60,6 +60,7 @@ impl Operation for CheckNodes {
             .iter()
             .filter(|(_, nodes)| !nodes.is_empty())
             .map(|(region, _)| *region);
+
         let filter = NodeFilter {
             node: self
                 .node
@@ -77,15 +78,21 @@ impl Operation for CheckNodes {
             Some(EVERY) => CheckOrigin::Observers,
             Some(id) => CheckOrigin::Peer(find_peer(&call.handles, id)?),
         };
-        let (found, missing_peers) = call.handles.check_now(filter, from).await;
-        let left_out = found.iter().map(|(_, report)| report.left_out).sum();
-        let rows = |(peer, report): (PeerId, evenkeel_control::health::ManualCheckReport)| {
-            report.items.into_iter().map(move |row| NodeCheckResponse {
-                peer: peer.clone(),
-                row,
-            })
-        };
-        let items = found.into_iter().flat_map(rows).collect();
+
+        let (reports, missing_peers) = call.handles.check_now(filter, from).await;
+
+        let mut items = Vec::new();
+        let mut left_out = 0;
+        for (peer, report) in reports {
+            left_out += report.left_out;
+            for row in report.items {
+                items.push(NodeCheckResponse {
+                    peer: peer.clone(),
+                    row,
+                });
+            }
+        }
+
         Ok(CheckNodesResponse {
             items,
             left_out,

@@ -4,7 +4,7 @@ use evenkeel_core::model::{AdminState, PoolName, Verdict};
 
 use super::{ListNodes, NodeAddressResponse, NodeResponse, NodeStateResponse};
 use crate::api::client::{CliError, Column, PoolArgs, format_list, format_ms, format_number, or_dash};
-use crate::api::instances::{InstanceResponse, ListInstances, SourceResponse};
+use crate::api::instances::{ListInstances, SourceResponse};
 use crate::api::operation::{NameText, Open};
 use crate::api::pools::command::selected_pool;
 
@@ -32,16 +32,18 @@ async fn refusal_hints(args: &PoolArgs) -> String {
     let mut instances = args.request.api.list_if_supported(&ListInstances {}).await;
     let pool = selected_pool(args).await;
     instances.retain(|instance| pool.is_none() || instance.pool.as_ref().map(PoolName::as_str) == pool.as_deref());
-    let describe = |InstanceResponse {
-                        id, source, refusal, ..
-                    }| {
-        Some(format!(
-            "  {id} at {} gets no requests from this peer: {}\n",
-            or_dash(source.peer),
-            refusal?
-        ))
-    };
-    instances.into_iter().filter_map(describe).collect()
+
+    let mut hints = String::new();
+    for instance in instances {
+        if let Some(refusal) = instance.refusal {
+            let peer = or_dash(instance.source.peer);
+            hints += &format!(
+                "  {} at {peer} gets no requests from this peer: {refusal}\n",
+                instance.id
+            );
+        }
+    }
+    hints
 }
 
 const COLUMNS: [Column<NodeResponse>; 14] = [
@@ -83,6 +85,7 @@ fn nodes_table(nodes: &[NodeResponse], color: bool) -> String {
         .find(|node| node.state.verdict == Verdict::Down)
         .map(down_hint);
     let hints: String = former.chain(down).collect();
+
     let nodes = with_address_rows(nodes);
     let is_needed = |title: &str| match title {
         ROLE => nodes.iter().any(|node| node.role.is_some()),
@@ -110,27 +113,36 @@ fn down_hint(node: &NodeResponse) -> String {
 
 /// Adds a row below each node for every address of its host name, if there are several.
 fn with_address_rows(nodes: &[NodeResponse]) -> Vec<NodeResponse> {
-    let with_addresses = |node: &NodeResponse| {
-        let row = |of: NodeAddressResponse| NodeResponse {
-            address: Open::from_name(of.address.to_string()),
-            state: NodeStateResponse {
-                verdict: of.verdict,
-                local: of.local,
-                ..node.state.clone()
-            },
-            effective_weight: of.effective_weight,
-            latency_ms: of.latency_ms,
-            in_flight: of.in_flight,
-            totals: of.totals,
-            // Only the whole node has these.
-            health_score: f64::NAN,
-            role: None,
-            source: SourceResponse::default(),
-            ..node.clone()
-        };
-        [vec![node.clone()], node.per_address.iter().cloned().map(row).collect()].concat()
-    };
-    nodes.iter().flat_map(with_addresses).collect()
+    let mut rows = Vec::new();
+    for node in nodes {
+        rows.push(node.clone());
+        rows.extend(
+            node.per_address
+                .iter()
+                .map(|address| address_row(node, address.clone())),
+        );
+    }
+    rows
+}
+
+fn address_row(node: &NodeResponse, at_address: NodeAddressResponse) -> NodeResponse {
+    NodeResponse {
+        address: Open::from_name(at_address.address.to_string()),
+        state: NodeStateResponse {
+            verdict: at_address.verdict,
+            local: at_address.local,
+            ..node.state.clone()
+        },
+        effective_weight: at_address.effective_weight,
+        latency_ms: at_address.latency_ms,
+        in_flight: at_address.in_flight,
+        totals: at_address.totals,
+        // Only the whole node has these.
+        health_score: f64::NAN,
+        role: None,
+        source: SourceResponse::default(),
+        ..node.clone()
+    }
 }
 
 /// Formats the role of a database server: `primary, timeline 3`, `former primary, timeline 2` or `replica, timeline 3,

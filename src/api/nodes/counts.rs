@@ -25,14 +25,17 @@ impl VerdictCounts {
         let mut tally = Self::default();
         for node in nodes {
             tally.total += 1;
-            *match node.state.verdict {
-                Verdict::Up => &mut tally.up,
-                Verdict::Degraded => &mut tally.degraded,
-                Verdict::Down => &mut tally.down,
-                Verdict::Unknown => &mut tally.unknown,
-            } += 1;
-            let answers = matches!(node.state.verdict, Verdict::Up | Verdict::Degraded);
-            tally.usable += usize::from(answers && node.node.admin == AdminState::Enabled);
+            match node.state.verdict {
+                Verdict::Up => tally.up += 1,
+                Verdict::Degraded => tally.degraded += 1,
+                Verdict::Down => tally.down += 1,
+                Verdict::Unknown => tally.unknown += 1,
+            }
+
+            let responds = matches!(node.state.verdict, Verdict::Up | Verdict::Degraded);
+            if responds && node.node.admin == AdminState::Enabled {
+                tally.usable += 1;
+            }
         }
         tally
     }

@@ -122,44 +122,19 @@ pub(crate) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
         }
     };
 
-    let pool = &args.pool;
-    let Deployment {
-        deployed,
-        skipped,
-        drained,
-        ..
-    } = &deployment;
+    let drained = &deployment.drained;
     for node in drained {
+        // A drain without a timeout tells the next deployment that this one has failed.
+        let drain = DrainNode {
+            node: node.to_string(),
+            timeout: None,
+            deployment: true,
+        };
         // If this fails too, the next deployment refuses to start, and says how to go on.
-        let _ = args
-            .request
-            .api
-            .call(&DrainNode {
-                node: node.to_string(),
-                timeout: None,
-                deployment: true,
-            })
-            .await;
+        let _ = args.request.api.call(&drain).await;
     }
-    let skipped = if skipped.is_empty() {
-        String::new()
-    } else {
-        format!("; skipped {}", join_values(skipped))
-    };
-    let text = format!(
-        "Deployed {} of pool {pool}{skipped}\n",
-        format_count(deployed.len() as u64, "node", "nodes")
-    );
-    let mut json = json!(deployment);
-    json["error"] = json!(result.as_ref().err().map(ToString::to_string));
-    args.request.print(
-        &json,
-        if result.is_ok() || !deployed.is_empty() {
-            &text
-        } else {
-            ""
-        },
-    )?;
+
+    args.print_result(&deployment, result.as_ref().err())?;
     result.map_err(|error| match drained.first() {
         None => error,
         Some(node) => CliError::new(
@@ -174,27 +149,34 @@ pub(crate) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
 }
 
 impl DeployArgs {
+    fn print_result(&self, deployment: &Deployment, error: Option<&CliError>) -> Result<(), CliError> {
+        let mut json = json!(deployment);
+        json["error"] = json!(error.map(ToString::to_string));
+        if error.is_some() && deployment.deployed.is_empty() {
+            return self.request.print(&json, "");
+        }
+
+        let deployed = format_count(deployment.deployed.len() as u64, "node", "nodes");
+        let skipped = if deployment.skipped.is_empty() {
+            String::new()
+        } else {
+            format!("; skipped {}", join_values(&deployment.skipped))
+        };
+        let text = format!("Deployed {deployed} of pool {}{skipped}\n", self.pool);
+        self.request.print(&json, &text)
+    }
+
     async fn deploy_all(&mut self, deployment: &mut Deployment) -> Result<(), CliError> {
-        let pool = self
-            .request
-            .api
-            .call(&GetPool {
-                pool: self.pool.clone(),
-            })
-            .await?
-            .read()?
-            .shown;
+        let get_pool = GetPool {
+            pool: self.pool.clone(),
+        };
+        let pool = self.request.api.call(&get_pool).await?.read()?.shown;
         self.pool = pool.name.to_string();
 
-        let mut nodes = self
-            .request
-            .api
-            .call(&ListNodes {
-                pool: Some(self.pool.clone().into()),
-            })
-            .await?
-            .read()?
-            .items;
+        let list_nodes = ListNodes {
+            pool: Some(self.pool.clone().into()),
+        };
+        let mut nodes = self.request.api.call(&list_nodes).await?.read()?.items;
         self.nodes = self
             .nodes
             .iter()
@@ -223,6 +205,7 @@ impl DeployArgs {
                 deployment.skipped.push(id.clone());
                 continue;
             };
+
             report("running the command");
             self.run_command(&node, deployment).await?;
             report("waiting for health checks");
@@ -231,13 +214,14 @@ impl DeployArgs {
             report("back in service");
             deployment.deployed.push(id.clone());
         }
-        let none = || {
-            CliError::new(
+
+        if deployment.deployed.is_empty() {
+            return Err(CliError::new(
                 format_args!("Pool {} has no node to deploy", self.pool),
                 "Name a drained one with --node.",
-            )
-        };
-        deployment.deployed.first().map(drop).ok_or_else(none)
+            ));
+        }
+        Ok(())
     }
 
     /// Returns the id of the node that a value of `--node` names, among the nodes of the pool.
@@ -296,42 +280,76 @@ impl DeployArgs {
         let Some(node) = node.filter(|node| is_enabled(node) || has_failed || self.is_named(node)) else {
             return Ok(None);
         };
+
         // After a failure, these are still drained too.
         let is_same_server = |other: &&NodeResponse| {
             other.pool != node.pool && is_same_program(node, other) && (is_enabled(other) || !is_enabled(node))
         };
         let taken = Vec::from_iter([node].into_iter().chain(nodes.iter().filter(is_same_server)));
         self.keep_last_nodes(&taken, &nodes)?;
-        let (timeout, mut are_applied) = (Some(format!("{}ms", self.drain_timeout.as_millis())), true);
-        for NodeResponse { id: taken, pool, .. } in &taken {
-            report(&if taken == id {
-                "draining".to_owned()
+
+        let are_applied = self.start_drains(node, &taken, deployment, report).await?;
+
+        // Somebody else may have drained the other nodes at the same moment.
+        if let Err(error) = self.keep_last_nodes(&taken, &self.list_nodes().await?) {
+            self.undrain(deployment).await?;
+            return Err(error);
+        }
+
+        self.wait_for_drains(deployment, are_applied, report).await?;
+        Ok(Some(node.clone()))
+    }
+
+    /// Starts the drains of all nodes in `taken`, of which `node` is the one in this pool. Returns true if the
+    /// contacted peer has applied them all.
+    async fn start_drains(
+        &self,
+        node: &NodeResponse,
+        taken: &[&NodeResponse],
+        deployment: &mut Deployment,
+        report: &impl Fn(&str),
+    ) -> Result<bool, CliError> {
+        let mut are_applied = true;
+        for NodeResponse { id, pool, .. } in taken {
+            let is_in_this_pool = *id == node.id;
+            if is_in_this_pool {
+                report("draining");
             } else {
-                format!("draining it in pool {pool} too")
-            });
+                report(&format!("draining it in pool {pool} too"));
+            }
+
             let drain = DrainNode {
-                node: taken.to_string(),
-                timeout: timeout.clone(),
+                node: id.to_string(),
+                timeout: Some(format!("{}ms", self.drain_timeout.as_millis())),
                 deployment: true,
             };
-            deployment.drained.push(taken.clone());
-            let written = self
-                .request
-                .api
-                .call(&drain)
-                .await
-                .inspect_err(|_| drop(deployment.drained.pop()))?
-                .read()?;
+            // Note the node first, because a signal may interrupt the request.
+            deployment.drained.push(id.clone());
+            let written = match self.request.api.call(&drain).await {
+                Ok(reply) => reply.read()?,
+                Err(error) => {
+                    deployment.drained.pop();
+                    return Err(error);
+                }
+            };
             are_applied &= written.applied;
-            // Somebody else may have drained this node, or the other ones, at the same moment.
-            if taken == id && !written.changed && !self.is_named(node) {
+
+            // Somebody else may have drained this node at the same moment.
+            if is_in_this_pool && !written.changed && !self.is_named(node) {
                 deployment.drained.clear();
                 return Err(self.other_deployment_error(id));
             }
         }
-        if let Err(error) = self.keep_last_nodes(&taken, &self.list_nodes().await?) {
-            return self.undrain(deployment).await.and(Err(error));
-        }
+        Ok(are_applied)
+    }
+
+    /// Waits for the end of all drains. Returns an error if a peer that may be running has not confirmed one.
+    async fn wait_for_drains(
+        &self,
+        deployment: &Deployment,
+        are_applied: bool,
+        report: &impl Fn(&str),
+    ) -> Result<(), CliError> {
         for id in &deployment.drained {
             let (progress, _) = wait_until_drained(&self.request, id.as_str(), are_applied).await?;
             if progress.cut > 0 {
@@ -340,6 +358,7 @@ impl DeployArgs {
                     format_count(progress.cut, "connection", "connections")
                 ));
             }
+
             let silent = join_values(
                 progress
                     .missing_peers
@@ -353,7 +372,7 @@ impl DeployArgs {
                 ));
             }
         }
-        Ok(Some(node.clone()))
+        Ok(())
     }
 
     /// Returns the nodes of the pool at which earlier deployments have failed, or an error if another one is running.
@@ -361,27 +380,23 @@ impl DeployArgs {
         let mut failed = Vec::new();
         let drained = nodes
             .iter()
-            .filter(|of| of.pool.as_str() == self.pool && !is_enabled(of));
+            .filter(|node| node.pool.as_str() == self.pool && !is_enabled(node));
+
         // The peer may still show the last drain of this deployment.
-        for node in drained.filter(|of| !self.is_named(of) && !own.deployed.contains(&of.id)) {
-            let drain = self
-                .request
-                .api
-                .call(&GetNode {
-                    node: node.id.to_string(),
-                })
-                .await?
-                .read()?
-                .shown
-                .drain;
-            match drain
-                .filter(|drain| drain.by.starts_with(DEPLOYMENT_AUTHOR))
-                .map(|drain| drain.timeout_ms)
-            {
-                Some(Some(_)) => return Err(self.other_deployment_error(&node.id)),
-                Some(None) => failed.push(node.id.clone()),
-                None => {}
+        for node in drained.filter(|node| !self.is_named(node) && !own.deployed.contains(&node.id)) {
+            let get_node = GetNode {
+                node: node.id.to_string(),
+            };
+            let drain = self.request.api.call(&get_node).await?.read()?.shown.drain;
+            let Some(drain) = drain.filter(|drain| drain.by.starts_with(DEPLOYMENT_AUTHOR)) else {
+                continue;
+            };
+
+            // The drain has a timeout only while its deployment runs.
+            if drain.timeout_ms.is_some() {
+                return Err(self.other_deployment_error(&node.id));
             }
+            failed.push(node.id.clone());
         }
         Ok(failed)
     }
@@ -395,17 +410,21 @@ impl DeployArgs {
 
     /// Returns an error if a pool has no usable node without those that are `taken`.
     fn keep_last_nodes(&self, taken: &[&NodeResponse], all: &[NodeResponse]) -> Result<(), CliError> {
-        let is_left = |other: &NodeResponse| is_usable(other) && taken.iter().all(|node| node.id != other.id);
-        let is_last =
-            |node: &&&NodeResponse| is_usable(node) && !all.iter().any(|of| of.pool == node.pool && is_left(of));
-        let Some(NodeResponse { id, pool, .. }) = taken.iter().find(is_last).filter(|_| !self.force) else {
+        if self.force {
             return Ok(());
-        };
-        let hint = "Repair or undrain another node, or add --force: then requests fail until this one is back.";
-        Err(CliError::new(
-            format_args!("Node {id} is the last usable node of pool {pool}"),
-            hint,
-        ))
+        }
+
+        let is_left = |other: &NodeResponse| is_usable(other) && taken.iter().all(|node| node.id != other.id);
+        for node in taken {
+            let has_other_node = all.iter().any(|other| other.pool == node.pool && is_left(other));
+            if is_usable(node) && !has_other_node {
+                return Err(CliError::new(
+                    format_args!("Node {} is the last usable node of pool {}", node.id, node.pool),
+                    "Repair or undrain another node, or add --force: then requests fail until this one is back.",
+                ));
+            }
+        }
+        Ok(())
     }
 
     async fn undrain(&self, deployment: &mut Deployment) -> Result<(), CliError> {
@@ -452,7 +471,9 @@ impl DeployArgs {
     async fn wait_until_healthy(&self, deployment: &mut Deployment, has_checks: bool) -> Result<(), CliError> {
         let ids = deployment.drained.clone();
         let Some(id) = ids.first() else { return Ok(()) };
-        let (deadline, mut good_rounds) = (sys::now() + self.check_timeout, 0);
+        let deadline = sys::now() + self.check_timeout;
+        let mut good_rounds = 0;
+
         loop {
             // A discovered node is unknown while its container restarts, and the peer may restart too.
             let round = async {
@@ -463,10 +484,12 @@ impl DeployArgs {
                 let not_up = ids
                     .iter()
                     .find(|id| !nodes.iter().any(|node| node.id == **id && is_healthy(node)));
+                let check_failure = if has_checks { find_failure(&results) } else { None };
                 let not_up = not_up.map(|id| format!("the regular checks have not found {id} up yet"));
-                Ok(find_failure(&results).filter(|_| has_checks).or(not_up))
+                Ok(check_failure.or(not_up))
             };
             let failure = round.await.unwrap_or_else(|error: CliError| Some(error.to_string()));
+
             good_rounds = if failure.is_none() { good_rounds + 1 } else { 0 };
             match failure {
                 None if good_rounds == GOOD_ROUNDS => return Ok(()),
@@ -539,12 +562,18 @@ fn is_usable(node: &NodeResponse) -> bool {
 /// Returns the reason why a round of checks has failed; `None`: most of the peers that could check have no failure.
 fn find_failure(results: &[NodeCheckResponse]) -> Option<String> {
     let mut failures: BTreeMap<&PeerId, Option<&str>> = BTreeMap::new();
-    for NodeCheckResponse { peer, row } in results.iter().filter(|of| of.row.found.is_some()) {
+    for NodeCheckResponse { peer, row } in results.iter().filter(|check| check.row.found.is_some()) {
         let failure = failures.entry(peer).or_default();
-        *failure = failure.or((row.critical && row.found == Some(Health::Down)).then_some(&row.result));
+        if failure.is_none() && row.critical && row.found == Some(Health::Down) {
+            *failure = Some(&row.result);
+        }
     }
+
     let failed: Vec<&str> = failures.values().copied().flatten().collect();
-    (2 * failed.len() >= failures.len()).then(|| failed.first().unwrap_or(&"no peer has checked it").to_string())
+    if 2 * failed.len() < failures.len() {
+        return None;
+    }
+    Some(failed.first().copied().unwrap_or("no peer has checked it").to_owned())
 }
 
 #[cfg(test)]

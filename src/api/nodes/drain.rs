@@ -47,19 +47,17 @@ impl Operation for DrainNode {
         let within = Duration::ZERO..=Duration::from_secs(7 * 24 * 3_600);
         let timeout_ms = parse_duration_field("timeout", self.timeout.as_deref(), within)?.map(whole_ms);
         let node = parse_node_id(&call.handles, &self.node)?;
+
         let mut headers = call.write_headers()?;
         if self.deployment {
             headers.by = Author::new(&format!("{DEPLOYMENT_AUTHOR}{})", headers.by.as_str()));
         }
-        let mut written = headers
-            .write(
-                &call.handles,
-                CatalogChange::Drain {
-                    node: node.clone(),
-                    timeout_ms,
-                },
-            )
-            .await?;
+        let change = CatalogChange::Drain {
+            node: node.clone(),
+            timeout_ms,
+        };
+        let mut written = headers.write(&call.handles, change).await?;
+
         // This check follows the write, because other requests may drain other nodes of the pool at the same time.
         written
             .warnings
@@ -109,15 +107,17 @@ pub(crate) async fn drain_progress(handles: &Handles, id: &NodeId) -> Option<Dra
     };
     let managed = body.managed.nodes.get(id).filter(|node| node.is_draining())?;
     let cut_at = handles.view.load().node(id).and_then(|(_, node)| node.drain_deadline());
+
     let drains = handles.context().query_drain_states(id).await;
-    let peers = |is_meant: fn(&PeerDrain) -> bool| -> Vec<PeerId> {
+    let peers_where = |is_meant: fn(&PeerDrain) -> bool| -> Vec<PeerId> {
         drains
             .iter()
             .filter(|(_, drain)| is_meant(drain))
             .map(|(peer, _)| peer.clone())
             .collect()
     };
-    let missing_peers = peers(|drain| drain.left().is_none());
+    let missing_peers = peers_where(|drain| drain.left().is_none());
+
     let reported = drains.iter().filter_map(|(peer, drain)| Some((peer, drain.left()?)));
     let by_peer: Vec<DrainAtPeer> = reported
         .filter(|(_, left)| *left != DrainProgress::default())
@@ -127,13 +127,14 @@ pub(crate) async fn drain_progress(handles: &Handles, id: &NodeId) -> Option<Dra
             cut: left.cut,
         })
         .collect();
+
     Some(DrainResponse {
         since: rfc3339_from_ms(managed.at_ms),
         by: managed.by.clone(),
         timeout_ms: managed.drain_timeout_ms,
-        cut_in_ms: cut_at.map(|at| whole_ms(at.saturating_duration_since(sys::now()))),
-        in_flight: by_peer.iter().map(|of| of.in_flight).sum(),
-        cut: by_peer.iter().map(|of| of.cut).sum(),
+        cut_in_ms: cut_at.map(|deadline| whole_ms(deadline.saturating_duration_since(sys::now()))),
+        in_flight: by_peer.iter().map(|peer| peer.in_flight).sum(),
+        cut: by_peer.iter().map(|peer| peer.cut).sum(),
         by_peer,
         dead_peers: handles
             .dead_peers()
@@ -141,7 +142,7 @@ pub(crate) async fn drain_progress(handles: &Handles, id: &NodeId) -> Option<Dra
             .filter(|peer| missing_peers.contains(peer))
             .collect(),
         missing_peers,
-        unreachable_peers: peers(|drain| *drain == PeerDrain::NoResponse),
+        unreachable_peers: peers_where(|drain| *drain == PeerDrain::NoResponse),
     })
 }
 

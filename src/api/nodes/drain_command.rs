@@ -38,27 +38,28 @@ const DRAIN_MIN: Duration = Duration::from_secs(1);
 const APPLY_MAX: Duration = Duration::from_secs(10);
 
 /// Runs `evenkeel drain`.
-pub(crate) async fn drain(
-    DrainArgs {
-        drain,
-        no_wait,
-        request,
-    }: &DrainArgs,
-) -> Result<(), CliError> {
-    let (node, reply) = (&drain.node, request.api.call(drain).await?);
-    if *no_wait {
+pub(crate) async fn drain(args: &DrainArgs) -> Result<(), CliError> {
+    let request = &args.request;
+    let node = &args.drain.node;
+    let reply = request.api.call(&args.drain).await?;
+    if args.no_wait {
         return request.print_reply(&reply, |written| drain_started_text(node, &written));
     }
+
     let written = reply.read()?;
     // With `--json`, the warnings are part of the output.
-    for warning in written.warnings.iter().filter(|_| !request.json) {
-        report_progress(format_args!("warning: {warning}"));
+    if !request.json {
+        for warning in &written.warnings {
+            report_progress(format_args!("warning: {warning}"));
+        }
     }
+
     let (progress, json) = wait_until_drained(request, node, written.applied).await?;
     request.print(
         &json!({ "written": reply.json, "drain": json }),
         &drained_text(node, &progress),
     )?;
+
     if progress.missing_peers.is_empty() {
         return Ok(());
     }
@@ -78,7 +79,9 @@ pub(super) async fn wait_until_drained(
     node: &str,
     mut is_applied: bool,
 ) -> Result<(DrainResponse, Value), CliError> {
-    let (began, is_terminal) = (sys::now(), io::stderr().is_terminal() && !request.json);
+    let began = sys::now();
+    let is_terminal = io::stderr().is_terminal() && !request.json;
+
     let progress = loop {
         let reply = request.api.call(&GetNode { node: node.to_owned() }).await?;
         let Some(progress) = reply.read()?.shown.drain else {
@@ -89,6 +92,7 @@ pub(super) async fn wait_until_drained(
             continue;
         };
         is_applied = true;
+
         if is_terminal {
             let _ = write!(io::stderr(), "\r\x1b[K{}", progress_line(&progress));
         }
@@ -97,6 +101,7 @@ pub(super) async fn wait_until_drained(
         }
         sleep(POLL_INTERVAL).await;
     };
+
     if is_terminal {
         let _ = writeln!(io::stderr());
     }
@@ -140,9 +145,10 @@ fn peers_without_drain(progress: &DrainResponse) -> Vec<PeerId> {
 /// Formats the result of `evenkeel drain --no-wait`.
 fn drain_started_text(node: &str, written: &WriteReceipt) -> String {
     let revision = describe_revision(written);
-    let line = match written.changed {
-        true => format!("Node {node} is now draining (catalog {revision})"),
-        false => format!("No changes: node {node} was already draining (catalog {revision})"),
+    let line = if written.changed {
+        format!("Node {node} is now draining (catalog {revision})")
+    } else {
+        format!("No changes: node {node} was already draining (catalog {revision})")
     };
     with_warnings(written, &line)
 }
@@ -156,6 +162,7 @@ fn drained_text(node: &str, progress: &DrainResponse) -> String {
             format!("; {closed} closed at the timeout")
         }
     };
+
     let late = peers_without_drain(progress);
     let mut unreachable = progress.missing_peers.clone();
     unreachable.retain(|peer| !late.contains(peer));
@@ -164,6 +171,7 @@ fn drained_text(node: &str, progress: &DrainResponse) -> String {
         (true, false) => "every reachable peer",
         (false, _) => "all other peers",
     };
+
     let mut text = format!("Node {node} is drained on {peers}{cut}.");
     if !late.is_empty() {
         text += &format!(" {} responded, but did not apply the drain yet.", join_values(&late));
@@ -191,6 +199,7 @@ fn progress_line(progress: &DrainResponse) -> String {
     } else {
         format!(" ({})", by_peer.join(", "))
     };
+
     let deadline = match progress.cut_in_ms {
         None => ", no timeout".to_owned(),
         Some(ms) => format!(", timeout in {} s", ms.div_ceil(1_000)),
@@ -204,15 +213,17 @@ fn progress_line(progress: &DrainResponse) -> String {
 
 /// Runs `evenkeel undrain`.
 pub(crate) async fn undrain(args: &OperationArgs<UndrainNode>) -> Result<(), CliError> {
-    args.show(|of, written| undrained_text(&of.node, &written)).await
+    args.show(|undrain, written| undrained_text(&undrain.node, &written))
+        .await
 }
 
 /// Formats the result of `evenkeel undrain`.
 fn undrained_text(node: &str, written: &WriteReceipt) -> String {
     let revision = describe_revision(written);
-    let line = match written.changed {
-        true => format!("Node {node} is no longer draining (catalog {revision})"),
-        false => format!("No changes: node {node} was not draining (catalog {revision})"),
+    let line = if written.changed {
+        format!("Node {node} is no longer draining (catalog {revision})")
+    } else {
+        format!("No changes: node {node} was not draining (catalog {revision})")
     };
     with_warnings(written, &line)
 }

@@ -75,11 +75,12 @@ impl Operation for ListEndpoints {
         let pool = find_pool(&view, self.pool.as_deref())?;
         let home = from.and_then(|from| call.handles.explainer.region_of(from));
         let home = home.as_ref().unwrap_or(view.regions().own());
+
         // Regions that are not in the order come last.
         let rank = |region: &RegionName| {
             view.regions()
                 .order(home)
-                .position(|of| of == region)
+                .position(|listed| listed == region)
                 .unwrap_or(usize::MAX)
         };
         let mut found = Vec::new();
@@ -89,11 +90,13 @@ impl Operation for ListEndpoints {
             let healthy = nodes.into_iter().filter(serves);
             found.extend(healthy.map(|(pool, node)| (rank(region), region, pool, node)));
         }
-        found.sort_by(|(a, _, _, node_a), (b, _, _, node_b)| {
-            a.cmp(b)
+        found.sort_by(|(rank_a, _, _, node_a), (rank_b, _, _, node_b)| {
+            rank_a
+                .cmp(rank_b)
                 .then_with(|| node_b.health_score().total_cmp(&node_a.health_score()))
                 .then_with(|| node_a.node.id.cmp(&node_b.node.id))
         });
+
         let items = found
             .into_iter()
             .take(self.limit.unwrap_or(LIMIT_DEFAULT))
@@ -106,13 +109,13 @@ impl Operation for ListEndpoints {
                 latency_ms: node.latency.map(to_ms),
                 connections: node.live.in_flight_everywhere(),
             });
-        let (region, missing_peers) = (home.clone(), call.handles.dead_peers());
+
         Ok(EndpointsResponse {
             from,
-            region,
+            region: home.clone(),
             items: items.collect(),
             as_of: now_rfc3339(),
-            missing_peers,
+            missing_peers: call.handles.dead_peers(),
         })
     }
 }

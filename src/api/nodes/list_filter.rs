@@ -186,6 +186,7 @@ impl NodeFilter {
         let status = NodeStatus::ALL
             .into_iter()
             .find(|status| query.get("state") == Some(status.name()));
+
         Self {
             words: query
                 .get("q")
@@ -196,7 +197,7 @@ impl NodeFilter {
             pool: text("pool"),
             region: text("region"),
             status,
-            unknown_status: text("state").filter(|_| status.is_none()),
+            unknown_status: if status.is_none() { text("state") } else { None },
             sort: sort.map(|(column, _)| column).unwrap_or_default(),
             is_reversed: query.get("order") == Some("reversed"),
             page: query
@@ -233,6 +234,7 @@ impl NodeFilter {
                 by_name => by_name,
             })
         });
+
         let count = rows.len();
         let page = rows
             .into_iter()

@@ -43,7 +43,7 @@ const COLUMNS: [NodeTableColumn; 9] = [
     (
         SortColumn::ResponseTime,
         "Response",
-        |row| format_measurement(row.traffic.and_then(|of| of.response_ms), "ms"),
+        |row| format_measurement(row.traffic.and_then(|traffic| traffic.response_ms), "ms"),
         true,
     ),
     (
@@ -91,6 +91,14 @@ pub(crate) fn node_status(view: &View, pool: &PoolView, node: &NodeView) -> Node
     }
 }
 
+/// Returns the role of a PostgreSQL server that is neither down nor a former primary. The last known role of those
+/// would look like a second primary.
+fn shown_role(pool: &PoolView, node: &NodeView) -> Option<&'static str> {
+    let replication = node.replication?;
+    let is_current = node.state.verdict != Verdict::Down && !pool.is_outdated_primary(node);
+    is_current.then_some(replication.role.name())
+}
+
 /// Shows the state of a node with a symbol.
 pub(crate) fn status_mark(status: NodeStatus) -> Markup {
     let (class, symbol) = status.class_and_symbol();
@@ -126,6 +134,7 @@ impl PageContext {
             .node_traffic_if_loaded(filter.pool.as_deref())
             .await
             .unwrap_or_default();
+
         let view = dashboard.handles.view.load();
         let nodes = view
             .pools()
@@ -137,11 +146,7 @@ impl PageContext {
             server: node.node.server.as_ref().map(ServerId::as_str),
             address: &node.node.address,
             status: node_status(&view, pool, node),
-            // The last known role of any other node would look like a second primary.
-            role: node
-                .replication
-                .filter(|_| node.state.verdict != Verdict::Down && !pool.is_outdated_primary(node))
-                .map(|of| of.role.name()),
+            role: shown_role(pool, node),
             weight: node.node.weight.get(),
             score: node.health_score(),
             connections: node.live.in_flight_everywhere(),
@@ -150,6 +155,7 @@ impl PageContext {
             traffic: traffic.get(&node.node.id).copied(),
         });
         let (page, count) = filter.select_page(rows);
+
         let unknown = filter.unknown_status.as_ref();
         let problem = unknown.map(|state| FilterProblem {
             name: "state",
@@ -202,6 +208,7 @@ fn sort_link(column: SortColumn, filter: &NodeFilter, query: &PageQuery, path: &
         ""
     };
     let link = query.link(path, &[("sort", column.name()), ("order", order), ("page", "")]);
+
     let is_ascending = matches!(
         column,
         SortColumn::State | SortColumn::Name | SortColumn::Region | SortColumn::Score
@@ -227,6 +234,7 @@ fn table(rows: &[NodeRow<'_>], filter: &NodeFilter, query: &PageQuery, path: &st
             .into_iter()
             .filter(|(column, ..)| has_cpu || *column != SortColumn::Cpu)
     };
+
     html! {
         div.table {
             table aria-label="Nodes" {
@@ -277,6 +285,7 @@ fn page_links(page: usize, count: usize, query: &PageQuery, path: &str) -> Marku
         };
         query.link(path, &[("page", &number)])
     };
+
     html! {
         @if pages > 1 || is_after_end {
             nav.range aria-label="Pages of the list" {

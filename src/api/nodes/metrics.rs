@@ -72,6 +72,7 @@ pub(crate) fn write_metrics(pools: &[&PoolView], page: &mut MetricsWriter<'_>) -
                 .map(move |node| ([pool.pool.name.as_str(), node.node.id.as_str()], &**node))
         })
         .collect();
+
     for (metric, read) in COUNTERS {
         page.write_metric(metric, nodes.iter().map(|(labels, node)| (*labels, read(node))))?;
     }
@@ -87,8 +88,9 @@ pub(crate) fn write_metrics(pools: &[&PoolView], page: &mut MetricsWriter<'_>) -
             nodes.iter().filter_map(|(labels, node)| Some((*labels, read(node)?))),
         )?;
     }
+
     let answers = nodes.iter().flat_map(|([pool, id], node)| {
-        let answers = node.live.counts.answers.iter().map(|of| of.load(Relaxed));
+        let answers = node.live.counts.answers.iter().map(|count| count.load(Relaxed));
         CLASSES
             .into_iter()
             .zip(answers)

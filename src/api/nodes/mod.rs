@@ -80,8 +80,10 @@ impl Operation for ListNodes {
     type Response = ListResponse<NodeResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (view, sources) = (call.handles.view.load(), NodeSources::new(&call.handles));
+        let view = call.handles.view.load();
+        let sources = NodeSources::new(&call.handles);
         let name = find_pool(&view, self.pool.as_deref())?;
+
         let pools = view
             .pools()
             .filter(|pool| name.as_ref().is_none_or(|name| pool.pool.name == *name));
@@ -121,6 +123,7 @@ impl Operation for GetNode {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let node_id = find_node(&call.handles.view.load(), &self.node).map(|(_, node)| node.node.id.clone())?;
         let drain = drain_progress(&call.handles, &node_id).await;
+
         let (view, applied) = wait_for_current_view(&call.handles).await;
         let (pool, node) = find_node(&view, &self.node)?;
         let shown = NodeDetailsResponse {
@@ -302,10 +305,12 @@ impl TrafficTotals {
 
 impl NodeResponse {
     fn from_view(pool: &PoolView, view: &NodeView, handles: &Handles, sources: &NodeSources<'_>) -> Self {
-        let (node, live) = (&view.node, &view.live);
+        let node = &view.node;
+        let live = &view.live;
         let score = view.health_score();
-        let single = Some(view).filter(|view| view.resolves_differently_at_peers());
+        let single = view.resolves_differently_at_peers().then_some(view);
         let addresses = pool.instances.behind(view).chain(single);
+
         Self {
             id: node.id.clone(),
             pool: pool.pool.name.clone(),

@@ -38,6 +38,7 @@ pub(crate) async fn show(page: PageContext, Path(id): Path<String>) -> Result<Re
     let dashboard = &page.dashboard;
     let view = dashboard.handles.view.load();
     let (pool, node) = find_node(&view, &id)?;
+
     let range = page.range();
     let only = HistoryFilter {
         node: Some(node.node.id.clone()),
@@ -50,6 +51,7 @@ pub(crate) async fn show(page: PageContext, Path(id): Path<String>) -> Result<Re
         drain_progress(&dashboard.handles, &node.node.id),
     );
     let down_since = dashboard.api.problems.down_since_ms(&node.node.id);
+
     let content = html! {
         h1 { "Node " (id) " " (status_mark(node_status(&view, pool, node))) }
         (outage_notice(node, down_since, page.now_ms))
@@ -93,7 +95,8 @@ fn outage_notice(node: &NodeView, since_ms: Option<u64>, now_ms: u64) -> Markup 
 
 /// Describes the progress of a drain, which the API returns with the node.
 fn drain_text(drain: &DrainResponse) -> Markup {
-    let (left, missing) = (drain.in_flight, join_values(&drain.missing_peers));
+    let left = drain.in_flight;
+    let missing = join_values(&drain.missing_peers);
     html! {
         p.notice role="status" {
             "The node is draining"
@@ -108,27 +111,29 @@ fn drain_text(drain: &DrainResponse) -> Markup {
 }
 
 fn facts(view: &View, pool: &PoolView, node: &NodeView, source: &SourceResponse) -> Markup {
-    let of = &node.node;
-    let (pool, region) = (pool.pool.name.as_str(), view.region_of(of).as_str());
+    let settings = &node.node;
+    let pool = pool.pool.name.as_str();
+    let region = view.region_of(settings).as_str();
     let active = node.live.in_flight_everywhere();
     let resolved = join_values(&node.addresses);
     let fact = |name: &str, value: String| html! { div { dt { (name) } dd { (value) } } };
+
     html! {
         dl.facts {
             div { dt { "Pool" } dd { (pool_link(pool)) } }
             div { dt { "Region" } dd { a href=(format!("/ui/regions/{}", percent_encode(region))) { (region) } } }
-            (fact("Address", of.address.to_string()))
-            @if of.address.literal().is_none() {
+            (fact("Address", settings.address.to_string()))
+            @if settings.address.literal().is_none() {
                 (fact("Resolves to", if resolved.is_empty() { "nothing".to_owned() } else { resolved }))
             }
-            @if let Some(server) = &of.server { (fact("Server", server.to_string())) }
+            @if let Some(server) = &settings.server { (fact("Server", server.to_string())) }
             (fact("Source", source.describe()))
             @if let Some(until) = &source.until { (fact("Counts until", until.clone())) }
-            (fact("Weight", of.weight.get().to_string()))
-            (fact("Connections", format!("{active} active, at most {} for each peer", of.max_connections)))
-            @if of.backup { (fact("Backup", "used only if no other node is usable".to_owned())) }
+            (fact("Weight", settings.weight.get().to_string()))
+            (fact("Connections", format!("{active} active, at most {} for each peer", settings.max_connections)))
+            @if settings.backup { (fact("Backup", "used only if no other node is usable".to_owned())) }
             @if let Some(replication) = node.replication { (fact("PostgreSQL", replication.role.name().to_owned())) }
-            @for (name, value) in of.labels.iter() { (fact(name, value.to_string())) }
+            @for (name, value) in settings.labels.iter() { (fact(name, value.to_string())) }
         }
     }
 }
@@ -141,6 +146,8 @@ fn check_table(observations: &[PeerObservation], node: &NodeView) -> Markup {
         (.., true) => "no, the peer contradicts the others",
         _ => "yes",
     };
+    let latency_ms = |seen: &PeerObservation| seen.heard.latency.map(|latency| latency.as_secs_f64() * 1_000.0);
+
     html! {
         section aria-labelledby="checks" {
             h2 #checks { "Health checks by peer" }
@@ -160,7 +167,7 @@ fn check_table(observations: &[PeerObservation], node: &NodeView) -> Markup {
                                 }
                                 td { (why_ignored(seen)) }
                                 td.number {
-                                    (format_measurement(seen.heard.latency.map(|of| of.as_secs_f64() * 1_000.0), "ms"))
+                                    (format_measurement(latency_ms(seen), "ms"))
                                 }
                                 td.number { (seen.in_flight) }
                             }
@@ -184,8 +191,9 @@ fn score_table(node: &NodeView) -> Markup {
     let points = |factor: &ScoreFactor| {
         factor
             .points
-            .map_or("not known".to_owned(), |of| format_measurement(Some(of), ""))
+            .map_or("not known".to_owned(), |points| format_measurement(Some(points), ""))
     };
+
     html! {
         section aria-labelledby="score" {
             h2 #score {

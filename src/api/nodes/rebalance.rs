@@ -57,6 +57,7 @@ impl Operation for Rebalance {
             region: region.clone(),
             pool,
         };
+
         let in_region = view
             .pools()
             .filter(|pool| pool.nodes.iter().any(|node| *view.region_of(&node.node) == region));
@@ -70,6 +71,7 @@ impl Operation for Rebalance {
             })
             .collect();
         drop(view);
+
         let (rebalanced_connections, missing_peers) = call.handles.context().rebalance(&scope).await;
         Ok(RebalanceResponse {
             country: region,
