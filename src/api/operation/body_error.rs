@@ -7,52 +7,69 @@ use serde_path_to_error::Segment;
 
 /// Describes an error in a request body. `reason` is the message of the JSON parser.
 pub(crate) fn describe_body_error(body: &Value, schema: Option<&Value>, path: &[&Segment], reason: &str) -> String {
-    let (mut value, mut schema, mut parent) = (Some(body), schema, None);
+    let mut value = Some(body);
+    let mut schema = schema;
+    let mut parent = None;
     for segment in path {
         parent = schema;
-        (value, schema) = match segment {
-            Segment::Map { key } => (
-                value.and_then(|value| value.get(key)),
-                schema.and_then(|it| field_schemas(it)?.get(key)),
-            ),
-            Segment::Seq { index } => (
-                value.and_then(|value| value.get(index)),
-                schema.and_then(|it| it.get("items")),
-            ),
-            Segment::Enum { .. } | Segment::Unknown => (None, None),
-        };
+        match segment {
+            Segment::Map { key } => {
+                value = value.and_then(|object| object.get(key));
+                schema = schema.and_then(|object| field_schemas(object)?.get(key));
+            }
+            Segment::Seq { index } => {
+                value = value.and_then(|list| list.get(index));
+                schema = schema.and_then(|list| list.get("items"));
+            }
+            Segment::Enum { .. } | Segment::Unknown => {
+                value = None;
+                schema = None;
+            }
+        }
     }
+
     let path = path.iter().fold(String::new(), |text, segment| match segment {
         Segment::Map { key } if !text.is_empty() => format!("{text}.{key}"),
         _ => format!("{text}{segment}"),
     });
     let quoted_name = reason.split('`').nth(1).unwrap_or_default();
+
     if reason.starts_with("missing field") {
-        let place = if path.is_empty() {
-            String::new()
-        } else {
-            format!(" in \"{path}\"")
-        };
-        let expected = schema
-            .and_then(|schema| field_schemas(schema)?.get(quoted_name))
-            .and_then(describe_type);
-        let expected = expected.map_or_else(String::new, |expected| format!(" It must be {expected}."));
-        return format!("The field \"{quoted_name}\" is missing{place}.{expected}");
+        describe_missing_field(quoted_name, &path, schema)
+    } else if reason.starts_with("unknown field") {
+        describe_unknown_field(quoted_name, &path, parent)
+    } else {
+        describe_invalid_value(value, &path, schema, reason)
     }
-    if reason.starts_with("unknown field") {
-        return describe_unknown_field(quoted_name, &path, parent);
-    }
+}
+
+fn describe_missing_field(name: &str, path: &str, schema: Option<&Value>) -> String {
+    let place = if path.is_empty() {
+        String::new()
+    } else {
+        format!(" in \"{path}\"")
+    };
+    let expected = schema
+        .and_then(|schema| field_schemas(schema)?.get(name))
+        .and_then(describe_type);
+    let expected = expected.map_or_else(String::new, |expected| format!(" It must be {expected}."));
+
+    format!("The field \"{name}\" is missing{place}.{expected}")
+}
+
+fn describe_invalid_value(value: Option<&Value>, path: &str, schema: Option<&Value>, reason: &str) -> String {
     let found = value.map_or_else(String::new, |value| format!(" {}", shorten(&value.to_string())));
-    let is_of_type = ["invalid type", "invalid value", "unknown variant"]
+    let is_type_error = ["invalid type", "invalid value", "unknown variant"]
         .iter()
         .any(|start| reason.starts_with(start));
-    match schema.and_then(describe_type).filter(|_| is_of_type) {
-        Some(expected) => {
+
+    match schema.and_then(describe_type) {
+        Some(expected) if is_type_error => {
             let description = schema.and_then(|schema| schema["description"].as_str());
             let description = description.map_or_else(String::new, |text| format!(" {}", text.replace('\n', " ")));
             format!("Invalid value{found} for \"{path}\". It must be {expected}.{description}")
         }
-        None => format!("Invalid value{found} for \"{path}\": {reason}"),
+        _ => format!("Invalid value{found} for \"{path}\": {reason}"),
     }
 }
 
@@ -84,6 +101,7 @@ fn describe_type(schema: &Value) -> Option<String> {
     if let Some(alternatives) = schema["anyOf"].as_array() {
         return alternatives.iter().find_map(describe_type);
     }
+
     let constants = schema["oneOf"]
         .as_array()
         .into_iter()
@@ -94,6 +112,7 @@ fn describe_type(schema: &Value) -> Option<String> {
     if !words.is_empty() {
         return Some(words.join(" or "));
     }
+
     let kind = &schema["type"];
     // The type of an optional field is a list that also has `null`.
     let kind = kind

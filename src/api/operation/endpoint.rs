@@ -71,28 +71,32 @@ impl Endpoint {
         path: Path<Vec<String>>,
         request: Request,
     ) -> Result<Response, ApiError> {
-        let ((head, body), layout) = (request.into_parts(), self.layout());
+        let (head, body) = request.into_parts();
+        let layout = self.layout();
         let body = if layout.body.is_some() {
             to_bytes(body, usize::MAX).await.ok()
         } else {
             None
         };
-        let (caller, client) = (
-            head.extensions.get().cloned(),
-            ApiClient::from_extensions(&head.extensions),
-        );
+
+        let caller = head.extensions.get().cloned();
+        let client = ApiClient::from_extensions(&head.extensions);
         let status = StatusCode::from_u16(self.route.statuses[0]).unwrap_or_default();
         let call = Call {
             status,
             ..Call::new(api, caller, client, head.headers)
         };
+
         // If a write has several errors, that of its headers comes first.
-        let of_headers = call.write_headers().err().filter(|_| !head.method.is_safe());
+        let header_error = match call.write_headers() {
+            Err(error) if !head.method.is_safe() => Some(error),
+            _ => None,
+        };
         let responding = async {
             let (fields, page) = layout.read(path.0.into_iter().next(), &head.uri, &body.unwrap_or_default())?;
             (self.responder)(layout, fields, Call { page, ..call })?.await
         };
-        responding.await.map_err(|error| of_headers.unwrap_or(error))
+        responding.await.map_err(|error| header_error.unwrap_or(error))
     }
 }
 

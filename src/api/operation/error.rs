@@ -158,15 +158,12 @@ impl ApiError {
     /// Creates the error of a request without valid credentials. `has_credentials`: the request had a password or a
     /// token.
     pub(crate) fn unauthenticated(message: impl Into<String>, has_credentials: bool) -> Self {
-        let hint = match has_credentials {
-            true => {
-                "Check the user name, password or token. `evenkeel passwd` and `evenkeel token` create users for \
-                    [[api.user]] in the settings of the peer."
-            }
-            false => {
-                "Log in with --user or --token-file of `evenkeel`, with curl -u NAME, or with the header \
-                 Authorization: Bearer TOKEN."
-            }
+        let hint = if has_credentials {
+            "Check the user name, password or token. `evenkeel passwd` and `evenkeel token` create users for \
+                [[api.user]] in the settings of the peer."
+        } else {
+            "Log in with --user or --token-file of `evenkeel`, with curl -u NAME, or with the header \
+             Authorization: Bearer TOKEN."
         };
         Self::new(StatusCode::UNAUTHORIZED, "unknown_caller", message, hint)
     }
@@ -260,6 +257,7 @@ impl ApiError {
             "site" => "unknown_site",
             _ => "unknown_node",
         };
+
         let hint = match (find_most_similar(name, names), kind) {
             (Some(near), _) => &format!("Did you mean {near}?"),
             (_, "listener") => "`evenkeel status` or GET /api/health/detailed lists all listeners.",
@@ -273,6 +271,7 @@ impl ApiError {
             }
             _ => &format!("`evenkeel api /api/v1/{kind}s` lists all {kind}s."),
         };
+
         Self::new(
             StatusCode::NOT_FOUND,
             code,
@@ -327,7 +326,7 @@ impl ApiError {
             .unwrap_or_default()
             .split(',')
             .map(str::trim)
-            .filter(|of| !of.is_empty())
+            .filter(|method| !method.is_empty())
             .collect();
         let hint = match allowed.split_last() {
             None => "This path supports no method.".to_owned(),
@@ -392,11 +391,13 @@ impl IntoResponse for ApiError {
             more,
             retry_after_s,
         } = self;
+
         let mut error = json!({ "code": code, "message": message, "hint": hint });
         if let Some((key, value)) = more.map(|more| *more) {
             error[key] = value;
         }
         let mut response = (status, Json(json!({ "error": error }))).into_response();
+
         if status == StatusCode::UNAUTHORIZED {
             for scheme in [
                 r#"Basic realm="evenkeel", charset="UTF-8""#,
@@ -446,23 +447,26 @@ impl ErrorResponse {
 /// header. `method` and `path` are those of the request.
 pub(crate) fn unify_error_format(mut response: Response, method: &Method, path: &str) -> Response {
     let status = response.status();
-    let plain = !(status.is_client_error() || status.is_server_error());
+    let is_error = status.is_client_error() || status.is_server_error();
     let is_page = |kind: &HeaderValue| kind.as_bytes().starts_with(b"text/html");
-    let kind = response.headers().get(header::CONTENT_TYPE);
-    if plain || kind.is_some_and(|kind| kind == "application/json" || is_page(kind)) {
+    let content_type = response.headers().get(header::CONTENT_TYPE);
+    let is_formatted = content_type.is_some_and(|kind| kind == "application/json" || is_page(kind));
+    if !is_error || is_formatted {
         return response;
     }
+
     let allow = response.headers_mut().remove(header::ALLOW);
     let error = if status == StatusCode::METHOD_NOT_ALLOWED {
         ApiError::method_not_allowed(method, path, allow.as_ref().and_then(|allow| allow.to_str().ok()))
     } else {
         ApiError::from_status(method, status)
     };
-    let mut shaped = error.into_response();
+
+    let mut unified = error.into_response();
     if let Some(allow) = allow {
-        shaped.headers_mut().insert(header::ALLOW, allow);
+        unified.headers_mut().insert(header::ALLOW, allow);
     }
-    shaped
+    unified
 }
 
 /// Returns the known word that is most similar to `word`, if one is similar enough.

@@ -54,7 +54,7 @@ impl InputLayout {
     pub(crate) fn new(route: &ApiRoute, schema: SchemaBuilder) -> Self {
         let settings = SchemaSettings::draft2020_12()
             .for_deserialize()
-            .with(|of| of.inline_subschemas = true);
+            .with(|settings| settings.inline_subschemas = true);
         Self::from_schema(route, schema(&mut settings.into_generator()).to_value())
     }
 
@@ -64,12 +64,12 @@ impl InputLayout {
             .cloned()
             .unwrap_or_default()
             .into_iter();
-        let path = route
-            .path
-            .contains('{')
-            .then(|| fields.next())
-            .flatten()
-            .map(|(name, _)| name);
+        let path = if route.path.contains('{') {
+            fields.next().map(|(name, _)| name)
+        } else {
+            None
+        };
+
         let may_have_body = [Method::POST, Method::PUT].contains(&route.method);
         let (body, mut query): (JsonObject, JsonObject) =
             fields.partition(|(name, _)| may_have_body && !route.query.contains(&name.as_str()));
@@ -78,20 +78,31 @@ impl InputLayout {
                 |field: &Value| json!({ "description": field["description"], "type": "string", "pattern": NAME });
             query.extend(body.iter().map(|(name, field)| (name.clone(), as_name(field))));
         }
-        query.values_mut().for_each(simplify_parameter);
+        for parameter in query.values_mut() {
+            simplify_parameter(parameter);
+        }
         if route.is_paged {
             query.extend(PageRequest::parameters());
         }
+
         let mut required = schema["required"].as_array().cloned().unwrap_or_default();
         required.retain(|name| name.as_str().is_some_and(|name| body.contains_key(name)));
-        let (needs_body, mut whole) = (!required.is_empty(), body.get(BODY).cloned());
-        whole
-            .iter_mut()
-            .filter_map(Value::as_object_mut)
-            .for_each(|whole| drop(whole.shift_remove("default")));
-        let (is_whole_body, has_body) = (whole.is_some(), !body.is_empty());
-        (schema["properties"], schema["required"]) = (body.into(), required.into());
-        let body = whole.or(has_body.then_some(schema));
+        let needs_body = !required.is_empty();
+
+        let is_whole_body = body.contains_key(BODY);
+        let body = if let Some(mut whole) = body.get(BODY).cloned() {
+            if let Some(keywords) = whole.as_object_mut() {
+                keywords.shift_remove("default");
+            }
+            Some(whole)
+        } else if body.is_empty() {
+            None
+        } else {
+            schema["properties"] = body.into();
+            schema["required"] = required.into();
+            Some(schema)
+        };
+
         Self {
             path,
             query,
@@ -110,25 +121,29 @@ impl InputLayout {
         } else {
             PageRequest::default()
         };
-        if let Some(schema) = self
-            .body
-            .as_ref()
-            .filter(|_| !body.is_empty() || self.is_whole_body && self.needs_body)
-        {
+
+        let reads_body = !body.is_empty() || (self.is_whole_body && self.needs_body);
+        if reads_body && let Some(schema) = &self.body {
             let object = parse_object(body)?;
             if self.is_whole_body {
                 fields.insert(BODY.to_owned(), object.into());
             } else if let Some(name) = object.keys().find(|name| schema["properties"].get(name).is_none()) {
                 return Err(ApiError::bad_body(describe_unknown_field(name, name, Some(schema))));
             } else {
-                fields.extend(
-                    object
-                        .into_iter()
-                        .filter(|(name, value)| !value.is_null() || !self.query.contains_key(name)),
-                );
+                for (name, value) in object {
+                    // A `null` in the body does not replace the query parameter of the same name.
+                    if !value.is_null() || !self.query.contains_key(&name) {
+                        fields.insert(name, value);
+                    }
+                }
             }
         }
-        fields.extend(self.path.clone().zip(path.map(Value::from)));
+
+        if let Some(name) = &self.path
+            && let Some(value) = path
+        {
+            fields.insert(name.clone(), value.into());
+        }
         Ok((fields.into(), page))
     }
 
@@ -137,6 +152,7 @@ impl InputLayout {
     fn read_query(&self, uri: &Uri) -> Result<JsonObject, ApiError> {
         let Query(pairs) = Query::<Vec<(String, String)>>::try_from_uri(uri)
             .map_err(|_| ApiError::bad_query("Invalid query string", "Use the form ?name=value&name=value."))?;
+
         let mut fields = JsonObject::new();
         for (name, text) in pairs {
             let Some(schema) = self.query.get(&name) else {
@@ -149,9 +165,12 @@ impl InputLayout {
                 let message = format!("Query parameter \"{name}\" has no value");
                 return Err(ApiError::bad_query(message, "Set a value, or omit the parameter."));
             }
+
             let value = convert_parameter(&name, text, schema)?;
             match (fields.get_mut(&name), value) {
-                (None, value) => drop(fields.insert(name, value)),
+                (None, value) => {
+                    fields.insert(name, value);
+                }
                 (Some(Value::Array(earlier)), Value::Array(more)) => earlier.extend(more),
                 _ => {
                     return Err(ApiError::bad_query(
@@ -178,19 +197,24 @@ impl InputLayout {
     }
 
     fn describe_error(&self, fields: &Value, error: &serde_path_to_error::Error<serde_json::Error>) -> ApiError {
-        let (path, reason) = (Vec::from_iter(error.path()), error.inner().to_string());
-        // The message about a missing field has its name.
-        let name = path.first().map_or_else(
-            || reason.split('`').nth(1).unwrap_or_default().into(),
-            ToString::to_string,
-        );
-        if let Some(schema) = self.query.get(&name).filter(|_| !self.is_in_body(&name)) {
+        let path = Vec::from_iter(error.path());
+        let reason = error.inner().to_string();
+        let name = match path.first() {
+            Some(field) => field.to_string(),
+            // The message about a missing field has its name.
+            None => reason.split('`').nth(1).unwrap_or_default().to_owned(),
+        };
+
+        if let Some(schema) = self.query.get(&name)
+            && !self.is_in_body(&name)
+        {
             let hint = schema["description"].as_str().unwrap_or(&reason);
             return match fields[&name].as_str() {
                 Some(text) => ApiError::bad_parameter(&name, text, hint),
                 None => ApiError::bad_query(format!("Query parameter \"{name}\" is missing"), hint),
             };
         }
+
         let (body, path) = if self.is_whole_body {
             (&fields[BODY], path.get(1..))
         } else {
@@ -213,29 +237,32 @@ impl InputLayout {
     fn write(&self, path: &str, mut fields: JsonObject) -> (String, Option<Value>) {
         let encode = |value: &Value| percent_encode(&value.as_str().map_or_else(|| value.to_string(), str::to_owned));
         fields.retain(|_, value| !value.is_null());
+
         let parameter = self.path.as_ref().and_then(|name| fields.shift_remove(name));
         let mut target = match (path.split_once('{'), path.split_once('}'), parameter) {
             (Some((before, _)), Some((_, after)), Some(value)) => format!("{before}{}{after}?", encode(&value)),
             _ => format!("{path}?"),
         };
-        for (name, value) in self
-            .query
-            .keys()
-            .filter(|name| !self.is_in_body(name))
-            .filter_map(|name| Some((name, fields.shift_remove(name)?)))
-        {
+
+        for name in self.query.keys().filter(|name| !self.is_in_body(name)) {
+            let Some(value) = fields.shift_remove(name) else {
+                continue;
+            };
             for value in value.as_array().map_or(std::slice::from_ref(&value), Vec::as_slice) {
                 target += &format!("{name}={}&", encode(value));
             }
         }
         // It ends in `?` or `&`.
         target.pop();
-        let body = if self.is_whole_body {
+
+        let body = if self.body.is_none() {
+            None
+        } else if self.is_whole_body {
             fields.shift_remove(BODY)
         } else {
             Some(fields.into())
         };
-        (target, body.filter(|_| self.body.is_some()))
+        (target, body)
     }
 }
 
@@ -250,9 +277,11 @@ fn simplify_parameter(schema: &mut Value) {
         schema.shift_remove("anyOf");
         schema.extend(not_null);
     }
+
     if let Some(kind) = schema.get_mut("type").filter(|kind| kind.is_array()) {
         *kind = kind[0].take();
     }
+
     let is_number = schema.get("type").is_some_and(|kind| kind == "integer");
     schema.retain(|key, _| key != "default" && !(is_number && key == "format"));
 }
@@ -266,10 +295,8 @@ fn convert_parameter(name: &str, text: String, schema: &Value) -> Result<Value, 
             .map(Value::Bool)
             .map_err(|_| invalid("Use true or false.".to_owned())),
         Some("integer") => {
-            let (min, max) = (
-                schema["minimum"].as_u64().unwrap_or(0),
-                schema["maximum"].as_u64().unwrap_or(u64::MAX),
-            );
+            let min = schema["minimum"].as_u64().unwrap_or(0);
+            let max = schema["maximum"].as_u64().unwrap_or(u64::MAX);
             let number = text.parse::<u64>().ok().filter(|number| (min..=max).contains(number));
             number
                 .map(Value::from)

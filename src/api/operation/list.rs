@@ -21,10 +21,9 @@ pub(crate) struct PageRequest {
 impl PageRequest {
     /// Returns the schemas of the query parameters that every list supports.
     pub(crate) fn parameters() -> [(String, Value); 2] {
-        let (limit, after) = (
-            "Maximum number of items. Default: 1000.",
-            "Return the items after this one. Use the value of `next` from the previous page.",
-        );
+        let limit = "Maximum number of items. Default: 1000.";
+        let after = "Return the items after this one. Use the value of `next` from the previous page.";
+
         [
             (
                 "limit".into(),
@@ -69,15 +68,11 @@ impl PageRequest {
             .filter(|(key, _)| self.after.as_ref().is_none_or(|after| key > after))
             .collect();
         rest.sort_by(|(a, _), (b, _)| a.cmp(b));
-        let next = (rest.len() > self.limit()).then(|| rest[self.limit() - 1].0.clone());
-        ListResponse::new(
-            rest.into_iter()
-                .take(self.limit())
-                .map(|(_, item)| show(item))
-                .collect(),
-            next,
-            missing_peers,
-        )
+
+        let limit = self.limit();
+        let next = (rest.len() > limit).then(|| rest[limit - 1].0.clone());
+        let items = rest.into_iter().take(limit).map(|(_, item)| show(item)).collect();
+        ListResponse::new(items, next, missing_peers)
     }
 }
 

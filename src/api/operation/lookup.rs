@@ -115,13 +115,17 @@ pub(crate) type PoolNode<'v> = (&'v Arc<PoolView>, &'v Arc<NodeView>);
 /// Groups the nodes by region. A region in which a pool is scaled is known before its first node has started.
 pub(crate) fn group_by_region<'v>(view: &'v View, pool: Option<&PoolName>) -> NodesByRegion<'v> {
     let mut found = NodesByRegion::new();
-    for of in view.pools().filter(|of| pool.is_none_or(|pool| of.pool.name == *pool)) {
-        for region in scaled_regions(of) {
+    for pool_view in view.pools() {
+        if pool.is_some_and(|name| pool_view.pool.name != *name) {
+            continue;
+        }
+
+        for region in scaled_regions(pool_view) {
             found.entry(region).or_default();
         }
-        for node in &of.nodes {
+        for node in &pool_view.nodes {
             let region = view.region_of(&node.node);
-            found.entry(region).or_default().push((of, node));
+            found.entry(region).or_default().push((pool_view, node));
         }
     }
     found

@@ -178,7 +178,8 @@ impl ApiRoute {
     }
 
     pub(crate) const fn with_media_types(mut self, whole: &'static str, stream: Option<&'static str>) -> Self {
-        (self.media_type, self.stream_type) = (whole, stream);
+        self.media_type = whole;
+        self.stream_type = stream;
         self
     }
 }
@@ -201,14 +202,11 @@ pub(crate) type SettingsCell = Arc<ArcSwap<Vec<Setting>>>;
 
 impl ApiState {
     pub(crate) fn new(problems: Problems, settings: SettingsCell, restarts: RestartCell) -> Self {
-        let (uptime, now) = (
-            sys::now().saturating_duration_since(problems.handles().started),
-            sys::wall_now(),
-        );
-        let (started, streams) = (
-            now.checked_sub(uptime).unwrap_or(now),
-            Arc::new(Semaphore::new(API_STREAMS_MAX)),
-        );
+        let uptime = sys::now().saturating_duration_since(problems.handles().started);
+        let now = sys::wall_now();
+        let started = now.checked_sub(uptime).unwrap_or(now);
+        let streams = Arc::new(Semaphore::new(API_STREAMS_MAX));
+
         Self {
             started,
             settings,
@@ -235,14 +233,13 @@ pub(crate) struct Call {
 
 impl Call {
     pub(crate) fn new(api: ApiState, caller: Option<Caller>, client: ApiClient, headers: HeaderMap) -> Self {
-        let (handles, page) = (api.problems.handles().clone(), PageRequest::default());
         Self {
-            handles,
+            handles: api.problems.handles().clone(),
             api,
             caller,
             client,
             headers,
-            page,
+            page: PageRequest::default(),
             status: StatusCode::OK,
             response_headers: HeaderMap::new(),
         }
@@ -282,8 +279,11 @@ impl Call {
 
     /// Sets the `ETag` header of the response.
     pub(crate) fn set_etag(&mut self, etag: Option<Etag>) {
-        let etag = etag.and_then(|etag| HeaderValue::from_str(&format!("\"{etag}\"")).ok());
-        self.response_headers.extend(etag.map(|etag| (header::ETAG, etag)));
+        if let Some(etag) = etag
+            && let Ok(value) = HeaderValue::from_str(&format!("\"{etag}\""))
+        {
+            self.response_headers.insert(header::ETAG, value);
+        }
     }
 
     /// Sets the `ETag` of a response to a write of the whole catalog.

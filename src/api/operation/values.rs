@@ -47,6 +47,7 @@ pub(crate) fn parse_time(text: &str, now_ms: u64) -> Result<u64, String> {
         let ago = parse_duration(ago, Duration::ZERO, Duration::MAX)?;
         return Ok(now_ms.saturating_sub(whole_ms(ago)));
     }
+
     if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
         return text
             .parse::<u64>()
@@ -54,12 +55,13 @@ pub(crate) fn parse_time(text: &str, now_ms: u64) -> Result<u64, String> {
             .filter(|ms| *ms <= MS_MAX)
             .ok_or_else(|| "it is after the year 9999".to_owned());
     }
+
     // The plus sign of an offset is decoded as a space in a query.
     let read = text
         .parse::<jiff::Timestamp>()
         .or_else(|_| text.replace(' ', "+").parse::<jiff::Timestamp>());
-    let at = read.map_err(|_| "it is not a time".to_owned())?;
-    u64::try_from(at.as_millisecond()).map_err(|_| "it is before 1970".to_owned())
+    let time = read.map_err(|_| "it is not a time".to_owned())?;
+    u64::try_from(time.as_millisecond()).map_err(|_| "it is before 1970".to_owned())
 }
 
 /// Converts a duration to milliseconds, rounded to the microsecond.

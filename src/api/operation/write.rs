@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Bytes;
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use evenkeel_cluster::catalog::{
     self, AppliedCatalog, Author, CatalogChange, CatalogSource, CatalogWrite, CatalogWriteError, Etag, JsonError,
     JsonObject, PutMode, ResourceKind, WriteReceipt,
@@ -57,29 +57,16 @@ pub(crate) struct WriteHeaders {
 impl WriteHeaders {
     /// Reads the headers of a write. Without an authenticated user, the client can send a name.
     pub(crate) fn from_headers(fields: &HeaderMap, caller: Option<&Caller>, from: ApiClient) -> Result<Self, ApiError> {
-        let text = |name: &str| {
-            let mut all = fields.get_all(name).iter();
-            match (all.next().map(HeaderValue::to_str), all.next()) {
-                (None, _) => Ok(None),
-                (Some(_), Some(_)) => Err(ApiError::bad_header(name, "it is repeated", "Send it once.")),
-                (Some(Ok(text)), None) => Ok(Some(text)),
-                (Some(Err(_)), None) => Err(ApiError::bad_header(
-                    name,
-                    "it is not plain text",
-                    "Use printable ASCII characters.",
-                )),
-            }
-        };
         // `evenkeel` leaves out letters that a header cannot have, which may be the whole name.
-        let by = match (
-            caller.and_then(|caller| caller.user.as_ref()),
-            text(USER)?.filter(|name| !name.trim().is_empty()),
-        ) {
+        let claimed_name = single_header(fields, USER)?.filter(|name| !name.trim().is_empty());
+        let user = caller.and_then(|caller| caller.user.as_ref());
+        let by = match (user, claimed_name) {
             (Some(user), _) => Author::new(user.as_str()),
             (None, Some(name)) => Author::new(name),
             (None, None) => Author::new(&from.to_string()),
         };
-        let key = text(IDEMPOTENCY_KEY)?;
+
+        let key = single_header(fields, IDEMPOTENCY_KEY)?;
         let is_keyed = key.is_some();
         let id = match key {
             None => IdempotencyId::random(&mut Rng::new()),
@@ -89,11 +76,24 @@ impl WriteHeaders {
                     ApiError::bad_header(IDEMPOTENCY_KEY, error.to_string(), "Use a UUID, for example.")
                 })?,
         };
-        let none_match = text(header::IF_NONE_MATCH.as_str())?;
-        let (if_match, mode) = match (
-            text(header::IF_MATCH.as_str())?.map(str::trim),
-            none_match.map(str::trim),
-        ) {
+
+        let (if_match, mode) = Self::read_conditions(fields)?;
+        Ok(Self {
+            by,
+            id,
+            is_keyed,
+            if_match,
+            sees_secrets: Caller::can_see_secrets(caller),
+            mode,
+        })
+    }
+
+    /// Reads `If-Match` and `If-None-Match`.
+    fn read_conditions(fields: &HeaderMap) -> Result<(Option<Etag>, PutMode), ApiError> {
+        let if_none_match = single_header(fields, header::IF_NONE_MATCH.as_str())?.map(str::trim);
+        let if_match = single_header(fields, header::IF_MATCH.as_str())?.map(str::trim);
+
+        let conditions = match (if_match, if_none_match) {
             (None, None) => (None, PutMode::Put),
             (None, Some("*")) => (None, PutMode::Create),
             (Some("*"), None) => (None, PutMode::Replace),
@@ -131,14 +131,7 @@ impl WriteHeaders {
                 ));
             }
         };
-        Ok(Self {
-            by,
-            id,
-            is_keyed,
-            if_match,
-            sees_secrets: Caller::can_see_secrets(caller),
-            mode,
-        })
+        Ok(conditions)
     }
 
     /// Checks the headers of a change to a part of the catalog. It supports no conditions, because the part has no
@@ -169,13 +162,11 @@ impl WriteHeaders {
     /// Returns the headers for another write by the same author, which replaces the version of the catalog with this
     /// ETag.
     pub(crate) fn with_if_match(&self, if_match: Etag) -> Self {
-        let id = IdempotencyId::random(&mut Rng::new());
-        let (by, if_match) = (self.by.clone(), Some(if_match));
         Self {
-            by,
-            id,
+            by: self.by.clone(),
+            id: IdempotencyId::random(&mut Rng::new()),
             is_keyed: false,
-            if_match,
+            if_match: Some(if_match),
             sees_secrets: self.sees_secrets,
             mode: PutMode::Replace,
         }
@@ -216,9 +207,14 @@ impl WriteHeaders {
                 "Remove the header.",
             ));
         }
-        let is_of_silences = matches!(change, CatalogChange::Silence(_));
-        let is_of_regions = matches!(change, CatalogChange::Shift(_) | CatalogChange::Drill(_));
-        let hides_etag = !sees_secrets && change.resource().is_none();
+
+        let error_context = WriteErrorContext {
+            mode,
+            is_of_silences: matches!(change, CatalogChange::Silence(_)),
+            is_of_regions: matches!(change, CatalogChange::Shift(_) | CatalogChange::Drill(_)),
+            hides_etag: !sees_secrets && change.resource().is_none(),
+        };
+
         let applied = handles.catalog.applied();
         let if_match = required_etag(if_match, sees_secrets, &change, &applied).map_err(write_error)?;
         let write = CatalogWrite {
@@ -229,41 +225,13 @@ impl WriteHeaders {
             via: handles.id.clone(),
             at_ms: sys::wall_now_ms(),
         };
+
         let mut written = handles
             .catalog_file
             .write_after_file(write)
             .await
-            .map_err(|why| match (why, mode) {
-                (CatalogWriteError::Changed { .. }, _) if hides_etag => {
-                    let etag = visible_etag(&handles.catalog.applied()).to_string();
-                    write_error(CatalogWriteError::Changed { etag })
-                }
-                (CatalogWriteError::Conflict { message }, _) if is_of_regions => {
-                    ApiError::new(StatusCode::CONFLICT, "refused", message, SHIFTS_HINT)
-                }
-                (CatalogWriteError::NotFound { message }, _) if is_of_regions => {
-                    ApiError::new(StatusCode::NOT_FOUND, "not_found", message, SHIFTS_HINT)
-                }
-                (CatalogWriteError::NotFound { message }, _) if is_of_silences => ApiError::new(
-                    StatusCode::NOT_FOUND,
-                    "unknown_silence",
-                    message,
-                    "`evenkeel alerts silences` or GET /api/v1/alerts/silences lists all silences.",
-                ),
-                (CatalogWriteError::Conflict { message }, _) if is_of_silences => ApiError::new(
-                    StatusCode::CONFLICT,
-                    "refused",
-                    message,
-                    "End a silence that is no longer needed; `evenkeel alerts silences` lists them.",
-                ),
-                (CatalogWriteError::Conflict { message }, PutMode::Create) => ApiError::new(
-                    StatusCode::PRECONDITION_FAILED,
-                    "exists",
-                    message,
-                    "To replace it, omit If-None-Match. Otherwise choose another name.",
-                ),
-                (why, _) => write_error(why),
-            })?;
+            .map_err(|why| error_context.to_api_error(why, handles))?;
+
         let (view, applied) = wait_for_current_view(handles).await;
         let revision = written.revision;
         written.revision = match written.change_number.take() {
@@ -271,32 +239,100 @@ impl WriteHeaders {
             None => revision_shown_to_users(&written, &handles.catalog.applied()),
         };
         written.applied = written.applied && applied.is_some();
-        if !sees_secrets {
-            written.etag = applied.as_deref().filter(|_| written.etag.is_some()).map(visible_etag);
+        if !sees_secrets && written.etag.is_some() {
+            written.etag = applied.as_deref().map(visible_etag);
         }
+
         // The leader does not know the listeners and the settings file of this peer.
-        written
-            .warnings
-            .extend(handles.listeners_without_pool(&view).iter().map(describe_missing_pool));
-        let listeners = handles.listeners.now();
-        written.warnings.extend(
-            listeners
-                .iter()
-                .filter_map(|listener| describe_missing_role_check(listener, &view)),
-        );
-        if let Some(applied) = applied.filter(|_| is_of_file) {
-            written.warnings.extend(
-                handles
-                    .catalog_warnings(&applied.catalog)
-                    .iter()
-                    .map(ToString::to_string),
-            );
+        written.warnings.extend(listener_warnings(handles, &view));
+        if is_of_file && let Some(applied) = applied {
+            let warnings = handles.catalog_warnings(&applied.catalog);
+            written.warnings.extend(warnings.iter().map(ToString::to_string));
         }
         if handles.catalog_file.is_followed && is_of_file && written.changed {
             written.warnings.push(FOLLOWS_FILE.to_owned());
         }
+
         Ok((revision, written))
     }
+}
+
+/// The facts about a write on which the code and the hint of its error depend.
+struct WriteErrorContext {
+    mode: PutMode,
+    is_of_silences: bool,
+    is_of_regions: bool,
+    /// True if the author may not see the real ETag of the whole catalog.
+    hides_etag: bool,
+}
+
+impl WriteErrorContext {
+    fn to_api_error(&self, why: CatalogWriteError, handles: &Handles) -> ApiError {
+        match (why, self.mode) {
+            (CatalogWriteError::Changed { .. }, _) if self.hides_etag => {
+                let etag = visible_etag(&handles.catalog.applied()).to_string();
+                write_error(CatalogWriteError::Changed { etag })
+            }
+            (CatalogWriteError::Conflict { message }, _) if self.is_of_regions => {
+                ApiError::new(StatusCode::CONFLICT, "refused", message, SHIFTS_HINT)
+            }
+            (CatalogWriteError::NotFound { message }, _) if self.is_of_regions => {
+                ApiError::new(StatusCode::NOT_FOUND, "not_found", message, SHIFTS_HINT)
+            }
+            (CatalogWriteError::NotFound { message }, _) if self.is_of_silences => ApiError::new(
+                StatusCode::NOT_FOUND,
+                "unknown_silence",
+                message,
+                "`evenkeel alerts silences` or GET /api/v1/alerts/silences lists all silences.",
+            ),
+            (CatalogWriteError::Conflict { message }, _) if self.is_of_silences => ApiError::new(
+                StatusCode::CONFLICT,
+                "refused",
+                message,
+                "End a silence that is no longer needed; `evenkeel alerts silences` lists them.",
+            ),
+            (CatalogWriteError::Conflict { message }, PutMode::Create) => ApiError::new(
+                StatusCode::PRECONDITION_FAILED,
+                "exists",
+                message,
+                "To replace it, omit If-None-Match. Otherwise choose another name.",
+            ),
+            (why, _) => write_error(why),
+        }
+    }
+}
+
+/// Returns the text of a header that a request may have only once.
+fn single_header<'h>(fields: &'h HeaderMap, name: &str) -> Result<Option<&'h str>, ApiError> {
+    let mut values = fields.get_all(name).iter();
+    let Some(value) = values.next() else {
+        return Ok(None);
+    };
+    if values.next().is_some() {
+        return Err(ApiError::bad_header(name, "it is repeated", "Send it once."));
+    }
+
+    let text = value
+        .to_str()
+        .map_err(|_| ApiError::bad_header(name, "it is not plain text", "Use printable ASCII characters."))?;
+    Ok(Some(text))
+}
+
+/// Describes the listeners of this peer that lack a pool or a role check in the view.
+fn listener_warnings(handles: &Handles, view: &View) -> Vec<String> {
+    let mut warnings: Vec<_> = handles
+        .listeners_without_pool(view)
+        .iter()
+        .map(describe_missing_pool)
+        .collect();
+
+    let listeners = handles.listeners.now();
+    warnings.extend(
+        listeners
+            .iter()
+            .filter_map(|listener| describe_missing_role_check(listener, view)),
+    );
+    warnings
 }
 
 /// Returns the revision number that users see for a write, or the latest one if the write changed nothing. Leaders of
@@ -307,9 +343,9 @@ fn revision_shown_to_users(written: &WriteReceipt, applied: &AppliedCatalog) -> 
     };
     // This peer may not have applied the change yet.
     let is_next = written.changed && applied.revision() < Some(revision);
-    match applied.recorded_change_number().filter(|_| is_next) {
-        Some(last) => last + 1,
-        None => applied.change_number_at(revision).get(),
+    match applied.recorded_change_number() {
+        Some(last) if is_next => last + 1,
+        _ => applied.change_number_at(revision).get(),
     }
 }
 
@@ -317,16 +353,18 @@ fn revision_shown_to_users(written: &WriteReceipt, applied: &AppliedCatalog) -> 
 /// a change sees it in the next response. Returns only the view if this takes longer than [`VIEW_WAIT`].
 pub(crate) async fn wait_for_current_view(handles: &Handles) -> (Arc<View>, Option<Arc<AppliedCatalog>>) {
     let mut catalogs = handles.view.catalogs();
-    let there = async {
+    let caught_up = async {
         loop {
-            let (view, applied) = (handles.view.load(), handles.catalog.applied());
+            let view = handles.view.load();
+            let applied = handles.catalog.applied();
             if view.is_of(&applied.catalog) {
                 return Some((view, applied));
             }
             catalogs.changed().await.ok()?;
         }
     };
-    match timeout(VIEW_WAIT, there).await {
+
+    match timeout(VIEW_WAIT, caught_up).await {
         Ok(Some((view, applied))) => (view, Some(applied)),
         Ok(None) | Err(_) => (handles.view.load(), None),
     }
@@ -435,8 +473,9 @@ impl WriteHeaders {
         handles: &Handles,
         change: impl Fn(&mut JsonObject) -> Result<T, ApiError>,
     ) -> Result<(WriteReceipt, T), ApiError> {
-        let whole = self.reject_conditions_and_key()?;
+        let headers = self.reject_conditions_and_key()?;
         let until = sys::now() + RETRY_TIME_MAX;
+
         loop {
             let applied = handles.catalog.applied();
             let mut desired = applied.desired().clone();
@@ -446,11 +485,9 @@ impl WriteHeaders {
                 CatalogSource::File { desired } => Etag::of(desired),
                 CatalogSource::Committed { etag, .. } => *etag,
             };
-            match whole
-                .with_if_match(etag)
-                .write(handles, CatalogChange::Apply { desired })
-                .await
-            {
+
+            let attempt = headers.with_if_match(etag);
+            match attempt.write(handles, CatalogChange::Apply { desired }).await {
                 Err(error) if error.is_catalog_changed() => {
                     while Arc::ptr_eq(&applied, &handles.catalog.applied()) && sys::now() < until {
                         sleep(CHECK_INTERVAL).await;
@@ -485,11 +522,9 @@ pub(crate) fn find_resource_mut<'d>(
     kind: ResourceKind,
     id: &str,
 ) -> Result<&'d mut JsonObject, ApiError> {
-    let of_it = resource_list_mut(desired, kind)?
+    let found = resource_list_mut(desired, kind)?
         .iter_mut()
-        .filter_map(Value::as_object_mut);
-    let found = of_it
-        .into_iter()
+        .filter_map(Value::as_object_mut)
         .find(|resource| resource.get(kind.id_key()).and_then(Value::as_str) == Some(id));
     // The caller has already found it, so this fails only if it was deleted meanwhile.
     found.ok_or_else(|| ApiError::unknown(kind.key(), id, std::iter::empty()))
@@ -497,12 +532,14 @@ pub(crate) fn find_resource_mut<'d>(
 
 #[cfg(test)]
 mod tests {
+    use axum::http::{HeaderName, HeaderValue};
+
     use super::*;
 
     #[test]
     fn a_change_without_the_name_of_its_author_has_the_address_of_the_client() {
         for (name, expected) in [(None, "127.0.0.1"), (Some(""), "127.0.0.1"), (Some("ada"), "ada")] {
-            let field = name.map(|name| (header::HeaderName::from_static(USER), HeaderValue::from_static(name)));
+            let field = name.map(|name| (HeaderName::from_static(USER), HeaderValue::from_static(name)));
             let headers = WriteHeaders::from_headers(&HeaderMap::from_iter(field), None, ApiClient::LOCAL).unwrap();
             assert_eq!(headers.by.as_str(), expected, "{name:?}");
         }
