@@ -14,21 +14,16 @@ const SITE: &str = "[[site]]\nhost = \"shop.example.com\"\nnodes = [\"10.0.1.10:
 /// than send a fixed text. If a later change removes all nodes, that is a problem, and not a beginning.
 pub(crate) fn is_empty(handles: &Handles) -> bool {
     let view = handles.view.load();
-    handles
-        .context()
-        .state
-        .load()
-        .applied
-        .last_change_number()
-        .is_none_or(|number| number.get() <= 1)
-        && view
-            .pools()
-            .all(|pool| pool.nodes.is_empty() && pool.pool.scaling.is_none())
-        && view
-            .routes()
-            .entries()
-            .iter()
-            .all(|entry| matches!(entry.route.then.end, Some(FinalAction::Answer(_))))
+    let last_change = handles.context().state.load().applied.last_change_number();
+    if last_change.is_some_and(|number| number.get() > 1) {
+        return false;
+    }
+
+    let has_no_nodes = view
+        .pools()
+        .all(|pool| pool.nodes.is_empty() && pool.pool.scaling.is_none());
+    let mut routes = view.routes().entries().iter();
+    has_no_nodes && routes.all(|entry| matches!(entry.route.then.end, Some(FinalAction::Answer(_))))
 }
 
 /// Shows what to write for the listeners of this peer.
@@ -42,6 +37,7 @@ pub(crate) fn first_steps(handles: &Handles) -> Markup {
     } else {
         Vec::from_iter(pools.into_iter().map(pool)).join("\n")
     };
+
     html! {
         h1 { "Add your servers" }
         p { "Evenkeel is running, but has no servers to send requests to." }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use evenkeel_control::problems::{Problem, ProblemCode};
 use evenkeel_core::http_client::percent_encode;
 use evenkeel_core::report::format_count;
-use evenkeel_core::view::View;
+use evenkeel_core::view::{PoolView, View};
 use maud::{Markup, html};
 
 use crate::api::dashboard::{format_measurement, table_head};
@@ -29,29 +29,30 @@ pub(crate) struct NodeGroup {
 
 /// Returns all pools. Those with missing nodes come first.
 pub(crate) fn pool_rows(view: &View, traffic: &NodeTrafficList) -> Vec<NodeGroup> {
-    let mut rows: Vec<NodeGroup> = view
-        .pools()
-        .map(|pool| {
-            let waiting = pool.live.queue.len() + pool.live.writers.len();
-            NodeGroup {
-                name: pool.pool.name.to_string(),
-                usable: VerdictCounts::from_nodes(&pool.nodes).usable,
-                total: pool.nodes.len(),
-                in_flight: pool.live.in_flight_everywhere(),
-                traffic: pool
-                    .nodes
-                    .iter()
-                    .filter_map(|node| traffic.get(&node.node.id).copied())
-                    .reduce(NodeTraffic::plus),
-                state: (waiting > 0)
-                    .then(|| format!("{} waiting", format_count(waiting, "request")))
-                    .into_iter()
-                    .collect(),
-            }
-        })
-        .collect();
+    let mut rows: Vec<NodeGroup> = view.pools().map(|pool| pool_row(pool, traffic)).collect();
     rows.sort_by(|a, b| (a.usable == a.total, &a.name).cmp(&(b.usable == b.total, &b.name)));
     rows
+}
+
+fn pool_row(pool: &PoolView, traffic: &NodeTrafficList) -> NodeGroup {
+    let waiting = pool.live.queue.len() + pool.live.writers.len();
+    let mut state = Vec::new();
+    if waiting > 0 {
+        state.push(format!("{} waiting", format_count(waiting, "request")));
+    }
+
+    NodeGroup {
+        name: pool.pool.name.to_string(),
+        usable: VerdictCounts::from_nodes(&pool.nodes).usable,
+        total: pool.nodes.len(),
+        in_flight: pool.live.in_flight_everywhere(),
+        traffic: pool
+            .nodes
+            .iter()
+            .filter_map(|node| traffic.get(&node.node.id).copied())
+            .reduce(NodeTraffic::plus),
+        state,
+    }
 }
 
 /// Returns all regions with nodes, and those that are shifted.
@@ -64,27 +65,28 @@ pub(crate) fn region_rows(view: &View, problems: &[Problem], traffic: &NodeTraff
             rows.insert(region.to_owned(), NodeGroup::default());
         }
         let Some(row) = rows.get_mut(region) else { continue };
+
         row.total += 1;
         row.usable += usize::from(node.is_usable());
         row.in_flight += node.live.in_flight_everywhere();
-        row.traffic = row
-            .traffic
-            .into_iter()
-            .chain(traffic.get(&node.node.id).copied())
-            .reduce(NodeTraffic::plus);
+        if let Some(&of_node) = traffic.get(&node.node.id) {
+            row.traffic = Some(row.traffic.map_or(of_node, |sum| sum.plus(of_node)));
+        }
     }
+
     for (code, state) in [
         (ProblemCode::RegionFull, "full"),
         (ProblemCode::RegionShifted, "shifted"),
     ] {
-        for region in problems
-            .iter()
-            .filter(|problem| problem.code == code)
-            .flat_map(|problem| &problem.region)
-        {
-            rows.entry(region.to_string()).or_default().state.push(state.to_owned());
+        for problem in problems {
+            if problem.code == code
+                && let Some(region) = &problem.region
+            {
+                rows.entry(region.to_string()).or_default().state.push(state.to_owned());
+            }
         }
     }
+
     rows.into_iter().map(|(name, row)| NodeGroup { name, ..row }).collect()
 }
 
@@ -99,6 +101,7 @@ pub(crate) fn group_table(kind: &'static str, rows: &[NodeGroup]) -> Markup {
         ("Response", Some("number")),
         ("Active", Some("number wide")),
     ];
+
     html! {
         section aria-labelledby=(id) {
             h2 #(id) { (kind) "s" }
@@ -115,9 +118,9 @@ pub(crate) fn group_table(kind: &'static str, rows: &[NodeGroup]) -> Markup {
                                     (usable_nodes(row.usable, row.total))
                                     @for state in &row.state { ", " (state) }
                                 }
-                                td.number { (format_measurement(row.traffic.map(|of| of.per_second), "/s")) }
-                                td.number { (format_measurement(row.traffic.and_then(|of| of.errors_percent), "%")) }
-                                td.number { (format_measurement(row.traffic.and_then(|of| of.response_ms), "ms")) }
+                                td.number { (format_measurement(row.traffic.map(|sum| sum.per_second), "/s")) }
+                                td.number { (format_measurement(row.traffic.and_then(|sum| sum.errors_percent), "%")) }
+                                td.number { (format_measurement(row.traffic.and_then(|sum| sum.response_ms), "ms")) }
                                 td.number.wide { (format_measurement(Some(row.in_flight.into()), "")) }
                             }
                         }

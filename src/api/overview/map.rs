@@ -54,38 +54,26 @@ pub(crate) fn cluster_map(list: &PeerList<'_>, regions: &[NodeGroup], traffic: O
     let names: BTreeSet<&str> = of_peers
         .chain(regions.iter().map(|region| region.name.as_str()))
         .collect();
-    let (left_out, names) = (
-        names.len().saturating_sub(REGIONS_MAX),
-        Vec::from_iter(names.into_iter().take(REGIONS_MAX)),
-    );
-    let place = |region: &RegionName| names.iter().position(|name| *name == region.as_str());
-    let flows = traffic
-        .iter()
-        .flat_map(|traffic| &traffic.flows)
-        .filter(|(_, rate)| **rate > 0.0);
-    let flows = flows.filter_map(|((from, to), rate)| {
-        Some(Flow {
-            from: place(from)?,
-            to: place(to)?,
-            per_second: *rate,
-        })
-    });
-    let flows: Vec<Flow> = flows.collect();
+    let left_out = names.len().saturating_sub(REGIONS_MAX);
+    let names = Vec::from_iter(names.into_iter().take(REGIONS_MAX));
+
+    let flows = traffic.map_or_else(Vec::new, |traffic| flows_between_cards(traffic, &names));
     let unheld = traffic
         .iter()
         .flat_map(|traffic| &traffic.addresses)
-        .filter(|of| of.holder.is_none());
+        .filter(|floating| floating.holder.is_none());
+
     html! {
         section.map.row[names.len() <= ROW_MAX] aria-labelledby="cluster" data-pending[traffic.is_none()] {
             h2 #cluster { "Cluster" }
             (arrows(&flows, names.len(), true))
             ul.regions {
-                @for (at, name) in names.iter().enumerate() {
+                @for (card, name) in names.iter().enumerate() {
                     li data-key=(name) {
                         div.region {
                             (region_head(name, regions.iter().find(|region| region.name == *name)))
                             (peer_chips(list, name, traffic))
-                            (flow_lines(&flows, at, &names))
+                            (flow_lines(&flows, card, &names))
                         }
                     }
                 }
@@ -93,9 +81,25 @@ pub(crate) fn cluster_map(list: &PeerList<'_>, regions: &[NodeGroup], traffic: O
             (arrows(&flows, names.len(), false))
             @if left_out > 0 { p.quiet { "And " (left_out) " more regions." } }
             @if list.leader.leader.is_none() { p.warning { "! There is no leader." } }
-            @for of in unheld { p.critical { "\u{2715} No peer holds " (of.address) "." } }
+            @for floating in unheld { p.critical { "\u{2715} No peer holds " (floating.address) "." } }
         }
     }
+}
+
+/// Returns the flows between the regions that have a card. `names` has these regions in the order of the cards.
+fn flows_between_cards(traffic: &LiveTraffic, names: &[&str]) -> Vec<Flow> {
+    let card_of = |region: &RegionName| names.iter().position(|name| *name == region.as_str());
+
+    let mut flows = Vec::new();
+    for ((from, to), &per_second) in &traffic.flows {
+        if per_second > 0.0
+            && let Some(from) = card_of(from)
+            && let Some(to) = card_of(to)
+        {
+            flows.push(Flow { from, to, per_second });
+        }
+    }
+    flows
 }
 
 fn region_head(name: &str, nodes: Option<&NodeGroup>) -> Markup {
@@ -120,18 +124,20 @@ fn peer_chips(list: &PeerList<'_>, region: &str, traffic: Option<&LiveTraffic>) 
     let addresses = |peer: &PeerResponse| {
         let all = traffic.iter().flat_map(|traffic| &traffic.addresses);
         Vec::from_iter(
-            all.filter(|of| of.holder.is_some() && of.holder == peer.id)
-                .map(|of| of.address),
+            all.filter(|floating| floating.holder.is_some() && floating.holder == peer.id)
+                .map(|floating| floating.address),
         )
     };
+
     let mut peers = Vec::from_iter(
         list.peers
             .iter()
-            .filter(|of| of.region.as_ref().is_some_and(|of| of.as_str() == region)),
+            .filter(|peer| peer.region.as_ref().is_some_and(|name| name.as_str() == region)),
     );
     let is_plain =
         |peer: &PeerResponse| peer.state == PeerState::Alive && !list.is_leader(peer) && addresses(peer).is_empty();
     peers.sort_by_key(|peer| (is_plain(peer), peer.page_key().len(), &peer.id));
+
     html! {
         ul.peers {
             @for peer in peers.iter().take(PEERS_MAX) {
@@ -151,16 +157,16 @@ fn peer_chips(list: &PeerList<'_>, region: &str, traffic: Option<&LiveTraffic>) 
 }
 
 /// Says where the peers of a card send their requests.
-fn flow_lines(flows: &[Flow], at: usize, names: &[&str]) -> Markup {
-    let mut own = Vec::from_iter(flows.iter().filter(|flow| flow.from == at));
-    own.sort_by_key(|flow| flow.to != at);
+fn flow_lines(flows: &[Flow], card: usize, names: &[&str]) -> Markup {
+    let mut own = Vec::from_iter(flows.iter().filter(|flow| flow.from == card));
+    own.sort_by_key(|flow| flow.to != card);
     html! {
         p.quiet {
             @for (number, flow) in own.iter().enumerate() {
                 @if number > 0 { ", " }
                 span.one-line {
                     strong { (flow.rate_text()) }
-                    @if flow.to == at { " served here" } @else { " to " (names[flow.to]) }
+                    @if flow.to == card { " served here" } @else { " to " (names[flow.to]) }
                 }
             }
         }
@@ -178,6 +184,7 @@ fn arrows(flows: &[Flow], cards: usize, is_above: bool) -> Markup {
         .map(|flow| height_of(flow) + LABEL_HEIGHT)
         .max()
         .unwrap_or_default();
+
     html! {
         svg.arrows width="100%" height=(height) aria-hidden="true" {
             @for flow in drawn {
@@ -186,10 +193,8 @@ fn arrows(flows: &[Flow], cards: usize, is_above: bool) -> Markup {
                 @let percent = |position: f64| 100.0 * position / cards as f64;
                 @let left = percent(flow.from.min(flow.to) as f64 + 0.5 + inset);
                 @let right = percent(flow.from.max(flow.to) as f64 + 0.5 - inset);
-                @let (top, label) = match is_above {
-                    true => (height - height_of(flow), height - height_of(flow) - 7),
-                    false => (0, height_of(flow) + 16),
-                };
+                @let top = if is_above { height - height_of(flow) } else { 0 };
+                @let label = if is_above { top - 7 } else { height_of(flow) + 16 };
                 svg x=(format!("{left:.1}%")) y=(top) width=(format!("{:.1}%", right - left)) height=(height_of(flow))
                     viewBox="0 0 100 30" preserveAspectRatio="none" {
                     path.flow d=(if is_above { "M0 30C0 -10 100 -10 100 30" } else { "M100 0C100 40 0 40 0 0" }) {}

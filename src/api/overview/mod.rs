@@ -31,16 +31,15 @@ const EVENTS_SHOWN: usize = 8;
 pub(crate) async fn show(page: PageContext) -> Response {
     let PageContext { dashboard, now_ms, .. } = &page;
     let view = dashboard.handles.view.load();
-    let (mut problems, leader, peers) = (
-        dashboard.api.problems.current(),
-        LeaderResponse::from_handles(&dashboard.handles),
-        all_peers(&dashboard.handles),
-    );
+    let mut problems = dashboard.api.problems.current();
+    let leader = LeaderResponse::from_handles(&dashboard.handles);
+    let peers = all_peers(&dashboard.handles);
+
     if is_empty(&dashboard.handles) {
         // The first steps solve the problems of missing pools and nodes.
-        problems.retain(|of| {
+        problems.retain(|problem| {
             !matches!(
-                of.code,
+                problem.code,
                 ProblemCode::ListenerWithoutPool | ProblemCode::PoolWithoutUsableNodes
             )
         });
@@ -51,18 +50,23 @@ pub(crate) async fn show(page: PageContext) -> Response {
         };
         return page.respond_with_live_page("Overview", &content);
     }
+
     let (live, plots, events, traffic) = tokio::join!(
         dashboard.live_traffic_if_loaded(),
         dashboard.traffic_if_loaded(HistoryFilter::default(), TimeRange::default()),
         dashboard.events_if_loaded(HistoryFilter::default(), TimeRange::default()),
         dashboard.node_traffic_if_loaded(None),
     );
-    let (cards, traffic) = (problem_cards(&problems), traffic.unwrap_or_default());
-    let (sites, regions) = (all_sites(&dashboard.handles), region_rows(&view, &problems, &traffic));
+    let traffic = traffic.unwrap_or_default();
+
+    let cards = problem_cards(&problems);
+    let sites = all_sites(&dashboard.handles);
+    let regions = region_rows(&view, &problems, &traffic);
     let peers = PeerList {
         peers: &peers,
         leader: &leader,
     };
+
     let content = html! {
         h1.hidden { "Overview" }
         (banner(ShownHealth::from_problems(&problems), &cards))
@@ -93,9 +97,12 @@ impl Dashboard {
 
 /// Says in one line whether all is well.
 fn banner(health: ShownHealth, cards: &[ProblemCard<'_>]) -> Markup {
-    let (status, (class, symbol, word)) = (health.status, health.class_symbol_word());
+    let status = health.status;
+    let (class, symbol, word) = health.class_symbol_word();
     let count = |severity: Severity| cards.iter().filter(|card| card.problem.severity == severity).count();
-    let (critical, warnings) = (count(Severity::Critical), count(Severity::Warning));
+    let critical = count(Severity::Critical);
+    let warnings = count(Severity::Warning);
+
     let asks_for_action =
         |card: &ProblemCard<'_>| matches!(card.problem.code, ProblemCode::CatalogWarning | ProblemCode::RestartDue);
     let text = match (status, critical, critical + warnings) {
@@ -112,6 +119,7 @@ fn banner(health: ShownHealth, cards: &[ProblemCard<'_>]) -> Markup {
         (_, _, 1) => "1 critical problem needs attention.".to_owned(),
         (_, _, all) => format!("{all} problems need attention, {critical} of them critical."),
     };
+
     // The color is that of the worst card.
     let class = if critical > 0 { "unhealthy" } else { class };
     html! {
