@@ -85,12 +85,14 @@ impl ClusterResponse {
     pub(crate) fn from_handles(handles: &Handles) -> Self {
         let view = handles.view.load();
         let peers = PeerCounts::from_handles(handles);
+
         let nodes = view.pools().flat_map(|pool| &pool.nodes);
         let mut disagreements: Vec<VoteDisagreement> = nodes
             .filter_map(|node| VoteDisagreement::from_votes(&view, &node.node.id))
             .collect();
         let disagreements_unlisted = disagreements.len().saturating_sub(DISAGREEMENTS_MAX);
         disagreements.truncate(DISAGREEMENTS_MAX);
+
         let cluster = handles.cluster.as_ref();
         Self {
             name: cluster.map(|cluster| cluster.name.clone()),
@@ -112,14 +114,15 @@ impl PeerCounts {
     pub(crate) fn from_handles(handles: &Handles) -> Self {
         let mut tally = Self::default();
         for state in all_peers(handles).iter().filter_map(|peer| peer.state.known()) {
-            tally.total += usize::from(state != PeerState::Refused);
-            *match state {
-                PeerState::Alive => &mut tally.alive,
-                PeerState::Suspect => &mut tally.suspect,
-                PeerState::Dead => &mut tally.dead,
-                PeerState::Refused => &mut tally.refused,
-            } += 1;
+            match state {
+                PeerState::Alive => tally.alive += 1,
+                PeerState::Suspect => tally.suspect += 1,
+                PeerState::Dead => tally.dead += 1,
+                PeerState::Refused => tally.refused += 1,
+            }
         }
+
+        tally.total = tally.alive + tally.suspect + tally.dead;
         tally
     }
 
@@ -149,6 +152,7 @@ impl VoteDisagreement {
             degraded: peers_with(Health::Degraded),
             down: peers_with(Health::Down),
         };
+
         let camps = [&disagreement.up, &disagreement.degraded, &disagreement.down];
         (camps.iter().filter(|camp| !camp.is_empty()).count() > 1).then_some(disagreement)
     }

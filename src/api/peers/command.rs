@@ -19,9 +19,12 @@ const COLUMNS: [Column<PeerResponse>; 8] = [
     ("~>ROUND TRIP", |peer| {
         format_number(peer.link.as_ref().and_then(|link| link.rtt_ms), " ms")
     }),
-    (">LAST SEEN", |peer| match peer.this {
-        true => "this peer".to_owned(),
-        false => or_dash(peer.last_heard_ms.map(format_ms)),
+    (">LAST SEEN", |peer| {
+        if peer.this {
+            "this peer".to_owned()
+        } else {
+            or_dash(peer.last_heard_ms.map(format_ms))
+        }
     }),
     ("~SOFTWARE", |peer| or_dash(peer.software.as_ref())),
 ];
@@ -35,26 +38,27 @@ fn peers_text(peers: &[PeerResponse], color: bool) -> String {
 /// Formats the paths for traffic between this peer and another one.
 fn path_lines(peer: &PeerResponse) -> impl Iterator<Item = String> {
     peer.paths.iter().map(|path| {
-        let (id, count) = (or_dash(peer.id.as_ref()), path.connections as u64);
+        let id = or_dash(peer.id.as_ref());
         let way = if path.direction == "out" { "through" } else { "for" };
-        let (connections, rtt) = (
-            format_count(count, "connection", "connections"),
-            format_number(path.rtt_ms, " ms"),
-        );
+        let connections = format_count(path.connections as u64, "connection", "connections");
+        let rtt = format_number(path.rtt_ms, " ms");
         format!("  Traffic {way} {id}: {connections}, round trip {rtt}\n")
     })
 }
 
 /// Formats the state of a peer, such as `alive, leaving`.
 fn format_state(peer: &PeerResponse) -> String {
-    let notes = [
-        ("transient", peer.transient),
-        ("leaving", peer.leaving),
-        ("doubtful", peer.doubtful),
-    ]
-    .into_iter()
-    .filter(|(_, is_so)| *is_so);
-    notes.fold(peer.state.to_string(), |state, (note, _)| format!("{state}, {note}"))
+    let mut text = peer.state.to_string();
+    if peer.transient {
+        text += ", transient";
+    }
+    if peer.leaving {
+        text += ", leaving";
+    }
+    if peer.doubtful {
+        text += ", doubtful";
+    }
+    text
 }
 
 /// Formats the reason why a connection between two peers was refused, and what to do.

@@ -13,6 +13,12 @@ use crate::api::metrics::writer::{EncodeResult, MetricReader, MetricsWriter};
 use crate::peer::Handles;
 
 pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
+    write_links(handles, page)?;
+    write_gossip(handles, page)?;
+    write_paths(&handles.path_statuses(), page)
+}
+
+fn write_links(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     let counts = handles.cluster.as_ref().map(|cluster| cluster.link.known().counts);
     let counts = counts.iter();
     let refused = counts.clone().flat_map(|counts| {
@@ -20,6 +26,7 @@ pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> 
         faults.map(|reason| ([reason.name()], counts.refused(reason)))
     });
     page.write_metric(metrics::LINK_REFUSED, refused)?;
+
     let of_links: [MetricReader<LinkCounts, u64>; 3] = [
         (metrics::LINK_DIALS, |counts| counts.dials),
         (metrics::LINK_DIALS_FAILED, |counts| counts.dials_failed),
@@ -28,6 +35,7 @@ pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> 
     for (metric, read) in of_links {
         page.write_single(metric, counts.clone().map(read))?;
     }
+
     let channels = counts.flat_map(|counts| {
         Channel::ALL
             .into_iter()
@@ -42,25 +50,17 @@ pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> 
     for (metric, read) in of_channels {
         page.write_metric(metric, channels.clone().map(|(name, counts)| ([name], read(counts))))?;
     }
+
     let dropped = channels.flat_map(|(name, counts)| {
-        let ChannelCounts {
-            dropped,
-            late,
-            oversized,
-            untaken,
-            ..
-        } = *counts;
-        let why = [
-            ("unsent", dropped),
-            ("late", late),
-            ("oversized", oversized),
-            ("untaken", untaken),
+        let by_reason = [
+            ("unsent", counts.dropped),
+            ("late", counts.late),
+            ("oversized", counts.oversized),
+            ("untaken", counts.untaken),
         ];
-        why.map(|(why, messages)| ([name, why], messages))
+        by_reason.map(|(reason, messages)| ([name, reason], messages))
     });
-    page.write_metric(metrics::LINK_DROPPED, dropped)?;
-    write_gossip(handles, page)?;
-    write_paths(&handles.path_statuses(), page)
+    page.write_metric(metrics::LINK_DROPPED, dropped)
 }
 
 fn write_paths(paths: &[PathStatus], page: &mut MetricsWriter<'_>) -> EncodeResult {
@@ -70,19 +70,22 @@ fn write_paths(paths: &[PathStatus], page: &mut MetricsWriter<'_>) -> EncodeResu
         (metrics::PATH_SENT_BYTES, |path| path.bytes_sent),
         (metrics::PATH_RECEIVED_BYTES, |path| path.bytes_received),
     ];
-    of_paths.into_iter().try_for_each(|(metric, read)| {
+
+    for (metric, read) in of_paths {
         // During a restart, a peer has two paths.
         let mut sums: BTreeMap<[&str; 2], u64> = BTreeMap::new();
-        paths
-            .iter()
-            .for_each(|path| *sums.entry([path.peer.as_str(), path.direction()]).or_default() += read(path));
-        page.write_metric(metric, sums)
-    })
+        for path in paths {
+            *sums.entry([path.peer.as_str(), path.direction()]).or_default() += read(path);
+        }
+        page.write_metric(metric, sums)?;
+    }
+    Ok(())
 }
 
 fn write_gossip(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     let by_state = PeerCounts::from_handles(handles).by_state();
     page.write_metric(metrics::PEERS, by_state.map(|(state, peers)| ([state.name()], peers)))?;
+
     let counted = handles.cluster.as_ref().map(|cluster| cluster.gossip.read());
     let of_gossip: [MetricReader<GossipCounts, u64>; 6] = [
         (metrics::GOSSIP_SENT, |counted| counted.messages_sent),
@@ -95,6 +98,7 @@ fn write_gossip(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult
     for (metric, read) in of_gossip {
         page.write_single(metric, counted.iter().map(read))?;
     }
+
     let unreadable = counted.iter().flat_map(|counted| {
         [
             (["message"], counted.unreadable),
@@ -102,10 +106,12 @@ fn write_gossip(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult
         ]
     });
     page.write_metric(metrics::GOSSIP_UNREADABLE, unreadable)?;
+
     let refused = counted
         .iter()
         .flat_map(|counted| [(["message"], counted.refused), (["part"], counted.left_out)]);
     page.write_metric(metrics::GOSSIP_REFUSED, refused)?;
+
     let dropped = handles.cluster.as_ref().map(|_| handles.view.load().dropped_reports());
     page.write_single(metrics::HEARD_DROPPED, dropped)
 }

@@ -122,19 +122,12 @@ pub(crate) struct PathResponse {
 
 impl PathResponse {
     fn from_status(path: &PathStatus) -> Self {
-        let PathStatus {
-            streams: connections,
-            bytes_sent,
-            bytes_received,
-            ..
-        } = *path;
-        let rtt_ms = to_ms(path.round_trip);
         Self {
             direction: path.direction().to_owned(),
-            connections,
-            rtt_ms,
-            bytes_sent,
-            bytes_received,
+            connections: path.streams,
+            rtt_ms: to_ms(path.round_trip),
+            bytes_sent: path.bytes_sent,
+            bytes_received: path.bytes_received,
         }
     }
 }
@@ -158,8 +151,12 @@ pub(crate) fn all_peers(handles: &Handles) -> Vec<PeerResponse> {
     let Some(cluster) = &handles.cluster else {
         return vec![own_peer(handles, None, doubtful(&handles.id))];
     };
-    let (now, applied) = (sys::now(), handles.catalog.applied());
-    let (links, paths) = (cluster.link.known(), handles.path_statuses());
+
+    let now = sys::now();
+    let applied = handles.catalog.applied();
+    let links = cluster.link.known();
+    let paths = handles.path_statuses();
+
     let mut peers = vec![own_peer(handles, Some(cluster), doubtful(&handles.id))];
     for row in handles.state().peers.iter() {
         let link = links.peers.iter().find(|link| link.id == row.id);
@@ -175,6 +172,7 @@ pub(crate) fn all_peers(handles: &Handles) -> Vec<PeerResponse> {
             ..known_peer(row, link, doubtful(&row.id), now)
         });
     }
+
     peers.extend(links.refusals.iter().map(|refusal| refused_peer(refusal, now)));
     peers
 }

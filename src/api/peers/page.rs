@@ -131,6 +131,7 @@ pub(crate) async fn show(page: PageContext) -> Response {
     let events = dashboard
         .events_if_loaded(HistoryFilter::default(), TimeRange::default())
         .await;
+
     let content = html! {
         h1 { "Peers" }
         @match &leader.leader {
@@ -145,10 +146,15 @@ pub(crate) async fn show(page: PageContext) -> Response {
 }
 
 fn peer_section(list: &PeerList<'_>, peer: &PeerResponse, now_ms: u64) -> Markup {
-    let (key, name) = (peer.page_key(), peer.name());
+    let key = peer.page_key();
+    let name = peer.name();
     let own = list.peers.iter().find(|peer| peer.this);
-    let dashboard = own.filter(|_| !peer.this).and_then(|own| dashboard_address(peer, own));
+    let dashboard = match own {
+        Some(own) if !peer.this => dashboard_address(peer, own),
+        _ => None,
+    };
     let row = |name: &str, value: &dyn std::fmt::Display| html! { div { dt { (name) } dd { (value) } } };
+
     html! {
         section.card #{ "peer-" (key) } data-key=(key) {
             h2 { (name) " " (peer_state(peer)) }
