@@ -16,6 +16,7 @@ pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> 
     let view = handles.view.load();
     let mut pools: Vec<_> = view.pools().map(Arc::as_ref).collect();
     pools.sort_by(|a: &&PoolView, b| a.pool.name.cmp(&b.pool.name));
+
     let by_verdict = pools.iter().flat_map(|pool| {
         let tally = VerdictCounts::from_nodes(&pool.nodes).by_verdict();
         tally.map(|(verdict, nodes)| ([pool.pool.name.as_str(), verdict], nodes))
@@ -25,6 +26,7 @@ pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> 
         metrics::POOL_RESPONSE,
         pools.iter().map(|pool| (pool.pool.name.as_str(), &*pool.live.times)),
     )?;
+
     let of_pools: [MetricReader<PoolView, u64>; 7] = [
         (metrics::POOL_IN_FLIGHT, |pool| pool.live.in_flight().into()),
         (metrics::POOL_WAITING, |pool| {
@@ -45,5 +47,6 @@ pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> 
     for (metric, read) in of_pools {
         page.write_metric(metric, pools.iter().map(|pool| ([pool.pool.name.as_str()], read(pool))))?;
     }
+
     nodes::write_metrics(&pools, page)
 }

@@ -53,13 +53,12 @@ impl Operation for GetPool {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let (view, applied) = wait_for_current_view(&call.handles).await;
         let pool = find_pool_view(&view, &self.pool)?;
-        let (name, shown) = (
-            ResourceName {
-                kind: ResourceKind::Pool,
-                id: pool.pool.name.to_string(),
-            },
-            PoolResponse::from_view(pool, &call.handles),
-        );
+
+        let name = ResourceName {
+            kind: ResourceKind::Pool,
+            id: pool.pool.name.to_string(),
+        };
+        let shown = PoolResponse::from_view(pool, &call.handles);
         Ok(ResourceResponse::new(call, applied.as_deref(), &name, shown))
     }
 }
@@ -89,6 +88,7 @@ impl PoolResponse {
         use std::sync::atomic::Ordering::Relaxed;
         let listeners = handles.listeners.now();
         let listeners = listeners.iter();
+
         Self {
             name: pool.pool.name.clone(),
             strategy: pool.pool.strategy.into(),
@@ -100,8 +100,8 @@ impl PoolResponse {
                 .map(|check| check.kind.name().to_owned())
                 .collect(),
             listeners: listeners
-                .filter(|of| of.pool == pool.pool.name)
-                .map(|of| of.name.clone())
+                .filter(|listener| listener.pool == pool.pool.name)
+                .map(|listener| listener.name.clone())
                 .collect(),
             primary: pool.primary().map(|node| node.node.id.clone()),
             nodes: VerdictCounts::from_nodes(&pool.nodes),

@@ -24,6 +24,7 @@ pub(crate) async fn show_pool(page: PageContext, Path(name): Path<String>) -> Re
     let PageContext { dashboard, query, .. } = &page;
     let view = dashboard.handles.view.load();
     let pool = find_pool_view(&view, &name)?;
+
     let only = HistoryFilter {
         pool: Some(pool.pool.name.clone()),
         ..HistoryFilter::default()
@@ -32,6 +33,7 @@ pub(crate) async fn show_pool(page: PageContext, Path(name): Path<String>) -> Re
         pool: Some(name.clone()),
         ..NodeFilter::from_query(query)
     };
+
     let content = html! {
         h1 { "Pool " (name) }
         (pool_facts(pool, &dashboard.handles))
@@ -45,8 +47,8 @@ fn pool_facts(pool: &PoolView, handles: &Handles) -> Markup {
     let listeners = handles.listeners.now();
     let listeners: Vec<&str> = listeners
         .iter()
-        .filter(|of| of.pool == pool.pool.name)
-        .map(|of| of.name.as_str())
+        .filter(|listener| listener.pool == pool.pool.name)
+        .map(|listener| listener.name.as_str())
         .collect();
     let listeners = if listeners.is_empty() {
         "none".to_owned()
@@ -54,6 +56,7 @@ fn pool_facts(pool: &PoolView, handles: &Handles) -> Markup {
         listeners.join(", ")
     };
     let checks: Vec<&str> = pool.pool.checks.iter().map(|check| check.kind.name()).collect();
+
     html! {
         dl.facts {
             div { dt { "Strategy" } dd { (replace_underscores(pool.pool.strategy.name())) } }
@@ -73,22 +76,24 @@ fn pool_facts(pool: &PoolView, handles: &Handles) -> Markup {
 pub(crate) async fn show_region(page: PageContext, Path(name): Path<String>) -> Result<Response, PageError> {
     let PageContext { dashboard, query, .. } = &page;
     let view = dashboard.handles.view.load();
-    let nodes = || {
+    let regions_of_nodes = || {
         view.pools()
             .flat_map(|pool| &pool.nodes)
             .map(|node| view.region_of(&node.node))
     };
-    let written = || view.regions().get(&name.parse().ok()?);
+    let settings = || view.regions().get(&name.parse().ok()?);
     let applied = dashboard.handles.catalog.applied();
     let shift = applied
         .managed()
         .and_then(|managed| managed.shifts.get(&name.parse::<RegionName>().ok()?));
-    let found = nodes().find(|region| region.as_str() == name).cloned();
-    let found = found.or_else(|| written().map(|region| region.name.clone()));
+
+    let found = regions_of_nodes().find(|region| region.as_str() == name).cloned();
+    let found = found.or_else(|| settings().map(|region| region.name.clone()));
     // A shift lasts longer than the last node of its region.
     let Some(region) = found.or_else(|| shift.and(name.parse().ok())) else {
-        return Err(ApiError::unknown("region", &name, nodes().map(RegionName::as_str)).into());
+        return Err(ApiError::unknown("region", &name, regions_of_nodes().map(RegionName::as_str)).into());
     };
+
     let load = view
         .region_loads(sys::now())
         .remove(&region)
@@ -102,9 +107,10 @@ pub(crate) async fn show_region(page: PageContext, Path(name): Path<String>) -> 
         region: Some(name.clone()),
         ..NodeFilter::from_query(query)
     };
-    let preferred: Vec<&str> = written()
+    let preferred: Vec<&str> = settings()
         .map(|region| region.prefer.iter().map(RegionName::as_str).collect())
         .unwrap_or_default();
+
     let content = html! {
         h1 { "Region " (name) }
         @if let Some(shift) = shift { (shift_notice(shift, others)) }
@@ -113,7 +119,7 @@ pub(crate) async fn show_region(page: PageContext, Path(name): Path<String>) -> 
             @if let Some(load) = &load {
                 div { dt { "Requests of its clients" } dd { (format_measurement(Some(load.demand), "requests/s")) } }
             }
-            @if let Some(capacity) = written().and_then(|region| region.capacity) {
+            @if let Some(capacity) = settings().and_then(|region| region.capacity) {
                 div {
                     dt { "Capacity" }
                     dd {
