@@ -21,16 +21,15 @@ pub(crate) async fn down_times(handles: &Handles) -> HashMap<NodeId, u64> {
         kind: Some("verdict_changed".to_owned()),
         ..HistoryFilter::default()
     };
-    let (what, limit) = (HistoryKind::Events, HISTORY_ITEMS_MAX);
-    let from_ms = now_ms.saturating_sub(HISTORY_MS);
     let query = HistoryQuery {
-        what,
-        from_ms,
+        what: HistoryKind::Events,
+        from_ms: now_ms.saturating_sub(HISTORY_MS),
         until_ms: now_ms,
         after: None,
-        limit,
+        limit: HISTORY_ITEMS_MAX,
         only,
     };
+
     read_down_times(query, |query| handles.timeline(query))
         .await
         .unwrap_or_default()
@@ -53,6 +52,7 @@ where
                 note_verdict(&mut down, change, event.event.at_ms);
             }
         }
+
         query.after = page.next;
         if query.after.is_none() {
             return Some(down);

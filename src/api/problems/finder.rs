@@ -1,6 +1,6 @@
 //! Finds the problems of a peer, and notes when each has begun.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use evenkeel_cluster::catalog::ManagedState;
@@ -8,6 +8,7 @@ use evenkeel_control::alert::ActiveAlert;
 use evenkeel_control::problems::{self, Now, Problem, ProblemCode, StartTimes};
 use evenkeel_core::model::{AlertCondition, NodeId};
 use evenkeel_core::sys;
+use evenkeel_core::view::View;
 use tokio::time::sleep;
 
 use super::own::{self, is_serving};
@@ -50,7 +51,9 @@ impl Problems {
     pub(crate) fn current_with_alerts(&self) -> (Vec<Problem>, Vec<ActiveAlert>) {
         // With the lock, a search that began earlier cannot end problems that a later one has found.
         let mut times = self.times();
-        let (now, alerts) = (Now::read(), self.handles.alerts.raised());
+        let now = Now::read();
+        let alerts = self.handles.alerts.raised();
+
         let mut problems = find_problems(&self.handles, &alerts, now);
         times.update(&mut problems, now.ms);
         problems.sort_by_key(|problem| problem.severity);
@@ -75,51 +78,72 @@ impl Problems {
                 .current()
                 .iter()
                 .any(|problem| problem.code == ProblemCode::NodesMissing);
-            if history_at.take_if(|at| *at <= sys::now()).is_some() && is_any_down {
-                let started_ms = Now::read().ms_at(self.handles.started);
-                let outages = earlier_outages::down_times(&self.handles).await.into_iter();
-                for (node, at_ms) in outages.filter(|(_, at_ms)| *at_ms < started_ms) {
-                    self.times().backdate_outage(node.as_str(), at_ms);
+
+            // The history is read at most once.
+            if history_at.is_some_and(|due| due <= sys::now()) {
+                history_at = None;
+                if is_any_down {
+                    self.backdate_outages().await;
                 }
             }
+
             sleep(self.handles.view.load().pass_interval() * SEARCH_INTERVALS).await;
         }
     }
 
+    /// Takes the beginning of the outages that are older than this peer from the history.
+    async fn backdate_outages(&self) {
+        let started_ms = Now::read().ms_at(self.handles.started);
+        for (node, at_ms) in earlier_outages::down_times(&self.handles).await {
+            if at_ms < started_ms {
+                self.times().backdate_outage(node.as_str(), at_ms);
+            }
+        }
+    }
+
     fn times(&self) -> MutexGuard<'_, StartTimes> {
-        self.times.lock().unwrap_or_else(PoisonError::into_inner)
+        sys::lock(&self.times)
     }
 }
 
 fn find_problems(handles: &Handles, alerts: &[ActiveAlert], now: Now) -> Vec<Problem> {
-    let (view, state, nothing) = (handles.view.load(), handles.state(), ManagedState::default());
+    let view = handles.view.load();
+    let state = handles.state();
+    let nothing = ManagedState::default();
     let managed = state.applied.managed().unwrap_or(&nothing);
+
     let mut found = Vec::from_iter(own::not_ready(handles));
     found.extend(own::pool_outages(handles, &view, managed));
     for pool in view.pools() {
-        // If the whole pool is down, that alone is the reason for the health status.
-        let is_reason = is_serving(pool);
-        let of_nodes = problems::node_problems(&view, pool, managed, now).into_iter();
-        found.extend(of_nodes.map(|problem| Problem {
-            health: problem.health.filter(|_| is_reason),
-            ..problem
-        }));
+        let is_pool_down = !is_serving(pool);
+        for mut problem in problems::node_problems(&view, pool, managed, now) {
+            // If the whole pool is down, that alone is the reason for the health status.
+            if is_pool_down {
+                problem.health = None;
+            }
+            found.push(problem);
+        }
         found.extend(problems::pool_full(pool));
     }
     found.extend(own::listener_problems(handles, &view, now));
     found.extend(providers::provider_problems(handles));
+
     found.extend(problems::peer_problems(&state, handles.started, now));
     if let Some(cluster) = &handles.cluster {
-        found.extend(state.leader().is_none().then(|| problems::no_leader(&state, now)));
+        if state.leader().is_none() {
+            found.push(problems::no_leader(&state, now));
+        }
         let links = cluster.link.known().peers;
         let farthest = links.iter().filter_map(|link| Some((link.min_rtt?, &link.id))).max();
         found.extend(problems::unsuitable_preset(cluster.preset, &state.peers, farthest));
     }
+
     if !handles.listeners.now().is_empty() {
         let cluster = handles.cluster.as_ref();
-        let obstacle = |peer: &_| cluster.and_then(|of| of.paths.as_ref()?.obstacle(&*of.link, peer));
+        let obstacle = |peer: &_| cluster.and_then(|cluster| cluster.paths.as_ref()?.obstacle(&*cluster.link, peer));
         found.extend(problems::path_problems(&view, &handles.path_statuses(), obstacle));
     }
+
     found.extend(handles.disk_error().map(|error| problems::disk_failing(&error)));
     found.extend(handles.children.children().iter().filter_map(own::failed_child));
     found.extend(handles.certificates.problems(now.ms));
@@ -129,21 +153,26 @@ fn find_problems(handles: &Handles, alerts: &[ActiveAlert], now: Now) -> Vec<Pro
     found.extend(handles.maintenance.problems());
     found.extend(setup::setup_problems(handles, &view));
     found.extend(problems::region_problems(&view, managed, now.at));
+
     for alert in alerts {
-        let subject = &alert.alert.alert.subject;
-        // This peer knows these conditions itself, and sees their end before the alert does.
-        let is_known_here = match subject.condition {
-            AlertCondition::NodeDown | AlertCondition::NoLeader | AlertCondition::CertificateLate => true,
-            AlertCondition::PoolDown => subject
-                .pool
-                .iter()
-                .filter_map(|pool| view.pool(pool))
-                .all(|pool| is_serving(pool)),
-            _ => false,
-        };
-        if !alert.mark_reported(&mut found) && !is_known_here {
+        let is_reported = alert.mark_reported(&mut found);
+        if !is_reported && !is_known_here(alert, &view) {
             found.extend(alert.to_problem(now.ms_at(handles.started)));
         }
     }
     found
+}
+
+/// Returns true if this peer knows the condition of an alert itself, and sees its end before the alert does.
+fn is_known_here(alert: &ActiveAlert, view: &View) -> bool {
+    let subject = &alert.alert.alert.subject;
+    match subject.condition {
+        AlertCondition::NodeDown | AlertCondition::NoLeader | AlertCondition::CertificateLate => true,
+        AlertCondition::PoolDown => subject
+            .pool
+            .iter()
+            .filter_map(|pool| view.pool(pool))
+            .all(|pool| is_serving(pool)),
+        _ => false,
+    }
 }

@@ -40,10 +40,9 @@ impl Operation for ListProblems {
     type Response = ListResponse<ProblemResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (pool, region) = (
-            parse_pool_filter(&call.handles, self.pool.as_deref())?,
-            parse_name::<RegionName>("region", self.region.as_deref())?,
-        );
+        let pool = parse_pool_filter(&call.handles, self.pool.as_deref())?;
+        let region = parse_name::<RegionName>("region", self.region.as_deref())?;
+
         let mut found = call.api.problems.current();
         found.retain(|found| (pool.is_none() || found.pool == pool) && (region.is_none() || found.region == region));
         let order = |found: &Problem| format!("{}:{}", found.severity as u8, found.key());

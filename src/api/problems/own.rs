@@ -33,10 +33,9 @@ pub(crate) fn not_ready(handles: &Handles) -> Option<Problem> {
 
 /// Describes a component that has failed; `None` if it has not.
 pub(crate) fn failed_child(child: &ChildStatus) -> Option<Problem> {
-    let (name, reason) = (
-        child.name.clone(),
-        child.last_failure.as_deref().unwrap_or("no reason is known"),
-    );
+    let name = child.name.clone();
+    let reason = child.last_failure.as_deref().unwrap_or("no reason is known");
+
     let problem = match child.state {
         ChildState::GivenUp => {
             let message =
@@ -61,15 +60,11 @@ pub(crate) fn failed_child(child: &ChildStatus) -> Option<Problem> {
     Some(Problem { name, ..problem })
 }
 
-fn unhealthy_if(is_unhealthy: bool, problem: Problem) -> Problem {
-    Problem {
-        health: if is_unhealthy {
-            Some(HealthStatus::Unhealthy)
-        } else {
-            problem.health
-        },
-        ..problem
+fn unhealthy_if(is_unhealthy: bool, mut problem: Problem) -> Problem {
+    if is_unhealthy {
+        problem.health = Some(HealthStatus::Unhealthy);
     }
+    problem
 }
 
 /// Returns whether a pool has a usable node, or a request would start one.
@@ -85,6 +80,7 @@ pub(crate) fn pool_outages(handles: &Handles, view: &View, managed: &ManagedStat
         && view
             .pools()
             .any(|pool| is_serving(pool) && is_in_use(pool, handles, view));
+
     let outages = empty.into_iter().filter_map(|pool| {
         let is_in_use = is_in_use(pool, handles, view);
         let is_needed = is_in_use || !pool.nodes.is_empty();
@@ -96,7 +92,10 @@ pub(crate) fn pool_outages(handles: &Handles, view: &View, managed: &ManagedStat
 /// Returns whether clients of this peer may need the nodes of a pool. Of a peer without listeners, this is always true,
 /// because the listeners of other peers are not known.
 fn is_in_use(pool: &PoolView, handles: &Handles, view: &View) -> bool {
-    let (name, routes, listeners) = (&pool.pool.name, view.routes(), handles.listeners.now());
+    let name = &pool.pool.name;
+    let routes = view.routes();
+    let listeners = handles.listeners.now();
+
     let is_covered = |listener: &BoundListener| match listener.protocol {
         "http" | "https" => routes.covers_listener(&listener.name),
         _ => routes.covers_tcp_listener(&listener.name),
@@ -107,6 +106,7 @@ fn is_in_use(pool: &PoolView, handles: &Handles, view: &View) -> bool {
                 .node()
                 .is_some_and(|id| pool.nodes.iter().any(|node| node.node.id == *id))
     };
+
     listeners.is_empty()
         || listeners
             .iter()
@@ -117,13 +117,27 @@ fn is_in_use(pool: &PoolView, handles: &Handles, view: &View) -> bool {
 
 /// Describes the listeners that cannot serve their clients, and the pools that this peer cannot connect to.
 pub(crate) fn listener_problems(handles: &Handles, view: &View, now: Now) -> Vec<Problem> {
-    let (listeners, without_pool) = (handles.listeners.now(), handles.listeners_without_pool(view));
-    let of_listener = |listener: &BoundListener, problem| Problem {
+    let listeners = handles.listeners.now();
+    let without_pool = handles.listeners_without_pool(view);
+
+    let mut found = missing_pools(&without_pool, listeners.len());
+    found.extend(missing_addresses(handles, &listeners));
+    found.extend(missing_primaries(&listeners, view, now));
+    found.extend(missing_tls_profiles(handles, view));
+    found
+}
+
+fn of_listener(listener: &BoundListener, problem: Problem) -> Problem {
+    Problem {
         name: listener.name.to_string(),
         ..problem
-    };
+    }
+}
+
+/// Describes the listeners without a pool. The peer is unhealthy if it has no other listener.
+fn missing_pools(without_pool: &[BoundListener], listener_count: usize) -> Vec<Problem> {
     let mut found = Vec::new();
-    for listener in &without_pool {
+    for listener in without_pool {
         let advice = "Add a [[pool]] with this name to catalog.toml and run `evenkeel apply catalog.toml`, or change \
             the listener.";
         let problem = Problem::new(
@@ -131,12 +145,15 @@ pub(crate) fn listener_problems(handles: &Handles, view: &View, now: Now) -> Vec
             describe_missing_pool(listener),
             advice,
         );
-        found.push(of_listener(
-            listener,
-            unhealthy_if(without_pool.len() == listeners.len(), problem),
-        ));
+        let problem = unhealthy_if(without_pool.len() == listener_count, problem);
+        found.push(of_listener(listener, problem));
     }
-    for listener in listeners.iter() {
+    found
+}
+
+fn missing_addresses(handles: &Handles, listeners: &[BoundListener]) -> Vec<Problem> {
+    let mut found = Vec::new();
+    for listener in listeners {
         let ip = listener.address.ip().to_canonical();
         if !handles.addresses.has(ip) && sys::is_missing_address(ip) {
             let message = format!(
@@ -150,11 +167,17 @@ pub(crate) fn listener_problems(handles: &Handles, view: &View, now: Now) -> Vec
             ));
         }
     }
-    let mut written = BTreeSet::new();
-    for listener in listeners
+    found
+}
+
+/// Describes why listeners with the role `writer` have no primary to forward to.
+fn missing_primaries(listeners: &[BoundListener], view: &View, now: Now) -> Vec<Problem> {
+    let mut found = Vec::new();
+    let mut checked_pools = BTreeSet::new();
+    let writers = listeners
         .iter()
-        .filter(|listener| listener.role == Some(ListenerRole::Writer))
-    {
+        .filter(|listener| listener.role == Some(ListenerRole::Writer));
+    for listener in writers {
         if let Some(message) = describe_missing_role_check(listener, view) {
             let problem = Problem::new(
                 ProblemCode::WriterWithoutPrimary,
@@ -163,24 +186,28 @@ pub(crate) fn listener_problems(handles: &Handles, view: &View, now: Now) -> Vec
             );
             found.push(of_listener(listener, problem.in_pool(&listener.pool)));
         } else {
-            written.insert(&listener.pool);
+            checked_pools.insert(&listener.pool);
         }
     }
-    for pool in written
-        .into_iter()
-        .filter_map(|pool| view.pool(pool))
-        .filter(|pool| pool.primary().is_none())
-    {
+
+    let pools = checked_pools.into_iter().filter_map(|name| view.pool(name));
+    for pool in pools.filter(|pool| pool.primary().is_none()) {
         let rivals: Vec<String> = pool
             .rival_primaries()
             .iter()
             .map(|node| node.node.id.to_string())
             .collect();
-        found.push(match rivals[..] {
-            [] => problems::no_primary(pool, now),
-            _ => problems::rival_primaries(&pool.pool.name, rivals),
-        });
+        if rivals.is_empty() {
+            found.push(problems::no_primary(pool, now));
+        } else {
+            found.push(problems::rival_primaries(&pool.pool.name, rivals));
+        }
     }
+    found
+}
+
+fn missing_tls_profiles(handles: &Handles, view: &View) -> Vec<Problem> {
+    let mut found = Vec::new();
     for (pool, profile) in handles.pools_without_profile(view) {
         let message = format!(
             "This peer does not use the nodes of pool {pool}, because its settings have no [[tls]] with the name \
@@ -204,14 +231,13 @@ pub(crate) fn describe_missing_pool(listener: &BoundListener) -> String {
 /// Describes a listener that forwards to the primary of a pool without a PostgreSQL health check, so that the primary
 /// is never known; `None` if the listener is not affected.
 pub(crate) fn describe_missing_role_check(listener: &BoundListener, view: &View) -> Option<String> {
-    let pool = view
-        .pool(&listener.pool)
-        .filter(|_| listener.role == Some(ListenerRole::Writer))?;
-    let (name, of) = (&listener.name, &listener.pool);
-    pool.pool.checks.postgres().is_none().then(|| {
-        format!(
-            "Listener {name} rejects its clients: it forwards to the primary of pool {of}, which needs a health \
-            check of type postgres."
-        )
-    })
+    let BoundListener { name, pool, role, .. } = listener;
+    if *role != Some(ListenerRole::Writer) || view.pool(pool)?.pool.checks.postgres().is_some() {
+        return None;
+    }
+
+    Some(format!(
+        "Listener {name} rejects its clients: it forwards to the primary of pool {pool}, which needs a health \
+         check of type postgres."
+    ))
 }

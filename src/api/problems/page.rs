@@ -20,6 +20,7 @@ pub(crate) fn problem_cards(problems: &[Problem]) -> Vec<ProblemCard<'_>> {
             card.details.push(problem);
             continue;
         }
+
         let included = cards.extract_if(.., |card| problem.includes(card.problem));
         let details = included
             .flat_map(|card| [vec![card.problem], card.details].concat())
@@ -88,6 +89,7 @@ fn page_about_cause(problem: &Problem) -> (String, String) {
         problem.code,
         ProblemCode::NodesMissing | ProblemCode::NodesFull | ProblemCode::NodesDraining
     );
+
     match (problem.code, &problem.of[..], &problem.pool, &problem.region) {
         (_, [node], ..) if is_about_nodes => named("/ui/nodes/", "Node", node),
         (ProblemCode::NodesMissing, _, Some(pool), Some(region)) => page(

@@ -1,6 +1,7 @@
 //! Problems with the OpenID providers and the issuers of tokens on which requests at this peer depend.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::time::Duration;
 
 use evenkeel_control::problems::{Problem, ProblemCode};
@@ -19,14 +20,14 @@ fn find_used(handles: &Handles) -> [BTreeSet<ProviderName>; 2] {
         .now()
         .iter()
         .any(|listener| matches!(listener.protocol, "http" | "https"));
-    let (view, mut oidc, mut jwt) = (handles.view.load(), BTreeSet::new(), BTreeSet::new());
-    for route in view
-        .routes()
-        .entries()
-        .iter()
-        .filter(|_| has_http)
-        .map(|entry| &entry.route)
-    {
+    if !has_http {
+        return Default::default();
+    }
+
+    let view = handles.view.load();
+    let mut oidc = BTreeSet::new();
+    let mut jwt = BTreeSet::new();
+    for route in view.routes().entries().iter().map(|entry| &entry.route) {
         oidc.extend(route.then.login.iter().filter_map(|login| login.oidc.clone()));
         jwt.extend(route.then.login.iter().filter_map(|login| login.jwt.clone()));
         if route.when.needs_claims() {
@@ -53,35 +54,39 @@ pub(crate) async fn keep_refreshed(handles: &Handles) {
 
 /// Describes the providers in use that this peer does not have, or cannot read.
 pub(crate) fn provider_problems(handles: &Handles) -> Vec<Problem> {
-    let (logins, [oidc, jwt]) = (&handles.users.logins, find_used(handles));
-    let oidc = oidc
-        .iter()
-        .map(|name| ("oidc", name, logins.provider(name.as_str()).map(|of| of.failure())));
-    let jwt = jwt
-        .iter()
-        .map(|name| ("jwt", name, logins.issuer(name.as_str()).map(|of| of.failure())));
-    let problems = oidc.chain(jwt).filter_map(|(section, name, failure)| {
-        let problem = if let Some(failure) = failure {
-            let message = format!(
-                "Logins may fail, because this peer cannot use [[{section}]] {name}: {}.",
-                failure?
-            );
-            let advice =
-                "Check the provider, and its URL and secret in the settings. For a private authority, set `tls`.";
-            Problem::new(ProblemCode::ProviderFailing, message, advice)
-        } else {
-            let message =
-                format!("Nobody can log in at this peer, because it has no [[{section}]] with the name {name}.");
-            Problem::new(
-                ProblemCode::LoginWithoutProvider,
-                message,
-                "Add it to the settings of this peer.",
-            )
-        };
-        Some(Problem {
-            name: format!("{section} {name}"),
-            ..problem
-        })
-    });
-    problems.collect()
+    let logins = &handles.users.logins;
+    let [oidc, jwt] = find_used(handles);
+
+    let mut problems = Vec::new();
+    for name in &oidc {
+        match logins.provider(name.as_str()) {
+            Some(provider) => problems.extend(provider.failure().map(|why| failing_provider("oidc", name, why))),
+            None => problems.push(missing_provider("oidc", name)),
+        }
+    }
+    for name in &jwt {
+        match logins.issuer(name.as_str()) {
+            Some(issuer) => problems.extend(issuer.failure().map(|why| failing_provider("jwt", name, why))),
+            None => problems.push(missing_provider("jwt", name)),
+        }
+    }
+    problems
+}
+
+fn failing_provider(section: &str, name: &ProviderName, why: impl Display) -> Problem {
+    let message = format!("Logins may fail, because this peer cannot use [[{section}]] {name}: {why}.");
+    let advice = "Check the provider, and its URL and secret in the settings. For a private authority, set `tls`.";
+    Problem {
+        name: format!("{section} {name}"),
+        ..Problem::new(ProblemCode::ProviderFailing, message, advice)
+    }
+}
+
+fn missing_provider(section: &str, name: &ProviderName) -> Problem {
+    let message = format!("Nobody can log in at this peer, because it has no [[{section}]] with the name {name}.");
+    let advice = "Add it to the settings of this peer.";
+    Problem {
+        name: format!("{section} {name}"),
+        ..Problem::new(ProblemCode::LoginWithoutProvider, message, advice)
+    }
 }

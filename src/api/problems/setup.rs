@@ -23,16 +23,14 @@ pub(crate) fn setup_problems(handles: &Handles, view: &View) -> Vec<Problem> {
         .chain(&handles.catalog_warnings(&applied.catalog))
         .map(describe_warning)
         .collect();
-    found.extend(
-        handles
-            .settings
-            .load()
-            .iter()
-            .flat_map(|status| status.problems.clone()),
-    );
+
+    if let Some(status) = handles.settings.load().as_ref() {
+        found.extend(status.problems.clone());
+    }
     found.extend(logins_without_users(handles, view));
     found.extend(missing_passwords(handles));
-    found.extend(unreadable_secrets(handles).into_iter().chain(unsaved_secrets(handles)));
+    found.extend(unreadable_secrets(handles));
+    found.extend(unsaved_secrets(handles));
     found
 }
 
@@ -61,43 +59,51 @@ fn logins_without_users(handles: &Handles, view: &View) -> Vec<Problem> {
     };
     let listeners = &status.settings.proxy.listeners;
     let users_of = |kind| LazyCell::new(move || handles.users.list(kind).unwrap_or_default());
-    let (of_sites, of_proxies) = (users_of(UserKind::Site), users_of(UserKind::Proxy));
-    let admits_none = |patterns: &[TextPattern], users: &[(String, u64)]| {
-        let admits = |name: &str| {
-            patterns
-                .iter()
-                .any(|of| matches_pattern(of.as_str().as_bytes(), name.as_bytes(), true))
-        };
-        !users.iter().any(|(name, _)| admits(name))
-    };
+    let site_users = users_of(UserKind::Site);
+    let proxy_users = users_of(UserKind::Proxy);
+    let mut found = Vec::new();
+
     let has_http = listeners
         .iter()
         .any(|listener| matches!(listener.protocol, Protocol::Http(_)));
-    let routes = view.routes().entries().iter().filter(|_| has_http).filter_map(|entry| {
-        let login = entry
-            .route
-            .then
-            .login
-            .as_ref()
-            .filter(|login| login.oidc.is_none() && login.jwt.is_none())?;
-        admits_none(&login.users, &of_sites).then(|| (format!("route {}", entry.route.name), ""))
-    });
-    let proxies = listeners.iter().filter_map(|listener| {
-        let Protocol::Proxy(proxy) = &listener.protocol else {
-            return None;
-        };
-        let is_closed = !proxy.users.is_empty() && admits_none(&proxy.users, &of_proxies);
-        is_closed.then(|| (format!("listener {}", listener.name), " --proxy"))
-    });
-    let describe = |(name, flag)| {
-        let message = format!("Nobody can log in at {name}, because none of its `users` has a password.");
-        let advice = format!("Run `evenkeel users set NAME{flag}`.");
-        Problem {
-            name,
-            ..Problem::new(ProblemCode::LoginWithoutUsers, message, advice)
+    if has_http {
+        for route in view.routes().entries().iter().map(|entry| &entry.route) {
+            let Some(login) = &route.then.login else { continue };
+            let needs_password = login.oidc.is_none() && login.jwt.is_none();
+            if needs_password && admits_none(&login.users, &site_users) {
+                found.push(login_without_users(format!("route {}", route.name), ""));
+            }
         }
+    }
+
+    for listener in listeners {
+        if let Protocol::Proxy(proxy) = &listener.protocol
+            && !proxy.users.is_empty()
+            && admits_none(&proxy.users, &proxy_users)
+        {
+            found.push(login_without_users(format!("listener {}", listener.name), " --proxy"));
+        }
+    }
+    found
+}
+
+fn admits_none(patterns: &[TextPattern], users: &[(String, u64)]) -> bool {
+    let admits = |name: &str| {
+        patterns
+            .iter()
+            .any(|pattern| matches_pattern(pattern.as_str().as_bytes(), name.as_bytes(), true))
     };
-    routes.chain(proxies).map(describe).collect()
+    !users.iter().any(|(name, _)| admits(name))
+}
+
+/// Describes one such login. `flag` selects its list of users in `evenkeel users`.
+fn login_without_users(name: String, flag: &str) -> Problem {
+    let message = format!("Nobody can log in at {name}, because none of its `users` has a password.");
+    let advice = format!("Run `evenkeel users set NAME{flag}`.");
+    Problem {
+        name,
+        ..Problem::new(ProblemCode::LoginWithoutUsers, message, advice)
+    }
 }
 
 /// Describes the passwords of which this peer has only heard from a witness. It does not know the names of their users.
@@ -114,10 +120,11 @@ fn missing_passwords(handles: &Handles) -> Option<Problem> {
 
 /// Describes the changes that this peer cannot save, unless the election has found its disk failing too.
 fn unsaved_secrets(handles: &Handles) -> Option<Problem> {
-    let error = handles
-        .secrets
-        .disk_error()
-        .filter(|_| handles.disk_error().is_none())?;
+    let error = handles.secrets.disk_error()?;
+    if handles.disk_error().is_some() {
+        return None;
+    }
+
     let message = format!("This peer cannot save changes of users and certificates on its disk: {error}.");
     Some(Problem::new(
         ProblemCode::DiskFailing,
