@@ -51,6 +51,7 @@ impl Operation for GetForecast {
             &self.region,
             group_by_region(&call.handles.view.load(), None).into_keys(),
         )?;
+
         let now_ms = sys::wall_now_ms();
         // Two weeks of hourly samples show the daily pattern; a day of five-minute samples shows the current trend.
         let of_region = |hours: u64, resolution| HistoryQuery {
@@ -66,23 +67,28 @@ impl Operation for GetForecast {
         };
         let (days, missing_peers) = region_samples(&call.handles, of_region(14 * 24, Resolution::Hour)).await;
         let (today, _) = region_samples(&call.handles, of_region(24, Resolution::FiveMinutes)).await;
+
         let view = call.handles.view.load();
-        let others_keep_one = view
+        let may_others_have_history = view
             .members()
             .ordinary()
-            .any(|of| of != view.members().own() && !missing_peers.contains(&of.id));
-        let has_history = call.handles.history.counts().is_some() || others_keep_one;
+            .any(|member| member != view.members().own() && !missing_peers.contains(&member.id));
+        let has_history = call.handles.history.counts().is_some() || may_others_have_history;
+
         let found = spawn_blocking(move || {
-            let of = |metric| forecast_metric(&days, &today, has_history, metric, hours, now_ms);
-            (of(SeriesMetric::Connections), of(SeriesMetric::RequestsPerSecond))
+            let forecast_of = |metric| forecast_metric(&days, &today, has_history, metric, hours, now_ms);
+            (
+                forecast_of(SeriesMetric::Connections),
+                forecast_of(SeriesMetric::RequestsPerSecond),
+            )
         });
         let (connections, requests_per_second) = found.await.map_err(report_error)?;
-        let (country, generated_at) = (region.clone(), now_rfc3339());
+
         Ok(ForecastResponse {
+            country: region.clone(),
             region,
-            country,
             hours,
-            generated_at,
+            generated_at: now_rfc3339(),
             connections,
             requests_per_second,
             missing_peers,
@@ -102,7 +108,7 @@ fn forecast_metric(
     now_ms: u64,
 ) -> MetricForecast {
     const FIVE_MINUTES_MS: u64 = HOUR_MS / 12;
-    let of = |samples: &[NodeSample], step_ms: u64| {
+    let forecast_from = |samples: &[NodeSample], step_ms: u64| {
         let series = TimeSeries::from_samples(samples, metric, step_ms, now_ms)?;
         let behind_ms = now_ms.saturating_sub(series.last_at_ms);
         // The forecast ends at the end of the requested period, even if the last sample is older than now.
@@ -110,16 +116,18 @@ fn forecast_metric(
         let steps = usize::try_from(steps).unwrap_or(usize::MAX).min(1_000);
         Some(forecast(&series, steps))
     };
-    let daily = of(days, HOUR_MS)
+
+    let daily = forecast_from(days, HOUR_MS)
         .and_then(Result::ok)
         .filter(|forecast| forecast.is_daily);
-    let found = daily.map(Ok).or_else(|| of(today, FIVE_MINUTES_MS));
+    let found = daily.map(Ok).or_else(|| forecast_from(today, FIVE_MINUTES_MS));
     if found.is_none() && !has_history {
         let reason = "this peer keeps no history. Set \"enabled = true\" in [history] of its settings file.";
         return MetricForecast::Unknown {
             reason: reason.to_owned(),
         };
     }
+
     let no_samples = Err(ForecastError::TooFewValues {
         values: 0,
         step_ms: FIVE_MINUTES_MS,
@@ -183,7 +191,7 @@ impl ForecastDetails {
 /// Returns the combined samples of the nodes of each region.
 async fn region_samples(handles: &Handles, query: HistoryQuery) -> (Vec<NodeSample>, Vec<PeerId>) {
     let (page, missing) = handles.region_samples(query).await;
-    (page.items.into_iter().map(|of| of.sample).collect(), missing)
+    (page.items.into_iter().map(|item| item.sample).collect(), missing)
 }
 
 #[cfg(test)]

@@ -67,6 +67,7 @@ async fn fetch_samples_for_short_trends(handles: &Handles, samples: &[NodeSample
     let mut lacking = nodes_lacking_values(samples);
     // The report omits nodes that no longer exist.
     lacking.retain(|node| handles.view.load().node(node).is_some());
+
     for (resolution, step_s) in [
         (Resolution::Hour, 3_600),
         (Resolution::FiveMinutes, 300),
@@ -84,8 +85,13 @@ async fn fetch_samples_for_short_trends(handles: &Handles, samples: &[NodeSample
         if usable.iter().all(|sample| sample.interval_s <= step_s) {
             continue;
         }
+
         let only = HistoryFilter {
-            node: lacking.first().filter(|_| lacking.len() == 1).cloned(),
+            node: if lacking.len() == 1 {
+                lacking.first().cloned()
+            } else {
+                None
+            },
             ..HistoryFilter::default()
         };
         let query = HistoryQuery {
@@ -93,6 +99,7 @@ async fn fetch_samples_for_short_trends(handles: &Handles, samples: &[NodeSample
             ..query_with_largest_page(HistoryKind::Samples(resolution), begin, end.min(until_ms))
         };
         let (mut found, _) = self::samples(handles, query).await;
+
         found.retain(|sample| lacking.contains(&sample.node));
         finer.retain(|sample| !lacking.contains(&sample.node));
         lacking = nodes_lacking_values(&found);
@@ -105,7 +112,7 @@ pub(crate) async fn build_report(handles: &Handles, hours: Option<u16>) -> Resul
     let hours = hours.map_or(HOURS_DEFAULT, u64::from);
     let until_ms = sys::wall_now_ms();
     let from_ms = until_ms.saturating_sub(hours * HOUR_MS);
-    let ((samples, missing), (events, _), (mut speed_tests, _), (past, without)) = tokio::join!(
+    let ((samples, missing), (events, _), (mut speed_tests, _), (past, missing_for_tests)) = tokio::join!(
         fetch_report_samples(handles, from_ms, until_ms),
         ended_plans(handles, from_ms, until_ms),
         handles.speed_tests.all_results(None),
@@ -114,18 +121,34 @@ pub(crate) async fn build_report(handles: &Handles, hours: Option<u16>) -> Resul
     let finer = fetch_samples_for_short_trends(handles, &samples, until_ms).await;
     let missing = missing
         .into_iter()
-        .chain(without)
+        .chain(missing_for_tests)
         .collect::<BTreeSet<_>>()
         .into_iter()
         .collect();
+
     // Recent tests are in memory, and older ones on disk. A trend needs more than the latest test.
-    let existing: HashSet<String> = speed_tests.iter().map(|found| found.id.clone()).collect();
-    speed_tests.extend(past.into_iter().filter(|found| !existing.contains(&found.id)));
-    speed_tests.retain(|found| found.at_ms >= from_ms);
-    speed_tests.sort_by_key(|found| found.at_ms);
+    let existing: HashSet<String> = speed_tests.iter().map(|test| test.id.clone()).collect();
+    speed_tests.extend(past.into_iter().filter(|test| !existing.contains(&test.id)));
+    speed_tests.retain(|test| test.at_ms >= from_ms);
+    speed_tests.sort_by_key(|test| test.at_ms);
+
+    let nodes = reported_nodes(handles);
+    let report = spawn_blocking(move || {
+        create_report(&ReportInputs {
+            period_hours: hours as f64,
+            nodes: &nodes,
+            samples: &samples,
+            finer: &finer,
+            speed_tests: &speed_tests,
+            events: &events,
+        })
+    });
+    Ok((report.await.map_err(report_error)?, missing))
+}
+
+fn reported_nodes(handles: &Handles) -> Vec<ReportedNode> {
     let view = handles.view.load();
-    let nodes: Vec<ReportedNode> = view
-        .pools()
+    view.pools()
         .flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)))
         .map(|(pool, node)| ReportedNode {
             node: node.node.id.clone(),
@@ -138,19 +161,7 @@ pub(crate) async fn build_report(handles: &Handles, hours: Option<u16>) -> Resul
             },
             connections: node.live.in_flight_everywhere(),
         })
-        .collect();
-    drop(view);
-    let made = spawn_blocking(move || {
-        create_report(&ReportInputs {
-            period_hours: hours as f64,
-            nodes: &nodes,
-            samples: &samples,
-            finer: &finer,
-            speed_tests: &speed_tests,
-            events: &events,
-        })
-    });
-    Ok((made.await.map_err(report_error)?, missing))
+        .collect()
 }
 
 /// Creates a query for all items of one kind that the history has in a period, with the largest page size.
@@ -168,43 +179,42 @@ pub(crate) fn query_with_largest_page(kind: HistoryKind, from_ms: u64, until_ms:
 /// Returns the metrics of all nodes in a period, with an interval that gives some dozens of values for each node. For
 /// more than two days, the interval is a day.
 async fn fetch_report_samples(handles: &Handles, from_ms: u64, until_ms: u64) -> (Vec<NodeSample>, Vec<PeerId>) {
-    const DAY_MS: u64 = 24 * HOUR_MS;
     let resolution = match (until_ms - from_ms) / HOUR_MS {
         0..6 => Resolution::FiveMinutes,
         6..=48 => Resolution::Hour,
-        _ => {
-            let (mut all, mut missing) = (Vec::new(), BTreeSet::new());
-            // The days begin at a full hour, so that no hourly sample is split between two of them.
-            for begin in (from_ms / HOUR_MS * HOUR_MS..until_ms).step_by(usize::try_from(DAY_MS).unwrap_or(usize::MAX))
-            {
-                let day = query_with_largest_page(
-                    HistoryKind::Samples(Resolution::Whole),
-                    begin,
-                    until_ms.min(begin + DAY_MS),
-                );
-                let (day, without) = samples(handles, day).await;
-                all.extend(day);
-                missing.extend(without);
-            }
-            return (all, missing.into_iter().collect());
-        }
+        _ => return fetch_daily_samples(handles, from_ms, until_ms).await,
     };
-    samples(
-        handles,
-        query_with_largest_page(HistoryKind::Samples(resolution), from_ms, until_ms),
-    )
-    .await
+    let query = query_with_largest_page(HistoryKind::Samples(resolution), from_ms, until_ms);
+    samples(handles, query).await
+}
+
+/// Returns one sample for each node and each day of a period, and the peers that did not respond.
+async fn fetch_daily_samples(handles: &Handles, from_ms: u64, until_ms: u64) -> (Vec<NodeSample>, Vec<PeerId>) {
+    const DAY_MS: u64 = 24 * HOUR_MS;
+    // The days begin at a full hour, so that no hourly sample is split between two of them.
+    let first_ms = from_ms / HOUR_MS * HOUR_MS;
+
+    let mut all = Vec::new();
+    let mut missing = BTreeSet::new();
+    for begin in (first_ms..until_ms).step_by(usize::try_from(DAY_MS).unwrap_or(usize::MAX)) {
+        let end = until_ms.min(begin + DAY_MS);
+        let query = query_with_largest_page(HistoryKind::Samples(Resolution::Whole), begin, end);
+        let (day, missing_for_day) = samples(handles, query).await;
+        all.extend(day);
+        missing.extend(missing_for_day);
+    }
+    (all, missing.into_iter().collect())
 }
 
 /// Returns all speed tests in a period.
 async fn past_speed_tests(handles: &Handles, from_ms: u64, until_ms: u64) -> (Vec<SpeedTestResult>, Vec<PeerId>) {
     let query = query_with_largest_page(HistoryKind::SpeedTests, from_ms, until_ms);
-    all_pages(query, |ask| handles.past_speed_tests(ask)).await
+    all_pages(query, |query| handles.past_speed_tests(query)).await
 }
 
 /// Returns all node metrics that match a query for the history, and the peers that did not respond.
 async fn samples(handles: &Handles, query: HistoryQuery) -> (Vec<NodeSample>, Vec<PeerId>) {
-    all_pages(query, |ask| handles.samples(ask, None)).await
+    all_pages(query, |query| handles.samples(query, None)).await
 }
 
 /// Reads all pages of a query for the history with the function `page_of`. Returns the items, and the peers that did
@@ -213,11 +223,12 @@ async fn all_pages<T, P>(mut query: HistoryQuery, page_of: impl Fn(HistoryQuery)
 where
     P: Future<Output = (HistoryPage<T>, Vec<PeerId>)>,
 {
-    let (mut all, mut missing) = (Vec::new(), BTreeSet::new());
+    let mut all = Vec::new();
+    let mut missing = BTreeSet::new();
     for _ in 0..PAGES_MAX {
-        let (page, without) = page_of(query.clone()).await;
+        let (page, missing_for_page) = page_of(query.clone()).await;
         all.extend(page.items);
-        missing.extend(without);
+        missing.extend(missing_for_page);
         query.after = page.next;
         if query.after.is_none() {
             break;
