@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::{ListRequests, RequestResponse, describe_attempt};
 use crate::api::client::{CliError, OperationArgs, Reply, RequestArgs, missing_peers_text, or_dash, report_progress};
-use crate::api::operation::{ListResponse, join_values};
+use crate::api::operation::join_values;
 use crate::peer::requests::REQUESTS_MAX;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -38,25 +38,24 @@ pub(crate) async fn requests(RequestsArgs { follow, list }: &RequestsArgs) -> Re
     if *follow {
         return print_new_requests(&list.request, &list.operation).await;
     }
-    list.show(
-        |filter,
-         ListResponse {
-             items, missing_peers, ..
-         }| {
-            let text = match (&filter.id, items.is_empty()) {
-                (_, false) => items.iter().rev().map(request_text).collect::<Vec<_>>().join("\n"),
-                (None, true) if filter.site.is_some() || filter.client.is_some() || filter.status.is_some() => {
-                    "No failed or slow request matches. Check the filter, or leave it out to see all of them.\n".into()
-                }
-                (None, true) => "No failed or slow request is known\n".to_owned(),
-                (Some(_), true) => {
-                    "No request has this id. Newer ones have replaced it, or its peer has restarted.\n".into()
-                }
-            };
-            text + &missing_peers_text(&missing_peers)
-        },
-    )
-    .await
+    list.show(|filter, response| list_text(filter, &response.items) + &missing_peers_text(&response.missing_peers))
+        .await
+}
+
+/// Formats the requests, the oldest first, or says why there are none.
+fn list_text(filter: &ListRequests, requests: &[RequestResponse]) -> String {
+    if !requests.is_empty() {
+        return requests.iter().rev().map(request_text).collect::<Vec<_>>().join("\n");
+    }
+
+    let text = if filter.id.is_some() {
+        "No request has this id. Newer ones have replaced it, or its peer has restarted.\n"
+    } else if filter.site.is_some() || filter.client.is_some() || filter.status.is_some() {
+        "No failed or slow request matches. Check the filter, or leave it out to see all of them.\n"
+    } else {
+        "No failed or slow request is known\n"
+    };
+    text.to_owned()
 }
 
 /// Prints the latest requests, and then each new one. With `--json`, each is one line.
@@ -65,36 +64,44 @@ async fn print_new_requests(args: &RequestArgs, latest: &ListRequests) -> Result
         count: Some(REQUESTS_MAX),
         ..latest.clone()
     };
-    let (earlier, mut reply) = (args.api.call(&all).await?, args.api.call(latest).await?);
+    let earlier = args.api.call(&all).await?;
+    let mut reply = args.api.call(latest).await?;
+
+    // Of the requests that exist already, only the latest ones are printed.
     let key = |item: &Value| (item["at_ms"].as_u64(), item["id"].to_string());
     let items = |reply: &Reply<_>| reply.json["items"].as_array().cloned().unwrap_or_default();
     let mut seen: BTreeSet<_> = items(&earlier).iter().map(key).collect();
     for item in items(&reply) {
         seen.remove(&key(&item));
     }
-    let mut warning = None;
-    let mut warn = |now: Option<String>| {
-        now.iter()
-            .filter(|_| now != warning)
-            .for_each(|text| report_progress(format_args!("warning: {text}")));
-        warning = now;
-    };
+
+    let mut last_warning = None;
     loop {
-        for item in items(&reply).into_iter().rev().filter(|item| seen.insert(key(item))) {
-            args.print_reply(&Reply::new(item), |request| request_text(&request))?;
+        for item in items(&reply).into_iter().rev() {
+            if seen.insert(key(&item)) {
+                args.print_reply(&Reply::new(item), |request| request_text(&request))?;
+            }
         }
         while seen.len() > REMEMBERED_MAX {
             seen.pop_first();
         }
+
         sleep(POLL_INTERVAL).await;
-        match args.api.call(&all).await {
+        let warning = match args.api.call(&all).await {
             Ok(next) => {
-                let missing = Some(join_values(next.read()?.missing_peers)).filter(|peers| !peers.is_empty());
-                warn(missing.map(|peers| format!("no response from {peers}")));
                 reply = next;
+                let missing = join_values(reply.read()?.missing_peers);
+                (!missing.is_empty()).then(|| format!("no response from {missing}"))
             }
-            Err(error) => warn(Some(format!("{error}; trying again"))),
+            Err(error) => Some(format!("{error}; trying again")),
+        };
+
+        if warning != last_warning
+            && let Some(text) = &warning
+        {
+            report_progress(format_args!("warning: {text}"));
         }
+        last_warning = warning;
     }
 }
 
@@ -111,15 +118,18 @@ fn request_text(listed: &RequestResponse) -> String {
         attempts,
         ..
     } = &listed.request;
-    let (at, peer, status) = (&listed.at, &listed.peer, or_dash(*status));
+    let RequestResponse { at, peer, .. } = listed;
+    let status = or_dash(*status);
     let target = if method.is_empty() {
         "(unreadable)".to_owned()
     } else {
         format!("{method} {host}{path}")
     };
-    let head = format!("{at}  {status}  {target}  {duration_ms:.0} ms  client {client}  peer {peer}  id {id}\n");
-    let lines = [listed.describe_cause()]
-        .into_iter()
-        .chain(attempts.iter().map(describe_attempt));
-    lines.fold(head, |text, line| format!("{text}  {line}\n"))
+
+    let mut text = format!("{at}  {status}  {target}  {duration_ms:.0} ms  client {client}  peer {peer}  id {id}\n");
+    text += &format!("  {}\n", listed.describe_cause());
+    for attempt in attempts {
+        text += &format!("  {}\n", describe_attempt(attempt));
+    }
+    text
 }

@@ -56,10 +56,11 @@ pub(crate) fn rates<K: Ord>(
     for PeerCounters { peer, counters: now } in later {
         let before = earlier
             .iter()
-            .find(|of| of.peer == *peer && of.counters.uptime_s < now.uptime_s);
+            .find(|reading| reading.peer == *peer && reading.counters.uptime_s < now.uptime_s);
         let Some(PeerCounters { counters: before, .. }) = before else {
             continue;
         };
+
         let counts_before = select(before);
         for (key, count) in select(now) {
             let new = count.saturating_sub(counts_before.get(&key).copied().unwrap_or_default());

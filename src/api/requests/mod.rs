@@ -47,7 +47,10 @@ impl RequestResponse {
             attempts,
             ..
         } = &self.request;
-        let at_nodes: f64 = attempts.iter().map(|of| of.connect_ms + of.send_ms + of.wait_ms).sum();
+        let at_nodes: f64 = attempts
+            .iter()
+            .map(|attempt| attempt.connect_ms + attempt.send_ms + attempt.wait_ms)
+            .sum();
         let route = route.iter().map(|route| format!("route {route}"));
         let here = describe_time("in queues, logins and pauses", duration_ms - at_nodes);
         with_details(cause, route.chain(here))
@@ -55,27 +58,20 @@ impl RequestResponse {
 }
 
 /// Says what has happened at a node, and how long each step has taken.
-fn describe_attempt(
-    NodeAttempt {
-        pool,
-        node,
-        result,
-        connect_ms,
-        send_ms,
-        wait_ms,
-    }: &NodeAttempt,
-) -> String {
-    let place = node
-        .as_ref()
-        .map_or_else(|| format!("pool {pool}"), |node| format!("node {node}"));
+fn describe_attempt(attempt: &NodeAttempt) -> String {
+    let place = match &attempt.node {
+        Some(node) => format!("node {node}"),
+        None => format!("pool {}", attempt.pool),
+    };
     let times = [
-        ("to connect", connect_ms),
-        ("to send", send_ms),
-        ("waiting for it", wait_ms),
+        ("to connect", attempt.connect_ms),
+        ("to send", attempt.send_ms),
+        ("waiting for it", attempt.wait_ms),
     ];
+
     with_details(
-        &format!("{place}: {result}"),
-        times.iter().filter_map(|(step, ms)| describe_time(step, **ms)),
+        &format!("{place}: {}", attempt.result),
+        times.iter().filter_map(|(step, ms)| describe_time(step, *ms)),
     )
 }
 
@@ -143,6 +139,7 @@ impl Operation for ListRequests {
             count: self.count.unwrap_or(COUNT_DEFAULT).into(),
         };
         let (found, missing) = call.handles.failed_requests(&filter).await;
+
         let listed = found.into_iter().flat_map(|(peer, requests)| {
             let describe = move |request: FailedRequest| RequestResponse {
                 peer: peer.clone(),
@@ -151,11 +148,8 @@ impl Operation for ListRequests {
             };
             requests.into_iter().map(describe)
         });
-        Ok(ListResponse::new(
-            select_latest(listed.collect(), filter.count, |of| &of.request),
-            None,
-            missing,
-        ))
+        let latest = select_latest(listed.collect(), filter.count, |listed| &listed.request);
+        Ok(ListResponse::new(latest, None, missing))
     }
 }
 

@@ -20,6 +20,7 @@ const MAX_AGE: Duration = Duration::from_secs(1);
 /// `GET /ui/requests?id=&site=&client=&status=`: the latest failed and slow requests.
 pub(crate) async fn show(page: PageContext) -> Result<Response, PageError> {
     page.visitor.caller.require(ListRequests::ROUTE.access)?;
+
     let text = |name: &str| page.query.get(name).map(str::to_owned);
     let filter = ListRequests {
         id: text("id"),
@@ -32,6 +33,7 @@ pub(crate) async fn show(page: PageContext) -> Result<Response, PageError> {
         Ok(client) => request_table(&page, ListRequests { client, ..filter }).await,
         Err(_) => html! { p.warning { "! The client is no address or range, such as 203.0.113.0/24." } },
     };
+
     let fields = [
         ("site", "Site", "shop.example.com"),
         ("status", "Status", "5xx"),
@@ -54,8 +56,11 @@ pub(crate) async fn show(page: PageContext) -> Result<Response, PageError> {
 
 /// Shows the requests that match a filter. The visitor must be allowed to see requests.
 pub(crate) async fn request_table(page: &PageContext, filter: ListRequests) -> Markup {
-    let (dashboard, visitor, key) = (page.dashboard.clone(), page.visitor.clone(), format!("{filter:?}"));
+    let dashboard = page.dashboard.clone();
+    let visitor = page.visitor.clone();
+    let key = format!("{filter:?}");
     let load = |_| async move { dashboard.call(&visitor, filter, None).await };
+
     let Some(list) = page
         .dashboard
         .requests
@@ -70,6 +75,7 @@ pub(crate) async fn request_table(page: &PageContext, filter: ListRequests) -> M
         Ok(list) => list,
         Err(error) => return html! { p.warning { "! " (error.message) ". " (error.hint) } },
     };
+
     let columns = [
         ("Time", Some("wide")),
         ("Status", None),
@@ -111,6 +117,7 @@ fn request_row(listed: &RequestResponse) -> Markup {
         Some(400..) | None => "degraded",
         Some(_) => "empty",
     };
+
     html! {
         tr data-key=(id) {
             td.wide.one-line { (time_element(*at_ms, TimeStyle::Full)) }
