@@ -25,12 +25,14 @@ const START_INTERVAL: Duration = Duration::from_millis(250);
 /// Runs `evenkeel restart`.
 pub(crate) async fn restart(OperationArgs { operation, request }: &OperationArgs<Restart>) -> Result<(), CliError> {
     let reply = request_restart(&request.api, operation).await?;
-    let begun @ RestartResponse {
+    let begun = &reply.read()?;
+    let RestartResponse {
         process, new_process, ..
-    } = &reply.read()?;
+    } = begun;
     report_progress(format_args!(
         "Process {new_process} has checked its settings, and takes the place of process {process}"
     ));
+
     wait_restarted(&request.api, begun).await?;
     request.print(&reply.json, &restarted_text(begun))
 }
@@ -51,7 +53,9 @@ fn restarted_text(begun: &RestartResponse) -> String {
 
 /// Asks the peer to restart, again and again while other peers do. Returns the response.
 async fn request_restart(api: &ApiConnection, operation: &Restart) -> Result<Reply<RestartResponse>, CliError> {
-    let (began, mut has_waited) = (sys::now(), false);
+    let began = sys::now();
+    let mut has_waited = false;
+
     loop {
         let error = match api.try_call(operation).await {
             Ok(reply) => return Ok(reply),
@@ -61,13 +65,15 @@ async fn request_restart(api: &ApiConnection, operation: &Restart) -> Result<Rep
         else {
             return Err(error.into_cli_error(api, Restart::ROUTE.path));
         };
+
         if began.elapsed() >= TURN_MAX {
             return Err(CliError::new(
                 format_args!("{message}, for {} minutes already", TURN_MAX.as_secs() / 60),
                 "Check `evenkeel peers`. With --force, this peer restarts at the same time.",
             ));
         }
-        if !std::mem::replace(&mut has_waited, true) {
+        if !has_waited {
+            has_waited = true;
             report_progress(format_args!(
                 "{message}. Waiting up to {} minutes; --force restarts at the same time.",
                 TURN_MAX.as_secs() / 60
@@ -89,16 +95,15 @@ async fn wait_restarted(api: &ApiConnection, begun: &RestartResponse) -> Result<
                 }
             } else if let Err(error @ ApiCallError::Rejected(..)) = response {
                 return Err(error.into_cli_error(api, GetRestart::ROUTE.path));
-            } else if let Some(result) = response
-                .ok()
-                .flatten()
-                .and_then(|status| restart_result(begun, &status))
+            } else if let Ok(Some(status)) = &response
+                && let Some(result) = restart_result(begun, status)
             {
                 return result;
             }
             sleep(START_INTERVAL).await;
         }
     };
+
     timeout(START_MAX, ended).await.unwrap_or_else(|_| {
         let address = begun.new_api.clone().unwrap_or_else(|| api.to_string());
         Err(CliError::new(
@@ -124,13 +129,16 @@ fn moved_api<'b>(
         }
         Err(_) => false,
     };
-    begun.new_api.as_deref().filter(|_| is_closed)
+    if is_closed { begun.new_api.as_deref() } else { None }
 }
 
 /// Returns true if a process accepts connections at the new address of the API. This sends no request, because the
 /// users and certificates of the API may have changed too.
 async fn accepts_connections(api: &ApiConnection, new_api: &str) -> bool {
-    let (Ok(target), Ok(new_api)) = (api.load_address_and_credentials(), new_api.parse::<ApiAddress>()) else {
+    let Ok(target) = api.load_address_and_credentials() else {
+        return false;
+    };
+    let Ok(new_api) = new_api.parse::<ApiAddress>() else {
         return false;
     };
     open_stream(&target.address.after_move(new_api)).await.is_ok()

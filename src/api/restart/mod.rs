@@ -63,24 +63,29 @@ impl Operation for Restart {
         let control = restart_control(&call.api)?;
         let process = control.status.borrow().process;
         tracing::info!(by = by.as_str(), force, "A restart was requested");
-        let (reply, answer) = oneshot::channel();
-        let is_free = !control.status.borrow().restarting;
-        let is_sent = is_free && control.requests.try_send(RestartRequest { force, reply }).is_ok();
-        let answer = if is_sent {
-            answer.await.unwrap_or(Err(RestartError::Busy))
-        } else {
-            Err(RestartError::Busy)
-        };
-        let NewProcess {
-            id: new_process,
-            new_api,
-        } = answer.map_err(|error| restart_error(&error))?;
+
+        let new_process = start_new_process(control, force)
+            .await
+            .map_err(|error| restart_error(&error))?;
         Ok(RestartResponse {
             process,
-            new_process,
-            new_api,
+            new_process: new_process.id,
+            new_api: new_process.new_api,
         })
     }
+}
+
+/// Asks the program for a new process, and waits until that has checked its settings.
+async fn start_new_process(control: &RestartControl, force: bool) -> Result<NewProcess, RestartError> {
+    if control.status.borrow().restarting {
+        return Err(RestartError::Busy);
+    }
+
+    let (reply, response) = oneshot::channel();
+    if control.requests.try_send(RestartRequest { force, reply }).is_err() {
+        return Err(RestartError::Busy);
+    }
+    response.await.unwrap_or(Err(RestartError::Busy))
 }
 
 fn restart_control(state: &ApiState) -> Result<&RestartControl, ApiError> {
