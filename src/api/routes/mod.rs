@@ -23,6 +23,7 @@ pub(crate) async fn show(page: PageContext) -> Response {
     let written: BTreeMap<&str, &JsonObject> = written.map(|(name, _, route)| (name, route)).collect();
     let mut routes: Vec<&Route> = applied.catalog.routes().iter().collect();
     routes.sort_by_key(|route| route.priority);
+
     let content = html! {
         h1 #routes { "Routes" }
         p.quiet {
@@ -64,9 +65,9 @@ fn keys(table: Option<&JsonObject>, if_empty: &str) -> Markup {
         @for (key, value) in table.into_iter().flatten() {
             code.line {
                 (key) " = "
-                @match value.as_str().filter(|_| key == "pool") {
-                    Some(pool) => { "\"" (pool_link(pool)) "\"" }
-                    None => (toml_text(value)),
+                @match value.as_str() {
+                    Some(pool) if key == "pool" => { "\"" (pool_link(pool)) "\"" }
+                    _ => (toml_text(value)),
                 }
             }
         }
