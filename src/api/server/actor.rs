@@ -63,23 +63,27 @@ impl Actor for ApiActor {
             let _on_service = service.enter();
             bound.to_listener()?
         };
-        let (stop, stopped) = watch::channel(());
+
         let limiter = Arc::clone(&handles.limits.limiter);
         let gate = Authenticator::new(Arc::clone(bound.settings()), Arc::clone(&limiter));
         let problems = Problems::new(handles);
+
         let mut background = JoinSet::new();
         background.spawn_on(problems.clone().keep_updated(), &service);
         let api = ApiState::new(problems, bound.shown_settings(), bound.restart_cell());
         #[cfg(feature = "dashboard")]
         background.spawn_on(super::dashboard_site::serve_sites(api.clone(), gate.clone()), &service);
+
         let router = create_router(api, gate);
-        let answering = service.spawn(serve(listener, router, limiter, stopped));
-        let accept_loop = answering.abort_handle();
+        let (stop, stopped) = watch::channel(());
+        let serving = service.spawn(serve(listener, router, limiter, stopped));
+        let accept_loop = serving.abort_handle();
         let watcher = tokio::spawn(async move {
-            let _ = answering.await;
+            let _ = serving.await;
             // Fails if the actor has ended, which is then what stopped the loop.
             let _ = myself.send_message(AcceptLoopEnded);
         });
+
         Ok(ApiTask {
             stop,
             accept_loop,

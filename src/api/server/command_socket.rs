@@ -32,6 +32,7 @@ impl CommandSocket {
             path: new,
             inode,
         };
+
         socket.listener.set_nonblocking(true)?;
         fs::set_permissions(&socket.path, Permissions::from_mode(0o600))?;
         fs::rename(&socket.path, &path)?;

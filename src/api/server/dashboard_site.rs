@@ -24,17 +24,21 @@ const PAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 pub(super) async fn serve_sites(api: ApiState, gate: Authenticator) {
     let (queue, mut requests) = mpsc::channel(REQUESTS_MAX);
     api.problems.handles().dashboard.store(Some(queue.into()));
-    let (mut router, mut running) = (None, JoinSet::new());
+
+    let mut router = None;
+    let mut running = JoinSet::new();
     while let Some(DashboardRequest { request, user, reply }) = requests.recv().await {
         while running.try_join_next().is_some() {}
         if running.len() >= REQUESTS_MAX {
             running.join_next().await;
         }
+
         // Most peers have no such site.
         let router: &Router = router.get_or_insert_with(|| {
             let dashboard = Dashboard::new(api.clone(), gate.clone(), &pages::ACTIONS);
             pages_of_site(pages::pages(), dashboard).layer(from_fn(finish_response))
         });
+
         let mut request = request.map(Body::from);
         request.extensions_mut().insert(Visitor::from_site(user, &gate));
         let responding = router.clone().oneshot(request);
@@ -42,9 +46,9 @@ pub(super) async fn serve_sites(api: ApiState, gate: Authenticator) {
             let Ok(response) = responding.await;
             let (head, body) = response.into_parts();
             // Without a response, the worker sends 503. It no longer waits if its client has disconnected.
-            let _ = to_bytes(body, PAGE_BYTES_MAX)
-                .await
-                .map(|body| reply.send(Response::from_parts(head, body)).is_ok());
+            if let Ok(body) = to_bytes(body, PAGE_BYTES_MAX).await {
+                let _ = reply.send(Response::from_parts(head, body));
+            }
         });
     }
 }

@@ -60,15 +60,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringStream<S> {
         if this.timer.is_none() {
             ready!(Pin::new(&mut this.stream).poll_shutdown(cx))?;
         }
+
         // The timer comes first: a client that sends without a pause uses up the budget of the task, and then the timer
         // could not fire.
-        if this
-            .timer
-            .as_mut()
-            .is_some_and(|timer| timer.as_mut().poll(cx).is_ready())
+        if let Some(timer) = &mut this.timer
+            && timer.as_mut().poll(cx).is_ready()
         {
             return Poll::Ready(Ok(()));
         }
+
         let mut bytes = [0; READ_BYTES];
         loop {
             let mut discarded = ReadBuf::new(&mut bytes);

@@ -122,6 +122,7 @@ pub(crate) fn bind_inherited(settings: &ApiSettings, inherited: &mut SharedSocke
                     socket.into()
                 }
             };
+
             listener.set_nonblocking(true)?;
             let address = listener.local_addr()?;
             (ApiSocket::Ip(listener), ListenAddress::Ip(address))
@@ -136,6 +137,7 @@ pub(crate) fn bind_inherited(settings: &ApiSettings, inherited: &mut SharedSocke
                     StdUnixListener::bind(path)?
                 }
             };
+
             sys::exclude_api_socket(path);
             let path = SocketPath {
                 path: Arc::clone(path),
@@ -146,6 +148,7 @@ pub(crate) fn bind_inherited(settings: &ApiSettings, inherited: &mut SharedSocke
             (ApiSocket::Unix(listener, path), settings.listen().clone())
         }
     };
+
     Ok(BoundApi {
         socket: Arc::new(socket),
         listen,
@@ -165,18 +168,13 @@ fn remove_stale_socket(path: &Path) -> io::Result<()> {
 
 impl BoundApi {
     pub(crate) fn without_socket(settings: &ApiSettings) -> Self {
-        let (shown_settings, restarts, commands) = Default::default();
-        let (listen, settings) = (
-            settings.listen().clone(),
-            Arc::new(ArcSwap::from_pointee(settings.clone())),
-        );
         Self {
             socket: Arc::new(ApiSocket::None),
-            listen,
-            settings,
-            shown_settings,
-            restarts,
-            commands,
+            listen: settings.listen().clone(),
+            settings: Arc::new(ArcSwap::from_pointee(settings.clone())),
+            shown_settings: Arc::default(),
+            restarts: Arc::default(),
+            commands: Arc::default(),
         }
     }
 
@@ -351,7 +349,7 @@ impl AsyncSocket {
 
 /// Accepts connections until `stop` changes or its sender is dropped, and then waits for the active requests.
 pub(crate) async fn serve(listener: ApiListener, router: Router, limiter: Arc<Limiter>, mut stop: watch::Receiver<()>) {
-    let most_of_one = ConnectionLimit {
+    let limit_per_client = ConnectionLimit {
         per: LimitKeySource::Client(Ipv6Prefix::DEFAULT),
         max: API_CONNECTIONS_OF_ONE_MAX,
         status: LIMITED_STATUS_DEFAULT,
@@ -360,6 +358,7 @@ pub(crate) async fn serve(listener: ApiListener, router: Router, limiter: Arc<Li
     let places = Arc::new(Semaphore::new(API_CONNECTIONS_MAX));
     // Dropping this future also closes all connections.
     let mut connections = JoinSet::new();
+
     loop {
         // More clients wait in the backlog of the socket.
         let accepted = async {
@@ -369,7 +368,7 @@ pub(crate) async fn serve(listener: ApiListener, router: Router, limiter: Arc<Li
         tokio::select! {
             (accepted, place) = accepted => match accepted {
                 Ok(accepted) => {
-                    let Some(permit) = accepted.acquire_permit(&limiter, &most_of_one) else { continue };
+                    let Some(permit) = accepted.acquire_permit(&limiter, &limit_per_client) else { continue };
                     let tls = listener.settings.load().tls().cloned();
                     let connection = serve_connection(accepted, tls, router.clone(), stop.clone());
                     connections.spawn(async move {
@@ -386,6 +385,7 @@ pub(crate) async fn serve(listener: ApiListener, router: Router, limiter: Arc<Li
             _ = stop.changed() => break,
         }
     }
+
     drop(listener);
     // The remaining connections are dropped, which closes them.
     let _ = timeout(STOP_TIMEOUT, async { while connections.join_next().await.is_some() {} }).await;
@@ -397,13 +397,15 @@ async fn serve_connection(
     router: Router,
     stop: watch::Receiver<()>,
 ) {
-    let of = |client: ApiClient| Layer::layer(&Extension(client), router);
+    let router_for = |client: ApiClient| Layer::layer(&Extension(client), router);
     match (accepted, tls) {
-        (AcceptedStream::Unix(stream, client), _) => serve_stream(stream, of(client), stop).await,
-        (AcceptedStream::Ip(stream, from), None) => serve_stream(stream, of(ApiClient::Ip(from.ip())), stop).await,
+        (AcceptedStream::Unix(stream, client), _) => serve_stream(stream, router_for(client), stop).await,
+        (AcceptedStream::Ip(stream, from), None) => {
+            serve_stream(stream, router_for(ApiClient::Ip(from.ip())), stop).await;
+        }
         (AcceptedStream::Ip(stream, from), Some(tls)) => {
             match timeout(tls.handshake_timeout, handshake(stream, &tls)).await {
-                Ok(Ok(stream)) => serve_stream(stream, of(ApiClient::Ip(from.ip())), stop).await,
+                Ok(Ok(stream)) => serve_stream(stream, router_for(ApiClient::Ip(from.ip())), stop).await,
                 Ok(Err(error)) => tracing::debug!(%error, %from, "TLS handshake of an API client failed"),
                 Err(_) => tracing::debug!(%from, "TLS handshake of an API client timed out"),
             }
@@ -435,6 +437,7 @@ where
         .max_buf_size(HEAD_BYTES_MAX)
         .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
     let mut connection = pin!(connection);
+
     let ended = tokio::select! {
         ended = connection.as_mut() => ended,
         _ = stop.changed() => {

@@ -41,6 +41,7 @@ pub(crate) fn router_for_program(handles: &Handles, bound: &BoundApi) -> Router 
         bound.shown_settings(),
         bound.restart_cell(),
     );
+
     create_router(api, gate).layer(map_request(async |mut request: Request| {
         let from = request
             .extensions()
@@ -62,13 +63,13 @@ fn route_by_socket(endpoints: fn() -> Vec<Endpoint>, api: ApiState, gate: Authen
         pages::pages(),
         dashboard::Dashboard::new(api.clone(), gate.clone(), &pages::ACTIONS),
     );
+
     let public = endpoints()
         .into_iter()
         .filter(|endpoint| endpoint.route.access != RequiredAccess::CommandSocket);
-    let (public, of_owner) = (
-        route_requests(public, pages.clone(), &api, &gate),
-        Arc::new(OnceLock::new()),
-    );
+    let public = route_requests(public, pages.clone(), &api, &gate);
+    let of_owner = Arc::new(OnceLock::new());
+
     let choose = move |request: Request| match ApiClient::from_extensions(request.extensions()) {
         ApiClient::Owner => of_owner
             .get_or_init(|| route_requests(endpoints(), pages, &api, &gate))
@@ -76,6 +77,7 @@ fn route_by_socket(endpoints: fn() -> Vec<Endpoint>, api: ApiState, gate: Authen
             .oneshot(request),
         _ => public.oneshot(request),
     };
+
     // The `Allow` header is added only when a response leaves the inner router.
     Router::new().fallback(choose).layer(from_fn(finish_response))
 }
@@ -86,28 +88,25 @@ fn route_requests(
     api: &ApiState,
     gate: &Authenticator,
 ) -> Router {
-    let in_time = TimeoutLayer::with_status_code(StatusCode::SERVICE_UNAVAILABLE, REQUEST_TIMEOUT);
-    let operations = endpoints
-        .into_iter()
-        .map(Arc::new)
-        .fold(Router::new(), |router, endpoint| {
-            let (
-                ApiRoute {
-                    method, path, access, ..
-                },
-                api,
-            ) = (endpoint.route.clone(), api.clone());
-            let method = MethodFilter::try_from(method).expect("operations have the usual methods");
-            let handler = on(method, move |path, request| async move {
-                endpoint.serve(api, path, request).await
-            })
-            // The body is read only after authentication, and only for methods that the path supports.
-            .route_layer(ServiceBuilder::new().layer(from_fn(read_body)).layer(in_time));
-            router.route(
-                path,
-                handler.layer(from_fn_with_state((gate.clone(), access), authorize)),
-            )
+    let time_limit = TimeoutLayer::with_status_code(StatusCode::SERVICE_UNAVAILABLE, REQUEST_TIMEOUT);
+
+    let mut operations: Router = Router::new();
+    for endpoint in endpoints.into_iter().map(Arc::new) {
+        let ApiRoute {
+            method, path, access, ..
+        } = endpoint.route.clone();
+        let api = api.clone();
+        let method = MethodFilter::try_from(method).expect("operations have the usual methods");
+        let handler = on(method, move |path, request| async move {
+            endpoint.serve(api, path, request).await
         });
+
+        // The body is read only after authentication, and only for methods that the path supports.
+        let handler = handler.route_layer(ServiceBuilder::new().layer(from_fn(read_body)).layer(time_limit));
+        let handler = handler.layer(from_fn_with_state((gate.clone(), access), authorize));
+        operations = operations.route(path, handler);
+    }
+
     let no_path = any(path_not_found)
         // Clients that may not read anything do not learn which paths exist.
         .layer(from_fn_with_state(
@@ -116,6 +115,7 @@ fn route_requests(
         ));
     #[cfg(feature = "dashboard")]
     let no_path = no_path.layer(from_fn(dashboard::redirect_browser_to_dashboard));
+
     operations
         .merge(pages)
         .fallback_service(no_path)
@@ -138,12 +138,15 @@ async fn path_not_found(uri: Uri) -> ApiError {
 
 /// Gives all error responses the same format, and adds headers that keep browsers from caching or running a response.
 pub(super) async fn finish_response(request: Request, next: Next) -> Response {
-    let (method, uri) = (request.method().clone(), request.uri().clone());
+    let method = request.method().clone();
+    let uri = request.uri().clone();
+
     let mut response = unify_error_format(next.run(request).await, &method, uri.path());
     #[cfg(feature = "dashboard")]
     {
         response = dashboard::show_error_if_page(uri.path(), response).await;
     }
+
     for (name, value) in [
         (header::CACHE_CONTROL, "no-store"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),

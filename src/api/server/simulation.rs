@@ -46,6 +46,7 @@ impl SimulatedApi {
                 .header(header::CONTENT_TYPE, "application/json")
                 .body(Body::from(body.to_string())),
         };
+
         let responding = self
             .0
             .clone()
