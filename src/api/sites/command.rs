@@ -8,21 +8,19 @@ const COLUMNS: [Column<SiteResponse>; 7] = [
     ("SITE", |site| site.name.clone()),
     ("SERVES", |site| join_values(&site.serves)),
     ("USABLE NODES", |site| {
-        or_dash(
-            site.pools
-                .first()
-                .map(|_| format!("{} of {}", site.nodes.usable, site.nodes.total)),
-        )
+        let has_pools = !site.pools.is_empty();
+        or_dash(has_pools.then(|| format!("{} of {}", site.nodes.usable, site.nodes.total)))
     }),
     ("CERTIFICATE", |site| {
-        or_dash(site.certificate.as_ref().map(|of| &of.state))
+        or_dash(site.certificate.as_ref().map(|certificate| &certificate.state))
     }),
     ("LOGIN", |site| or_dash(site.login.then_some("yes"))),
     ("MAINTENANCE UNTIL", |site| {
-        or_dash(site.maintenance.as_ref().map(|of| &of.until))
+        or_dash(site.maintenance.as_ref().map(|period| &period.until))
     }),
     ("~POOLS", |site| {
-        or_dash(site.pools.first().map(|_| join_values(&site.pools)))
+        let has_pools = !site.pools.is_empty();
+        or_dash(has_pools.then(|| join_values(&site.pools)))
     }),
 ];
 

@@ -53,6 +53,7 @@ impl SiteResponse {
                 (Some(FinalAction::Redirect(_)), _) if route.priority > 0 => Some("redirect"),
                 (_, dashboard) => dashboard.as_ref().map(|_| "dashboard"),
             });
+
         let pools = routes.iter().filter_map(|route| match &route.then.end {
             Some(FinalAction::Forward(Forward {
                 to: ForwardTarget::Pool(pool),
@@ -61,6 +62,7 @@ impl SiteResponse {
             _ => None,
         });
         let pools: BTreeSet<PoolName> = pools.collect();
+
         Self {
             name: name.to_string(),
             hosts: routes
@@ -69,7 +71,12 @@ impl SiteResponse {
                 .map(ToString::to_string)
                 .collect(),
             serves: serves.map(str::to_owned).collect(),
-            nodes: VerdictCounts::from_nodes(pools.iter().filter_map(|pool| view.pool(pool)).flat_map(|of| &of.nodes)),
+            nodes: VerdictCounts::from_nodes(
+                pools
+                    .iter()
+                    .filter_map(|pool| view.pool(pool))
+                    .flat_map(|pool| &pool.nodes),
+            ),
             pools,
             login: routes.iter().any(|route| route.then.login.is_some()),
             certificate: None,
@@ -80,23 +87,25 @@ impl SiteResponse {
 
 /// Returns all sites, sorted by name.
 pub(crate) fn all_sites(handles: &Handles) -> Vec<SiteResponse> {
-    let (view, certificates, periods) = (
-        handles.view.load(),
-        all_certificates(handles),
-        handles.maintenance.active(),
-    );
+    let view = handles.view.load();
+    let certificates = all_certificates(handles);
+    let periods = handles.maintenance.active();
+
     let mut by_site: BTreeMap<&HostPattern, Vec<&Route>> = BTreeMap::new();
     for route in view.routes().entries().iter().map(|entry| &entry.route) {
-        route
-            .site
-            .iter()
-            .for_each(|site| by_site.entry(site).or_default().push(route));
+        if let Some(site) = &route.site {
+            by_site.entry(site).or_default().push(route);
+        }
     }
-    let by_name: BTreeMap<&str, &CertificateResponse> = certificates
-        .iter()
-        .rev()
-        .flat_map(|of| of.names.iter().map(move |name| (name.as_str(), of)))
-        .collect();
+
+    // Of several certificates with the same name, the first one counts.
+    let mut by_name: BTreeMap<&str, &CertificateResponse> = BTreeMap::new();
+    for certificate in &certificates {
+        for name in &certificate.names {
+            by_name.entry(name.as_str()).or_insert(certificate);
+        }
+    }
+
     let describe = |(name, routes): (&HostPattern, Vec<&Route>)| {
         let wildcard = || by_name.get(format!("*.{}", name.as_str().split_once('.')?.1).as_str());
         let site = SiteResponse::from_routes(name, &routes, &view);
@@ -104,7 +113,7 @@ pub(crate) fn all_sites(handles: &Handles) -> Vec<SiteResponse> {
             certificate: by_name
                 .get(name.as_str())
                 .or_else(wildcard)
-                .map(|of| CertificateResponse::clone(of)),
+                .map(|certificate| CertificateResponse::clone(certificate)),
             maintenance: periods
                 .iter()
                 .find(|period| period.is_for_any(&site.hosts))

@@ -34,6 +34,7 @@ pub(crate) fn site_table(mut sites: Vec<SiteResponse>, traffic: Option<&LiveTraf
         ("Errors", Some("number")),
         ("Certificate", Some("wide span-2")),
     ];
+
     html! {
         section aria-labelledby="sites" {
             h2 #sites { "Sites" }
@@ -68,15 +69,16 @@ pub(crate) fn site_table(mut sites: Vec<SiteResponse>, traffic: Option<&LiveTraf
 fn format_traffic(site: &SiteResponse, traffic: Option<&LiveTraffic>) -> (String, String) {
     let of_site = traffic.map(|traffic| traffic.of_site(&site.name));
     (
-        format_measurement(of_site.map(|of| of.0), "/s"),
-        format_measurement(of_site.and_then(|of| of.1), "%"),
+        format_measurement(of_site.map(|(per_second, _)| per_second), "/s"),
+        format_measurement(of_site.and_then(|(_, errors_percent)| errors_percent), "%"),
     )
 }
 
 fn destination(site: &SiteResponse) -> Markup {
-    match site.pools.is_empty() {
-        true => html! { span.quiet { (join_values(&site.serves)) } },
-        false => usable_nodes(site.nodes.usable, site.nodes.total),
+    if site.pools.is_empty() {
+        html! { span.quiet { (join_values(&site.serves)) } }
+    } else {
+        usable_nodes(site.nodes.usable, site.nodes.total)
     }
 }
 
@@ -93,21 +95,24 @@ fn certificate(site: &SiteResponse) -> Markup {
 
 /// `GET /ui/sites/{site}`: a site, or another host that is in maintenance.
 pub(crate) async fn show(page: PageContext, Path(name): Path<String>) -> Result<Response, PageError> {
-    let (dashboard, range) = (&page.dashboard, page.range());
+    let dashboard = &page.dashboard;
+    let range = page.range();
+
     let sites = all_sites(&dashboard.handles);
     let site = sites.iter().find(|site| site.name == name);
-    let of_host = || {
-        dashboard
-            .handles
-            .maintenance
-            .active()
-            .into_iter()
-            .find(|period| period.host == name)
+    let period = match site {
+        Some(site) => site.maintenance.clone(),
+        None => {
+            let mut periods = dashboard.handles.maintenance.active().into_iter();
+            periods
+                .find(|period| period.host == name)
+                .map(MaintenanceResponse::from)
+        }
     };
-    let period = site.map_or_else(|| of_host().map(Into::into), |site| site.maintenance.clone());
     if site.is_none() && period.is_none() {
         return Err(ApiError::unknown("site", &name, sites.iter().map(|site| site.name.as_str())).into());
     }
+
     let filter = ListRequests {
         site: Some(name.clone()),
         count: Some(REQUESTS_SHOWN),
@@ -121,6 +126,7 @@ pub(crate) async fn show(page: PageContext, Path(name): Path<String>) -> Result<
         }
     };
     let (traffic, requests) = tokio::join!(dashboard.live_traffic_if_loaded(), requests);
+
     let mut plots = Vec::new();
     for pool in site.iter().flat_map(|site| &site.pools).take(PLOTTED_POOLS_MAX) {
         let only = HistoryFilter {
@@ -130,6 +136,7 @@ pub(crate) async fn show(page: PageContext, Path(name): Path<String>) -> Result<
         let history = dashboard.traffic_if_loaded(only, range).await;
         plots.push((pool, traffic_plots(history.as_deref(), &range.bounds(page.now_ms))));
     }
+
     let may_begin = period.is_none() && site.is_some_and(|site| !site.serves.contains("dashboard"));
     let switch = page.action_buttons(&[(actions::BEGIN, may_begin), (actions::END, period.is_some())], &name);
     let content = html! {
