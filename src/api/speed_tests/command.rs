@@ -51,26 +51,35 @@ pub(crate) async fn speed_test(command: &SpeedTestCommand, color: bool) -> Resul
             request.print_reply(&list, |list| results_text(&list, color))
         }
         SpeedTestCommand::History(args) => args.show(|_, list| results_text(&list, color)).await,
-        SpeedTestCommand::Matrix(request) => request.show(&GetSpeedMatrix {}, |of| matrix_text(&of, color)).await,
+        SpeedTestCommand::Matrix(request) => {
+            request
+                .show(&GetSpeedMatrix {}, |matrix| matrix_text(&matrix, color))
+                .await
+        }
     }
 }
 
-async fn run(
-    OperationArgs {
-        operation: targets,
-        request,
-    }: &OperationArgs<SpeedTestTargets>,
-    color: bool,
-) -> Result<(), CliError> {
-    let (mut bars, mut all, mut is_complete) = (ProgressBars::new(request), SpeedTestsResponse::default(), false);
-    let (mut results, mut not_done) = (Vec::new(), Vec::new());
+async fn run(args: &OperationArgs<SpeedTestTargets>, color: bool) -> Result<(), CliError> {
+    let targets = &args.operation;
+    let request = &args.request;
+
+    let mut bars = ProgressBars::new(request);
+    let mut all = SpeedTestsResponse::default();
+    let mut is_complete = false;
+    // `--json` prints the results as the peer has sent them.
+    let mut results = Vec::new();
+    let mut not_done = Vec::new();
+
     let on_line = |line: &str| {
         // A line is incomplete if the connection breaks.
         let Ok(mut reply) = serde_json::from_str(line).map(Reply::<SpeedTestLine>::new) else {
             return Ok(());
         };
         let line = reply.read()?;
-        reply.json.as_object_mut().map(|json| json.remove("event"));
+        if let Some(fields) = reply.json.as_object_mut() {
+            fields.remove("event");
+        }
+
         all.add(&line);
         bars.update(&line);
         match line {
@@ -81,30 +90,26 @@ async fn run(
         }
         Ok(())
     };
-    let ended = request
-        .api
-        .follow(
-            &ApiRequest::of(&RunSpeedTests {
-                follow: true,
-                body: targets.clone(),
-            }),
-            on_line,
-        )
-        .await;
+
+    let operation = RunSpeedTests {
+        follow: true,
+        body: targets.clone(),
+    };
+    let ended = request.api.follow(&ApiRequest::of(&operation), on_line).await;
     bars.clear();
     ended?.map_err(|error| error.into_cli_error(&request.api, RunSpeedTests::ROUTE.path))?;
+
     let mut text = match (results.is_empty(), is_complete && not_done.is_empty()) {
         (false, _) => format_table(&RESULT_COLUMNS, &all.results, color),
         (true, true) if targets.peers => "Nothing to test: the cluster has no other peer\n".to_owned(),
         (true, true) => "Nothing to test: there are no nodes\n".to_owned(),
         (true, false) => String::new(),
     };
-    text.extend(
-        all.not_done
-            .iter()
-            .map(|of| format!("{} was not tested: {}\n", subject_text(&of.test), of.failure)),
-    );
+    for skipped in &all.not_done {
+        text += &format!("{} was not tested: {}\n", subject_text(&skipped.test), skipped.failure);
+    }
     request.print(&json!({ "items": results, "not_done": not_done }), &text)?;
+
     if !is_complete {
         return Err(CliError::new(
             "The peer closed the connection before all tests were done",
@@ -145,24 +150,36 @@ impl ProgressBars {
     }
 
     fn update(&mut self, line: &SpeedTestLine) {
-        let (test, behind, stage, bytes, of_bytes) = match line {
+        match line {
             SpeedTestLine::Progress {
                 test,
                 behind,
                 stage,
                 bytes,
                 of_bytes,
-            } => (test, behind, stage, *bytes, *of_bytes),
+            } => {
+                let bar = self.bar_for(test);
+                bar.set_message(match behind {
+                    Some(peer) => format!("waiting for {peer}"),
+                    None => stage.to_string(),
+                });
+                bar.set_length(*of_bytes);
+                bar.set_position(*bytes);
+            }
             SpeedTestLine::Result(result) => {
                 let SpeedTestSummary {
                     peer, node, to_peer, ..
                 } = SpeedTestSummary::clone(result);
-                return self.remove(&TestSides { peer, node, to_peer });
+                self.remove(&TestSides { peer, node, to_peer });
             }
-            SpeedTestLine::NotDone(skipped) => return self.remove(&skipped.test),
-            SpeedTestLine::End { .. } | SpeedTestLine::Unknown => return,
-        };
-        let bar = self.bars.entry(test.clone()).or_insert_with(|| {
+            SpeedTestLine::NotDone(skipped) => self.remove(&skipped.test),
+            SpeedTestLine::End { .. } | SpeedTestLine::Unknown => {}
+        }
+    }
+
+    /// Returns the bar of a test, which is added at the first call.
+    fn bar_for(&mut self, test: &TestSides) -> &mut ProgressBar {
+        self.bars.entry(test.clone()).or_insert_with(|| {
             let bar = self.all.add(ProgressBar::new(0));
             // The template is a constant, so an error would be noticed in the first test run.
             if let Ok(style) = ProgressStyle::with_template("{prefix:30} {msg:12} {bar:30} {bytes:>10}") {
@@ -171,14 +188,7 @@ impl ProgressBars {
             bar.set_prefix(format!("{} from {}", subject_text(test), test.peer));
             bar.enable_steady_tick(REDRAW_INTERVAL);
             bar
-        });
-        bar.set_message(
-            behind
-                .as_ref()
-                .map_or_else(|| stage.to_string(), |peer| format!("waiting for {peer}")),
-        );
-        bar.set_length(of_bytes);
-        bar.set_position(bytes);
+        })
     }
 
     fn remove(&mut self, test: &TestSides) {

@@ -58,11 +58,10 @@ impl Operation for ListSpeedTests {
     type Response = ListResponse<SpeedTestSummary>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (node, in_pool) = (
-            parse_node_filter(&call.handles, self.node.as_deref())?,
-            parse_pool_filter(&call.handles, self.pool.as_deref())?,
-        );
+        let node = parse_node_filter(&call.handles, self.node.as_deref())?;
+        let in_pool = parse_pool_filter(&call.handles, self.pool.as_deref())?;
         let region = parse_name::<RegionName>("region", self.region.as_deref())?;
+
         let (found, missing) = call.handles.speed_tests.all_results(None).await;
         let fits = |found: &SpeedTestResult| {
             let pool = match &found.of {
@@ -73,6 +72,7 @@ impl Operation for ListSpeedTests {
                 && (in_pool.is_none() || pool == in_pool.as_ref())
                 && region.as_ref().is_none_or(|region| found.region == *region)
         };
+
         let latest = select_latest_results(found, &call.handles.view.load())
             .into_iter()
             .filter(fits);
@@ -242,6 +242,7 @@ impl From<SpeedTestResult> for SpeedTestSummary {
                 failure: Some(why),
             },
         };
+
         Self {
             id: found.id,
             at: rfc3339_from_ms(found.at_ms),

@@ -26,7 +26,8 @@ const COLUMNS: [Column; 5] = [
 impl Dashboard {
     /// Returns the results of the node's speed tests, the oldest first.
     pub(crate) async fn speed_tests_if_loaded(&self, node: &NodeId) -> Option<Arc<Vec<SpeedTestResult>>> {
-        let (handles, id) = (self.handles.clone(), node.clone());
+        let handles = self.handles.clone();
+        let id = node.clone();
         let load = |_| async move { handles.speed_tests.all_results(Some(id)).await.0 };
         self.speed_tests
             .get(node.as_str(), (SPEED_TESTS_AGE, Self::PATIENCE), load)

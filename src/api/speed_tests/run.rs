@@ -82,7 +82,8 @@ impl SpeedTestTargets {
         handles: &Handles,
         show: fn(&SpeedTestsResponse) -> Value,
     ) -> Result<Response, ApiError> {
-        let (running, (body, out)) = (self.start(handles, None)?, stream_channel());
+        let running = self.start(handles, None)?;
+        let (body, out) = stream_channel();
         Ok(streaming_response("application/json", out, async move {
             drop(body.send(format!("{}\n", show(&running.await)).into()).await);
         }))
@@ -100,6 +101,7 @@ impl SpeedTestTargets {
             Some("every") => PeerSelection::Every,
             Some(id) => PeerSelection::Peer(find_name("peer", id, view.members().iter().map(|member| &member.id))?),
         };
+
         let all = || {
             view.pools()
                 .flat_map(|pool| &pool.nodes)
@@ -121,6 +123,7 @@ impl SpeedTestTargets {
                 ));
             }
         };
+
         let Some(place) = handles.speed_tests.place() else {
             return Err(ApiError::unavailable(
                 ServerErrorCode::TooManyJobs,
@@ -137,31 +140,34 @@ impl SpeedTestTargets {
 }
 
 async fn run_job(handles: &Handles, job: SpeedTestJob, lines: Option<mpsc::Sender<Bytes>>) -> SpeedTestsResponse {
-    let (tests, mut all) = (job.len(), SpeedTestsResponse::default());
+    let tests = job.len();
+    let mut all = SpeedTestsResponse::default();
     let (sender, mut events) = mpsc::channel(PROGRESS_MAX);
-    let send = |line: SpeedTestLine| {
-        let (lines, text) = (&lines, format!("{}\n", json!(line)));
-        // If the client is gone, the response is dropped, and this future with it.
-        async move {
-            if let Some(lines) = lines {
-                drop(lines.send(text.into()).await);
-            }
-        }
-    };
+
     let reading = async {
         while let Some(event) = events.recv().await {
             let line = SpeedTestLine::from(event);
             all.add(&line);
-            send(line).await;
+            send_line(lines.as_ref(), &line).await;
         }
     };
     tokio::join!(handles.speed_tests.run(job, sender), reading);
-    send(SpeedTestLine::End {
+
+    let end = SpeedTestLine::End {
         tests,
         not_done: all.not_done.len(),
-    })
-    .await;
+    };
+    send_line(lines.as_ref(), &end).await;
     all
+}
+
+/// Sends a line to the client, if it follows the tests.
+async fn send_line(lines: Option<&mpsc::Sender<Bytes>>, line: &SpeedTestLine) {
+    if let Some(lines) = lines {
+        let text = format!("{}\n", json!(line));
+        // If the client is gone, the response is dropped, and this future with it.
+        let _ = lines.send(text.into()).await;
+    }
 }
 
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, Serialize)]
@@ -234,6 +240,7 @@ impl From<SpeedTestEvent> for SpeedTestLine {
                 to_peer: Some(other),
             },
         };
+
         match event {
             SpeedTestEvent::Goes {
                 peer,
