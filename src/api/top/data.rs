@@ -25,7 +25,8 @@ pub(crate) struct ClusterSnapshot {
 
 /// Returns the current state, and the responses of the API as one JSON object for scripts.
 pub(crate) async fn fetch_snapshot(api: &ApiConnection) -> Result<(ClusterSnapshot, Value), CliError> {
-    let (cluster, leader) = (api.call(&GetCluster {}).await?, api.call(&GetLeader {}).await?);
+    let cluster = api.call(&GetCluster {}).await?;
+    let leader = api.call(&GetLeader {}).await?;
     let alerts = api
         .call(&ListAlerts {
             pool: None,
@@ -33,31 +34,36 @@ pub(crate) async fn fetch_snapshot(api: &ApiConnection) -> Result<(ClusterSnapsh
         })
         .await?;
     let nodes = api.call(&ListNodes { pool: None }).await?;
-    let (all_alerts, all_nodes) = (alerts.json_of("items"), nodes.json_of("items"));
     let counters = api.list_if_supported(&ListCounters {}).await;
+
     let json = json!({
-        "cluster": cluster.json, "leader": leader.json, "alerts": all_alerts, "nodes": all_nodes, "counters": counters,
+        "cluster": cluster.json,
+        "leader": leader.json,
+        "alerts": alerts.json_of("items"),
+        "nodes": nodes.json_of("items"),
+        "counters": counters,
     });
-    let (alerts, nodes) = (alerts.read()?.items, nodes.read()?.items);
-    Ok((
-        ClusterSnapshot {
-            cluster: cluster.read()?,
-            leader: leader.read()?,
-            alerts,
-            nodes,
-            counters,
-        },
-        json,
-    ))
+    let snapshot = ClusterSnapshot {
+        alerts: alerts.read()?.items,
+        nodes: nodes.read()?.items,
+        cluster: cluster.read()?,
+        leader: leader.read()?,
+        counters,
+    };
+    Ok((snapshot, json))
 }
 
 /// Returns the requests per second of each node between two updates, over all peers; empty if they are not known.
 pub(crate) fn request_rates(previous: &ClusterSnapshot, current: &ClusterSnapshot) -> BTreeMap<NodeId, f64> {
-    let idle = current
-        .nodes
-        .iter()
-        .filter(|_| !current.counters.is_empty())
-        .map(|node| (node.id.clone(), 0.0));
-    idle.chain(rates([&previous.counters, &current.counters], |of| of.nodes.clone()))
-        .collect()
+    if current.counters.is_empty() {
+        return BTreeMap::new();
+    }
+
+    let mut by_node = rates([&previous.counters, &current.counters], |counters| {
+        counters.nodes.clone()
+    });
+    for node in &current.nodes {
+        by_node.entry(node.id.clone()).or_insert(0.0);
+    }
+    by_node
 }

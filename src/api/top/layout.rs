@@ -1,5 +1,6 @@
 //! Layout of the screen of `evenkeel top`.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use evenkeel_core::model::{ClusterName, NodeId};
@@ -179,7 +180,8 @@ impl Screen {
         match seen {
             Ok(seen) => {
                 self.rates = request_rates(&self.seen, &seen);
-                (self.seen, self.failure) = (seen, None);
+                self.seen = seen;
+                self.failure = None;
                 // The list may have become shorter than the position to which the user has scrolled.
                 self.scroll(0);
             }
@@ -239,12 +241,14 @@ impl Screen {
             alerts,
             ..
         } = &self.seen;
-        let (peers, nodes) = (&cluster.peers, &cluster.nodes);
+        let peers = &cluster.peers;
+        let nodes = &cluster.nodes;
         let name = cluster.name.as_ref().map_or("no cluster", ClusterName::as_str);
         let leader_text = leader
             .leader
             .as_ref()
-            .map_or_else(|| "no leader".to_owned(), |of| format!("leader {}", of.id));
+            .map_or_else(|| "no leader".to_owned(), |peer| format!("leader {}", peer.id));
+
         let mut lines = vec![
             Line::from(format!(
                 "{name}   connected to {}   {leader_text}, term {}",
@@ -261,7 +265,8 @@ impl Screen {
                 format_number(self.rates.values().copied().reduce(|sum, rate| sum + rate), "/s"),
             )),
         ];
-        let loud = |text: String| {
+
+        let warning = |text: String| {
             let color = if self.color {
                 Style::new().fg(Color::Yellow)
             } else {
@@ -269,21 +274,25 @@ impl Screen {
             };
             Line::styled(text, color)
         };
-        lines.extend(alerts.iter().take(ALERTS_MAX).map(|alert| {
+        for alert in alerts.iter().take(ALERTS_MAX) {
             let silenced = if alert.silence.is_none() { "" } else { " (silenced)" };
-            loud(format!("! {}{silenced}", alert.alert.summary))
-        }));
+            lines.push(warning(format!("! {}{silenced}", alert.alert.summary)));
+        }
         if alerts.len() > ALERTS_MAX {
-            lines.push(loud(format!(
+            lines.push(warning(format!(
                 "! and {} more, see `evenkeel alerts`",
                 alerts.len() - ALERTS_MAX
             )));
         }
+
         let missing = join_values(&cluster.missing_peers);
         if !missing.is_empty() {
-            lines.push(loud(format!("no response from {missing}")));
+            lines.push(warning(format!("no response from {missing}")));
         }
-        lines.extend(self.failure.iter().map(|why| loud(format!("not up to date: {why}"))));
+        if let Some(why) = &self.failure {
+            lines.push(warning(format!("not up to date: {why}")));
+        }
+
         lines.push(Line::default());
         lines
     }
@@ -291,20 +300,17 @@ impl Screen {
     fn draw_nodes(&self, frame: &mut Frame<'_>, area: Rect) {
         let columns: Vec<&NodeColumn> = COLUMNS.iter().filter(|column| column.from <= area.width).collect();
         let rate = |node: &NodeResponse| self.rates.get(&node.id).copied();
+
         let mut nodes: Vec<&NodeResponse> = self.seen.nodes.iter().collect();
-        let greatest = |of: &dyn Fn(&NodeResponse) -> f64, a: &NodeResponse, b: &NodeResponse| of(b).total_cmp(&of(a));
         match self.sort {
             // The API returns the nodes sorted by name.
             SortOrder::Name => {}
-            SortOrder::Connections => {
-                nodes.sort_by(|a, b| greatest(&|node| node.connections.into(), a, b));
-            }
-            SortOrder::Requests => nodes.sort_by(|a, b| greatest(&|node| rate(node).unwrap_or(0.0), a, b)),
+            SortOrder::Connections => nodes.sort_by_key(|node| Reverse(node.connections)),
+            SortOrder::Requests => nodes.sort_by(|a, b| rate(b).unwrap_or(0.0).total_cmp(&rate(a).unwrap_or(0.0))),
             // The lowest scores come first.
-            SortOrder::Score => {
-                nodes.sort_by(|a, b| greatest(&|node| -node.health_score, a, b));
-            }
+            SortOrder::Score => nodes.sort_by(|a, b| a.health_score.total_cmp(&b.health_score)),
         }
+
         let shown = nodes.iter().skip(self.first).take(area.height.into());
         let lines = shown.map(|node| {
             Row::new(columns.iter().map(|column| {
@@ -316,6 +322,7 @@ impl Screen {
                 }
             }))
         });
+
         let bold = Style::new().add_modifier(Modifier::BOLD);
         let heads = Row::new(columns.iter().map(|column| column.head)).style(bold);
         let widths = columns.iter().map(|column| Constraint::Length(column.width));

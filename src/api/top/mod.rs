@@ -36,13 +36,15 @@ const KEY_WAITED_FOR: Duration = Duration::from_millis(100);
 
 pub(crate) fn top(args: &TopArgs, color: bool) -> Result<(), CliError> {
     if args.request.json {
-        return args.request.print(&block_on(fetch_snapshot(&args.request.api))?.1, "");
+        let (_, json) = block_on(fetch_snapshot(&args.request.api))?;
+        return args.request.print(&json, "");
     }
     if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
         let hint =
             "With --json, it prints the same data once, for scripts. `evenkeel nodes` prints the nodes as a table.";
         return Err(CliError::new("`evenkeel top` needs a terminal", hint));
     }
+
     // The first request is made before the screen is taken over, so that a password prompt and error messages are
     // visible.
     let runtime = runtime::Builder::new_multi_thread()
@@ -52,8 +54,10 @@ pub(crate) fn top(args: &TopArgs, color: bool) -> Result<(), CliError> {
     let runtime =
         runtime.map_err(|error| CliError::new(error, "The system may be out of memory or file descriptors."))?;
     let (first, _) = runtime.block_on(fetch_snapshot(&args.request.api))?;
+
     let (sender, snapshots) = sync_channel(1);
-    let (api, every) = (args.request.api.clone(), Duration::from_secs(args.every.into()));
+    let api = args.request.api.clone();
+    let every = Duration::from_secs(args.every.into());
     runtime.spawn(async move {
         loop {
             sleep(every).await;
@@ -62,6 +66,7 @@ pub(crate) fn top(args: &TopArgs, color: bool) -> Result<(), CliError> {
             }
         }
     });
+
     let mut terminal = ratatui::try_init()?;
     let ended = run_screen(&mut terminal, Screen::new(first, color), &snapshots);
     ratatui::try_restore()?;
@@ -80,6 +85,7 @@ fn run_screen(
             screen.update(seen);
         }
         terminal.draw(|frame| screen.draw(frame))?;
+
         if !event::poll(KEY_WAITED_FOR)? {
             continue;
         }
@@ -87,6 +93,7 @@ fn run_screen(
         if key.kind != KeyEventKind::Press {
             continue;
         }
+
         match key.code {
             KeyCode::Char('q') | KeyCode::Esc => return Ok(()),
             KeyCode::Char('c') if key.modifiers.contains(KeyModifiers::CONTROL) => return Ok(()),
