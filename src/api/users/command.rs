@@ -130,18 +130,25 @@ fn read_htpasswd(file: &Path) -> Result<Vec<UserLine>, CliError> {
     let mut bytes = Vec::new();
     read_bounded(file, FILE_BYTES_MAX, &mut bytes, "").map_err(|error| fail(error.why, "Check the path."))?;
     let text = decode_text(&bytes).map_err(|error| fail(error.to_string(), "Save it as UTF-8."))?;
-    let (mut users, mut names) = (Vec::new(), HashSet::new());
-    for (number, line) in (1..).zip(text.split_terminator('\n').flat_map(|line| line.trim().split('\r'))) {
+
+    let mut users = Vec::new();
+    let mut names = HashSet::new();
+    let lines = text.split_terminator('\n').flat_map(|line| line.trim().split('\r'));
+    for (number, line) in (1..).zip(lines) {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
+
         let hint = "Nothing was imported. Remove the line, and set that password with `evenkeel users set`.";
         let user: UserLine = line
             .parse()
             .map_err(|error| fail(format!("line {number}: {error}"), hint))?;
         // As in nginx and Apache, the first line of a user counts.
-        users.extend(names.insert(user.name.clone()).then_some(user));
+        if names.insert(user.name.clone()) {
+            users.push(user);
+        }
     }
+
     if users.is_empty() {
         Err(fail("it has no users".to_owned(), "Check that it is the right file."))
     } else {

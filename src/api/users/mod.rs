@@ -38,6 +38,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         ),
         Endpoint::variant(PROXY_USER, "Remove a proxy user at all peers", remove),
     ];
+
     endpoints_of![ListUsers, SetUsers, RemoveUser]
         .into_iter()
         .chain(of_proxies)
@@ -113,14 +114,18 @@ impl Operation for SetUsers {
     }
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (by, kind) = (call.author()?, user_kind(self.of_proxies));
-        let invalid = |at: usize, error| ApiError::bad_body(format!("Invalid value for \"users[{at}]\": {error}"));
+        let by = call.author()?;
+        let kind = user_kind(self.of_proxies);
+
+        let invalid =
+            |index: usize, error| ApiError::bad_body(format!("Invalid value for \"users[{index}]\": {error}"));
         let users = self
             .users
             .iter()
             .enumerate()
-            .map(|(at, line)| line.parse().map_err(|error| invalid(at, error)));
+            .map(|(index, line)| line.parse().map_err(|error| invalid(index, error)));
         let users: Vec<UserLine> = users.collect::<Result<_, _>>()?;
+
         let is_ambiguous =
             |user: &&UserLine| kind == UserKind::Proxy && ProxyUserName::parse(&user.name).user != user.name;
         if let Some(UserLine { name, .. }) = users.iter().find(is_ambiguous) {
@@ -128,6 +133,7 @@ impl Operation for SetUsers {
                 "Invalid name {name:?}: after \"region-\" or \"session-\", clients choose an exit"
             )));
         }
+
         let delivery = call.handles.users.set(kind, &users).await.map_err(to_api_error)?;
         tracing::info!(
             by = by.as_str(),
@@ -155,7 +161,10 @@ impl Operation for RemoveUser {
     }
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (by, kind, name) = (call.author()?, user_kind(self.of_proxies), self.name);
+        let by = call.author()?;
+        let kind = user_kind(self.of_proxies);
+        let name = self.name;
+
         let users = call.handles.users.list(kind).map_err(to_api_error)?;
         if !call.handles.users.can_remove(kind, &name) {
             return Err(ApiError::unknown(
@@ -164,6 +173,7 @@ impl Operation for RemoveUser {
                 users.iter().map(|(known, _)| known.as_str()),
             ));
         }
+
         let delivery = call.handles.users.remove(kind, &name).await;
         tracing::info!(by = by.as_str(), kind = kind.as_str(), user = name, "Removed a user");
         describe_change(vec![name], delivery)
