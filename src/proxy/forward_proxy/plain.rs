@@ -20,7 +20,7 @@ use crate::http::forward::{ResponsePlan, write_interim_head, write_response_head
 use crate::http::h1::error::Tolerance;
 use crate::http::h1::response::ResponseReader;
 use crate::http::head_writer::HeadWriter;
-use crate::http::message::{Length, RequestHead, ResponseHead};
+use crate::http::message::{HttpVersion, Length, RequestHead, ResponseHead};
 use crate::relay::{RelayEnd, RelayLimits};
 use crate::stream::{AbortOnClose, BufferedStream, Stream};
 
@@ -44,10 +44,10 @@ pub(super) async fn forward(
     } = client;
 
     let decoder = Decoder::for_request(request, None);
-    let encoder = Encoder::new(request.length, false);
+    let encoder = Encoder::new(request.length, HttpVersion::Http1);
     let mut upload = Pump::until_close();
     upload.restart(decoder, encoder, |out| {
-        write_request_head(request, exit, HeadWriter::new(false, out));
+        write_request_head(request, exit, HeadWriter::new(HttpVersion::Http1, out));
     });
     let mut download = Download::new();
 

@@ -1,6 +1,6 @@
 //! The access checks of a request, in their order: [`admit`] and then [`authorize`].
 //!
-//! Only this module can create an [`Admission`] or a [`Permit`], so no request is served without both steps.
+//! Only this module can create an [`Admission`] or a [`Permit`], so no request reaches its destination without both.
 
 use std::ops::ControlFlow;
 use std::ops::ControlFlow::{Break, Continue};
@@ -57,6 +57,7 @@ pub(super) enum Destination<'r> {
 }
 
 /// Applies the rules that do not depend on the user: bans, limits and maintenance. Only a new request is counted.
+/// It also answers the paths of the login itself, and completes the protections that [`authorize`] applies.
 pub(super) async fn admit(connection: &mut ClientConnection<'_>, is_new: bool) -> ControlFlow<Reply, Admission> {
     let ClientConnection { context, exchange, .. } = &mut *connection;
 

@@ -236,7 +236,7 @@ impl ResponsePlan {
     /// Creates the plan for forwarding a response. `may_persist` is true if client and peer both want to keep the
     /// connection open.
     pub(crate) fn new(request: &RequestHead, response: &ResponseHead, may_persist: bool) -> Self {
-        match Encoder::with_version(response.length, request.client_version) {
+        match Encoder::new(response.length, request.client_version) {
             // HTTP/1.0 has no chunks: the body ends when the connection closes.
             Encoder::Chunked if request.is_http10 => Self {
                 encoder: Encoder::Plain,
@@ -259,7 +259,7 @@ pub(crate) fn write_response_head(
     edits: Option<&FieldEdits<'_>>,
     out: &mut Vec<u8>,
 ) {
-    let mut out = HeadWriter::with_version(request.client_version, out);
+    let mut out = HeadWriter::new(request.client_version, out);
     out.status_line(response.status, &response.reason);
 
     // A 426 response names the required protocol in `Upgrade` (RFC 9110 section 15.5.22).
@@ -284,7 +284,7 @@ pub(crate) fn write_response_head(
 
 /// Writes the head of an interim response (RFC 9110 section 15.2) for the client.
 pub(crate) fn write_interim_head(request: &RequestHead, response: &ResponseHead, out: &mut Vec<u8>) {
-    let mut out = HeadWriter::with_version(request.client_version, out);
+    let mut out = HeadWriter::new(request.client_version, out);
     out.status_line(response.status, &response.reason);
     write_node_fields(response, false, None, &mut out);
     out.end();
@@ -293,7 +293,7 @@ pub(crate) fn write_interim_head(request: &RequestHead, response: &ResponseHead,
 /// Writes 100 (Continue) of this peer itself for a client that waits for it. No node is asked for one afterwards.
 pub(super) fn write_continue(request: &mut RequestHead, out: &mut Vec<u8>) {
     request.expects_continue = false;
-    let mut out = HeadWriter::with_version(request.client_version, out);
+    let mut out = HeadWriter::new(request.client_version, out);
     out.status_line(100, b"Continue");
     out.end();
 }
@@ -310,7 +310,7 @@ pub(crate) fn write_upgrade_head(
         HttpVersion::Http2 => 200,
     };
 
-    let mut out = HeadWriter::with_version(request.client_version, out);
+    let mut out = HeadWriter::new(request.client_version, out);
     out.status_line(status, &response.reason);
     write_node_fields(response, true, edits, &mut out);
     out.connection_field(b"Connection", b"upgrade");
@@ -405,7 +405,7 @@ mod tests {
                 sender,
                 &proxies,
                 None,
-                &mut HeadWriter::with_version(HttpVersion::Http1, &mut out),
+                &mut HeadWriter::new(HttpVersion::Http1, &mut out),
             );
             let written = String::from_utf8(out).unwrap();
             let line = written.lines().find_map(|line| line.strip_prefix("Forwarded: "));

@@ -13,24 +13,14 @@ pub(crate) struct HeadWriter<'o> {
 }
 
 impl<'o> HeadWriter<'o> {
-    /// Creates a writer for a receiver that uses HTTP/2 or HTTP/1.1.
-    pub(crate) fn new(is_http2: bool, out: &'o mut Vec<u8>) -> Self {
-        let version = if is_http2 {
-            HttpVersion::Http2
-        } else {
-            HttpVersion::Http1
-        };
-        Self::with_version(version, out)
-    }
-
     /// Creates a writer for a receiver that uses this version.
-    pub(crate) fn with_version(receiver_version: HttpVersion, out: &'o mut Vec<u8>) -> Self {
+    pub(crate) fn new(receiver_version: HttpVersion, out: &'o mut Vec<u8>) -> Self {
         Self { out, receiver_version }
     }
 
     /// Writes a trailer section, which is a head without a first line.
     pub(crate) fn write_trailers(trailers: &Fields, receiver_version: HttpVersion, out: &'o mut Vec<u8>) {
-        let mut writer = Self::with_version(receiver_version, out);
+        let mut writer = Self::new(receiver_version, out);
         for field in trailers.iter() {
             writer.field(field.name, field.value);
         }

@@ -148,7 +148,7 @@ impl LocalReply {
         let stays = |name: &[u8]| !edits.is_some_and(|edits| edits.removes(name));
 
         let head = |out: &mut Vec<u8>| {
-            let mut out = HeadWriter::with_version(request.client_version, out);
+            let mut out = HeadWriter::new(request.client_version, out);
             out.status_line(status, reason_phrase(status).as_bytes());
             out.field(b"Date", date.as_bytes());
             if FixedResponse::may_have_body(status) {

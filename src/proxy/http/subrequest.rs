@@ -51,10 +51,10 @@ impl Subrequest {
     ) -> Self {
         let node_version = request.version_for_pool(&picked.pool().pool);
         let head = |out: &mut Vec<u8>| {
-            let writer = HeadWriter::with_version(node_version, out);
+            let writer = HeadWriter::new(node_version, out);
             forward::write_head_for_node(context, request, picked, target, edits, writer);
         };
-        let encoded = EncodedMessage::new(head, body, Encoder::with_version(request.length, node_version));
+        let encoded = EncodedMessage::new(head, body, Encoder::new(request.length, node_version));
 
         let request = RequestHead {
             method: request.method.clone(),

@@ -33,8 +33,8 @@ pub(super) fn prepare_upload(context: &ConnectionContext<'_>, exchange: &mut Exc
         Replay::Whole | Replay::Lost => (None, Decoder::for_request(request, routed.max_body)),
         Replay::Kept(replay_copy, decoder) => (Some(replay_copy), decoder),
     };
-    upload.restart(decoder, Encoder::with_version(request.length, node_version), |out| {
-        let writer = HeadWriter::with_version(node_version, out);
+    upload.restart(decoder, Encoder::new(request.length, node_version), |out| {
+        let writer = HeadWriter::new(node_version, out);
         forward::write_head_for_node(context, request, &upstream.picked, target, edits.as_ref(), writer);
     });
     if edits.is_some() || routed.requires_authorization || routed.has_logins {

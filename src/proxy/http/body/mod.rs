@@ -169,18 +169,8 @@ pub(crate) enum Encoder {
 }
 
 impl Encoder {
-    /// Returns the framing of a body of this length, on a connection that uses HTTP/2 or HTTP/1.1.
-    pub(crate) fn new(length: Length, is_http2: bool) -> Self {
-        let version = if is_http2 {
-            HttpVersion::Http2
-        } else {
-            HttpVersion::Http1
-        };
-        Self::with_version(length, version)
-    }
-
     /// Returns the framing of a body of this length, for a receiver that uses this version.
-    pub(crate) fn with_version(length: Length, receiver_version: HttpVersion) -> Self {
+    pub(crate) fn new(length: Length, receiver_version: HttpVersion) -> Self {
         match length {
             _ if receiver_version.is_http2() => Self::Frames,
             Length::None | Length::Counted(_) => Self::Plain,

@@ -207,12 +207,7 @@ mod tests {
         replace_fields(&mut head.fields, &["x-forwarded-user".parse().unwrap()], &response);
         let origin = RequestOrigin::new(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 5_000), false, &[]);
         let mut out = Vec::new();
-        write_client_fields(
-            &head,
-            origin,
-            None,
-            &mut HeadWriter::with_version(HttpVersion::Http1, &mut out),
-        );
+        write_client_fields(&head, origin, None, &mut HeadWriter::new(HttpVersion::Http1, &mut out));
         let written = String::from_utf8(out).unwrap();
         assert!(written == "X-Forwarded-User: ada\r\n", "{written}");
     }

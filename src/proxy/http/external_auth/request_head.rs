@@ -136,7 +136,7 @@ mod tests {
         let (client, scheme) = origin.find_client(&request.fields, &proxies);
         let head = build_request_head(&request, &request.target, "/verify", client, scheme);
         let mut out = Vec::new();
-        let mut writer = HeadWriter::with_version(HttpVersion::Http1, &mut out);
+        let mut writer = HeadWriter::new(HttpVersion::Http1, &mut out);
         write_client_fields(&head, origin, None, &mut writer);
         write_forwarded_fields(&head, origin, sender, &proxies, None, &mut writer);
         let written = String::from_utf8(out).unwrap();

@@ -31,7 +31,7 @@ fn connect() -> (Session, Session) {
 /// Sends the head of a request with a field of this size, and returns its slot.
 fn begin_request(client: &mut Session, field_bytes: usize) -> usize {
     let (slot, mut head) = (client.open_stream().unwrap(), Vec::new());
-    let mut writer = HeadWriter::with_version(HttpVersion::Http2, &mut head);
+    let mut writer = HeadWriter::new(HttpVersion::Http2, &mut head);
     writer.request_line(b"POST", Scheme::Http, b"test", b"/");
     writer.field(b"X-Large", &vec![b'x'; field_bytes]);
     client.send_block(slot, &head).unwrap();
