@@ -103,12 +103,7 @@ impl PassedKeys {
                 (_, Protection) => || "as in `[route.then]`, or false".to_owned(),
                 _ => || "as in `[route.then]`".to_owned(),
             };
-            let field = Custom {
-                allowed,
-                parse: |_| Ok(()),
-                show: |()| "...".to_owned(),
-            }
-            .optional("none");
+            let field = unchecked_value(allowed).optional("none");
             let field = if key_use == Pool {
                 field.only_with_keys("`nodes`", &["nodes"])
             } else {
@@ -116,10 +111,13 @@ impl PassedKeys {
             };
             field.read(s, Declaration { name, doc });
         }
-        if let [first, second, ..] = Vec::from_iter(DESTINATIONS.iter().filter(|key| s.is_set(key)))[..] {
+
+        let destinations: Vec<_> = DESTINATIONS.iter().filter(|key| s.is_set(key)).collect();
+        if let [first, second, ..] = destinations[..] {
             let hint = "keep one of them, or give the other one a [[site.path]]";
             return s.reject(second, format!("it cannot be combined with {first}"), hint);
         }
+
         let table = KEYS
             .iter()
             .filter_map(|(name, ..)| Some((*name, s.get(name)?.clone())))
@@ -142,15 +140,20 @@ impl PassedKeys {
     }
 }
 
+/// Returns a setting type that accepts any value, because the pool or route that gets the value checks it.
+fn unchecked_value(allowed: fn() -> String) -> Custom<()> {
+    Custom {
+        allowed,
+        parse: |_| Ok(()),
+        show: |()| "...".to_owned(),
+    }
+}
+
 /// Reads the key `dashboard`, which is checked in the route of the login.
 fn read_dashboard(s: &mut SectionReader<'_>) -> Option<Option<DocumentValue>> {
     let doc = "Shows the dashboard at the whole host, to the users of `login` who have a role: \
         `{ admins = [\"ada\"], viewers = [\"*\"] }`. The site then has no destination and no paths.";
-    let field = Custom {
-        allowed: || "as in `[route.then]`".to_owned(),
-        parse: |_| Ok(()),
-        show: |()| "...".to_owned(),
-    };
+    let field = unchecked_value(|| "as in `[route.then]`".to_owned());
     field.optional("none").read(s, Declaration { name: "dashboard", doc });
     Some(s.get("dashboard").cloned())
 }
@@ -192,7 +195,21 @@ section! {
 }
 
 impl Site {
+    /// Returns the first host, by which the site is known.
+    pub(super) fn name(&self) -> &str {
+        self.hosts[0].as_str()
+    }
+
     fn check(&self, s: &mut SectionReader<'_>) {
+        self.check_destination(s);
+        self.check_login_has_https(s);
+        if self.orders_certificate {
+            self.check_certificate_names(s);
+        }
+        self.check_unique_paths(s);
+    }
+
+    fn check_destination(&self, s: &mut SectionReader<'_>) {
         let serves = !self.paths.is_empty() || self.keys.used_for(Destination).next().is_some();
         if self.dashboard.is_some() && serves {
             s.error(
@@ -210,7 +227,11 @@ impl Site {
             let hint = "add nodes = [\"10.0.1.10:8000\"], or one of pool, files and redirect";
             s.error("", "it does not say where its requests go", hint);
         }
-        if !self.https && (self.keys.has_login() || self.paths.iter().any(|path| path.keys.has_login())) {
+    }
+
+    fn check_login_has_https(&self, s: &mut SectionReader<'_>) {
+        let has_login = self.keys.has_login() || self.paths.iter().any(|path| path.keys.has_login());
+        if has_login && !self.https {
             let hint = "add [acme] and remove https = false, or write https = true if the listener has certificates";
             s.error(
                 "login",
@@ -218,7 +239,10 @@ impl Site {
                 hint,
             );
         }
-        for host in self.hosts.iter().filter(|_| self.orders_certificate) {
+    }
+
+    fn check_certificate_names(&self, s: &mut SectionReader<'_>) {
+        for host in &self.hosts {
             if host.as_str().parse::<SiteName>().is_err() {
                 s.error(
                     "host",
@@ -227,6 +251,9 @@ impl Site {
                 );
             }
         }
+    }
+
+    fn check_unique_paths(&self, s: &mut SectionReader<'_>) {
         let mut origins = HashMap::new();
         for SitePath { path, keys } in &self.paths {
             if let Some(first) = origins.insert(path, &keys.origin) {
@@ -252,18 +279,16 @@ section! {
 impl Sites {
     fn check(&self, s: &mut SectionReader<'_>) {
         let mut owners = HashMap::new();
-        for (site, host) in self
-            .list
-            .iter()
-            .flat_map(|site| site.hosts.iter().map(move |host| (site, host)))
-        {
-            if let Some(first) = owners.insert(host, &site.keys.origin) {
-                let why = format!("{host} is also a host of the site at {first}");
-                s.reader.error(
-                    &format!("site \"{}\" host", site.hosts[0]),
-                    why,
-                    "remove it in one place",
-                );
+        for site in &self.list {
+            for host in &site.hosts {
+                if let Some(first) = owners.insert(host, &site.keys.origin) {
+                    let why = format!("{host} is also a host of the site at {first}");
+                    s.reader.error(
+                        &format!("site \"{}\" host", site.hosts[0]),
+                        why,
+                        "remove it in one place",
+                    );
+                }
             }
         }
     }

@@ -2,18 +2,15 @@
 
 use std::cmp::Reverse;
 
-use evenkeel_core::model::bounds::ROUTE_VALUES_MAX;
 use evenkeel_core::model::{HostPattern, Route, SiteName};
-use evenkeel_core::settings::{DocumentTable, DocumentValue, ValueContent};
-use serde_json::{Value, json};
+use evenkeel_core::settings::{DocumentValue, ValueContent};
 
 use super::checks::complete_checks;
+use super::conditions::{PathCondition, SiteConditions, SiteHost};
 use super::keys::{KeyUse, PassedKeys, Site};
 use super::last_slash::prefix_to_complete;
+use super::table_builder::TableBuilder;
 use crate::config::short_forms::generated_name;
-
-/// The purpose of the route that adds the last slash to a path.
-const SLASH: &str = "slash";
 
 /// The elements that sites add to the lists of a catalog.
 #[derive(Default)]
@@ -27,41 +24,108 @@ pub(super) struct LongForm {
     pub(super) labels: Vec<(String, String)>,
 }
 
+/// The reason why a route or a pool is made.
+#[derive(Clone, Copy)]
+enum Purpose {
+    /// Serves the requests.
+    Destination,
+    /// Adds the last slash to a path.
+    LastSlash,
+    /// Redirects to HTTPS.
+    Https,
+    /// Applies the login or the limit with this key.
+    Protection(&'static str),
+    Headers,
+}
+
+impl Purpose {
+    /// Returns the word at the end of a generated name.
+    fn suffix(self) -> &'static str {
+        match self {
+            Self::Destination => "",
+            Self::LastSlash => "slash",
+            Self::Https => "https",
+            Self::Protection(key) => key,
+            Self::Headers => "headers",
+        }
+    }
+}
+
 /// A whole site, or one of its paths.
 struct Scope<'s> {
     site: &'s Site,
+    hosts: &'s [SiteHost],
     /// Empty for the whole site.
     path: &'s str,
     keys: &'s PassedKeys,
-    /// The conditions for its requests, including those for longer paths.
-    when: Value,
 }
 
-impl Scope<'_> {
+impl<'s> Scope<'s> {
+    fn is_whole_site(&self) -> bool {
+        self.path.is_empty()
+    }
+
+    fn is_below(&self, outer: &Scope<'_>) -> bool {
+        self.path
+            .strip_prefix(outer.path)
+            .is_some_and(|rest| rest.starts_with('/'))
+    }
+
+    /// Returns the conditions for its requests, including those for longer paths.
+    fn conditions(&self) -> SiteConditions<'s> {
+        let path = if self.is_whole_site() {
+            PathCondition::Any
+        } else {
+            PathCondition::Subtree(self.path)
+        };
+
+        SiteConditions {
+            hosts: self.hosts,
+            path,
+            only_http: false,
+            excluded_paths: Vec::new(),
+        }
+    }
+
     /// Returns the name of a pool or route: `shop.example.com_admin__login`. It must never change, because drains,
     /// cookies and histories are known by it.
-    fn name(&self, purpose: &str) -> String {
-        let (host, separator) = (self.site.hosts[0].as_str(), if purpose.is_empty() { "" } else { "__" });
-        let place = format!("{host}{}", self.path);
+    fn name(&self, purpose: Purpose) -> String {
+        let place = format!("{}{}", self.site.name(), self.path);
         let is_plain = place
             .bytes()
             .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-' | b'/'));
         let readable = place.replace('*', "any").replace('/', "_").replace(['[', ']'], "0");
+
+        let suffix = purpose.suffix();
+        let separator = if suffix.is_empty() { "" } else { "__" };
         generated_name(
-            &format!("{readable}{separator}{purpose}"),
-            &format!("{place} {purpose}"),
+            &format!("{readable}{separator}{suffix}"),
+            &format!("{place} {suffix}"),
             !is_plain,
         )
     }
 
-    /// Returns a table with the keys of a JSON object, followed by written ones.
-    fn table(&self, made: &Value, written: impl IntoIterator<Item = (&'static str, DocumentValue)>) -> DocumentValue {
-        let made = made
-            .as_object()
-            .map(|made| DocumentTable::from_json(made, &self.keys.origin));
-        let mut table = made.unwrap_or_default();
-        written.into_iter().for_each(|(key, value)| table.set(key, value));
-        ValueContent::Table(table).at(&self.keys.origin)
+    /// Returns the site or path as messages name it.
+    fn label(&self) -> String {
+        if self.is_whole_site() {
+            format!("site \"{}\"", self.site.name())
+        } else {
+            format!("site \"{}\" path \"{}\"", self.site.name(), self.path)
+        }
+    }
+
+    /// Starts a table that has the line of the site or path.
+    fn table(&self) -> TableBuilder<'s> {
+        TableBuilder::new(&self.keys.origin)
+    }
+
+    /// Expands a value that is short for `{ key = value }`. A table stays as it is.
+    fn expand_to_table(&self, key: &str, value: DocumentValue) -> DocumentValue {
+        if value.as_table().is_some() {
+            value
+        } else {
+            self.table().value(key, value).build()
+        }
     }
 }
 
@@ -74,25 +138,8 @@ impl LongForm {
         covered: &[SiteName],
         written_routes: &[DocumentValue],
     ) {
-        let of_hosts = host_conditions(site, all);
-        let paths = site.paths.iter().map(|of| {
-            let mut when = of_hosts.clone();
-            when["path"] = json!(path_patterns(of.path.as_str()));
-            Scope {
-                site,
-                path: of.path.as_str(),
-                keys: &of.keys,
-                when,
-            }
-        });
-        let whole = Scope {
-            site,
-            path: "",
-            keys: &site.keys,
-            when: of_hosts.clone(),
-        };
-        let mut scopes: Vec<Scope<'_>> = paths.chain([whole]).collect();
-        scopes.sort_by_key(|scope| (Reverse(scope.path.len()), scope.path));
+        let hosts: Vec<SiteHost> = site.hosts.iter().map(|host| SiteHost::new(host, site, all)).collect();
+        let scopes = scopes_longest_first(site, &hosts);
 
         if site.dashboard.is_none() {
             for scope in &scopes {
@@ -102,105 +149,114 @@ impl LongForm {
         }
 
         for scope in scopes.iter().rev() {
-            if scope.path.is_empty() && site.https {
-                self.add_https(scope, covered);
+            if scope.is_whole_site() && site.https {
+                self.add_https_redirect(scope);
+                self.add_certificate(scope, covered);
             }
             self.add_protections(scope, &scopes);
+            self.add_headers(scope);
         }
     }
 
-    fn add_https(&mut self, whole: &Scope<'_>, covered: &[SiteName]) {
-        let mut when = whole.when.clone();
-        when["scheme"] = "http".into();
+    fn add_https_redirect(&mut self, whole: &Scope<'_>) {
         let port = whole.site.https_port.map(|port| format!(":{port}")).unwrap_or_default();
         let url = format!("https://{{host}}{port}{{target}}");
-        let then = whole.table(&json!({ "redirect": { "to": url, "status": 308 } }), []);
-        self.add_route(whole, "https", &when, then);
+        let redirect = whole.table().text("to", &url).number("status", 308).build();
 
-        let is_covered = |name: SiteName| {
-            name.covering_wildcard()
-                .iter()
-                .chain([&name])
-                .any(|of| covered.contains(of))
+        let when = SiteConditions {
+            only_http: true,
+            ..whole.conditions()
         };
+        let then = whole.table().value("redirect", redirect).build();
+        self.add_route(whole, Purpose::Https, &when, then);
+    }
+
+    /// Adds a certificate for the hosts that no written one covers.
+    fn add_certificate(&mut self, whole: &Scope<'_>, covered: &[SiteName]) {
         let hosts = whole.site.hosts.iter().map(HostPattern::as_str);
-        let names: Vec<&str> = hosts.filter(|host| !host.parse().is_ok_and(is_covered)).collect();
+        let names: Vec<String> = hosts
+            .filter(|host| !is_covered(host, covered))
+            .map(str::to_owned)
+            .collect();
+
         if whole.site.orders_certificate && !names.is_empty() {
-            self.certificates
-                .push(whole.table(&json!({ "names": names, "site": whole.site.hosts[0].as_str() }), []));
+            let certificate = whole.table().texts("names", &names).text("site", whole.site.name());
+            self.certificates.push(certificate.build());
         }
     }
 
     /// Adds a route for each login and limit, which leaves out the longer paths that have the same key.
     fn add_protections(&mut self, scope: &Scope<'_>, all: &[Scope<'_>]) {
-        let is_below = |other: &&Scope<'_>| {
-            other
-                .path
-                .strip_prefix(scope.path)
-                .is_some_and(|of| of.starts_with('/'))
-        };
         for (key, value) in scope.keys.used_for(KeyUse::Protection) {
-            let replacing = all
+            let excluded_paths = all
                 .iter()
-                .filter(is_below)
-                .filter(|other| other.keys.table.get(key).is_some());
-            let left_out: Vec<String> = replacing.flat_map(|other| path_patterns(other.path)).collect();
-            let when = without(scope.when.clone(), "path", &left_out);
-            let dashboard = scope
-                .site
-                .dashboard
-                .clone()
-                .filter(|_| key == "login")
-                .map(|roles| ("dashboard", roles));
-            self.add_route(
-                scope,
-                key,
-                &when,
-                scope.table(&json!({}), [(key, value)].into_iter().chain(dashboard)),
-            );
+                .filter(|other| other.is_below(scope) && other.keys.table.get(key).is_some())
+                .map(|other| other.path)
+                .collect();
+            let when = SiteConditions {
+                excluded_paths,
+                ..scope.conditions()
+            };
+
+            let mut then = scope.table().value(key, value);
+            if key == "login"
+                && let Some(roles) = &scope.site.dashboard
+            {
+                then = then.value("dashboard", roles.clone());
+            }
+
+            self.add_route(scope, Purpose::Protection(key), &when, then.build());
         }
-        if scope.keys.used_for(KeyUse::Headers).next().is_some() {
-            let then = scope.table(&json!({}), scope.keys.used_for(KeyUse::Headers));
-            self.add_route(scope, "headers", &scope.when, then);
+    }
+
+    fn add_headers(&mut self, scope: &Scope<'_>) {
+        let actions: Vec<_> = scope.keys.used_for(KeyUse::Headers).collect();
+        if !actions.is_empty() {
+            let then = scope.table().values(actions).build();
+            self.add_route(scope, Purpose::Headers, &scope.conditions(), then);
         }
     }
 
     fn add_destination(&mut self, scope: &Scope<'_>) {
-        let long = |key: &'static str, value: DocumentValue| match value.as_table() {
-            Some(_) => value,
-            None => scope.table(&json!({}), [(key, value)]),
+        let origin = &scope.keys.origin;
+        let destination = match scope.keys.used_for(KeyUse::Destination).next() {
+            Some(("nodes", nodes)) => {
+                let pool_name = self.add_pool(scope, nodes);
+                Some(("pool", ValueContent::Text(pool_name).at(origin)))
+            }
+            Some(("files", folder)) => Some(("files", scope.expand_to_table("folder", folder))),
+            Some(("redirect", url)) => Some(("redirect", scope.expand_to_table("to", url))),
+            // The pool of the listener is not meant for the rest of a site that consists of paths.
+            None if scope.is_whole_site() => Some(("refuse", ValueContent::from(404).at(origin))),
+            written => written,
         };
-        // The pool of the listener is not meant for the rest of a site that consists of paths.
-        let rest = scope
-            .path
-            .is_empty()
-            .then(|| ("refuse", ValueContent::from(404).at(&scope.keys.origin)));
-        let destination = scope
-            .keys
-            .used_for(KeyUse::Destination)
-            .next()
-            .or(rest)
-            .map(|written| match written {
-                nodes @ ("nodes", _) => {
-                    let keys = scope.keys.used_for(KeyUse::Pool).chain([nodes]);
-                    let mut pool = scope.table(&self.name_keys(scope, "pool", ""), keys);
-                    if let ValueContent::Table(pool) = &mut pool.content {
-                        complete_checks(pool, scope.site, scope.keys);
-                    }
-                    self.pools.push(pool);
-                    ("pool", ValueContent::Text(scope.name("")).at(&scope.keys.origin))
-                }
-                ("files", value) => ("files", long("folder", value)),
-                ("redirect", value) => ("redirect", long("to", value)),
-                other => other,
-            });
-        let then: Vec<_> = destination
-            .into_iter()
-            .chain(scope.keys.used_for(KeyUse::Rewrite))
-            .collect();
-        if !then.is_empty() {
-            self.add_route(scope, "", &scope.when, scope.table(&json!({}), then));
+
+        let rewrite = scope.keys.used_for(KeyUse::Rewrite);
+        let actions: Vec<_> = destination.into_iter().chain(rewrite).collect();
+        if !actions.is_empty() {
+            let then = scope.table().values(actions).build();
+            self.add_route(scope, Purpose::Destination, &scope.conditions(), then);
         }
+    }
+
+    /// Adds the pool for the `nodes` of a site or path, and returns its name.
+    fn add_pool(&mut self, scope: &Scope<'_>, nodes: DocumentValue) -> String {
+        let name = scope.name(Purpose::Destination);
+        self.labels.push((format!("pool \"{name}\""), scope.label()));
+
+        let mut pool = scope
+            .table()
+            .text("name", &name)
+            .text("site", scope.site.name())
+            .values(scope.keys.used_for(KeyUse::Pool))
+            .value("nodes", nodes)
+            .build();
+        if let ValueContent::Table(pool) = &mut pool.content {
+            complete_checks(pool, scope.site, scope.keys);
+        }
+        self.pools.push(pool);
+
+        name
     }
 
     /// Lets a request for `/api` meet the rewrite of `/api/`, because both belong to the path `/api`.
@@ -209,71 +265,63 @@ impl LongForm {
             return;
         };
         let without_slash = prefix.trim_end_matches('/');
+        let rewrite = scope.table().text("prefix", without_slash).text("to", prefix).build();
 
-        let mut when = scope.when.clone();
-        when["path"] = scope.path.into();
-        let then = scope.table(&json!({ "rewrite": { "prefix": without_slash, "to": prefix } }), []);
-        self.add_route(scope, SLASH, &when, then);
+        let when = SiteConditions {
+            path: PathCondition::Exact(scope.path),
+            ..scope.conditions()
+        };
+        let then = scope.table().value("rewrite", rewrite).build();
+        self.add_route(scope, Purpose::LastSlash, &when, then);
     }
 
-    /// Adds a route. Destinations have no `purpose`. They and their rewrites come last, and the others first.
-    fn add_route(&mut self, scope: &Scope<'_>, purpose: &str, when: &Value, then: DocumentValue) {
-        let mut keys = self.name_keys(scope, "route", purpose);
+    /// Adds a route. Destinations and their rewrites come after the written routes, and the others before them.
+    fn add_route(&mut self, scope: &Scope<'_>, purpose: Purpose, when: &SiteConditions<'_>, then: DocumentValue) {
+        let name = scope.name(purpose);
+        self.labels.push((format!("route \"{name}\""), scope.label()));
+
         let (priority, routes) = match purpose {
-            "" | SLASH => (Route::PRIORITY_OF_HOSTS, &mut self.last_routes),
-            _ => (0, &mut self.first_routes),
+            Purpose::Destination | Purpose::LastSlash => (Route::PRIORITY_OF_HOSTS, &mut self.last_routes),
+            Purpose::Https | Purpose::Protection(_) | Purpose::Headers => (0, &mut self.first_routes),
         };
-        (keys["priority"], keys["when"]) = (priority.into(), when.clone());
-        routes.push(scope.table(&keys, [("then", then)]));
-    }
-
-    /// Returns the keys `name` and `site` of a pool or route, and records what it was made for.
-    fn name_keys(&mut self, scope: &Scope<'_>, kind: &str, purpose: &str) -> Value {
-        let (name, host) = (scope.name(purpose), scope.site.hosts[0].as_str());
-        let path = if scope.path.is_empty() {
-            String::new()
-        } else {
-            format!(" path \"{}\"", scope.path)
-        };
-        self.labels
-            .push((format!("{kind} \"{name}\""), format!("site \"{host}\"{path}")));
-        json!({ "name": name, "site": host })
+        let route = scope
+            .table()
+            .text("name", &name)
+            .text("site", scope.site.name())
+            .number("priority", priority)
+            .value("when", when.to_document(&scope.keys.origin))
+            .value("then", then);
+        routes.push(route.build());
     }
 }
 
-fn path_patterns(path: &str) -> [String; 2] {
-    [path.to_owned(), format!("{path}/*")]
-}
-
-/// Returns the conditions for the hosts of a site. Its wildcards leave out the hosts that other sites name.
-fn host_conditions(site: &Site, all: &[Site]) -> Value {
-    let of_host = |host: &HostPattern| {
-        let ending = host.as_str().strip_prefix('*');
-        let others = ending
-            .iter()
-            .flat_map(|_| all)
-            .filter(|other| other.hosts != site.hosts);
-        let others = others.flat_map(|other| &other.hosts).map(HostPattern::to_string);
-        let narrower: Vec<String> = others
-            .filter(|of| ending.is_some_and(|ending| of.ends_with(ending)))
-            .collect();
-        without(json!({ "host": host.as_str() }), "host", &narrower)
+/// Returns the paths of a site, the longest first, followed by the whole site.
+fn scopes_longest_first<'s>(site: &'s Site, hosts: &'s [SiteHost]) -> Vec<Scope<'s>> {
+    let whole = Scope {
+        site,
+        hosts,
+        path: "",
+        keys: &site.keys,
     };
-    let mut when = json!({ "host": Vec::from_iter(site.hosts.iter().map(HostPattern::as_str)) });
-    let each: Vec<Value> = site.hosts.iter().map(of_host).collect();
-    if each.iter().any(|of| of.get("not").is_some()) {
-        when["any"] = each.into();
-    }
-    when
+    let paths = site.paths.iter().map(|part| Scope {
+        site,
+        hosts,
+        path: part.path.as_str(),
+        keys: &part.keys,
+    });
+
+    let mut scopes: Vec<Scope<'s>> = paths.chain([whole]).collect();
+    scopes.sort_by_key(|scope| (Reverse(scope.path.len()), scope.path));
+    scopes
 }
 
-/// Adds to conditions that a request has none of these hosts or paths.
-fn without(mut when: Value, key: &str, values: &[String]) -> Value {
-    if !values.is_empty() {
-        when["not"] = values
-            .chunks(ROUTE_VALUES_MAX)
-            .map(|some| json!({ key: some }))
-            .collect();
-    }
-    when
+/// Returns true if the names of certificates include a host, or the wildcard for it.
+fn is_covered(host: &str, names: &[SiteName]) -> bool {
+    let Ok(name) = host.parse::<SiteName>() else {
+        return false;
+    };
+    names.contains(&name)
+        || name
+            .covering_wildcard()
+            .is_some_and(|wildcard| names.contains(&wildcard))
 }

@@ -5,20 +5,23 @@
 //! `checks.rs` completes their health checks, and `warnings.rs` finds valid sites that cannot work.
 
 mod checks;
+mod conditions;
 mod keys;
 mod last_slash;
 mod long_form;
+mod table_builder;
 #[cfg(test)]
 mod tests;
 mod warnings;
 
 use std::collections::BTreeMap;
 
+use evenkeel_core::model::SiteName;
 use evenkeel_core::model::bounds::{ORDERED_CERTIFICATES_MAX, POOLS_MAX, ROUTES_MAX};
 use evenkeel_core::settings::SectionReader;
 use evenkeel_core::settings::{DocumentError, DocumentReader, DocumentTable, DocumentValue, ValueContent, ValueOrigin};
 
-use self::keys::Sites;
+use self::keys::{Site, Sites};
 use self::long_form::LongForm;
 pub(super) use self::warnings::warn_of_sites;
 
@@ -42,65 +45,95 @@ pub(super) fn expand(reader: &mut DocumentReader, root: &mut DocumentTable) -> S
     let Some(origin) = written.get("site").map(|sites| sites.origin.clone()) else {
         return SitePlaces::default();
     };
-    let (has_acme, listed) = (root.get("acme").is_some(), reader.settings.len());
-    let sites = reader.read(&written, origin.clone(), |s| Sites::read(s, has_acme));
-    // The list of settings shows the long form.
-    reader.settings.truncate(listed);
-    let mut sites = sites.map(|sites| sites.list).unwrap_or_default();
-    // Another order in the file is no change of the catalog.
-    sites.sort_by(|one, other| one.hosts.cmp(&other.hosts));
+    let sites = read_sorted(reader, &written, &origin, root.get("acme").is_some());
 
-    let certificates = root.get("certificate").into_iter().flat_map(DocumentValue::elements);
-    let names = certificates
-        .filter_map(|of| of.as_table()?.get("names"))
-        .flat_map(DocumentValue::elements);
-    let covered: Vec<_> = names.filter_map(|name| name.content.as_text()?.parse().ok()).collect();
+    let covered = certificate_names(root);
     let written_routes = root.get("route").map(DocumentValue::elements).unwrap_or_default();
-
-    let mut made = LongForm::default();
+    let mut long_form = LongForm::default();
     for site in &sites {
-        made.add_site(site, &sites, &covered, written_routes);
+        long_form.add_site(site, &sites, &covered, written_routes);
     }
-    if !check_limits(reader, root, &made, sites.len()) {
+    if !check_limits(reader, root, &long_form, sites.len()) {
         return SitePlaces::default();
     }
 
-    let mut add = |key: &str, before: Vec<DocumentValue>, after: Vec<DocumentValue>| {
-        if root.get(key).is_none() && before.len() + after.len() > 0 {
-            root.set(key, ValueContent::List(Vec::new()).at(&origin));
-        }
-        // The reader reports any other form.
-        if let Some(ValueContent::List(list)) = root.get_mut(key).map(|value| &mut value.content) {
-            list.splice(0..0, before);
-            list.extend(after);
-        }
-    };
-    add("pool", Vec::new(), made.pools);
-    add("route", made.first_routes, made.last_routes);
-    add("certificate", Vec::new(), made.certificates);
+    add_to_list(root, "pool", Vec::new(), long_form.pools, &origin);
+    add_to_list(root, "route", long_form.first_routes, long_form.last_routes, &origin);
+    add_to_list(root, "certificate", Vec::new(), long_form.certificates, &origin);
+
     let origins = sites
         .into_iter()
         .map(|site| (site.hosts[0].to_string(), site.keys.origin))
         .collect();
     SitePlaces {
         origins,
-        labels: made.labels.into_iter().collect(),
+        labels: long_form.labels.into_iter().collect(),
+    }
+}
+
+/// Reads the sites, sorted by their hosts. Returns none if one has errors.
+fn read_sorted(
+    reader: &mut DocumentReader,
+    written: &DocumentTable,
+    origin: &ValueOrigin,
+    has_acme: bool,
+) -> Vec<Site> {
+    let listed_before = reader.settings.len();
+    let sites = reader.read(written, origin.clone(), |s| Sites::read(s, has_acme));
+    // The list of settings shows the long form.
+    reader.settings.truncate(listed_before);
+
+    let mut sites = sites.map(|sites| sites.list).unwrap_or_default();
+    // Another order in the file is no change of the catalog.
+    sites.sort_by(|one, other| one.hosts.cmp(&other.hosts));
+    sites
+}
+
+/// Returns the valid names in the written certificates.
+fn certificate_names(root: &DocumentTable) -> Vec<SiteName> {
+    let certificates = root.get("certificate").into_iter().flat_map(DocumentValue::elements);
+    certificates
+        .filter_map(|certificate| certificate.as_table()?.get("names"))
+        .flat_map(DocumentValue::elements)
+        .filter_map(|name| name.content.as_text()?.parse().ok())
+        .collect()
+}
+
+/// Adds elements before and after the written ones of a list. A missing list is created with this origin.
+fn add_to_list(
+    root: &mut DocumentTable,
+    key: &str,
+    before: Vec<DocumentValue>,
+    after: Vec<DocumentValue>,
+    origin: &ValueOrigin,
+) {
+    if before.is_empty() && after.is_empty() {
+        return;
+    }
+    if root.get(key).is_none() {
+        root.set(key, ValueContent::List(Vec::new()).at(origin));
+    }
+
+    // The reader reports any other form.
+    if let Some(ValueContent::List(list)) = root.get_mut(key).map(|value| &mut value.content) {
+        list.splice(0..0, before);
+        list.extend(after);
     }
 }
 
 /// Reports the first limit of a catalog that its sites exceed. Returns true if there is none.
-fn check_limits(reader: &mut DocumentReader, root: &DocumentTable, made: &LongForm, sites: usize) -> bool {
-    let routes = made.first_routes.len() + made.last_routes.len();
+fn check_limits(reader: &mut DocumentReader, root: &DocumentTable, long_form: &LongForm, sites: usize) -> bool {
+    let routes = long_form.first_routes.len() + long_form.last_routes.len();
     let limits = [
         (
             "certificate",
-            made.certificates.len(),
+            long_form.certificates.len(),
             ORDERED_CERTIFICATES_MAX,
             "cover them with a wildcard [[certificate]]",
         ),
         (
             "pool",
-            made.pools.len(),
+            long_form.pools.len(),
             POOLS_MAX,
             "let sites with the same nodes share one [[pool]]",
         ),
@@ -137,22 +170,27 @@ impl SitePlaces {
 
     /// Returns a message with the sites in place of the pools and routes that were made for them.
     pub(crate) fn reword(&self, text: &str) -> String {
-        let names = text
-            .split('"')
-            .flat_map(|name| ["pool", "route"].map(|kind| format!("{kind} \"{name}\"")));
-        names
-            .filter_map(|long| self.labels.get_key_value(&long))
-            .fold(text.to_owned(), |text, (long, site)| {
-                text.replace(&format!("{long} then."), &format!("{site} "))
-                    .replace(long, site)
-            })
+        let mut reworded = text.to_owned();
+        for name in text.split('"') {
+            for kind in ["pool", "route"] {
+                let generated = format!("{kind} \"{name}\"");
+                let Some(site) = self.labels.get(&generated) else {
+                    continue;
+                };
+
+                // A site has the keys of `then` at its top level.
+                reworded = reworded
+                    .replace(&format!("{generated} then."), &format!("{site} "))
+                    .replace(&generated, site);
+            }
+        }
+        reworded
     }
 
     /// Names the sites in errors.
     pub(super) fn reword_errors(&self, errors: &mut DocumentError) {
-        errors
-            .faults
-            .iter_mut()
-            .for_each(|fault| fault.key = self.reword(&fault.key));
+        for fault in &mut errors.faults {
+            fault.key = self.reword(&fault.key);
+        }
     }
 }

@@ -68,12 +68,8 @@ fn warn_of_https_port(reader: &mut DocumentReader, catalog: &Catalog, listeners:
     }
 
     let has_no_port = |route: &&Route| redirect_url(route).is_some_and(|url| url == "https://{host}{target}");
-    if let Some(site) = catalog
-        .routes()
-        .iter()
-        .filter(has_no_port)
-        .find_map(|route| route.site.as_ref())
-    {
+    let mut redirects_without_port = catalog.routes().iter().filter(has_no_port);
+    if let Some(site) = redirects_without_port.find_map(|route| route.site.as_ref()) {
         let message = format!(
             "clients are redirected to port 443, but this peer has HTTPS at port {port}; write https_port = {port} in \
              each site, or https_port = 443 if that port is forwarded"
