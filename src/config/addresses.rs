@@ -20,59 +20,62 @@ pub(super) fn report_conflicts(reader: &mut DocumentReader, traffic: &TrafficSec
     if let Some(ListenAddress::Ip(address)) = api.map(ApiSettings::listen) {
         used.push((*address, "the API (api.listen)".to_owned()));
     }
+
     for listener in &traffic.listeners {
         let key = format!("listener \"{}\" listen", listener.name);
-        if let Some(why) = used
+        let conflict = used
             .iter()
-            .find_map(|(other, owner)| conflict_reason(listener.address, *other, owner))
-        {
+            .find_map(|(other, owner)| conflict_reason(listener.address, *other, owner));
+        if let Some(why) = conflict {
             let hint = "give one of them another port; sites on one port are told apart by routes with when.host";
             reader.error(&key, why, hint);
         }
-        used.push((
-            listener.address,
-            format!("listener \"{}\" ({})", listener.name, reader.origin(&key)),
-        ));
+
+        let owner = format!("listener \"{}\" ({})", listener.name, reader.origin(&key));
+        used.push((listener.address, owner));
     }
-    // The DNS server needs the TCP port too. Beside an IPv4 address in its list, `[::]` accepts only IPv6.
-    let of_dns = traffic
-        .dns
-        .as_ref()
-        .map(|dns| dns.listen.as_slice())
-        .unwrap_or_default();
-    let is_only_v6 = |address: &SocketAddr| {
-        address.is_ipv6() && of_dns.iter().any(|own| own.is_ipv4() && own.port() == address.port())
-    };
-    for this in of_dns {
-        let is_separate =
-            |other: &SocketAddr| this.is_ipv4() != other.is_ipv4() && (is_only_v6(this) || is_only_v6(other));
-        let mut others = used.iter().filter(|(other, _)| !is_separate(other));
-        if let Some(why) = others.find_map(|(other, owner)| conflict_reason(*this, *other, owner)) {
-            reader.error(
-                "dns.listen",
-                format!("{this}: {why}"),
-                "remove it, or choose another address or port",
-            );
-        }
-        used.push((*this, "this list".to_owned()));
+
+    if let Some(dns) = &traffic.dns {
+        report_dns_conflicts(reader, &dns.listen, used);
     }
     report_request_loops(reader, traffic);
+}
+
+/// Reports addresses of the DNS server that are in `used`, or twice in its own list. It needs the TCP port too.
+fn report_dns_conflicts(reader: &mut DocumentReader, listen: &[SocketAddr], mut used: Vec<(SocketAddr, String)>) {
+    // Beside an IPv4 address in the list, `[::]` accepts only IPv6.
+    let is_only_v6 = |address: &SocketAddr| {
+        address.is_ipv6() && listen.iter().any(|own| own.is_ipv4() && own.port() == address.port())
+    };
+
+    for address in listen {
+        let is_separate =
+            |other: &SocketAddr| address.is_ipv4() != other.is_ipv4() && (is_only_v6(address) || is_only_v6(other));
+        let conflict = used
+            .iter()
+            .filter(|(other, _)| !is_separate(other))
+            .find_map(|(other, owner)| conflict_reason(*address, *other, owner));
+        if let Some(why) = conflict {
+            let hint = "remove it, or choose another address or port";
+            reader.error("dns.listen", format!("{address}: {why}"), hint);
+        }
+
+        used.push((*address, "this list".to_owned()));
+    }
 }
 
 /// Warns of sockets at an address that the machine does not have, and of floating addresses at which nothing listens.
 pub(super) fn warn_of_missing(reader: &mut DocumentReader, settings: &Settings, machine: &MachineDefaults) {
     let Settings { peer, api, .. } = settings;
-    let listeners = peer
-        .proxy
-        .listeners
-        .iter()
-        .map(|of| (format!("listener \"{}\" listen", of.name), of.address));
-    let of_dns = peer
-        .dns
-        .iter()
-        .flat_map(|dns| &dns.listen)
-        .map(|address| ("dns.listen".to_owned(), *address));
-    let mut sockets: Vec<(String, SocketAddr)> = listeners.chain(of_dns).collect();
+
+    let mut sockets: Vec<(String, SocketAddr)> = Vec::new();
+    for listener in &peer.proxy.listeners {
+        sockets.push((format!("listener \"{}\" listen", listener.name), listener.address));
+    }
+    for address in peer.dns.iter().flat_map(|dns| &dns.listen) {
+        sockets.push(("dns.listen".to_owned(), *address));
+    }
+
     for floating in &peer.addresses {
         if !sockets.iter().any(|(_, bound)| receives_at(bound.ip(), floating.ip())) {
             let message = "this peer never takes the address, because no listener accepts connections there; \
@@ -80,16 +83,18 @@ pub(super) fn warn_of_missing(reader: &mut DocumentReader, settings: &Settings, 
             reader.warn(&format!("address \"{}\" address", floating.ip()), message);
         }
     }
+
     if let ListenAddress::Ip(address) = api.listen() {
         sockets.push(("api.listen".to_owned(), *address));
     }
-    sockets.extend(
-        peer.cluster
-            .as_ref()
-            .map(|cluster| ("cluster.listen".to_owned(), cluster.listen)),
-    );
-    for (key, ip) in sockets.iter().map(|(key, address)| (key, address.ip().to_canonical())) {
-        if (machine.lacks_address)(ip) && peer.addresses.iter().all(|floating| floating.ip() != ip) {
+    if let Some(cluster) = &peer.cluster {
+        sockets.push(("cluster.listen".to_owned(), cluster.listen));
+    }
+
+    for (key, address) in &sockets {
+        let ip = address.ip().to_canonical();
+        let is_floating = peer.addresses.iter().any(|floating| floating.ip() == ip);
+        if (machine.lacks_address)(ip) && !is_floating {
             let message = format!(
                 "no interface of this machine has the address {ip}, and it is not in [[address]]; check it for a \
                  typing error, because nothing can connect until an interface has it"
@@ -101,22 +106,20 @@ pub(super) fn warn_of_missing(reader: &mut DocumentReader, settings: &Settings, 
 
 /// Reports nodes with the address of a listener of this peer, because requests to them would come back to the peer.
 fn report_request_loops(reader: &mut DocumentReader, traffic: &TrafficSections) {
-    for (pool, node) in traffic
-        .catalog
-        .pools
-        .iter()
-        .flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)))
-    {
-        let targets = connect_addresses(&node.address);
-        let leads_back = |listener: &&ListenerSettings| {
-            targets.iter().any(|to| receives(listener.address, *to)) && !is_next_listener(traffic, pool, listener)
-        };
-        if let Some(ListenerSettings { name, .. }) = traffic.listeners.iter().find(leads_back) {
-            reader.error(
-                &format!("pool \"{}\" node \"{}\" address", pool.name, node.id),
-                format!("it is the address of listener \"{name}\", so requests would come back to this peer"),
-                "write the address of the server itself, or change the port of the listener",
-            );
+    for pool in &traffic.catalog.pools {
+        for node in &pool.nodes {
+            let targets = connect_addresses(&node.address);
+            let leads_back = |listener: &&ListenerSettings| {
+                targets.iter().any(|to| receives(listener.address, *to)) && !is_next_listener(traffic, pool, listener)
+            };
+
+            if let Some(ListenerSettings { name, .. }) = traffic.listeners.iter().find(leads_back) {
+                reader.error(
+                    &format!("pool \"{}\" node \"{}\" address", pool.name, node.id),
+                    format!("it is the address of listener \"{name}\", so requests would come back to this peer"),
+                    "write the address of the server itself, or change the port of the listener",
+                );
+            }
         }
     }
 }
@@ -124,22 +127,24 @@ fn report_request_loops(reader: &mut DocumentReader, traffic: &TrafficSections) 
 /// Returns true if a pool hands connections to an HTTP listener on purpose: both use the PROXY protocol, and only `tcp`
 /// listeners use the pool, so that nothing can return to it. A `tcp` listener shares its port with HTTPS in this way.
 fn is_next_listener(traffic: &TrafficSections, pool: &Pool, listener: &ListenerSettings) -> bool {
-    let http = || {
-        traffic
-            .listeners
-            .iter()
-            .filter(|listener| matches!(listener.protocol, Protocol::Http(_)))
-    };
+    let is_http = |listener: &ListenerSettings| matches!(listener.protocol, Protocol::Http(_));
+    if pool.proxy_protocol.is_none() || !listener.proxy_protocol || !is_http(listener) {
+        return false;
+    }
+
+    let http_listeners: Vec<_> = traffic.listeners.iter().filter(|other| is_http(other)).collect();
+    if http_listeners.iter().any(|other| other.pool == pool.name) {
+        return false;
+    }
+
     let leads_from_http = |Route { when, then, .. }: &Route| {
-        let has_node = pool.nodes.iter().any(|node| then.node() == Some(&node.id));
-        (when.listeners.is_empty() || http().any(|of| when.listeners.contains(&of.name)))
-            && (has_node || then.pools().any(|name| *name == pool.name))
+        let applies_to_http =
+            when.listeners.is_empty() || http_listeners.iter().any(|other| when.listeners.contains(&other.name));
+        let names_node = pool.nodes.iter().any(|node| then.node() == Some(&node.id));
+        let names_pool = then.pools().any(|name| *name == pool.name);
+        applies_to_http && (names_node || names_pool)
     };
-    pool.proxy_protocol.is_some()
-        && listener.proxy_protocol
-        && matches!(listener.protocol, Protocol::Http(_))
-        && http().all(|of| of.pool != pool.name)
-        && !traffic.catalog.routes.iter().any(leads_from_http)
+    !traffic.catalog.routes.iter().any(leads_from_http)
 }
 
 /// Returns the reason why sockets cannot listen on both `this` and `other`; `None` if they can. `owner` names the user
@@ -162,9 +167,12 @@ fn conflict_reason(this: SocketAddr, other: SocketAddr, owner: &str) -> Option<S
 /// Returns true if a connection to `target` would reach a listener on `listen`, as far as this is known without the
 /// list of the machine's addresses.
 fn receives(listen: SocketAddr, target: SocketAddr) -> bool {
-    let (at, to) = (listen.ip(), target.ip());
-    let same = receives_at(at, to) && (!at.is_unspecified() || to.to_canonical().is_loopback() || at == to);
-    listen.port() == target.port() && same
+    if listen.port() != target.port() || !receives_at(listen.ip(), target.ip()) {
+        return false;
+    }
+
+    let is_known_as_local = target.ip().to_canonical().is_loopback() || listen.ip() == target.ip();
+    !listen.ip().is_unspecified() || is_known_as_local
 }
 
 /// Returns the addresses to which connections to a node go, as far as they are known without DNS.

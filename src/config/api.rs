@@ -77,34 +77,38 @@ pub(super) fn read_api(s: &mut SectionReader<'_>) -> Option<ApiSettings> {
         user,
         without_users,
     } = ApiKeys::read(s)?;
+
     if let ListenAddress::Unix(socket) = &listen
         && let Some(obstacle) = Obstacle::check_new_entry(socket)
     {
         obstacle.warn(s, "listen", "the peer does not start");
     }
-    if tls
-        .as_ref()
-        .is_some_and(|tls| tls.server.certificates().next().is_none())
+
+    if let Some(tls) = &tls
+        && tls.server.certificates().next().is_none()
     {
         let hint = "write certificates = { certificate_file = \"api.pem\", key_file = \"api.key\" }";
         return s.reject("tls.certificates", "it is missing", hint);
     }
-    ApiSettings::new(listen, tls, UserList::of(user))
-        .map(|settings| settings.with_role_without_users(without_users.role))
-        .map_err(|error| {
-            let hint = match error {
-                InsecureSettingsError::NoUser => {
-                    "add the [[api.user]] that `evenkeel passwd` prints, or listen on 127.0.0.1"
-                }
-                InsecureSettingsError::NoTls => {
-                    "add [api.tls] with certificates = { certificate_file = \"/etc/evenkeel/api.pem\", key_file = \
-                     \"/etc/evenkeel/api.key\" }, or listen on 127.0.0.1"
-                }
-                InsecureSettingsError::TlsOfSocket => "remove [api.tls]",
-            };
-            s.error("listen", error.to_string(), hint);
-        })
-        .ok()
+
+    match ApiSettings::new(listen, tls, UserList::of(user)) {
+        Ok(settings) => Some(settings.with_role_without_users(without_users.role)),
+        Err(error) => {
+            s.error("listen", error.to_string(), hint_for_insecure_settings(error));
+            None
+        }
+    }
+}
+
+fn hint_for_insecure_settings(error: InsecureSettingsError) -> &'static str {
+    match error {
+        InsecureSettingsError::NoUser => "add the [[api.user]] that `evenkeel passwd` prints, or listen on 127.0.0.1",
+        InsecureSettingsError::NoTls => {
+            "add [api.tls] with certificates = { certificate_file = \"/etc/evenkeel/api.pem\", key_file = \
+             \"/etc/evenkeel/api.key\" }, or listen on 127.0.0.1"
+        }
+        InsecureSettingsError::TlsOfSocket => "remove [api.tls]",
+    }
 }
 
 const PASSWORD: Text<PasswordHash> = Text::secret("an Argon2id hash, as printed by `evenkeel passwd`", parse_text);
@@ -121,12 +125,13 @@ const MOMENT: Text<SystemTime> = Text::new(
 
 /// Parses a time, or a date, which stands for 00:00 UTC on that day.
 pub(crate) fn parse_time_or_date(text: &str) -> Option<SystemTime> {
-    let of_day = |day: jiff::civil::Date| day.to_zoned(jiff::tz::TimeZone::UTC).ok().map(|at| at.timestamp());
-    let at = text
-        .parse::<jiff::Timestamp>()
-        .ok()
-        .or_else(|| text.parse().ok().and_then(of_day));
-    at.map(SystemTime::from)
+    if let Ok(time) = text.parse::<jiff::Timestamp>() {
+        return Some(time.into());
+    }
+
+    let date: jiff::civil::Date = text.parse().ok()?;
+    let midnight = date.to_zoned(jiff::tz::TimeZone::UTC).ok()?;
+    Some(midnight.timestamp().into())
 }
 
 const REGISTER: &str = "role = \"register\"";
@@ -163,6 +168,7 @@ section! {
 
 pub(super) fn read_user(s: &mut SectionReader<'_>) -> Option<User> {
     let keys = UserKeys::read(s)?;
+
     let hint = "write one of password_hash, password_hash_file, token_sha256 and token_sha256_file; `evenkeel passwd` \
         and `evenkeel token` print the values";
     let credential = match (
@@ -182,12 +188,14 @@ pub(super) fn read_user(s: &mut SectionReader<'_>) -> Option<User> {
         (None, None, None, None) => return s.reject("", "the user has neither a password nor a token", hint),
         _ => return s.reject("", "the user has more than one password or token", hint),
     };
-    if keys.expires.is_some_and(|at| at <= sys::wall_now()) {
+
+    if keys.expires.is_some_and(|expiry| expiry <= sys::wall_now()) {
         s.warn(
             "expires",
             format!("this time has passed, so {} cannot log in anymore", keys.name),
         );
     }
+
     let registers = (keys.role == UserRole::Register).then_some(RegisterScope {
         pool: keys.pool,
         ranges: keys.addresses,
@@ -199,6 +207,7 @@ pub(super) fn read_user(s: &mut SectionReader<'_>) -> Option<User> {
             "create one with `evenkeel token --role register`",
         );
     }
+
     Some(User {
         name: keys.name,
         role: keys.role,

@@ -71,6 +71,7 @@ impl ApiSettings {
             ListenAddress::Unix(_) if tls.is_some() => return Err(InsecureSettingsError::TlsOfSocket),
             ListenAddress::Ip(_) | ListenAddress::Unix(_) => {}
         }
+
         Ok(Self {
             listen,
             tls,

@@ -35,10 +35,18 @@ impl FileKind {
     /// Returns the kind of a file. One that cannot be read counts as settings, which then report the error.
     pub(crate) fn of_file(path: &Path) -> Self {
         // A pipe can be read only once.
-        let text = path.is_file().then(|| read_file(path, CATALOG).ok()).flatten();
-        let root = text.and_then(|text| parse_toml(&Arc::from(""), &text).ok());
+        if !path.is_file() {
+            return Self::Settings;
+        }
+        let Ok(text) = read_file(path, CATALOG) else {
+            return Self::Settings;
+        };
+        let Ok(root) = parse_toml(&Arc::from(""), &text) else {
+            return Self::Settings;
+        };
+
         let is_part = |key: &str| key == "site" || PARTS.contains(&key);
-        let is_catalog = root.is_some_and(|root| !root.0.is_empty() && root.0.iter().all(|(key, _)| is_part(key)));
+        let is_catalog = !root.0.is_empty() && root.0.iter().all(|(key, _)| is_part(key));
         if is_catalog { Self::Catalog } else { Self::Settings }
     }
 }
@@ -62,44 +70,52 @@ pub(crate) fn read_catalog_sections(path: &Path) -> Result<CatalogSections, Docu
     };
     let mut root = parse_toml(&shown, &text)?;
 
-    let mut errors = DocumentError::default();
-    let names: Vec<&str> = descriptions()
-        .iter()
-        .map(|section| section.name.as_str())
-        .filter(|name| !name.contains('.'))
-        .collect();
-    for (key, value) in root.0.iter().filter(|(key, _)| !names.contains(&key.as_str())) {
-        let hint = find_nearest(key, names.iter().copied())
-            .map_or_else(|| CATALOG.to_owned(), |meant| format!("did you mean {meant}?"));
-        errors.push(DocumentFault::new(value.origin.clone(), shorten(key), "there is no such section").with_hint(hint));
-    }
-    if errors.count() > 0 {
-        return Err(errors);
-    }
+    check_section_names(&root)?;
     // Values without quotes are errors in every section.
-    root.0.iter().try_for_each(|(_, value)| value.to_json().map(drop))?;
+    for (_, value) in &root.0 {
+        value.to_json()?;
+    }
     let skipped = find_skipped_sections(&root);
 
     let mut reader = DocumentReader::for_file(None, descriptions());
     let sites = sites::expand(&mut reader, &mut root);
     short_forms::expand(&mut root);
     check_sites(reader, &root, &sites)?;
+
     let desired = catalog_document(&root)?;
     if desired.is_empty() {
-        let fault = DocumentFault::new(
-            ValueOrigin::File { path: shown, line: 0 },
-            "",
-            "the file has no catalog part",
-        );
-        return Err(fault
-            .with_hint(format!("{CATALOG}; add a [[site]] or a [[pool]]"))
-            .into());
+        let origin = ValueOrigin::File { path: shown, line: 0 };
+        let fault = DocumentFault::new(origin, "", "the file has no catalog part");
+        let hint = format!("{CATALOG}; add a [[site]] or a [[pool]]");
+        return Err(fault.with_hint(hint).into());
     }
+
     Ok(CatalogSections {
         desired,
         sites,
         skipped,
     })
+}
+
+/// Returns an error for each section that a settings file cannot have.
+fn check_section_names(root: &DocumentTable) -> Result<(), DocumentError> {
+    let names: Vec<&str> = descriptions()
+        .iter()
+        .map(|section| section.name.as_str())
+        .filter(|name| !name.contains('.'))
+        .collect();
+
+    let mut errors = DocumentError::default();
+    for (key, value) in root.0.iter().filter(|(key, _)| !names.contains(&key.as_str())) {
+        let hint = match find_nearest(key, names.iter().copied()) {
+            Some(meant) => format!("did you mean {meant}?"),
+            None => CATALOG.to_owned(),
+        };
+        let fault = DocumentFault::new(value.origin.clone(), shorten(key), "there is no such section");
+        errors.push(fault.with_hint(hint));
+    }
+
+    if errors.count() > 0 { Err(errors) } else { Ok(()) }
 }
 
 /// Returns the errors in the sites of a document with their long forms. The peer does not know their lines.
@@ -109,29 +125,24 @@ fn check_sites(mut reader: DocumentReader, root: &DocumentTable, sites: &SitePla
         .filter_map(|part| Some((*part, root.get(part)?.clone())))
         .collect();
     reader.read(&parts, ValueOrigin::Default, CatalogParts::read);
-    for reference in reader
-        .broken_references()
-        .iter()
-        .filter(|reference| reference.targets == ["pool"])
-    {
-        reader.report_reference(reference);
-    }
-    sites.reword_errors(&mut reader.faults);
-    let faults: Vec<_> = reader
-        .faults
-        .faults
-        .into_iter()
-        .filter(|fault| fault.key.starts_with("site"))
-        .collect();
-    if faults.is_empty() {
-        Ok(())
-    } else {
-        Err(DocumentError {
-            faults,
-            ..DocumentError::default()
+    for reference in reader.broken_references() {
+        if reference.targets == ["pool"] {
+            reader.report_reference(&reference);
         }
-        .sort_by_origin())
     }
+
+    sites.reword_errors(&mut reader.faults);
+    let mut faults = reader.faults.faults;
+    faults.retain(|fault| fault.key.starts_with("site"));
+    if faults.is_empty() {
+        return Ok(());
+    }
+
+    let errors = DocumentError {
+        faults,
+        ..DocumentError::default()
+    };
+    Err(errors.sort_by_origin())
 }
 
 /// Returns the catalog sections of a document as JSON. Fails if one of their values is not valid TOML.

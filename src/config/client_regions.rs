@@ -26,6 +26,7 @@ pub(super) fn find_problems(peer: &PeerSettings) -> Vec<MissingPart> {
         if http.region_header.is_none() {
             continue;
         }
+
         if listener.trusted_proxies.is_empty() {
             let message = "it has no effect, because only trusted proxies may send it; write trusted_proxies = \
                            [\"10.0.0.0/8\"], with the addresses of your proxies";
@@ -39,6 +40,7 @@ pub(super) fn find_problems(peer: &PeerSettings) -> Vec<MissingPart> {
             is_told_by_proxies = true;
         }
     }
+
     // Proxies may name any region.
     if !is_told_by_proxies {
         found.extend(find_missing_database(peer));
@@ -58,6 +60,7 @@ fn find_missing_database(peer: &PeerSettings) -> Option<MissingPart> {
     if peer.geo.is_some() || !locates_clients {
         return None;
     }
+
     let region = peer
         .catalog
         .regions()
@@ -68,6 +71,7 @@ fn find_missing_database(peer: &PeerSettings) -> Option<MissingPart> {
     } else {
         "countries"
     };
+
     let installed = USUAL_DATABASES.into_iter().find(|file| Path::new(file).exists());
     let install = if installed.is_some() {
         ""
@@ -88,11 +92,13 @@ fn find_routes_without_clients(peer: &PeerSettings) -> Vec<MissingPart> {
     if peer.cluster.is_some() {
         return Vec::new();
     }
+
     let regions = peer.catalog.regions();
     let has_clients = |name: &RegionName| {
         let is_located = |region: &Region| !region.clients.is_empty() || is_located_by_country(region);
         *name == peer.region || regions.iter().any(|region| region.name == *name && is_located(region))
     };
+
     let mut found = Vec::new();
     for route in peer.catalog.routes().iter().filter(|route| route.enabled) {
         let named: BTreeSet<&RegionName> = regions_in_conditions(&route.when).into_iter().collect();

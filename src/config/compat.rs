@@ -41,24 +41,28 @@ pub(super) fn variable_names() -> impl Iterator<Item = &'static str> {
 /// (`SCALE_UP_THRESHOLD=50 # connections per node`), and systemd and Docker pass them on with the value.
 fn read_text<'e>(environment: &'e Environment, name: &str) -> Option<&'e str> {
     let text = environment.get(name)?;
-    let is_comment = |(at, _): &(usize, &str)| text[..*at].ends_with(char::is_whitespace);
-    let end = text
+    let comment_start = text
         .match_indices('#')
-        .find(is_comment)
-        .map_or(text.len(), |(at, _)| at);
+        .map(|(index, _)| index)
+        .find(|&index| text[..index].ends_with(char::is_whitespace));
+    let end = comment_start.unwrap_or(text.len());
     Some(text[..end].trim()).filter(|text| !text.is_empty())
 }
 
 /// Changes the document `root` as the variables say.
 pub(super) fn apply(reader: &mut DocumentReader, root: &mut DocumentTable, environment: &Environment) {
-    if let Some(text) = read_text(environment, BALANCER_ENABLED).filter(|text| !text.eq_ignore_ascii_case("true")) {
+    if let Some(text) = read_text(environment, BALANCER_ENABLED)
+        && !text.eq_ignore_ascii_case("true")
+    {
         let fault = variable_fault(BALANCER_ENABLED, "load balancing cannot be disabled").with_found(shorten(text));
         let hint = "remove the variable; to send no traffic to a node, drain it";
         reader.faults.push(fault.with_allowed("true").with_hint(hint));
     }
+
     if let Some(text) = read_text(environment, REGIONAL_ENDPOINTS) {
         add_regional_endpoints(reader, root, text);
     }
+
     for (name, section, key) in VARIABLES {
         let Some(text) = read_text(environment, name) else {
             continue;
@@ -66,16 +70,20 @@ pub(super) fn apply(reader: &mut DocumentReader, root: &mut DocumentTable, envir
         let value = match parse_variable(name, section, key, text) {
             Ok(value) => value,
             Err(errors) => {
-                errors.faults.into_iter().for_each(|fault| reader.faults.push(fault));
+                for fault in errors.faults {
+                    reader.faults.push(fault);
+                }
                 continue;
             }
         };
+
         let origin = value.origin.clone();
         let tables = find_sections(root, section, &origin);
         if tables.is_empty() && section.starts_with("pool.scaling") {
             let message = "it has no effect, because no pool is scaled; add `scaling` with a driver to a pool";
             reader.warn_at(origin, name, message);
         }
+
         // A pool without health checks does not have their keys.
         for table in tables.into_iter().filter(|table| table.text("type") != Some("none")) {
             table.set(key, value.clone());
@@ -83,31 +91,42 @@ pub(super) fn apply(reader: &mut DocumentReader, root: &mut DocumentTable, envir
     }
 }
 
-/// Parses the value of the variable `name` as its key does, in a catalog that allows every value of that key.
-fn parse_variable(name: &str, section: &str, key: &str, text: &str) -> Result<DocumentValue, DocumentError> {
-    let origin = ValueOrigin::Environment { name: name.to_owned() };
+/// Returns a catalog that allows every value of the keys in [`VARIABLES`].
+fn permissive_catalog() -> DocumentTable {
     let scaling = json!({"driver": "any", "min_nodes": 0, "connections": {"up": 1e9, "down": 0}});
     let pools = ValueContent::from_json(&json!([{"name": "any", "scaling": scaling}]), &ValueOrigin::Default);
-    let mut root: DocumentTable = [("pool", pools.at(&ValueOrigin::Default))].into_iter().collect();
+    [("pool", pools.at(&ValueOrigin::Default))].into_iter().collect()
+}
+
+/// Parses the value of the variable `name` as its key does, by reading a catalog that has the value.
+fn parse_variable(name: &str, section: &str, key: &str, text: &str) -> Result<DocumentValue, DocumentError> {
     // The other systems also write `True`, and count intervals in seconds.
-    let seconds = text.parse::<u64>().ok().filter(|_| key == "interval");
-    let word = seconds.map_or_else(|| text.to_lowercase(), |seconds| format!("{seconds}s"));
+    let word = match text.parse::<u64>() {
+        Ok(seconds) if key == "interval" => format!("{seconds}s"),
+        _ => text.to_lowercase(),
+    };
+
+    let origin = ValueOrigin::Environment { name: name.to_owned() };
+    let mut root = permissive_catalog();
     for table in find_sections(&mut root, section, &ValueOrigin::Default) {
         table.set(key, ValueContent::Word(word.clone()).at(&origin));
     }
     let mut reader = DocumentReader::for_file(None, &[]);
     reader.read(&root, ValueOrigin::Default, CatalogParts::read);
+
     // These values are listed in the syntax of the file, which is also that of JSON.
     let listed = reader.settings.iter().find(|setting| setting.origin == origin);
     if let Some(value) = listed.and_then(|setting| serde_json::from_str(&setting.value).ok()) {
         return Ok(ValueContent::from_json(&value, &origin).at(&origin));
     }
+
     for fault in &mut reader.faults.faults {
-        (fault.key, fault.found) = (name.to_owned(), Some(shorten(text)));
-        if [NODE_STRATEGY, REGION_STRATEGY].contains(&name) {
-            fault
-                .hint
-                .get_or_insert_with(|| format!("{NODE_STRATEGY} selects a node, and {REGION_STRATEGY} a region"));
+        fault.key = name.to_owned();
+        fault.found = Some(shorten(text));
+        if fault.hint.is_none() && [NODE_STRATEGY, REGION_STRATEGY].contains(&name) {
+            fault.hint = Some(format!(
+                "{NODE_STRATEGY} selects a node, and {REGION_STRATEGY} a region"
+            ));
         }
     }
     Err(reader.faults)
@@ -127,9 +146,34 @@ fn find_sections<'d>(root: &'d mut DocumentTable, name: &str, origin: &ValueOrig
 /// Adds the pool `regions`, and a listener for it if the file has none. `text` has one node for each region:
 /// `us-east:https://us.example.com` becomes node `us-east-1`.
 fn add_regional_endpoints(reader: &mut DocumentReader, root: &mut DocumentTable, text: &str) {
+    let nodes = read_regional_nodes(reader, text);
+    let origin = ValueOrigin::Environment {
+        name: REGIONAL_ENDPOINTS.to_owned(),
+    };
+
+    if let Some(pools) = find_or_create_list(root, "pool", &origin) {
+        let pool = json!({"name": "regions", "host": "node", "node": nodes});
+        pools.push(ValueContent::from_json(&pool, &origin).at(&origin));
+    }
+
+    if let Some(listeners) = find_or_create_list(root, "listener", &origin)
+        && listeners.is_empty()
+    {
+        let listener = json!({"name": "regions", "listen": "127.0.0.1:8000", "pool": "regions"});
+        listeners.push(ValueContent::from_json(&listener, &origin).at(&origin));
+    }
+}
+
+/// Returns the valid nodes in the value of [`REGIONAL_ENDPOINTS`], and reports the others.
+fn read_regional_nodes(reader: &mut DocumentReader, text: &str) -> Vec<Value> {
+    let mut parts: Vec<&str> = text.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
+    // A value with nothing but commas is reported as a whole.
+    if parts.is_empty() {
+        parts.push(text);
+    }
+
     let mut nodes = Vec::new();
-    let parts: Vec<&str> = text.split(',').map(str::trim).filter(|part| !part.is_empty()).collect();
-    for part in if parts.is_empty() { vec![text] } else { parts } {
+    for part in parts {
         match parse_regional_node(part, &nodes) {
             Ok(node) => nodes.push(node),
             Err(why) => {
@@ -139,29 +183,23 @@ fn add_regional_endpoints(reader: &mut DocumentReader, root: &mut DocumentTable,
             }
         }
     }
-    let origin = ValueOrigin::Environment {
-        name: REGIONAL_ENDPOINTS.to_owned(),
-    };
-    let mut add = |list: &str, element: Value, is_wanted: fn(&[DocumentValue]) -> bool| {
-        if root.get(list).is_none() {
-            root.set(list, ValueContent::List(Vec::new()).at(&origin));
-        }
-        if let Some(ValueContent::List(list)) = root.get_mut(list).map(|list| &mut list.content)
-            && is_wanted(list)
-        {
-            list.push(ValueContent::from_json(&element, &origin).at(&origin));
-        }
-    };
-    add(
-        "pool",
-        json!({"name": "regions", "host": "node", "node": nodes}),
-        |_| true,
-    );
-    add(
-        "listener",
-        json!({"name": "regions", "listen": "127.0.0.1:8000", "pool": "regions"}),
-        <[_]>::is_empty,
-    );
+    nodes
+}
+
+/// Returns the list under a key; `None` if the key has a value of another type.
+fn find_or_create_list<'d>(
+    root: &'d mut DocumentTable,
+    key: &str,
+    origin: &ValueOrigin,
+) -> Option<&'d mut Vec<DocumentValue>> {
+    if root.get(key).is_none() {
+        root.set(key, ValueContent::List(Vec::new()).at(origin));
+    }
+
+    match &mut root.get_mut(key)?.content {
+        ValueContent::List(list) => Some(list),
+        _ => None,
+    }
 }
 
 /// Parses the node of a region, which must not have one of the `earlier` ones.
@@ -173,6 +211,7 @@ fn parse_regional_node(part: &str, earlier: &[Value]) -> Result<Value, String> {
         .trim()
         .parse()
         .map_err(|error| format!("the address: {error}"))?;
+
     if earlier.iter().any(|node| node["region"] == region.as_str()) {
         return Err("it contains this region twice".to_owned());
     }
@@ -185,18 +224,15 @@ pub(super) fn warn_of_confused_strategies(reader: &mut DocumentReader, pools: &[
     let has_regions = pools
         .iter()
         .any(|pool| pool.scaling.is_some() || pool.nodes.iter().any(|node| node.region != pool.nodes[0].region));
+    let has_only_regional_endpoints = is_set(REGIONAL_ENDPOINTS) && pools.len() == 1;
+
     let (name, message) = if is_set(REGION_STRATEGY) && !has_regions && !pools.is_empty() {
         let cause = "it has no effect: it selects a region, and no pool has nodes in several";
         (
             REGION_STRATEGY,
             format!("{cause}; to select a node, set {NODE_STRATEGY}"),
         )
-    } else if is_set(NODE_STRATEGY)
-        && !is_set(REGION_STRATEGY)
-        && is_set(REGIONAL_ENDPOINTS)
-        && has_regions
-        && pools.len() == 1
-    {
+    } else if is_set(NODE_STRATEGY) && !is_set(REGION_STRATEGY) && has_regions && has_only_regional_endpoints {
         let cause = format!("it selects a node in a region, and {REGIONAL_ENDPOINTS} has one for each region");
         (
             NODE_STRATEGY,
@@ -205,5 +241,6 @@ pub(super) fn warn_of_confused_strategies(reader: &mut DocumentReader, pools: &[
     } else {
         return;
     };
+
     reader.warn_at(ValueOrigin::Environment { name: name.to_owned() }, name, message);
 }

@@ -17,18 +17,22 @@ pub(super) fn complete(reader: &mut DocumentReader, dns: &mut DnsSettings, liste
     if reader.is_written(KEY) {
         return;
     }
+
     dns.public_addresses = find_public_addresses(
         listeners.iter().map(|listener| listener.address.ip()),
         sys::outgoing_address,
     );
+
     let names_peers = dns.names.iter().any(|name| name.pool.is_none());
     if dns.public_addresses.is_empty() && names_peers {
         let message = "no answer names this peer, because it has no listener with a known address; write the address \
             for clients, or [] if answers need not name it";
         reader.warn(KEY, message);
     }
+
     let private = dns.public_addresses.iter().find(|address| is_private(**address));
-    if let Some(private) = private.filter(|_| names_peers || dns.listen.is_empty()) {
+    let may_be_in_answers = names_peers || dns.listen.is_empty();
+    if may_be_in_answers && let Some(private) = private {
         let message = format!(
             "answers name this peer with {private}, which only its own network can reach; write the address for \
              clients, or this one if they are in the same network"
@@ -53,6 +57,7 @@ fn find_public_addresses(
             ],
             _ => [Some(address.to_canonical()), None],
         };
+
         for address in reached.into_iter().flatten() {
             if !found.contains(&address) && found.len() < PUBLIC_ADDRESSES_MAX {
                 found.push(address);

@@ -58,6 +58,7 @@ pub(super) fn read_driver(s: &mut SectionReader<'_>, data_dir: &Path) -> Option<
         locates,
         docker,
     } = DriverKeys::read(s)?;
+
     if name.as_str() == FailoverDriver::STATIC {
         s.error(
             "name",
@@ -65,24 +66,25 @@ pub(super) fn read_driver(s: &mut SectionReader<'_>, data_dir: &Path) -> Option<
             "choose another name",
         );
     }
+
     if kind == "docker" {
         return Some((name, docker?));
     }
+
     let program = Program {
         command,
         environment,
         timeout,
     };
     program.check(s);
-    Some((
-        name,
-        DriverSettings::Exec(ExecSettings {
-            program,
-            probes,
-            locates,
-            folder: data_dir.join("driver/exec"),
-        }),
-    ))
+
+    let settings = ExecSettings {
+        program,
+        probes,
+        locates,
+        folder: data_dir.join("driver/exec"),
+    };
+    Some((name, DriverSettings::Exec(settings)))
 }
 
 /// Reads the keys for containers, which have this command and environment.
@@ -104,12 +106,14 @@ fn read_docker(
     if !s.is_checking() {
         return Some(None);
     }
+
     for fault in settings.faults() {
         s.report(s.fault(&fault.key, fault.why));
     }
     if let Some(path) = &settings.registry_login_file {
         NamedFile::new("registry_login_file", path).read_secret(s)?;
     }
+
     Some(Some(DriverSettings::Docker(settings)))
 }
 

@@ -30,10 +30,8 @@ pub(super) fn read_file(path: &Path, creation: &str) -> Result<String, DocumentE
 /// Reads settings from the standard input. It may be a socket, which cannot be opened as `/dev/stdin`.
 pub(super) fn read_standard_input() -> Result<String, DocumentError> {
     let mut bytes = Vec::new();
-    let why = match io::stdin()
-        .take(SETTINGS_FILE_BYTES_MAX as u64 + 1)
-        .read_to_end(&mut bytes)
-    {
+    let mut input = io::stdin().take(SETTINGS_FILE_BYTES_MAX as u64 + 1);
+    let why = match input.read_to_end(&mut bytes) {
         Ok(0) => "it is empty".to_owned(),
         Ok(length) if length > SETTINGS_FILE_BYTES_MAX => format!("it is larger than {SETTINGS_FILE_BYTES_MAX} bytes"),
         Ok(_) => return decode(STANDARD_INPUT, &bytes),
@@ -73,6 +71,7 @@ fn decode(file: &str, bytes: &[u8]) -> Result<String, DocumentError> {
 fn missing_hint(path: &Path, creation: &str) -> String {
     /// Maximum number of files in the folder whose names are compared with the missing one.
     const NAMES_MAX: usize = 1_000;
+
     let folder = path
         .parent()
         .filter(|folder| !folder.as_os_str().is_empty())
@@ -83,11 +82,13 @@ fn missing_hint(path: &Path, creation: &str) -> String {
             shorten(&folder.display().to_string())
         );
     };
+
     let mut names: Vec<String> = entries
         .take(NAMES_MAX)
         .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
         .collect();
     names.sort_unstable();
+
     let file_name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     match find_nearest(file_name, names.iter().map(String::as_str)) {
         Some(meant) => format!("did you mean {}?", shorten(meant)),

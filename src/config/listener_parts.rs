@@ -24,40 +24,39 @@ pub(super) fn find_problems(peer: &PeerSettings) -> Vec<MissingPart> {
 
 /// Finds routes whose file for missing files is missing too. Reads the disk.
 pub(super) fn find_missing_fallbacks(peer: &PeerSettings) -> impl Iterator<Item = MissingPart> {
-    peer.catalog
-        .routes()
-        .iter()
-        .filter(|route| route.enabled)
-        .filter_map(|route| {
-            let Some(FinalAction::Files(files)) = &route.then.end else {
-                return None;
-            };
-            let message = describe_missing_fallback(peer, files)?;
-            Some(MissingPart::new(
-                "route",
-                route.name.as_str(),
-                "then.files.fallback",
-                message,
-            ))
-        })
+    let enabled = peer.catalog.routes().iter().filter(|route| route.enabled);
+    enabled.filter_map(|route| {
+        let Some(FinalAction::Files(files)) = &route.then.end else {
+            return None;
+        };
+        let message = describe_missing_fallback(peer, files)?;
+        Some(MissingPart::new(
+            "route",
+            route.name.as_str(),
+            "then.files.fallback",
+            message,
+        ))
+    })
 }
 
 /// Finds TLS listeners for which neither a file nor the catalog in this file has a certificate. One without a pool is
 /// only waiting for the first site with HTTPS.
-fn find_listeners_without_certificates(peer: &PeerSettings) -> impl Iterator<Item = MissingPart> {
-    let orders_none = peer.follow_file && peer.catalog.certificates().is_empty();
-    let has_none = |listener: &&ListenerSettings| {
-        listener
-            .tls
-            .iter()
-            .any(|tls| tls.server.certificates().next().is_none())
-    };
-    let with_pool = peer.proxy.listeners.iter().filter(|listener| !listener.pool.is_none());
-    with_pool.filter(has_none).filter(move |_| orders_none).map(|listener| {
-        let message =
-            "it has no certificate, so every handshake fails; add `certificates`, or [[certificate]] and [acme]";
-        MissingPart::new("listener", listener.name.as_str(), "tls", message)
-    })
+fn find_listeners_without_certificates(peer: &PeerSettings) -> Vec<MissingPart> {
+    if !peer.follow_file || !peer.catalog.certificates().is_empty() {
+        return Vec::new();
+    }
+
+    let message = "it has no certificate, so every handshake fails; add `certificates`, or [[certificate]] and [acme]";
+    let mut found = Vec::new();
+    for listener in &peer.proxy.listeners {
+        if let Some(tls) = &listener.tls
+            && tls.server.certificates().next().is_none()
+            && !listener.pool.is_none()
+        {
+            found.push(MissingPart::new("listener", listener.name.as_str(), "tls", message));
+        }
+    }
+    found
 }
 
 fn http_listeners(peer: &PeerSettings) -> impl Iterator<Item = (&ListenerSettings, &HttpSettings)> {
@@ -76,24 +75,31 @@ fn find_health_paths_without_nodes(peer: &PeerSettings) -> Vec<MissingPart> {
     if !peer.follow_file {
         return Vec::new();
     }
-    let with_path = http_listeners(peer).filter(|(_, http)| http.health_path.is_some());
-    let lacks_nodes = |listener: &ListenerSettings| {
+
+    let mut found = Vec::new();
+    for (listener, http) in http_listeners(peer) {
+        let Some(health_path) = http.health_path.as_deref() else {
+            continue;
+        };
         let pool = peer.catalog.pool(&listener.pool);
-        pool.is_some_and(|pool| pool.nodes.is_empty() && pool.scaling.is_none())
-    };
-    let describe = |(listener, http): (&ListenerSettings, &HttpSettings)| {
+        let lacks_nodes = pool.is_some_and(|pool| pool.nodes.is_empty() && pool.scaling.is_none());
+        if !lacks_nodes {
+            continue;
+        }
+
         let message = format!(
             "it always responds with 503, because pool \"{}\" has no nodes; remove it, and add a [[route]] with name = \
              \"health\", when.path = \"{}\" and then.answer.status = 200, before the other routes",
-            listener.pool,
-            http.health_path.as_deref().unwrap_or_default()
+            listener.pool, health_path
         );
-        MissingPart::new("listener", listener.name.as_str(), "health_path", message)
-    };
-    with_path
-        .filter(|(listener, _)| lacks_nodes(listener))
-        .map(describe)
-        .collect()
+        found.push(MissingPart::new(
+            "listener",
+            listener.name.as_str(),
+            "health_path",
+            message,
+        ));
+    }
+    found
 }
 
 /// Finds actions of a route that need a feature which no listener has.
@@ -108,13 +114,9 @@ fn find_missing_features(peer: &PeerSettings, route: &Route) -> Vec<MissingPart>
             message,
         ));
     }
-    if route.then.access_log == Some(true)
-        && peer
-            .proxy
-            .listeners
-            .iter()
-            .all(|listener| listener.access_log.is_none())
-    {
+
+    let listeners = &peer.proxy.listeners;
+    if route.then.access_log == Some(true) && listeners.iter().all(|listener| listener.access_log.is_none()) {
         let message = "it has no effect, because no listener has an access log; add [listener.access_log]";
         found.push(MissingPart::new(
             "route",
@@ -128,7 +130,7 @@ fn find_missing_features(peer: &PeerSettings, route: &Route) -> Vec<MissingPart>
 
 /// Finds actions of a route that need HTTP requests, if all of its listeners have only connections.
 fn find_http_actions_for_tcp(peer: &PeerSettings, route: &Route) -> Vec<MissingPart> {
-    let (when, then) = (&route.when, &route.then);
+    let Route { when, then, .. } = route;
     let is_tcp = |name: &ListenerName| {
         let listener = peer.proxy.listeners.iter().find(|listener| listener.name == *name);
         listener.is_some_and(|listener| !matches!(listener.protocol, Protocol::Http(_)))
@@ -137,7 +139,8 @@ fn find_http_actions_for_tcp(peer: &PeerSettings, route: &Route) -> Vec<MissingP
     if when.listeners.is_empty() || when.needs_http() || !when.listeners.iter().all(is_tcp) {
         return Vec::new();
     }
-    let response = match then.end {
+
+    let response_key = match then.end {
         Some(FinalAction::Redirect(_)) => Some("then.redirect"),
         Some(FinalAction::Answer(_)) => Some("then.answer"),
         Some(FinalAction::Files(_)) => Some("then.files"),
@@ -147,11 +150,15 @@ fn find_http_actions_for_tcp(peer: &PeerSettings, route: &Route) -> Vec<MissingP
                    intended";
     let without_effect = "it has no effect: it applies to HTTP requests, but tcp listeners have only connections; \
                           remove it";
-    let others = then.http_keys().map(|key| (key, without_effect));
-    let found = response.map(|key| (key, closing)).into_iter().chain(others);
+
+    let mut found = Vec::new();
+    if let Some(key) = response_key {
+        found.push(MissingPart::new("route", route.name.as_str(), key, closing));
+    }
+    for key in then.http_keys() {
+        found.push(MissingPart::new("route", route.name.as_str(), key, without_effect));
+    }
     found
-        .map(|(key, message)| MissingPart::new("route", route.name.as_str(), key, message))
-        .collect()
 }
 
 /// Describes a missing file that a route sends in place of others; `None` if it exists, or if its folder is missing.
@@ -161,6 +168,7 @@ fn describe_missing_fallback(peer: &PeerSettings, files: &StaticFiles) -> Option
     let (_, http) = http_listeners(peer).next()?;
     let root: &Path = &http.folders.iter().find(|folder| folder.name == files.folder)?.root;
     let file = root.join(path.trim_start_matches('/'));
+
     (root.is_dir() && !file.exists()).then(|| {
         format!(
             "there is no file {}, so requests for missing files get 404; create it",

@@ -7,7 +7,7 @@
 use std::collections::HashSet;
 
 use evenkeel_core::model::{
-    AlertPolicy, FailoverDriver, FinalAction, ListName, Pool, RegionStrategy, RegionWeight, Remedy, Route, Sticky,
+    FailoverDriver, FinalAction, ListName, ListenerName, Pool, RegionStrategy, RegionWeight, Remedy, Route, Sticky,
     Strategy, Weight,
 };
 use evenkeel_core::settings::DocumentReader;
@@ -26,19 +26,24 @@ pub(super) fn warn_of_parts_that_catalog_needs(reader: &mut DocumentReader, peer
         listener_parts::find_problems(peer),
         find_list_problems(peer),
     ];
-    found
-        .into_iter()
-        .flatten()
-        .for_each(|part| reader.warn(&part.key, part.message));
+    warn_of_each(reader, found.into_iter().flatten());
+}
+
+fn warn_of_each(reader: &mut DocumentReader, parts: impl Iterator<Item = MissingPart>) {
+    for part in parts {
+        reader.warn(&part.key, part.message);
+    }
 }
 
 /// Warns of settings that need others of this peer, such as a listener, which are missing.
 pub(super) fn warn_of_missing_peer_parts(reader: &mut DocumentReader, peer: &PeerSettings) {
     warn_of_parts_that_catalog_needs(reader, peer);
-    listener_parts::find_missing_fallbacks(peer).for_each(|part| reader.warn(&part.key, part.message));
+    warn_of_each(reader, listener_parts::find_missing_fallbacks(peer));
     warn_of_limits(reader, peer);
+
     let has_listeners = !peer.proxy.listeners.is_empty();
-    if !peer.catalog.pools().is_empty() && !has_listeners && peer.dns.as_ref().is_none_or(|dns| dns.listen.is_empty()) {
+    let answers_queries = peer.dns.as_ref().is_some_and(|dns| !dns.listen.is_empty());
+    if !peer.catalog.pools().is_empty() && !has_listeners && !answers_queries {
         reader.warn("", "there is no listener, so this peer accepts no traffic");
     }
 }
@@ -47,13 +52,13 @@ pub(super) fn warn_of_missing_peer_parts(reader: &mut DocumentReader, peer: &Pee
 pub(super) fn warn_of_missing_catalog_parts(reader: &mut DocumentReader, peer: &PeerSettings) {
     let found = [
         find_missing_servers(peer),
-        find_unused_weights(peer),
+        find_impossible_remedies(peer),
+        find_unused_node_weights(peer),
+        find_unused_region_weights(peer),
         node_regions::find_shared_addresses(peer),
     ];
-    found
-        .into_iter()
-        .flatten()
-        .for_each(|part| reader.warn(&part.key, part.message));
+    warn_of_each(reader, found.into_iter().flatten());
+
     let is_measured = peer.catalog.pools().iter().any(|pool| pool.speed_test.is_some());
     if !is_measured && peer.catalog.alerts(None).limits.speed_mbps.is_some() && reader.is_written("alerts.speed_mbps") {
         let message = "it has no effect, because no pool has `speed_test`; add [pool.speed_test] to one";
@@ -61,78 +66,85 @@ pub(super) fn warn_of_missing_catalog_parts(reader: &mut DocumentReader, peer: &
     }
 }
 
-/// Finds failover and remedies that can never do anything, because the catalog has no servers or no scaling.
+/// Finds failover that can never do anything, because the catalog has no servers.
 fn find_missing_servers(peer: &PeerSettings) -> Vec<MissingPart> {
-    let catalog = &peer.catalog;
-    let mut found = Vec::new();
-    let has_servers = !catalog.servers().is_empty();
-    // Other drivers also keep track of the addresses of nodes.
-    let is_static = |pool: &Pool| {
-        pool.failover
-            .as_ref()
-            .is_some_and(|policy| policy.by == FailoverDriver::Static)
-    };
-    for pool in catalog.pools().iter().filter(|pool| !has_servers && is_static(pool)) {
-        let message = "no node can be moved, because there is no [[server]]; add one for each server on which the \
-                       nodes can run";
-        found.push(MissingPart::new("pool", pool.name.as_str(), "failover", message));
+    if !peer.catalog.servers().is_empty() {
+        return Vec::new();
     }
-    let has_scaling = catalog.pools().iter().any(|pool| pool.scaling.is_some());
-    let has_remedy = |policy: &AlertPolicy, remedy: Remedy| policy.remedies.values().any(|of| *of == remedy);
-    let alerts = catalog.alerts(None);
-    for (remedy, is_possible, message) in [
-        (
-            Remedy::Scale,
-            has_scaling,
-            "\"scale\" has no effect, because no pool has `scaling`; add [pool.scaling] to one",
-        ),
-        (
-            Remedy::Failover,
-            has_servers,
-            "\"failover\" has no effect, because there is no [[server]]; add one",
-        ),
-    ] {
-        if !is_possible && has_remedy(alerts, remedy) {
-            found.push(MissingPart {
-                key: "alerts.remedies".to_owned(),
-                message: message.to_owned(),
-            });
+
+    let message =
+        "no node can be moved, because there is no [[server]]; add one for each server on which the nodes can run";
+    let mut found = Vec::new();
+    for pool in peer.catalog.pools() {
+        // Other drivers also keep track of the addresses of nodes.
+        if let Some(policy) = &pool.failover
+            && policy.by == FailoverDriver::Static
+        {
+            found.push(MissingPart::new("pool", pool.name.as_str(), "failover", message));
         }
     }
     found
 }
 
-/// Finds weights that no strategy uses.
-fn find_unused_weights(peer: &PeerSettings) -> Vec<MissingPart> {
-    let pools = peer.catalog.pools();
-    let is_random = pools
-        .iter()
-        .filter(|pool| pool.strategy == Strategy::Random && pool.strategies.is_empty());
+/// Finds remedies that can never do anything, because the catalog has no scaling or no servers.
+fn find_impossible_remedies(peer: &PeerSettings) -> Vec<MissingPart> {
+    let catalog = &peer.catalog;
+    let is_used = |remedy: Remedy| catalog.alerts(None).remedies.values().any(|used| *used == remedy);
+
+    let mut messages: Vec<&str> = Vec::new();
+    if is_used(Remedy::Scale) && catalog.pools().iter().all(|pool| pool.scaling.is_none()) {
+        messages.push("\"scale\" has no effect, because no pool has `scaling`; add [pool.scaling] to one");
+    }
+    if is_used(Remedy::Failover) && catalog.servers().is_empty() {
+        messages.push("\"failover\" has no effect, because there is no [[server]]; add one");
+    }
+
+    messages
+        .into_iter()
+        .map(|message| MissingPart {
+            key: "alerts.remedies".to_owned(),
+            message: message.to_owned(),
+        })
+        .collect()
+}
+
+/// Finds pools whose strategy does not use the weights of their nodes.
+fn find_unused_node_weights(peer: &PeerSettings) -> Vec<MissingPart> {
     // Weights also count in DNS answers, and for sessions that are kept without a cookie.
     let is_weighted_elsewhere = |pool: &Pool| {
         let mut names = peer.dns.iter().flat_map(|dns| &dns.names);
         matches!(pool.sticky_by(), Some(Sticky::Key(_))) || names.any(|name| name.pool.as_ref() == Some(&pool.name))
     };
-    let weighted = is_random
-        .filter(|pool| pool.nodes.iter().any(|node| node.weight != Weight::DEFAULT) && !is_weighted_elsewhere(pool));
-    let message = "random ignores the weights of the nodes; write strategy = \"weighted\"";
-    let mut found: Vec<MissingPart> = weighted
-        .map(|pool| MissingPart::new("pool", pool.name.as_str(), "strategy", message))
-        .collect();
-    if !pools.is_empty()
-        && pools
-            .iter()
-            .all(|pool| pool.region_strategy != RegionStrategy::Weighted)
-    {
-        let weighted = peer
-            .catalog
-            .regions()
-            .iter()
-            .filter(|region| region.weight != RegionWeight::default());
-        let message = "it has no effect, because no pool uses it; write region_strategy = \"weighted\" in a [[pool]]";
-        found.extend(weighted.map(|region| MissingPart::new("region", region.name.as_str(), "weight", message)));
+
+    let mut found = Vec::new();
+    for pool in peer.catalog.pools() {
+        let is_random = pool.strategy == Strategy::Random && pool.strategies.is_empty();
+        let has_weights = pool.nodes.iter().any(|node| node.weight != Weight::DEFAULT);
+        if is_random && has_weights && !is_weighted_elsewhere(pool) {
+            let message = "random ignores the weights of the nodes; write strategy = \"weighted\"";
+            found.push(MissingPart::new("pool", pool.name.as_str(), "strategy", message));
+        }
     }
     found
+}
+
+/// Finds regions with a weight that no pool uses.
+fn find_unused_region_weights(peer: &PeerSettings) -> Vec<MissingPart> {
+    let pools = peer.catalog.pools();
+    let uses_weights = pools
+        .iter()
+        .any(|pool| pool.region_strategy == RegionStrategy::Weighted);
+    if pools.is_empty() || uses_weights {
+        return Vec::new();
+    }
+
+    let message = "it has no effect, because no pool uses it; write region_strategy = \"weighted\" in a [[pool]]";
+    peer.catalog
+        .regions()
+        .iter()
+        .filter(|region| region.weight != RegionWeight::default())
+        .map(|region| MissingPart::new("region", region.name.as_str(), "weight", message))
+        .collect()
 }
 
 /// Finds routes with a list that this peer does not have, or that blocks clients only at some of its listeners.
@@ -143,50 +155,71 @@ pub(super) fn find_list_problems(peer: &PeerSettings) -> Vec<MissingPart> {
         .iter()
         .filter(|route| route.enabled && !route.when.lists().is_empty())
         .collect();
-    let relays = || {
-        peer.proxy
-            .listeners
-            .iter()
-            .filter(|listener| !matches!(listener.protocol, Protocol::Http(_)))
-    };
-    let mut in_use = HashSet::new();
-    for Route { when, .. } in &routes {
-        in_use.extend(
-            when.listeners
-                .iter()
-                .flat_map(|name| when.lists().into_iter().map(move |list| (name, list))),
-        );
-    }
-    let describe = |Route { when, then, .. }: &Route| {
-        let is_missing = |name: &&ListName| peer.lists.iter().all(|list| list.name != **name);
-        if let Some(name) = when.lists().into_iter().find(is_missing) {
-            return Some(format!(
-                "this peer has no [[list]] with the name \"{name}\", and a list that no peer reads is empty; correct \
-                 the name, or add the list"
-            ));
+
+    let mut lists_at_listeners = HashSet::new();
+    for route in &routes {
+        for listener in &route.when.listeners {
+            for list in route.when.lists() {
+                lists_at_listeners.insert((listener, list));
+            }
         }
-        let open = relays().find(|relay| when.lists().iter().any(|list| !in_use.contains(&(&relay.name, *list))));
-        let blocks =
-            matches!(then.end, Some(FinalAction::Refuse(_))) && when.listeners.is_empty() && !when.needs_http();
-        Some(format!(
-            "it applies only to HTTP listeners, so it blocks nobody at listener \"{}\"; name all listeners that it is \
-             for in `listener`",
-            open.filter(|_| blocks)?.name
-        ))
-    };
-    routes
+    }
+
+    let mut found = Vec::new();
+    for route in &routes {
+        let problem = describe_missing_list(peer, route)
+            .or_else(|| describe_unblocked_listener(peer, route, &lists_at_listeners));
+        if let Some(message) = problem {
+            found.push(MissingPart::new("route", route.name.as_str(), "when", message));
+        }
+    }
+    found
+}
+
+fn describe_missing_list(peer: &PeerSettings, route: &Route) -> Option<String> {
+    let is_missing = |name: &&ListName| peer.lists.iter().all(|list| list.name != **name);
+    let name = route.when.lists().into_iter().find(is_missing)?;
+
+    Some(format!(
+        "this peer has no [[list]] with the name \"{name}\", and a list that no peer reads is empty; correct the \
+         name, or add the list"
+    ))
+}
+
+/// Describes a `tcp` or `proxy` listener at which no route uses a list that `route` seems to block everywhere.
+fn describe_unblocked_listener(
+    peer: &PeerSettings,
+    route: &Route,
+    lists_at_listeners: &HashSet<(&ListenerName, &ListName)>,
+) -> Option<String> {
+    let Route { when, then, .. } = route;
+    let refuses = matches!(then.end, Some(FinalAction::Refuse(_)));
+    if !refuses || !when.listeners.is_empty() || when.needs_http() {
+        return None;
+    }
+
+    let lists = when.lists();
+    let has_all_lists = |name: &ListenerName| lists.iter().all(|list| lists_at_listeners.contains(&(name, *list)));
+    let unblocked = peer
+        .proxy
+        .listeners
         .iter()
-        .filter_map(|route| Some(MissingPart::new("route", route.name.as_str(), "when", describe(route)?)))
-        .collect()
+        .find(|listener| !matches!(listener.protocol, Protocol::Http(_)) && !has_all_lists(&listener.name))?;
+
+    Some(format!(
+        "it applies only to HTTP listeners, so it blocks nobody at listener \"{}\"; name all listeners that it is for \
+         in `listener`",
+        unblocked.name
+    ))
 }
 
 /// Suggests once that the limits of a cluster count over all peers.
 pub(super) fn warn_of_limits(reader: &mut DocumentReader, peer: &PeerSettings) {
-    let routes = peer
-        .catalog
-        .routes()
-        .iter()
-        .filter(|route| route.enabled && peer.cluster.is_some());
+    if peer.cluster.is_none() {
+        return;
+    }
+
+    let routes = peer.catalog.routes().iter().filter(|route| route.enabled);
     let mut keys = routes.flat_map(limit_keys);
     if let Some(key) = keys.find(|key| !reader.is_written(&format!("{key}.count"))) {
         let message = "each peer counts for itself, so all together let more through; add count = \"cluster\" to each \

@@ -78,14 +78,12 @@ pub(crate) fn load_as(kind: FileKind, sources: &SettingsSources) -> Result<Loade
     let Some(path) = sources.file() else {
         return read_text(FileKind::Settings, "no settings file", "", None, sources);
     };
+
     let text = file::read_file(path, traffic::MINIMAL_FILE).map_err(|mut errors| {
-        for hint in errors
-            .faults
-            .iter_mut()
-            .filter_map(|fault| fault.hint.as_mut())
-            .filter(|_| sources.file.is_none())
-        {
-            hint.insert_str(0, &format!("{} is set to this path; ", sources::FILE_VARIABLE));
+        if sources.file.is_none() {
+            for hint in errors.faults.iter_mut().filter_map(|fault| fault.hint.as_mut()) {
+                hint.insert_str(0, &format!("{} is set to this path; ", sources::FILE_VARIABLE));
+            }
         }
         errors
     })?;
@@ -107,17 +105,12 @@ pub(crate) fn load_for_builder(text: &str, values: &[BuilderValue]) -> Result<Lo
         state,
         ..MachineDefaults::of_process(&Environment::default())
     };
-    read_with_values(
-        FileKind::Settings,
-        "settings",
-        text,
-        None,
-        &SettingsSources {
-            machine,
-            ..Default::default()
-        },
-        values,
-    )
+    let sources = SettingsSources {
+        machine,
+        ..Default::default()
+    };
+
+    read_with_values(FileKind::Settings, "settings", text, None, &sources, values)
 }
 
 /// Loads the settings from the text of a file in `folder`, whose name in messages is `path`.
@@ -137,38 +130,40 @@ fn read_with_values(
     text: &str,
     folder: Option<&Path>,
     sources: &SettingsSources,
-    of_builder: &[BuilderValue],
+    builder_values: &[BuilderValue],
 ) -> Result<LoadedSettings, SettingsError> {
     let path: Arc<str> = Arc::from(path);
     let mut root = parse_toml(&path, text)?;
     let mut reader = DocumentReader::for_file(folder, descriptions::descriptions());
+
     overrides::apply(&mut reader, &mut root, sources);
-    overrides::apply_builder_values(&mut root, of_builder);
+    overrides::apply_builder_values(&mut root, builder_values);
     let parts = OptionalParts::from_document(&root);
     let sites = sites::expand(&mut reader, &mut root);
     short_forms::expand(&mut root);
+
     let sections = reader.read(&root, ValueOrigin::File { path, line: 0 }, |s| {
         FileSections::read(s, &sources.machine, parts)
     });
     let follows_file = sections.as_ref().is_none_or(FileSections::follows_file);
     references::report_broken_references(&mut reader, kind, parts.has_cluster, follows_file);
-    let settings =
-        sections.and_then(|sections| sections.build(&mut reader, catalog_part::catalog_document(&root).ok()?));
-    if let Some(all @ Settings { peer, .. }) = &settings {
-        catalog_warnings::warn_of_catalog(&mut reader, peer);
-        if kind == FileKind::Settings {
-            addresses::warn_of_missing(&mut reader, all, &sources.machine);
-            references::warn_of_unused_sections(&mut reader, peer, !of_builder.is_empty());
-            missing_parts::warn_of_missing_peer_parts(&mut reader, peer);
-        }
-        compat::warn_of_confused_strategies(&mut reader, peer.catalog.pools(), &sources.environment);
+
+    let settings = sections.and_then(|sections| {
+        let desired = catalog_part::catalog_document(&root).ok()?;
+        sections.build(&mut reader, desired)
+    });
+    if let Some(settings) = &settings {
+        let is_embedded = !builder_values.is_empty();
+        warn_of_probable_mistakes(&mut reader, settings, kind, sources, is_embedded);
     }
 
     let mut warnings = reader.take_warnings();
-    for Warning { key, message, .. } in &mut warnings {
-        (*key, *message) = (sites.reword(key), sites.reword(message));
+    for warning in &mut warnings {
+        warning.key = sites.reword(&warning.key);
+        warning.message = sites.reword(&warning.message);
     }
     sites.reword_errors(&mut reader.faults);
+
     match settings {
         Some(settings) => Ok(LoadedSettings {
             settings,
@@ -182,6 +177,25 @@ fn read_with_values(
             files: reader.files,
         }),
     }
+}
+
+/// Warns of valid settings that do not fit each other, the machine or the environment.
+fn warn_of_probable_mistakes(
+    reader: &mut DocumentReader,
+    settings: &Settings,
+    kind: FileKind,
+    sources: &SettingsSources,
+    is_embedded: bool,
+) {
+    let peer = &settings.peer;
+
+    catalog_warnings::warn_of_catalog(reader, peer);
+    if kind == FileKind::Settings {
+        addresses::warn_of_missing(reader, settings, &sources.machine);
+        references::warn_of_unused_sections(reader, peer, is_embedded);
+        missing_parts::warn_of_missing_peer_parts(reader, peer);
+    }
+    compat::warn_of_confused_strategies(reader, peer.catalog.pools(), &sources.environment);
 }
 
 pub use DocumentError as Faults;

@@ -19,29 +19,36 @@ pub(super) fn find_problems(peer: &PeerSettings) -> Vec<MissingPart> {
         .iter()
         .filter_map(pool_with_strict_regions)
         .collect();
-    // A command may compare the ID itself.
-    let is_compared = |pool: &Pool| {
-        pool.checks.identify_nodes() || pool.checks.iter().any(|check| matches!(check.kind, CheckKind::Exec(_)))
-    };
-    let describe = |pool: &Pool| {
-        let limit = match find_only_region(pool, peer) {
-            _ if strict.contains(&pool.name) => "a route allows only some regions for this pool".to_owned(),
-            region => format!("all nodes of this pool are in region \"{}\"", region?),
-        };
-        let (reason, other_way) = find_address_reuse_reason(pool, peer)?;
-        let message = format!(
-            "{limit}, but {reason}. If another server gets the address of a node, requests may reach a wrong region. \
-             Let the health check compare the id of the node, such as health = {{ type = \"http\", header = \"x-node: \
-             {{node}}\" }}{other_way}"
-        );
-        Some(MissingPart::new("pool", pool.name.as_str(), "health", message))
-    };
+
     peer.catalog
         .pools()
         .iter()
-        .filter(|pool| !is_compared(pool))
-        .filter_map(describe)
+        .filter(|pool| !compares_node_ids(pool))
+        .filter_map(|pool| find_wrong_region_risk(pool, peer, &strict))
         .collect()
+}
+
+fn compares_node_ids(pool: &Pool) -> bool {
+    // A command may compare the ID itself.
+    pool.checks.identify_nodes() || pool.checks.iter().any(|check| matches!(check.kind, CheckKind::Exec(_)))
+}
+
+/// Finds out whether requests for a pool may reach a wrong region. `strict` has the pools whose regions a route limits.
+fn find_wrong_region_risk(pool: &Pool, peer: &PeerSettings, strict: &BTreeSet<&PoolName>) -> Option<MissingPart> {
+    let limit = if strict.contains(&pool.name) {
+        "a route allows only some regions for this pool".to_owned()
+    } else {
+        let region = find_only_region(pool, peer)?;
+        format!("all nodes of this pool are in region \"{region}\"")
+    };
+    let (reason, other_way) = find_address_reuse_reason(pool, peer)?;
+
+    let message = format!(
+        "{limit}, but {reason}. If another server gets the address of a node, requests may reach a wrong region. \
+         Let the health check compare the id of the node, such as health = {{ type = \"http\", header = \"x-node: \
+         {{node}}\" }}{other_way}"
+    );
+    Some(MissingPart::new("pool", pool.name.as_str(), "health", message))
 }
 
 /// Returns the pool of a route that allows no other regions than its own.
@@ -62,12 +69,19 @@ fn pool_with_strict_regions(route: &Route) -> Option<&PoolName> {
 fn find_only_region<'p>(pool: &'p Pool, peer: &PeerSettings) -> Option<&'p RegionName> {
     let driver = drivers_of(pool).find(|driver| is_unlocated(driver, peer))?;
     let regions = regions_of(pool);
-    let only = regions.first().filter(|_| regions.len() == 1)?;
-    let mut others = peer.catalog.pools().iter();
-    let is_elsewhere = |other: &Pool| !regions_of(other).is_subset(&regions);
-    others
-        .any(|other| drivers_of(other).any(|of| of == driver) && is_elsewhere(other))
-        .then_some(*only)
+    if regions.len() != 1 {
+        return None;
+    }
+
+    let is_used_elsewhere = peer.catalog.pools().iter().any(|other| {
+        let has_same_driver = drivers_of(other).any(|name| name == driver);
+        has_same_driver && !regions_of(other).is_subset(&regions)
+    });
+    if is_used_elsewhere {
+        regions.first().copied()
+    } else {
+        None
+    }
 }
 
 /// Returns the regions in which a pool has nodes, or in which scaling may start them.
@@ -99,6 +113,7 @@ fn find_address_reuse_reason(pool: &Pool, peer: &PeerSettings) -> Option<(String
             ". Or let the program support the action `locate`, and set locates = true for the driver",
         ));
     }
+
     let named = pool
         .nodes
         .iter()

@@ -13,6 +13,7 @@ pub(super) fn find_problems(peer: &PeerSettings) -> Vec<MissingPart> {
     for route in peer.catalog.routes().iter().filter(|route| route.enabled) {
         found.extend(find_regions_of_route(peer, route));
     }
+
     for pool in peer.catalog.pools().iter().filter(|pool| !pool.nodes.is_empty()) {
         let Some(regions) = regions_with_nodes(peer, pool) else {
             continue;
@@ -30,32 +31,41 @@ pub(super) fn find_problems(peer: &PeerSettings) -> Vec<MissingPart> {
 
 /// Finds the pools that have one address in two regions. Unless both are private, a peer reaches the wrong machine.
 pub(super) fn find_shared_addresses(peer: &PeerSettings) -> Vec<MissingPart> {
-    let is_open = |node: &Node| {
-        !node
-            .region
-            .as_ref()
-            .is_some_and(|region| peer.catalog.is_private(region))
-    };
-    let find = |pool: &Pool| {
-        let mut seen = HashMap::new();
-        let mut pairs = pool
-            .nodes
-            .iter()
-            .filter_map(|node| Some((seen.insert(&node.address, node)?, node)));
-        let (first, node) = pairs.find(|(a, b)| a.region != b.region && (is_open(a) || is_open(b)))?;
+    let mut found = Vec::new();
+    for pool in peer.catalog.pools() {
+        let Some((first, node)) = find_nodes_with_same_address(peer, pool) else {
+            continue;
+        };
+
         let message = format!(
             "node \"{}\" in another region has the same address, so a peer may reach the wrong machine; correct the \
              address, or write private = true in a [[region]] for both regions",
             first.id
         );
-        Some(MissingPart::new(
-            "pool",
-            pool.name.as_str(),
-            &format!("node \"{}\" address", node.id),
-            message,
-        ))
+        let key = format!("node \"{}\" address", node.id);
+        found.push(MissingPart::new("pool", pool.name.as_str(), &key, message));
+    }
+    found
+}
+
+/// Returns the first two nodes that have one address in different regions, unless both regions are private.
+fn find_nodes_with_same_address<'p>(peer: &PeerSettings, pool: &'p Pool) -> Option<(&'p Node, &'p Node)> {
+    let is_private = |node: &Node| {
+        node.region
+            .as_ref()
+            .is_some_and(|region| peer.catalog.is_private(region))
     };
-    peer.catalog.pools().iter().filter_map(find).collect()
+
+    let mut by_address = HashMap::new();
+    for node in &pool.nodes {
+        if let Some(earlier) = by_address.insert(&node.address, node)
+            && earlier.region != node.region
+            && !(is_private(earlier) && is_private(node))
+        {
+            return Some((earlier, node));
+        }
+    }
+    None
 }
 
 /// Finds the regions to which a route sends requests although the pool has no nodes there.
@@ -72,6 +82,7 @@ fn find_regions_of_route(peer: &PeerSettings, route: &Route) -> Vec<MissingPart>
     let Some(regions) = pool.and_then(|pool| regions_with_nodes(peer, pool)) else {
         return Vec::new();
     };
+
     let missing: Vec<&RegionName> = choice
         .prefer
         .iter()
@@ -82,6 +93,7 @@ fn find_regions_of_route(peer: &PeerSettings, route: &Route) -> Vec<MissingPart>
     } else {
         "the region is ignored"
     };
+
     let describe = |region: &RegionName| {
         let message = format!(
             "pool \"{name}\" has no node in region \"{region}\", so {consequence}; write region = \"{region}\" in a \

@@ -27,13 +27,15 @@ impl OptionalParts {
 /// Returns true if the file has a section, or if a variable or a flag sets one of its `keys`.
 fn is_enabled(root: &DocumentTable, section: &str, keys: &[&str]) -> bool {
     let Some(section) = root.get(section) else { return false };
-    // `--seeds ""` names no peer to join.
-    let counts = |key: &str, text: &str| key != "seeds" || text.split(',').any(|seed| !seed.trim().is_empty());
-    let is_set = |key: &&str| {
-        section
-            .as_table()
-            .and_then(|table| table.text(key))
-            .is_some_and(|text| counts(key, text))
-    };
-    section.origin.is_document() || keys.iter().any(is_set)
+    if section.origin.is_document() {
+        return true;
+    }
+
+    let Some(table) = section.as_table() else { return false };
+    keys.iter().any(|&key| match table.text(key) {
+        // `--seeds ""` names no peer to join.
+        Some(seeds) if key == "seeds" => seeds.split(',').any(|seed| !seed.trim().is_empty()),
+        Some(_) => true,
+        None => false,
+    })
 }

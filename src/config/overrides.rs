@@ -23,11 +23,12 @@ pub(super) fn variables_of(section: &str, key: &str) -> Vec<String> {
     };
     let lists = descriptions()
         .iter()
-        .filter(|of| of.header.starts_with("[["))
-        .map(|of| of.name.as_str());
+        .filter(|description| description.header.starts_with("[["))
+        .map(|list| list.name.as_str());
     if lists.chain(["alerts", "geoip"]).any(is_within) {
         return Vec::new();
     }
+
     let own = format!("EVENKEEL_{}_{key}", section.replace('.', "_")).to_ascii_uppercase();
     if own == "EVENKEEL_LOG_LEVEL" {
         vec!["LOG_LEVEL".to_owned(), own]
@@ -39,34 +40,34 @@ pub(super) fn variables_of(section: &str, key: &str) -> Vec<String> {
 /// Sets the keys of the document `root` that have a variable or a flag, and reports unknown variables.
 pub(super) fn apply(reader: &mut DocumentReader, root: &mut DocumentTable, sources: &SettingsSources) {
     let mut known = BTreeSet::from([FILE_VARIABLE.to_owned()]);
-    for (section, key) in descriptions()
-        .iter()
-        .flat_map(|section| section.keys.iter().map(|key| (&section.name, key.name)))
-    {
-        let variables = variables_of(section, key);
-        let of_variables = variables.iter().map(|name| {
-            (
-                ValueOrigin::Environment { name: name.clone() },
-                sources.environment.get(name),
-            )
-        });
-        let of_flag = sources
-            .flags
-            .get(section, key)
-            .map(|(name, text)| (ValueOrigin::Flag { name }, text));
-        for (origin, text) in of_variables
-            .chain(of_flag)
-            .filter_map(|(origin, text)| Some((origin, text?)))
-        {
-            for table in root.tables_at(&section.split('.').collect::<Vec<_>>(), &origin) {
-                table.set(key, ValueContent::Word(text.to_owned()).at(&origin));
+    for section in descriptions() {
+        for key in &section.keys {
+            for name in variables_of(&section.name, key.name) {
+                if let Some(text) = sources.environment.get(&name) {
+                    let origin = ValueOrigin::Environment { name: name.clone() };
+                    set_key(root, &section.name, key.name, text, &origin);
+                }
+                known.insert(name);
+            }
+
+            // The last value counts, so a flag overrides the variables.
+            if let Some((name, Some(text))) = sources.flags.get(&section.name, key.name) {
+                set_key(root, &section.name, key.name, text, &ValueOrigin::Flag { name });
             }
         }
-        known.extend(variables);
     }
+
     compat::apply(reader, root, &sources.environment);
     known.extend(compat::variable_names().map(str::to_owned));
     report_unknown_variables(reader, &sources.environment, &known);
+}
+
+/// Sets a key in a section such as `api.tls`, which is created if it is missing.
+fn set_key(root: &mut DocumentTable, section: &str, key: &str, text: &str, origin: &ValueOrigin) {
+    let path: Vec<&str> = section.split('.').collect();
+    for table in root.tables_at(&path, origin) {
+        table.set(key, ValueContent::Word(text.to_owned()).at(origin));
+    }
 }
 
 /// Sets the keys for which a program has called a method of the builder, if there is such a program.
@@ -90,32 +91,35 @@ pub(super) fn variable_fault(name: &str, why: impl Into<String>) -> DocumentFaul
 }
 
 fn report_unknown_variables(reader: &mut DocumentReader, environment: &Environment, known: &BTreeSet<String>) {
-    for name in environment
-        .names()
-        .filter(|name| is_for_peer(name) && !known.contains(*name))
-    {
-        // The value is not shown, because it may be a secret under a misspelled name.
-        let fault = variable_fault(name, "there is no such setting");
-        let is_of_list = ["LISTENER", "POOL", "REGION", "SERVER", "ROUTE"]
-            .iter()
-            .any(|list| name.trim_start_matches("EVENKEEL_").starts_with(list));
-        reader
-            .faults
-            .push(match find_nearest(name, known.iter().map(String::as_str)) {
-                _ if is_of_list => fault
-                    .with_hint("listeners, pools, regions, servers and routes can only be set in the settings file"),
-                Some(meant) => fault.with_hint(format!("did you mean {meant}?")),
-                None => fault.with_allowed(known.iter().cloned().collect::<Vec<_>>().join(", ")),
-            });
+    for name in environment.names() {
+        if is_for_peer(name) && !known.contains(name) {
+            reader.faults.push(unknown_variable_fault(name, known));
+        }
     }
-    for name in environment
-        .unreadable()
-        .filter(|name| is_for_peer(name) || known.contains(*name))
-    {
-        let fault = variable_fault(name, "its value is not UTF-8");
-        reader
-            .faults
-            .push(fault.with_hint("set it to a valid value, or remove it"));
+
+    for name in environment.unreadable() {
+        if is_for_peer(name) || known.contains(name) {
+            let fault =
+                variable_fault(name, "its value is not UTF-8").with_hint("set it to a valid value, or remove it");
+            reader.faults.push(fault);
+        }
+    }
+}
+
+fn unknown_variable_fault(name: &str, known: &BTreeSet<String>) -> DocumentFault {
+    // The value is not shown, because it may be a secret under a misspelled name.
+    let fault = variable_fault(name, "there is no such setting");
+
+    let is_of_list = ["LISTENER", "POOL", "REGION", "SERVER", "ROUTE"]
+        .iter()
+        .any(|list| name.trim_start_matches("EVENKEEL_").starts_with(list));
+    if is_of_list {
+        return fault.with_hint("listeners, pools, regions, servers and routes can only be set in the settings file");
+    }
+
+    match find_nearest(name, known.iter().map(String::as_str)) {
+        Some(meant) => fault.with_hint(format!("did you mean {meant}?")),
+        None => fault.with_allowed(known.iter().cloned().collect::<Vec<_>>().join(", ")),
     }
 }
 
@@ -130,6 +134,7 @@ fn is_for_peer(name: &str) -> bool {
     let Some(rest) = name.strip_prefix("EVENKEEL_") else {
         return false;
     };
+
     let of_client = VARIABLES.contains(&rest);
     let of_tests = rest == "SOAK" || rest.starts_with("TEST_");
     let port_of_service =

@@ -2,11 +2,14 @@
 
 use std::collections::HashSet;
 
-use evenkeel_core::model::{Actions, CheckKind, FinalAction, Forward, ForwardTarget, Pool, PoolName, Sticky, Strategy};
+use evenkeel_core::model::{
+    Actions, CheckKind, FinalAction, Forward, ForwardTarget, Pool, PoolName, Route, Sticky, Strategy,
+};
 use evenkeel_core::route::Table;
 use evenkeel_core::settings::DocumentReader;
 use evenkeel_proxy::{ListenerSettings, Protocol};
 
+use super::finding::MissingPart;
 use super::routes::cover_listener;
 use crate::peer::PeerSettings;
 
@@ -32,62 +35,67 @@ const HTTP_KEYS: [&str; 9] = [
 pub(super) fn warn_of_protocol_mismatches(reader: &mut DocumentReader, peer: &PeerSettings, table: &Table) {
     let mut warned = HashSet::new();
     for (listener, pool, key) in find_targets(peer, table) {
-        let (name, listener_name) = (&pool.name, &listener.name);
-        let has_tls = listener.tls.is_some();
-        let cure = format!("remove [listener.tls], and set up TLS on the nodes of pool \"{name}\"");
-        let (key, message) = match (&listener.protocol, non_http_protocol(pool)) {
-            (Protocol::Http(_), Some(GRPC)) if pool.http2 => continue,
-            (Protocol::Http(_), Some(protocol)) => {
-                let cure = if protocol == GRPC {
-                    "add http2 = true to the pool"
-                } else {
-                    "use a listener with protocol = \"tcp\""
-                };
-                let cause = format!("the check of pool \"{name}\" says that they use {protocol}");
-                (
-                    key,
-                    format!("every request will fail: nodes get requests over HTTP/1.1, but {cause}; {cure}"),
-                )
-            }
-            // Such a listener selects no protocol in the TLS handshake, and gRPC clients need HTTP/2.
-            (Protocol::Tcp(_), Some(GRPC)) if has_tls => {
-                let cause = "has protocol = \"tcp\" and [listener.tls], so it does not negotiate HTTP/2 (ALPN)";
-                (
-                    key,
-                    format!("gRPC clients will close the connection: listener \"{listener_name}\" {cause}; {cure}"),
-                )
-            }
-            // PostgreSQL clients and servers negotiate TLS within their own protocol, as health checks do.
-            (Protocol::Tcp(_), Some(POSTGRES)) if has_tls => {
-                let cause = "has [listener.tls], but they negotiate TLS with the server";
-                (
-                    key,
-                    format!("PostgreSQL clients cannot connect: listener \"{listener_name}\" {cause}; {cure}"),
-                )
-            }
-            // With a role, a listener forwards the data as it is.
-            (Protocol::Tcp(_), Some(POSTGRES)) if listener.role().is_none() => {
-                let of_node = pool
-                    .nodes
-                    .iter()
-                    .find(|node| node.address.tls)
-                    .map(|node| format!("node \"{}\" address", node.id));
-                let Some(key) = pool.tls.as_ref().map(|_| "tls".to_owned()).or(of_node) else {
-                    continue;
-                };
-                let message = format!(
-                    "the health check succeeds, but clients of listener \"{listener_name}\" cannot connect, because \
-                     they negotiate TLS with the server; remove TLS here, and set `tls` in the health check"
-                );
-                (format!("pool \"{name}\" {key}"), message)
-            }
-            _ => continue,
-        };
-        if warned.insert(key.clone()) {
-            reader.warn(&key, message);
+        if let Some(mismatch) = find_mismatch(listener, pool, key)
+            && warned.insert(mismatch.key.clone())
+        {
+            reader.warn(&mismatch.key, mismatch.message);
         }
     }
+
     warn_of_http_settings_for_tcp(reader, peer);
+}
+
+/// Finds the reason why the clients of a listener cannot use a pool. `key` is the setting that leads to the pool.
+fn find_mismatch(listener: &ListenerSettings, pool: &Pool, key: String) -> Option<MissingPart> {
+    let pool_name = &pool.name;
+    let listener_name = &listener.name;
+    let has_tls = listener.tls.is_some();
+    let move_tls = format!("remove [listener.tls], and set up TLS on the nodes of pool \"{pool_name}\"");
+
+    let message = match (&listener.protocol, non_http_protocol(pool)?) {
+        (Protocol::Http(_), GRPC) if pool.http2 => return None,
+        (Protocol::Http(_), protocol) => {
+            let cure = if protocol == GRPC {
+                "add http2 = true to the pool"
+            } else {
+                "use a listener with protocol = \"tcp\""
+            };
+            let cause = format!("the check of pool \"{pool_name}\" says that they use {protocol}");
+            format!("every request will fail: nodes get requests over HTTP/1.1, but {cause}; {cure}")
+        }
+        // Such a listener selects no protocol in the TLS handshake, and gRPC clients need HTTP/2.
+        (Protocol::Tcp(_), GRPC) if has_tls => {
+            let cause = "has protocol = \"tcp\" and [listener.tls], so it does not negotiate HTTP/2 (ALPN)";
+            format!("gRPC clients will close the connection: listener \"{listener_name}\" {cause}; {move_tls}")
+        }
+        // PostgreSQL clients and servers negotiate TLS within their own protocol, as health checks do.
+        (Protocol::Tcp(_), POSTGRES) if has_tls => {
+            let cause = "has [listener.tls], but they negotiate TLS with the server";
+            format!("PostgreSQL clients cannot connect: listener \"{listener_name}\" {cause}; {move_tls}")
+        }
+        // With a role, a listener forwards the data as it is.
+        (Protocol::Tcp(_), POSTGRES) if listener.role().is_none() => return find_tls_to_postgres(listener, pool),
+        _ => return None,
+    };
+
+    Some(MissingPart { key, message })
+}
+
+/// Finds the setting of a pool that wraps the connections of PostgreSQL clients in TLS.
+fn find_tls_to_postgres(listener: &ListenerSettings, pool: &Pool) -> Option<MissingPart> {
+    let key = if pool.tls.is_some() {
+        "tls".to_owned()
+    } else {
+        let node = pool.nodes.iter().find(|node| node.address.tls)?;
+        format!("node \"{}\" address", node.id)
+    };
+
+    let message = format!(
+        "the health check succeeds, but clients of listener \"{}\" cannot connect, because they negotiate TLS with \
+         the server; remove TLS here, and set `tls` in the health check",
+        listener.name
+    );
+    Some(MissingPart::new("pool", pool.name.as_str(), &key, message))
 }
 
 /// Returns each listener with the pools that do not use HTTP/1.1 and that it leads to, and the key that says so.
@@ -98,52 +106,48 @@ fn find_targets<'p>(peer: &'p PeerSettings, table: &Table) -> Vec<(&'p ListenerS
         .iter()
         .filter(|pool| non_http_protocol(pool).is_some())
         .collect();
+
     let mut found = Vec::new();
     for listener in &peer.proxy.listeners {
-        if let Some(pool) = pools
-            .iter()
-            .find(|pool| pool.name == listener.pool && !cover_listener(table, listener))
+        if let Some(pool) = pools.iter().find(|pool| pool.name == listener.pool)
+            && !cover_listener(table, listener)
         {
             found.push((listener, *pool, format!("listener \"{}\" pool", listener.name)));
         }
     }
-    // With passthrough, the client and the node agree on a protocol.
-    for route in peer
-        .catalog
-        .routes()
-        .iter()
-        .filter(|route| route.enabled && !route.then.is_passthrough())
-    {
-        let named = &route.when.listeners;
-        let applies = |listener: &&ListenerSettings| match listener.protocol {
-            Protocol::Http(_) => named.is_empty() || named.contains(&listener.name),
-            Protocol::Tcp(_) | Protocol::Proxy(_) => named.contains(&listener.name) && !route.when.needs_http(),
-        };
-        let has_node = |pool: &Pool| {
-            route
-                .then
-                .node()
-                .is_some_and(|id| pool.nodes.iter().any(|node| node.id == *id))
-        };
-        for pool in pools
-            .iter()
-            .filter(|pool| route.then.pools().any(|name| *name == pool.name) || has_node(pool))
-        {
-            let key = format!(
-                "route \"{}\" then.{}",
-                route.name,
-                find_key_of_pool(&route.then, &pool.name)
-            );
-            found.extend(
-                peer.proxy
-                    .listeners
-                    .iter()
-                    .filter(applies)
-                    .map(|listener| (listener, *pool, key.clone())),
-            );
+
+    for route in peer.catalog.routes() {
+        // With passthrough, the client and the node agree on a protocol.
+        if !route.enabled || route.then.is_passthrough() {
+            continue;
+        }
+
+        for pool in pools.iter().filter(|pool| leads_to(&route.then, pool)) {
+            let action = find_key_of_pool(&route.then, &pool.name);
+            for listener in &peer.proxy.listeners {
+                if applies_at(route, listener) {
+                    found.push((listener, *pool, format!("route \"{}\" then.{action}", route.name)));
+                }
+            }
         }
     }
     found
+}
+
+fn applies_at(route: &Route, listener: &ListenerSettings) -> bool {
+    let named = &route.when.listeners;
+    match listener.protocol {
+        Protocol::Http(_) => named.is_empty() || named.contains(&listener.name),
+        Protocol::Tcp(_) | Protocol::Proxy(_) => named.contains(&listener.name) && !route.when.needs_http(),
+    }
+}
+
+/// Returns true if the actions of a route name a pool or one of its nodes.
+fn leads_to(then: &Actions, pool: &Pool) -> bool {
+    let names_node = then
+        .node()
+        .is_some_and(|id| pool.nodes.iter().any(|node| node.id == *id));
+    names_node || then.pools().any(|name| *name == pool.name)
 }
 
 /// Returns the key in the actions of a route that leads to a pool.
@@ -170,16 +174,16 @@ fn warn_of_http_settings_for_tcp(reader: &mut DocumentReader, peer: &PeerSetting
         .partition(|listener| matches!(listener.protocol, Protocol::Http(_)));
     let of_routes = peer.catalog.routes().iter().flat_map(|route| route.then.pools());
     let mut seen: HashSet<&PoolName> = http.iter().map(|listener| &listener.pool).chain(of_routes).collect();
-    for pool in tcp
-        .iter()
-        .filter(|listener| seen.insert(&listener.pool))
-        .filter_map(|of| peer.catalog.pool(&of.pool))
-    {
-        let hash = (pool.strategy == Strategy::ConsistentHash && pool.hash.is_of_requests()).then_some("hash");
-        let sticky = pool
-            .sticky_by()
-            .filter(|by| !matches!(by, Sticky::Key(key) if !key.is_of_requests()));
-        for key in hash.into_iter().chain(sticky.map(|_| "sticky")).chain(HTTP_KEYS) {
+
+    for listener in tcp {
+        if !seen.insert(&listener.pool) {
+            continue;
+        }
+        let Some(pool) = peer.catalog.pool(&listener.pool) else {
+            continue;
+        };
+
+        for key in keys_for_requests(pool) {
             let key = format!("pool \"{}\" {key}", pool.name);
             if reader.is_written(&key) {
                 reader.warn(
@@ -191,6 +195,25 @@ fn warn_of_http_settings_for_tcp(reader: &mut DocumentReader, peer: &PeerSetting
     }
 }
 
+/// Returns the keys that concern only HTTP requests, with the values that they have in this pool.
+fn keys_for_requests(pool: &Pool) -> Vec<&'static str> {
+    let is_sticky_by_request = match pool.sticky_by() {
+        Some(Sticky::Key(key)) => key.is_of_requests(),
+        Some(_) => true,
+        None => false,
+    };
+
+    let mut keys = Vec::new();
+    if pool.strategy == Strategy::ConsistentHash && pool.hash.is_of_requests() {
+        keys.push("hash");
+    }
+    if is_sticky_by_request {
+        keys.push("sticky");
+    }
+    keys.extend(HTTP_KEYS);
+    keys
+}
+
 /// Returns the protocol of the nodes in a pool according to their health checks, if it is not HTTP/1.1.
 fn non_http_protocol(pool: &Pool) -> Option<&'static str> {
     // A check at another port says nothing about the port for requests.
@@ -198,9 +221,11 @@ fn non_http_protocol(pool: &Pool) -> Option<&'static str> {
     let checks = pool
         .checks
         .iter()
+        // The `check_port` of a node applies to the first check.
         .skip(usize::from(has_check_ports))
         .filter(|check| check.port.is_none());
     let kinds: Vec<&CheckKind> = checks.map(|check| &check.kind).collect();
+
     if kinds.iter().any(|kind| matches!(kind, CheckKind::Http(_))) {
         return None;
     }

@@ -122,15 +122,16 @@ pub(super) fn read_receivers(s: &mut SectionReader<'_>) -> Option<Receivers> {
         let why = format!("there are {count} webhooks and commands, but at most {RECEIVERS_MAX} are allowed");
         return s.reject("webhook", why, "remove some");
     }
+
     let webhooks: BTreeMap<_, _> = webhook.into_iter().collect();
-    for CommandKeys { name, .. } in command
-        .iter()
-        .filter(|command| webhooks.contains_key(command.name.as_str()))
-    {
-        let why = format!("a webhook and a command have the name {name}");
-        s.reader
-            .error(&format!("command \"{name}\" name"), why, "rename one of them");
+    for CommandKeys { name, .. } in &command {
+        if webhooks.contains_key(name.as_str()) {
+            let key = format!("command \"{name}\" name");
+            let why = format!("a webhook and a command have the name {name}");
+            s.reader.error(&key, why, "rename one of them");
+        }
     }
+
     Some(Receivers {
         webhooks,
         commands: command.into_iter().map(|keys| (keys.name, keys.program)).collect(),
@@ -139,10 +140,12 @@ pub(super) fn read_receivers(s: &mut SectionReader<'_>) -> Option<Receivers> {
 
 fn read_webhook(s: &mut SectionReader<'_>) -> Option<(ReceiverName, Webhook)> {
     let keys = WebhookKeys::read(s)?;
+
     let url = match (keys.url, keys.url_file) {
         (None, None) if keys.format == "pagerduty" => PAGERDUTY_URL.parse().ok(),
         (url, file) => value_or_file(s, "url_file", url, file, |s, file| file.parse_first_line(s, URL.parse)),
     };
+
     let format = match keys.format {
         "json" => MessageFormat::Json,
         "slack" => MessageFormat::Slack,
@@ -153,29 +156,26 @@ fn read_webhook(s: &mut SectionReader<'_>) -> Option<(ReceiverName, Webhook)> {
             let routing_key = value_or_file(s, "routing_key_file", keys.routing_key, keys.routing_key_file, read)?;
             MessageFormat::PagerDuty { routing_key }
         }
-        _ => MessageFormat::Template(value_or_file(
-            s,
-            "template_file",
-            keys.template,
-            keys.template_file,
-            read_template,
-        )?),
+        _ => {
+            let template = value_or_file(s, "template_file", keys.template, keys.template_file, read_template)?;
+            MessageFormat::Template(template)
+        }
     };
-    let url = if keys.format == "alertmanager" {
-        url?.with_api(ALERTMANAGER_API)
-    } else {
-        url?
+
+    // A missing URL ends the reading only here, so that the errors of the format are reported too.
+    let mut url = url?;
+    if keys.format == "alertmanager" {
+        url = url.with_api(ALERTMANAGER_API);
+    }
+
+    let webhook = Webhook {
+        url,
+        headers: keys.headers,
+        tls: keys.tls,
+        timeout: keys.timeout,
+        format,
     };
-    Some((
-        keys.name,
-        Webhook {
-            url,
-            headers: keys.headers,
-            tls: keys.tls,
-            timeout: keys.timeout,
-            format,
-        },
-    ))
+    Some((keys.name, webhook))
 }
 
 /// Returns a value that is in the file which `file_key` names, or in that key without `_file`. Exactly one of the two
@@ -205,7 +205,11 @@ fn value_or_file<T>(
 }
 
 fn read_template(s: &mut SectionReader<'_>, file: NamedFile<'_>) -> Option<BodyTemplate> {
-    parse_text(&String::from_utf8_lossy(&file.read_secret(s)?)).map_or_else(|error| file.reject(s, error), Some)
+    let bytes = file.read_secret(s)?;
+    match parse_text(&String::from_utf8_lossy(&bytes)) {
+        Ok(template) => Some(template),
+        Err(error) => file.reject(s, error),
+    }
 }
 
 fn parse_headers(

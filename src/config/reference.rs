@@ -17,6 +17,7 @@ const INHERITED: &str = include_str!("reference_compat.md");
 /// Generates `docs/reference/settings.md`, a page in Markdown with all settings.
 pub(super) fn reference() -> String {
     let mut page = HEAD.replace("NAME_CHARACTERS", &show_signs(NAME_CHARACTERS));
+
     for SectionDescription {
         name,
         header,
@@ -29,14 +30,13 @@ pub(super) fn reference() -> String {
             "\n## `{header}`\n\n{doc}\n\n| key | allowed | default | what it does |\n| --- | --- | --- | --- |\n"
         );
         for key in keys {
-            let (allowed, default) = (
-                format_cell(&key.allowed.replace(NAME_ALLOWED, "a name")),
-                format_cell(&key.default),
-            );
+            let allowed = format_cell(&key.allowed.replace(NAME_ALLOWED, "a name"));
+            let default = format_cell(&key.default);
             let description = format_description(name, key).replace('|', "\\|");
             page += &format!("| `{}` | {allowed} | {default} | {description} |\n", key.name);
         }
     }
+
     page + "\n" + INHERITED
 }
 
@@ -51,13 +51,14 @@ fn format_description(section: &str, key: &KeyDescription) -> String {
     if let Some((flag, _)) = SettingsFlags::default().get(section, key.name) {
         text += &format!(" Flag: `{flag}`.");
     }
-    let of_others = VARIABLES
+
+    let inherited = VARIABLES
         .iter()
-        .filter(|(_, of, name)| *of == section && *name == key.name);
+        .filter(|(_, variable_section, variable_key)| *variable_section == section && *variable_key == key.name);
     let variables = variables_of(section, key.name)
         .into_iter()
         .rev()
-        .chain(of_others.map(|(name, ..)| (*name).to_owned()));
+        .chain(inherited.map(|(name, ..)| (*name).to_owned()));
     let names: Vec<String> = variables.map(|name| format!("`{name}`")).collect();
     if !names.is_empty() {
         text += &format!(" Environment: {}.", names.join(", "));
@@ -69,11 +70,11 @@ fn format_description(section: &str, key: &KeyDescription) -> String {
 fn format_cell(text: &str) -> String {
     let mut out = String::new();
     for (index, part) in text.split('"').enumerate() {
-        match index % 2 {
-            0 => out.push_str(part),
-            _ => {
-                let _ = write!(out, "`\"{part}\"`");
-            }
+        let is_quoted = index % 2 == 1;
+        if is_quoted {
+            let _ = write!(out, "`\"{part}\"`");
+        } else {
+            out.push_str(part);
         }
     }
     out.replace('|', "\\|")

@@ -2,7 +2,7 @@
 
 use evenkeel_cluster::catalog::schema::PARTS;
 use evenkeel_core::model::FailoverDriver;
-use evenkeel_core::settings::DocumentReader;
+use evenkeel_core::settings::{DocumentReader, Reference};
 
 use super::catalog_part::FileKind;
 use super::node_identity::is_unlocated;
@@ -34,6 +34,24 @@ const USED_BY_CATALOG: [(&str, &str); 6] = [
     ),
 ];
 
+/// The properties of a file that decide how serious a broken reference is.
+struct FileFacts {
+    kind: FileKind,
+    has_cluster: bool,
+    follows_file: bool,
+    has_pools: bool,
+    has_drivers: bool,
+    has_listeners: bool,
+}
+
+/// How a broken reference is reported.
+enum Severity {
+    Ignored,
+    /// A warning, with the consequence of the missing section.
+    Warning(&'static str),
+    Error,
+}
+
 /// Reports the references to sections that this file does not have. Those from the catalog to sections of a peer are
 /// warnings, because another peer may have them.
 pub(super) fn report_broken_references(
@@ -42,77 +60,120 @@ pub(super) fn report_broken_references(
     has_cluster: bool,
     follows_file: bool,
 ) {
-    let [has_pools, has_drivers, has_listeners] =
-        ["pool", "driver", "listener"].map(|section| !reader.names_in(&[section]).is_empty());
-    let is_of_catalog = |section: &str| section.split('.').next().is_some_and(|top| PARTS.contains(&top));
+    let has_section = |section: &str| !reader.names_in(&[section]).is_empty();
+    let file = FileFacts {
+        kind,
+        has_cluster,
+        follows_file,
+        has_pools: has_section("pool"),
+        has_drivers: has_section("driver"),
+        has_listeners: has_section("listener"),
+    };
+
     for reference in reader.broken_references() {
-        let consequence = match (reference.targets[0], reference.section.as_str()) {
-            // A peer without pools of its own serves those of the cluster, or those that somebody applies.
-            ("pool", section) if !is_of_catalog(section) && (has_cluster || !follows_file) && !has_pools => continue,
-            // The pools of the file may only be those of the first catalog.
-            ("pool", section) if !is_of_catalog(section) && (has_cluster || !follows_file) => {
-                "`evenkeel apply` has to add it"
-            }
-            ("tls" | "command" | "driver" | "webhook" | "files" | "oidc" | "jwt", _) if kind == FileKind::Catalog => {
-                continue;
-            }
-            ("tls", "pool") if has_cluster => "this peer does not use the nodes of the pool",
-            ("tls" | "command", "pool.health") => "this peer cannot check the nodes",
-            ("tls" | "command", "acme") => "this peer cannot order certificates",
-            ("tls", "webhook") => "no alert can be sent",
-            ("driver", _) if reference.name == FailoverDriver::STATIC => continue,
-            ("driver", "pool.health") if !has_cluster => "the nodes cannot be checked",
-            ("driver", _) if !has_cluster => "no node is moved, started or stopped",
-            ("driver", section) if section == "pool.health" || !has_drivers => continue,
-            ("driver" | "webhook", _) if has_cluster => "another peer must have it",
-            ("webhook", _) => "no alerts are sent to it",
-            ("files", _) => "this peer responds with 404",
-            ("oidc" | "jwt", _) => "this peer responds with 503",
-            ("listener", _) if has_listeners => "no request on this peer matches it",
-            ("listener", _) => continue,
-            _ => {
-                reader.report_reference(&reference);
-                continue;
-            }
-        };
-        let (sections, name) = (reference.targets.join("]] or [["), &reference.name);
-        let similar = reader
-            .suggest_name(&reference)
-            .map(|hint| format!("; {hint}"))
-            .unwrap_or_default();
-        let message = format!("this file has no [[{sections}]] with the name \"{name}\", so {consequence}{similar}");
-        reader.warn_at(reference.origin, &reference.key, message);
+        match severity(&reference, &file) {
+            Severity::Ignored => {}
+            Severity::Warning(consequence) => warn_of_reference(reader, reference, consequence),
+            Severity::Error => reader.report_reference(&reference),
+        }
     }
+}
+
+fn severity(reference: &Reference, file: &FileFacts) -> Severity {
+    use Severity::{Error, Ignored, Warning};
+
+    let target = reference.targets[0];
+    let section = reference.section.as_str();
+
+    let is_from_catalog = section.split('.').next().is_some_and(|top| PARTS.contains(&top));
+    let may_get_other_catalog = file.has_cluster || !file.follows_file;
+    if target == "pool" && !is_from_catalog && may_get_other_catalog {
+        return if file.has_pools {
+            // The pools of the file may only be those of the first catalog.
+            Warning("`evenkeel apply` has to add it")
+        } else {
+            // A peer without pools of its own serves those of the cluster, or those that somebody applies.
+            Ignored
+        };
+    }
+
+    let is_in_peer_files = matches!(
+        target,
+        "tls" | "command" | "driver" | "webhook" | "files" | "oidc" | "jwt"
+    );
+    if is_in_peer_files && file.kind == FileKind::Catalog {
+        return Ignored;
+    }
+
+    match (target, section) {
+        ("tls", "pool") if file.has_cluster => Warning("this peer does not use the nodes of the pool"),
+        ("tls" | "command", "pool.health") => Warning("this peer cannot check the nodes"),
+        ("tls" | "command", "acme") => Warning("this peer cannot order certificates"),
+        ("tls", "webhook") => Warning("no alert can be sent"),
+
+        ("driver", _) if reference.name == FailoverDriver::STATIC => Ignored,
+        ("driver", "pool.health") if !file.has_cluster => Warning("the nodes cannot be checked"),
+        ("driver", _) if !file.has_cluster => Warning("no node is moved, started or stopped"),
+        ("driver", _) if section == "pool.health" || !file.has_drivers => Ignored,
+        ("driver" | "webhook", _) if file.has_cluster => Warning("another peer must have it"),
+
+        ("webhook", _) => Warning("no alerts are sent to it"),
+        ("files", _) => Warning("this peer responds with 404"),
+        ("oidc" | "jwt", _) => Warning("this peer responds with 503"),
+        ("listener", _) if file.has_listeners => Warning("no request on this peer matches it"),
+        ("listener", _) => Ignored,
+        _ => Error,
+    }
+}
+
+fn warn_of_reference(reader: &mut DocumentReader, reference: Reference, consequence: &str) {
+    let sections = reference.targets.join("]] or [[");
+    let name = &reference.name;
+    let similar = reader
+        .suggest_name(&reference)
+        .map(|hint| format!("; {hint}"))
+        .unwrap_or_default();
+
+    let message = format!("this file has no [[{sections}]] with the name \"{name}\", so {consequence}{similar}");
+    reader.warn_at(reference.origin, &reference.key, message);
 }
 
 /// Warns of sections that nothing uses. `is_embedded`: a program may call any pool.
 pub(super) fn warn_of_unused_sections(reader: &mut DocumentReader, peer: &PeerSettings, is_embedded: bool) {
-    let (pools, nodes) = (reader.referenced_in("pool"), reader.referenced_in("pool.node"));
-    for pool in peer
-        .catalog
-        .pools()
-        .iter()
-        .filter(|pool| !is_embedded && !pools.contains(pool.name.as_str()))
-    {
-        if !pool.nodes.iter().any(|node| nodes.contains(node.id.as_str())) {
-            let message = "no listener or route uses this pool, so its nodes are only checked";
-            reader.warn(&format!("pool \"{}\"", pool.name), message);
-        }
+    if !is_embedded {
+        warn_of_unused_pools(reader, peer);
     }
+
     // If the file does not determine the catalog, nothing is known.
     if peer.cluster.is_some() || !peer.follow_file {
         return;
     }
+
     // Other drivers also keep track of nodes that somebody else has started.
     let needs_pool = |name: &str| name.parse().is_ok_and(|name| is_unlocated(&name, peer));
     for (section, message) in USED_BY_CATALOG {
         let used = reader.referenced_in(section);
-        let unused = reader
+        let unused_keys: Vec<String> = reader
             .names_in(&[section])
             .into_iter()
-            .filter(|name| !used.contains(*name) && (section != "driver" || needs_pool(name)));
-        for key in unused.map(|name| format!("{section} \"{name}\"")).collect::<Vec<_>>() {
+            .filter(|name| !used.contains(*name) && (section != "driver" || needs_pool(name)))
+            .map(|name| format!("{section} \"{name}\""))
+            .collect();
+        for key in unused_keys {
             reader.warn(&key, message);
+        }
+    }
+}
+
+fn warn_of_unused_pools(reader: &mut DocumentReader, peer: &PeerSettings) {
+    let used_pools = reader.referenced_in("pool");
+    let used_nodes = reader.referenced_in("pool.node");
+
+    for pool in peer.catalog.pools() {
+        let has_used_node = pool.nodes.iter().any(|node| used_nodes.contains(node.id.as_str()));
+        if !used_pools.contains(pool.name.as_str()) && !has_used_node {
+            let message = "no listener or route uses this pool, so its nodes are only checked";
+            reader.warn(&format!("pool \"{}\"", pool.name), message);
         }
     }
 }

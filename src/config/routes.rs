@@ -4,11 +4,11 @@ use std::collections::{HashMap, HashSet};
 
 use evenkeel_control::discovery::is_route_of_label;
 use evenkeel_core::model::{FinalAction, HostPattern, ListenerName, Method, Route, RouteName, Scheme};
-use evenkeel_core::route::{EndSearch, Table, UnreachableReason, is_only_for_health_path, matches_pattern};
+use evenkeel_core::route::{EndSearch, Table, UnreachableReason, is_only_for_health_path};
 use evenkeel_core::settings::{DocumentReader, ValueOrigin};
 use evenkeel_proxy::{ListenerSettings, Protocol};
 
-use super::hosts::is_protecting;
+use super::hosts::{is_protecting, matches_host};
 
 /// Warns of routes that never match: other routes take their requests, their conditions exclude each other, or their
 /// listeners have no suitable requests or respond to them at their `health_path`. Also warns of paths that match fewer
@@ -22,9 +22,9 @@ pub(super) fn warn_of_unmatched_requests(
     let is_http = |name: &ListenerName| {
         listeners
             .iter()
-            .any(|of| of.name == *name && matches!(of.protocol, Protocol::Http(_)))
+            .any(|listener| listener.name == *name && matches!(listener.protocol, Protocol::Http(_)))
     };
-    let found: HashMap<&RouteName, UnreachableReason<'_>> =
+    let unreachable: HashMap<&RouteName, UnreachableReason<'_>> =
         table.find_unreachable(|name| !is_http(name)).into_iter().collect();
     let paths: HashSet<&str> = routes.iter().flat_map(|route| route.when.all_paths()).collect();
     let passthrough: Vec<&Route> = routes
@@ -32,9 +32,10 @@ pub(super) fn warn_of_unmatched_requests(
         .filter(|route| route.enabled && route.then.is_passthrough())
         .collect();
     let search = EndSearch::new(table);
+
     // Routes of the catalog may take the host of a label on purpose.
     for route in routes.iter().filter(|route| !is_route_of_label(route)) {
-        let reason = match found.get(&route.name) {
+        let reason = match unreachable.get(&route.name) {
             Some(UnreachableReason::Contradiction) => {
                 Some("its conditions exclude each other; change `when`".to_owned())
             }
@@ -46,11 +47,14 @@ pub(super) fn warn_of_unmatched_requests(
             None if route.site.is_some() && route.when.scheme.is_some() => None,
             None => no_requests_reason(route, listeners).map(str::to_owned),
         };
-        let message = reason.map(|reason| format!("it never matches: {reason}"));
-        let message = message.or_else(|| describe_bypass(route, &search, is_http));
-        let message = message.or_else(|| describe_health_path_conflict(route, listeners));
-        let message = message.or_else(|| describe_passed_through_host(route, &passthrough));
-        if let Some(message) = message.or_else(|| describe_missing_wildcard(route, &paths)) {
+
+        let first_problem = reason
+            .map(|reason| format!("it never matches: {reason}"))
+            .or_else(|| describe_bypass(route, &search, is_http))
+            .or_else(|| describe_health_path_conflict(route, listeners))
+            .or_else(|| describe_passed_through_host(route, &passthrough))
+            .or_else(|| describe_missing_wildcard(route, &paths));
+        if let Some(message) = first_problem {
             reader.warn(&format!("route \"{}\"", route.name), message);
         }
     }
@@ -63,6 +67,7 @@ pub(super) fn warn_of_unknown_listeners(reader: &mut DocumentReader, listeners: 
             .iter()
             .all(|listener| !route.when.listeners.contains(&listener.name))
     };
+
     for route in routes.iter().filter(|route| route.enabled).filter(has_none) {
         let Some(name) = route.when.listeners.first() else {
             continue;
@@ -87,33 +92,30 @@ fn describe_covering_routes(reader: &DocumentReader, route: &Route, takers: &[&R
     } else {
         ("come first and take", "them")
     };
-    if route.site.is_some() {
-        return format!(
-            "{} {come} all of its requests; give {them} priority = 65535",
-            named.join(" and ")
-        );
-    }
-    let is_before = takers.iter().any(|taker| taker.priority < route.priority);
-    let hint = if is_before {
-        "give it a lower `priority` than"
+
+    let hint = if route.site.is_some() {
+        format!("give {them} priority = 65535")
+    } else if takers.iter().any(|taker| taker.priority < route.priority) {
+        format!("give it a lower `priority` than {them}")
     } else {
-        "write it before"
+        format!("write it before {them}")
     };
-    format!("{} {come} all of its requests; {hint} {them}", named.join(" and "))
+    format!("{} {come} all of its requests; {hint}", named.join(" and "))
 }
 
 /// Describes an earlier route that serves some of the requests which `route` protects or refuses.
 fn describe_bypass(route: &Route, search: &EndSearch<'_>, is_http: impl Fn(&ListenerName) -> bool) -> Option<String> {
-    let has_requests = |of: &Route| of.when.listeners.is_empty() || of.when.listeners.iter().any(&is_http);
+    let has_requests = |route: &Route| route.when.listeners.is_empty() || route.when.listeners.iter().any(&is_http);
     let protects = is_protecting(route) || matches!(route.then.end, Some(FinalAction::Refuse(_)));
     if !route.enabled || !protects || !has_requests(route) {
         return None;
     }
-    let serves = |of: &Route| matches!(of.then.end, Some(FinalAction::Forward(_) | FinalAction::Files(_)));
+
+    let serves = |other: &Route| matches!(other.then.end, Some(FinalAction::Forward(_) | FinalAction::Files(_)));
     let earlier = search
         .find_bypasses(route)
         .into_iter()
-        .find(|of| serves(of) && has_requests(of))?;
+        .find(|other| serves(other) && has_requests(other))?;
     Some(format!(
         "route \"{}\" comes first and serves some of its requests without this protection; give the protection a \
          lower `priority` than that route, or exclude these requests with `not`",
@@ -139,24 +141,35 @@ fn no_requests_reason(route: &Route, listeners: &[ListenerSettings]) -> Option<&
     if route.enabled && !when.methods.is_empty() && when.methods.iter().all(is_never_allowed) {
         return Some("requests with the method CONNECT or TRACE get 405 before they are routed; remove the route");
     }
+
     let meant = listeners_of_route(route, listeners)?;
-    let has_scheme = |scheme: Scheme| meant.iter().any(|listener| listener.may_have_scheme(scheme));
-    let is_relay = |listener: &&ListenerSettings| !matches!(listener.protocol, Protocol::Http(_));
-    let has_server_names = |listener: &&ListenerSettings| {
-        if is_relay(listener) {
-            !when.listeners.is_empty()
-        } else {
-            listener.tls.is_some() || (listener.proxy_protocol && !route.then.is_passthrough())
-        }
-    };
+    proxy_mismatch(route, &meant)
+        .or_else(|| scheme_mismatch(route, &meant))
+        .or_else(|| tcp_mismatch(route, &meant))
+        .or_else(|| server_name_mismatch(route, &meant))
+}
+
+/// Returns why a route never matches if it needs a proxy listener and has none, or has only those and needs HTTP.
+fn proxy_mismatch(route: &Route, listeners: &[&ListenerSettings]) -> Option<&'static str> {
+    let when = &route.when;
     let is_proxy = |listener: &&ListenerSettings| matches!(listener.protocol, Protocol::Proxy(_));
-    match when.scheme {
-        _ if when.needs_destination() && (when.listeners.is_empty() || !meant.iter().any(is_proxy)) => {
-            Some("only proxy listeners have `domain`, `port` and `exit_region`; name one in `listener`")
-        }
-        _ if when.needs_http() && !when.listeners.is_empty() && meant.iter().all(is_proxy) => {
-            Some("it needs HTTP requests, but a proxy listener has only tunnels; use `domain` and `port` for these")
-        }
+    let names_a_proxy = !when.listeners.is_empty() && listeners.iter().any(is_proxy);
+    let names_only_proxies = !when.listeners.is_empty() && listeners.iter().all(is_proxy);
+
+    if when.needs_destination() && !names_a_proxy {
+        Some("only proxy listeners have `domain`, `port` and `exit_region`; name one in `listener`")
+    } else if when.needs_http() && names_only_proxies {
+        Some("it needs HTTP requests, but a proxy listener has only tunnels; use `domain` and `port` for these")
+    } else {
+        None
+    }
+}
+
+/// Returns why a route never matches if none of its listeners has its scheme.
+fn scheme_mismatch(route: &Route, listeners: &[&ListenerSettings]) -> Option<&'static str> {
+    let has_scheme = |scheme: Scheme| listeners.iter().any(|listener| listener.may_have_scheme(scheme));
+
+    match route.when.scheme {
         Some(Scheme::Https) if !has_scheme(Scheme::Https) => Some(
             "it has scheme = \"https\", but none of its listeners has TLS; add [listener.tls], or `trusted_proxies` if \
              another proxy has it, or remove `scheme`",
@@ -164,20 +177,46 @@ fn no_requests_reason(route: &Route, listeners: &[ListenerSettings]) -> Option<&
         Some(Scheme::Http) if !has_scheme(Scheme::Http) => {
             Some("it has scheme = \"http\", but all of its listeners have TLS; remove `scheme`, or the route")
         }
-        _ if !when.listeners.is_empty() && when.needs_http() && meant.iter().all(is_relay) => Some(
-            "it needs HTTP requests, but a tcp listener has only connections; for these, use only `client`, `region`, \
-             `scheme`, `server_name`, `time` and `share`",
-        ),
-        _ if when.listeners.is_empty() && meant.iter().all(is_relay) => Some(
-            "it names no listener, so it is only for HTTP requests, but all listeners have protocol = \"tcp\"; add \
-             `listener`",
-        ),
-        _ if !when.server_names.is_empty() && !meant.iter().any(has_server_names) => Some(
-            "it needs a server name, but none of its listeners has TLS; add [listener.tls], or name a tcp listener in \
-             `listener`",
-        ),
         _ => None,
     }
+}
+
+/// Returns why a route never matches if it is for HTTP requests, and all of its listeners have only connections.
+fn tcp_mismatch(route: &Route, listeners: &[&ListenerSettings]) -> Option<&'static str> {
+    let is_http = |listener: &&ListenerSettings| matches!(listener.protocol, Protocol::Http(_));
+    if listeners.iter().any(is_http) {
+        return None;
+    }
+
+    if route.when.listeners.is_empty() {
+        Some(
+            "it names no listener, so it is only for HTTP requests, but all listeners have protocol = \"tcp\"; add \
+             `listener`",
+        )
+    } else if route.when.needs_http() {
+        Some(
+            "it needs HTTP requests, but a tcp listener has only connections; for these, use only `client`, `region`, \
+             `scheme`, `server_name`, `time` and `share`",
+        )
+    } else {
+        None
+    }
+}
+
+/// Returns why a route never matches if it needs a server name that none of its listeners knows.
+fn server_name_mismatch(route: &Route, listeners: &[&ListenerSettings]) -> Option<&'static str> {
+    let has_server_names = |listener: &&ListenerSettings| match listener.protocol {
+        Protocol::Http(_) => listener.tls.is_some() || (listener.proxy_protocol && !route.then.is_passthrough()),
+        Protocol::Tcp(_) | Protocol::Proxy(_) => !route.when.listeners.is_empty(),
+    };
+    if route.when.server_names.is_empty() || listeners.iter().any(has_server_names) {
+        return None;
+    }
+
+    Some(
+        "it needs a server name, but none of its listeners has TLS; add [listener.tls], or name a tcp listener in \
+         `listener`",
+    )
 }
 
 /// Describes why a route gets no GET and HEAD requests, if its only path is the `health_path` of every listener that
@@ -185,14 +224,19 @@ fn no_requests_reason(route: &Route, listeners: &[ListenerSettings]) -> Option<&
 fn describe_health_path_conflict(route: &Route, listeners: &[ListenerSettings]) -> Option<String> {
     let has_scheme =
         |listener: &&ListenerSettings| route.when.scheme.is_none_or(|scheme| listener.may_have_scheme(scheme));
+
     let mut taken = None;
     for listener in listeners_of_route(route, listeners)?.into_iter().filter(has_scheme) {
         // A route with a path applies only to HTTP requests.
         if let Protocol::Http(http) = &listener.protocol {
-            let health_path = http.health_path.as_deref();
-            taken = Some(health_path.filter(|health_path| is_only_for_health_path(&route.when, health_path))?);
+            let health_path = http.health_path.as_deref()?;
+            if !is_only_for_health_path(&route.when, health_path) {
+                return None;
+            }
+            taken = Some(health_path);
         }
     }
+
     taken.map(|health_path| {
         format!(
             "it gets no GET and HEAD requests: its listeners have health_path = \"{health_path}\", so they respond to \
@@ -204,16 +248,19 @@ fn describe_health_path_conflict(route: &Route, listeners: &[ListenerSettings]) 
 /// Describes a host of a route whose HTTPS connections one of the routes with `passthrough` takes, wherever that
 /// stands.
 fn describe_passed_through_host(route: &Route, passthrough: &[&Route]) -> Option<String> {
-    let when = &route.when;
+    if !route.enabled || route.when.scheme == Some(Scheme::Http) {
+        return None;
+    }
+
     let takes = |other: &Route, host: &HostPattern| {
-        let is_name = |name: &HostPattern| matches_pattern(name.as_str().as_bytes(), host.as_str().as_bytes(), true);
-        other.when.listeners.is_empty() && other.when.not.is_empty() && other.when.server_names.iter().any(is_name)
+        let names_host = other.when.server_names.iter().any(|name| matches_host(name, host));
+        names_host && other.when.listeners.is_empty() && other.when.not.is_empty()
     };
-    let mut hosts = when
-        .hosts
-        .iter()
-        .filter(|_| route.enabled && when.scheme != Some(Scheme::Http));
-    let (host, other) = hosts.find_map(|host| Some((host, passthrough.iter().find(|other| takes(other, host))?)))?;
+    let (host, other) = route.when.hosts.iter().find_map(|host| {
+        let other = passthrough.iter().find(|other| takes(other, host))?;
+        Some((host, other))
+    })?;
+
     Some(format!(
         "it gets no HTTPS requests for {host}, because route \"{}\" passes them through; add not = {{ server_name = \
          \"{host}\" }} there, or scheme = \"http\" here",
@@ -233,6 +280,7 @@ fn describe_missing_wildcard(route: &Route, all: &HashSet<&str>) -> Option<Strin
         path.strip_suffix('/')
             .is_some_and(|path| !path.is_empty() && is_plain(path) && !is_meant(path))
     };
+
     let path = route.when.all_paths().into_iter().find(is_incomplete)?;
     Some(format!(
         "path \"{path}\" does not match the paths below it; write \"{path}*\""

@@ -49,8 +49,10 @@ section! {
         upstream: ConnectionPoolSettings = table(ConnectionPoolSettings::read),
         /// Peers that share the catalog and the health of nodes. Without this section, the peer runs alone and opens no
         /// port for other peers.
-        cluster: Option<ClusterSettings> =
-            table(|s| Some(read_cluster(s, peer.as_ref().filter(|_| parts.has_cluster).map(|peer| &peer.id)))),
+        cluster: Option<ClusterSettings> = table(|s| {
+            let id = if parts.has_cluster { peer.as_ref().map(|peer| &peer.id) } else { None };
+            Some(read_cluster(s, id))
+        }),
         /// A floating address: one of the peers that have it in their settings holds it, and another one takes it when
         /// that peer fails. See docs/manual/floating-address.md.
         address: Vec<FloatingAddress> = list(FloatingAddress::read).at_most(FLOATING_ADDRESSES_MAX),
@@ -117,15 +119,15 @@ impl FileSections {
             history,
             ..
         } = self;
+
         let mut seen = BTreeSet::new();
-        for source in self
-            .discover
-            .iter()
-            .map(|of| of.source(&peer.id))
-            .filter(|of| !seen.insert(of.clone()))
-        {
-            reader.error("discover", format!("two sections read {source}"), "join them into one");
+        for section in &self.discover {
+            let source = section.source(&peer.id);
+            if !seen.insert(source.clone()) {
+                reader.error("discover", format!("two sections read {source}"), "join them into one");
+            }
         }
+
         if peer.data_dir.as_os_str().is_empty() && !self.driver.is_empty() {
             reader.error(
                 "driver",
@@ -133,6 +135,7 @@ impl FileSections {
                 "call `data_dir` of the builder, or remove the driver",
             );
         }
+
         let proxy = ProxySettings {
             workers: peer.workers,
             listeners: traffic.listeners,
@@ -166,6 +169,7 @@ impl FileSections {
             providers: self.providers,
             cluster,
         };
+
         Some(Settings { peer, api, log })
     }
 }

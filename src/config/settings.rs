@@ -22,30 +22,33 @@ impl Settings {
     pub fn certificates(&self) -> Vec<CertificateUse> {
         let Self { peer, api, log: _ } = self;
         let mut found = Vec::new();
+
         for listener in &peer.proxy.listeners {
-            found.extend(
-                listener
-                    .tls
-                    .iter()
-                    .flat_map(|tls| tls.server.uses(&format!("listener {}", listener.name))),
-            );
+            if let Some(tls) = &listener.tls {
+                found.extend(tls.server.uses(&format!("listener {}", listener.name)));
+            }
         }
-        found.extend(api.tls().into_iter().flat_map(|tls| tls.server.uses("API")));
-        let of_cluster = peer
-            .cluster
-            .as_ref()
-            .map(|cluster| cluster.trust.validity())
-            .unwrap_or_default();
-        let of_cluster = ["cluster CA", "cluster certificate"]
-            .map(str::to_owned)
-            .into_iter()
-            .zip(of_cluster);
-        let of_profiles = peer
-            .tls
-            .iter()
-            .map(|profile| (format!("TLS profile {}", profile.name), profile.validity()));
-        let others = of_cluster.chain(of_profiles);
-        found.extend(others.filter_map(|(purpose, period)| Some(CertificateUse::without_names(purpose, period?))));
+        if let Some(tls) = api.tls() {
+            found.extend(tls.server.uses("API"));
+        }
+
+        if let Some(cluster) = &peer.cluster {
+            let [authority, certificate] = cluster.trust.validity();
+            if let Some(period) = authority {
+                found.push(CertificateUse::without_names("cluster CA", period));
+            }
+            if let Some(period) = certificate {
+                found.push(CertificateUse::without_names("cluster certificate", period));
+            }
+        }
+
+        for profile in &peer.tls {
+            if let Some(period) = profile.validity() {
+                let purpose = format!("TLS profile {}", profile.name);
+                found.push(CertificateUse::without_names(purpose, period));
+            }
+        }
+
         found
     }
 }

@@ -12,81 +12,106 @@ struct ListenerPool {
     is_tcp: bool,
 }
 
+impl ListenerPool {
+    fn from_table(listener: &DocumentTable) -> Self {
+        Self {
+            name: listener.text("name").unwrap_or_default().to_owned(),
+            pool: listener.text("pool").unwrap_or_default().to_owned(),
+            is_tcp: matches!(listener.text("protocol"), Some("tcp" | "proxy")),
+        }
+    }
+}
+
 /// Replaces all short forms in a document.
 pub(super) fn expand(root: &mut DocumentTable) {
-    root.tables_mut("pool").into_iter().for_each(expand_nodes);
-    let to_listener = |table: &mut DocumentTable| {
-        let [name, pool, protocol] = ["name", "pool", "protocol"].map(|key| table.text(key).unwrap_or_default());
-        ListenerPool {
-            name: name.to_owned(),
-            pool: pool.to_owned(),
-            is_tcp: matches!(protocol, "tcp" | "proxy"),
-        }
-    };
+    for pool in root.tables_mut("pool") {
+        expand_nodes(pool);
+    }
+
     let listeners: Vec<_> = root
         .tables_mut("listener")
         .into_iter()
         .take(LISTENERS_MAX)
-        .map(to_listener)
+        .map(|listener| ListenerPool::from_table(listener))
         .collect();
     for route in root.tables_mut("route") {
-        add_pool_of_listeners(route, &listeners);
+        if let Some(pool) = implied_pool(route, &listeners)
+            && let Some(then) = route.tables_mut("then").pop()
+        {
+            then.set("pool", pool);
+        }
     }
 }
 
 /// Replaces `nodes = ["10.0.1.10:8000"]` by elements of `node`, before those that the pool has. With regions, the form
 /// is `nodes = { eu = ["10.0.1.10:8000"] }`, and the ids have the region too.
 fn expand_nodes(pool: &mut DocumentTable) {
-    // With tables in it, it stays as an unknown key, whose hint shows both forms.
-    let is_short = |(key, value): &(String, DocumentValue)| {
-        let has_lists = |regions: &DocumentTable| {
-            regions
-                .0
-                .iter()
-                .all(|(_, of)| matches!(of.content, ValueContent::List(_)))
-        };
-        let has_no_tables = || value.elements().iter().all(|element| element.as_table().is_none());
-        key == "nodes" && value.as_table().map_or_else(has_no_tables, has_lists)
-    };
-    let Some(at) = pool.0.iter().position(is_short) else {
+    let Some(position) = pool
+        .0
+        .iter()
+        .position(|(key, value)| key == "nodes" && has_only_addresses(value))
+    else {
         return;
     };
-    let (_, addresses) = pool.0.remove(at);
-    let name = pool
+    let (_, addresses) = pool.0.remove(position);
+    let pool_name = pool
         .text("name")
         .filter(|name| name.parse::<PoolName>().is_ok())
         .unwrap_or("pool");
-    let to_node = |region: Option<&str>, address: &DocumentValue| {
-        let prefix = region.map_or_else(|| name.to_owned(), |region| format!("{name}-{region}"));
-        let id = node_id(
-            &prefix,
-            address.content.as_text().unwrap_or(&address.content.to_string()),
-        );
-        let keys = [
-            ("id", ValueContent::Text(id).at(&address.origin)),
-            ("address", address.clone()),
-        ];
-        let region = region.map(|region| ("region", ValueContent::from(region).at(&address.origin)));
-        ValueContent::Table(keys.into_iter().chain(region).collect()).at(&address.origin)
-    };
-    let nodes: Vec<DocumentValue> = match addresses.as_table() {
-        Some(regions) => regions
-            .0
-            .iter()
-            .flat_map(|(region, list)| list.elements().iter().map(|of| to_node(Some(region), of)))
-            .collect(),
-        None => addresses
-            .elements()
-            .iter()
-            .map(|address| to_node(None, address))
-            .collect(),
-    };
+
+    let mut nodes = Vec::new();
+    if let Some(regions) = addresses.as_table() {
+        for (region, list) in &regions.0 {
+            for address in list.elements() {
+                nodes.push(node_table(pool_name, Some(region.as_str()), address));
+            }
+        }
+    } else {
+        for address in addresses.elements() {
+            nodes.push(node_table(pool_name, None, address));
+        }
+    }
+
     match pool.get_mut("node").map(|value| &mut value.content) {
-        Some(ValueContent::List(long)) => drop(long.splice(0..0, nodes)),
+        Some(ValueContent::List(written)) => {
+            written.splice(0..0, nodes);
+        }
         // The reader reports its wrong form.
         Some(_) => {}
         None => pool.set("node", ValueContent::List(nodes).at(&addresses.origin)),
     }
+}
+
+/// Returns true if the value of `nodes` is a short form. With tables in it, it stays as an unknown key, whose hint
+/// shows both forms.
+fn has_only_addresses(nodes: &DocumentValue) -> bool {
+    match nodes.as_table() {
+        Some(regions) => regions
+            .0
+            .iter()
+            .all(|(_, addresses)| matches!(addresses.content, ValueContent::List(_))),
+        None => nodes.elements().iter().all(|element| element.as_table().is_none()),
+    }
+}
+
+/// Returns the `[[pool.node]]` for an address.
+fn node_table(pool: &str, region: Option<&str>, address: &DocumentValue) -> DocumentValue {
+    let prefix = match region {
+        Some(region) => format!("{pool}-{region}"),
+        None => pool.to_owned(),
+    };
+    let id = match address.content.as_text() {
+        Some(text) => node_id(&prefix, text),
+        None => node_id(&prefix, &address.content.to_string()),
+    };
+
+    let mut node = DocumentTable::default();
+    node.set("id", ValueContent::Text(id).at(&address.origin));
+    node.set("address", address.clone());
+    if let Some(region) = region {
+        node.set("region", ValueContent::from(region).at(&address.origin));
+    }
+    ValueContent::Table(node).at(&address.origin)
 }
 
 /// Returns the id of a node that has only an address: `web-10.0.1.10-8000`. It must never change, because histories,
@@ -105,12 +130,14 @@ fn node_id(pool: &str, address: &str) -> String {
 pub(super) fn generated_name(text: &str, source: &str, is_ambiguous: bool) -> String {
     /// Number of hexadecimal digits that tell names apart which are otherwise equal.
     const HASH_DIGITS: usize = 8;
+
     let mut name = text
         .to_ascii_lowercase()
         .replace(|c: char| !c.is_ascii_alphanumeric() && !"._".contains(c), "-");
     if name.len() <= ID_BYTES_MAX && !is_ambiguous {
         return name;
     }
+
     name.truncate(ID_BYTES_MAX - 1 - HASH_DIGITS);
     format!(
         "{name}-{:0HASH_DIGITS$x}",
@@ -118,28 +145,28 @@ pub(super) fn generated_name(text: &str, source: &str, is_ambiguous: bool) -> St
     )
 }
 
-/// Adds `pool` to a route that has only `then.region`, if all of its listeners have the same pool.
-fn add_pool_of_listeners(route: &mut DocumentTable, listeners: &[ListenerPool]) -> Option<()> {
+/// Returns the `pool` for a route that has only `then.region`, if all of its listeners have the same pool.
+fn implied_pool(route: &DocumentTable, listeners: &[ListenerPool]) -> Option<DocumentValue> {
     let then = route.get("then")?.as_table()?;
-    let region = then
-        .get("region")
-        .filter(|_| FinalAction::KEYS.iter().all(|key| then.get(key).is_none()))?;
-    let find = |name: &DocumentValue| {
-        listeners
-            .iter()
-            .find(|of| Some(of.name.as_str()) == name.content.as_text())
+    let region = then.get("region")?;
+    if FinalAction::KEYS.iter().any(|key| then.get(key).is_some()) {
+        return None;
+    }
+
+    let find_listener = |name: &DocumentValue| {
+        let name = name.content.as_text()?;
+        listeners.iter().find(|listener| listener.name == name)
     };
     let meant: Vec<&ListenerPool> = match route.get("when").and_then(|when| when.as_table()?.get("listener")) {
-        Some(names) => names.elements().iter().map(find).collect::<Option<_>>()?,
+        Some(names) => names.elements().iter().map(find_listener).collect::<Option<_>>()?,
         None => listeners.iter().filter(|listener| !listener.is_tcp).collect(),
     };
-    let pool: PoolName = meant
-        .first()
-        .filter(|first| meant.iter().all(|of| of.pool == first.pool))?
-        .pool
-        .parse()
-        .ok()?;
-    let value = ValueContent::from(pool.as_str()).at(&region.origin);
-    route.tables_mut("then").pop()?.set("pool", value);
-    Some(())
+
+    let first = meant.first()?;
+    if meant.iter().any(|listener| listener.pool != first.pool) {
+        return None;
+    }
+
+    let pool: PoolName = first.pool.parse().ok()?;
+    Some(ValueContent::from(pool.as_str()).at(&region.origin))
 }

@@ -211,7 +211,7 @@ fn is_writable(folder: &Path) -> bool {
 /// Derives a peer id from a host name: the part before the first dot, in lower case, with `-` for other characters.
 fn peer_id_from_host_name(host_name: &str) -> PeerId {
     let label = host_name.trim().split('.').next().unwrap_or_default();
-    let made: String = label
+    let id: String = label
         .chars()
         .map(|c| c.to_ascii_lowercase())
         .map(|c| {
@@ -223,8 +223,9 @@ fn peer_id_from_host_name(host_name: &str) -> PeerId {
         })
         .take(evenkeel_core::model::bounds::ID_BYTES_MAX)
         .collect();
-    let made = made.trim_matches(['-', '_']);
-    made.parse().or_else(|_| "peer".parse()).expect("`peer` is a legal id")
+
+    let id = id.trim_matches(['-', '_']);
+    id.parse().or_else(|_| "peer".parse()).expect("`peer` is a legal id")
 }
 
 /// Standard location of the data folders of services that are installed from packages.
@@ -248,13 +249,15 @@ impl StateFolder {
         // systemd separates several folders with colons. The first one belongs to the service.
         let own = environment
             .get("STATE_DIRECTORY")
-            .and_then(|folders| folders.split(':').find(|of| !of.is_empty()));
+            .and_then(|folders| folders.split(':').find(|folder| !folder.is_empty()));
         if let Some(own) = own {
             return Self::Own(PathBuf::from(own));
         }
+
         if is_writable(Path::new(OF_MACHINE)) {
             return Self::Shared(PathBuf::from(OF_MACHINE));
         }
+
         // Relative paths must be ignored (XDG Base Directory Specification).
         let absolute = |name: &str| {
             environment
@@ -262,8 +265,11 @@ impl StateFolder {
                 .map(PathBuf::from)
                 .filter(|path| path.is_absolute())
         };
-        let of_user = absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")));
-        of_user.map_or(Self::Beside, |of_user| Self::Shared(of_user.join("evenkeel")))
+        let state_home = absolute("XDG_STATE_HOME").or_else(|| Some(absolute("HOME")?.join(".local/state")));
+        match state_home {
+            Some(folder) => Self::Shared(folder.join("evenkeel")),
+            None => Self::Beside,
+        }
     }
 
     /// Returns the data folder of the peer with this id.

@@ -44,6 +44,7 @@ pub(super) fn read_profile(s: &mut SectionReader<'_>) -> Option<TlsProfile> {
         key_file,
         server_name,
     } = ProfileKeys::read(s)?;
+
     if key_file.is_some() && certificate_file.is_none() {
         s.error(
             "key_file",
@@ -51,22 +52,24 @@ pub(super) fn read_profile(s: &mut SectionReader<'_>) -> Option<TlsProfile> {
             "add certificate_file, or remove key_file",
         );
     }
+
     // A file that cannot be read is reported, so the profile is not used.
     let authorities = ca_file.and_then(|file| read_authorities(s, &file));
-    let found =
-        certificate_file.and_then(|file| read_certificates(s, &file, key_file.as_deref(), Certificate::from_pem));
-    let found = found.unwrap_or_default();
-    if found.len() > 1 {
+    let certificates = certificate_file
+        .and_then(|file| read_certificates(s, &file, key_file.as_deref(), Certificate::from_pem))
+        .unwrap_or_default();
+    if certificates.len() > 1 {
         let message = format!(
             "it contains {} certificates; only the first one is sent to nodes",
-            found.len()
+            certificates.len()
         );
         s.warn("certificate_file", message);
     }
+
     Some(TlsProfile {
         name,
         authorities,
-        certificate: found.into_iter().next(),
+        certificate: certificates.into_iter().next(),
         server_name,
     })
 }

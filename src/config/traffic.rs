@@ -62,6 +62,7 @@ impl TrafficSections {
         with_source: &[&PoolName],
     ) -> Option<Self> {
         let mut traffic = Self::read(s, parts)?;
+
         let folders: Arc<[StaticFolder]> = traffic.files.as_slice().into();
         for listener in &mut traffic.listeners {
             if let Protocol::Http(http) = &mut listener.protocol {
@@ -71,16 +72,19 @@ impl TrafficSections {
         if let Some(dns) = &mut traffic.dns {
             super::dns::complete(s.reader, dns, &traffic.listeners);
         }
+
         let has_other_job = parts.has_cluster || parts.has_dns || parts.has_catalog;
         if traffic.listeners.is_empty() && traffic.catalog.pools.is_empty() && !has_other_job {
             s.error("", "the settings have neither a listener nor a pool", MINIMAL_FILE);
         }
+
         addresses::report_conflicts(s.reader, &traffic, api);
         traffic.report_roles_without_check(s.reader);
         warn_of_shared_values(s.reader, &traffic.catalog);
         warn_of_missing_nodes(s.reader, &traffic.catalog, with_source, |table, pool| {
             traffic.routes_cover_pool(table, pool)
         });
+
         Some(traffic)
     }
 
@@ -91,13 +95,15 @@ impl TrafficSections {
     /// Reports listeners with a PostgreSQL role whose pool has no check that can tell a primary from a replica.
     fn report_roles_without_check(&self, reader: &mut DocumentReader) {
         for listener in self.listeners.iter().filter(|listener| listener.role().is_some()) {
-            let Some(pool) = self
-                .pool(&listener.pool)
-                .filter(|pool| pool.checks.postgres().is_none())
-            else {
+            let Some(pool) = self.pool(&listener.pool) else {
                 continue;
             };
-            let (name, kind) = (&pool.name, pool.checks.first().kind.name());
+            if pool.checks.postgres().is_some() {
+                continue;
+            }
+
+            let name = &pool.name;
+            let kind = pool.checks.first().kind.name();
             reader.error(
                 &format!("listener \"{}\" role", listener.name),
                 format!("the check of pool \"{name}\" has type \"{kind}\", which cannot tell a primary from a replica"),

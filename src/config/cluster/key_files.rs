@@ -71,13 +71,15 @@ impl KeyFiles {
                 )
             }
             (None, [Some(authority), Some(certificate), Some(key_file)]) => {
-                let [authorities, certificate, key] =
-                    [authority, certificate, key_file].map(|file| file.read_secret(s));
+                // All files are read first, so that the errors of each are reported.
+                let authorities = authority.read_secret(s);
+                let certificate = certificate.read_secret(s);
+                let key = key_file.read_secret(s);
                 key_file.warn_if_world_readable(s);
-                let (authorities, certificate) = (authorities?.to_vec(), certificate?.to_vec());
+
                 Some(TrustSource::Authority(AuthorityFiles {
-                    authorities,
-                    certificate,
+                    authorities: authorities?.to_vec(),
+                    certificate: certificate?.to_vec(),
                     key: key?,
                 }))
             }
@@ -98,21 +100,24 @@ impl KeyFiles {
         cluster: &ClusterName,
         id: &PeerId,
     ) -> Option<()> {
-        let Err(error) = trust.check(cluster, id) else {
-            for (file, validity) in self
-                .of_authority()
-                .into_iter()
-                .filter_map(|(_, file)| file)
-                .zip(trust.validity())
-            {
-                warn_of_expiry(s, file, validity);
-            }
-            return Some(());
-        };
+        if let Err(error) = trust.check(cluster, id) {
+            self.report_trust_error(s, &error);
+            return None;
+        }
+
+        let files = self.of_authority().into_iter().filter_map(|(_, file)| file);
+        for (file, validity) in files.zip(trust.validity()) {
+            warn_of_expiry(s, file, validity);
+        }
+        Some(())
+    }
+
+    /// Reports an error at the key that has caused it.
+    fn report_trust_error(&self, s: &mut SectionReader<'_>, error: &TrustError) {
         let key = match error {
             TrustError::Id(_) => {
                 s.reader.error("peer.id", error.to_string(), "choose another id");
-                return None;
+                return;
             }
             TrustError::Cluster(_) => "name",
             TrustError::Pem {
@@ -126,15 +131,16 @@ impl KeyFiles {
             | TrustError::Setup(_) => "certificate_key_file",
             TrustError::Pem { .. } | TrustError::NameMissing { .. } => "certificate_file",
         };
+
         s.report(s.fault(key, error.to_string()));
-        None
     }
 
     /// Reads the keys that sign session cookies, if there is a separate file for them.
     pub(super) fn read_cookie_keys(&self, s: &mut SectionReader<'_>) -> Option<Option<KeyRing>> {
-        self.cookie_key_file
-            .as_ref()
-            .map_or(Some(None), |path| read_key_ring(s, "cookie_key_file", path).map(Some))
+        match &self.cookie_key_file {
+            Some(path) => read_key_ring(s, "cookie_key_file", path).map(Some),
+            None => Some(None),
+        }
     }
 }
 
@@ -142,19 +148,20 @@ fn read_key_ring(s: &mut SectionReader<'_>, key: &'static str, path: &Path) -> O
     let missing_hint = "check the path, or create the file with `evenkeel keygen FILE` and copy it to every peer";
     let file = NamedFile::new(key, path).with_missing_hint(missing_hint);
     let bytes = file.read_secret(s)?;
-    match std::str::from_utf8(&bytes).map(KeyRing::parse) {
-        Ok(Ok(ring)) => {
+    let Ok(text) = std::str::from_utf8(&bytes) else {
+        return file.reject(s, ValueError::new("it is not a text file in UTF-8").with_hint(COPY));
+    };
+
+    match KeyRing::parse(text) {
+        Ok(ring) => {
             file.warn_if_world_readable(s);
             Some(ring)
         }
-        // The other errors say what to do.
-        Ok(Err(error)) => file.reject(
-            s,
-            ValueError {
-                why: error.to_string(),
-                hint: (error == KeyFileError::Empty).then(|| COPY.into()),
-            },
-        ),
-        Err(_) => file.reject(s, ValueError::new("it is not a text file in UTF-8").with_hint(COPY)),
+        Err(error) => {
+            let why = error.to_string();
+            // The other errors say what to do.
+            let hint = (error == KeyFileError::Empty).then(|| COPY.into());
+            file.reject(s, ValueError { why, hint })
+        }
     }
 }

@@ -87,88 +87,115 @@ section! {
 /// id, the peer is in no cluster, and only the keys are checked.
 pub(super) fn read_cluster(s: &mut SectionReader<'_>, id: Option<&PeerId>) -> Option<ClusterSettings> {
     let keys = ClusterKeys::read(s)?;
-    let ClusterKeys {
-        name,
-        listen,
-        advertise,
-        traffic_port,
-        seeds,
-        preset,
-        election_timeout,
-        files,
-        ..
-    } = keys;
     let id = id?;
-    let Some(listen) = listen else {
-        let hint = format!("write listen = \"10.0.0.1:{PORT}\" in section [cluster], with the address of this machine");
-        return s.reject("listen", "it is missing", &hint);
-    };
-    if traffic_port == Some(listen.port()) {
-        return s.reject(
-            "traffic_port",
-            "it is the port of `listen`",
-            "write another port, or remove the key",
-        );
-    }
-    let advertise = advertise.map(|(ip, port)| SocketAddr::new(ip, port.unwrap_or(listen.port())));
-    if let Some(address) = advertise.filter(|address| address.port() == 0) {
+
+    let listen = check_listen(s, &keys)?;
+    let advertise = keys
+        .advertise
+        .map(|(ip, port)| SocketAddr::new(ip, port.unwrap_or(listen.port())));
+    if let Some(address) = advertise
+        && address.port() == 0
+    {
         let hint = format!("write \"{}\"", SocketAddr::new(address.ip(), PORT));
         return s.reject("advertise", "it needs a port, because `listen` has none", &hint);
     }
-    if let Some(warning) = keys.electors.as_ref().and_then(Electors::warning) {
-        s.warn("electors", warning.to_string());
-    }
-    let founders = match (keys.electors, keys.expect) {
-        (None, None) if keys.existing => Founders::Nobody,
-        _ if keys.existing => {
-            return s.reject(
-                "existing",
-                "`electors` and `expect` are for a new cluster",
-                "remove them, or this key",
-            );
-        }
-        (None, None) => Founders::Seeds,
-        (None, Some(expect)) => Founders::Expect(expect),
-        (Some(electors), None) => Founders::Named(electors),
-        (Some(_), Some(_)) => {
-            return s.reject("expect", "expect and electors cannot be combined", "remove one of them");
-        }
-    };
-    let is_beyond = |address: Option<SocketAddr>| address.is_some_and(|of| !of.ip().to_canonical().is_loopback());
-    let beyond = [("listen", Some(listen)), ("advertise", advertise)]
-        .into_iter()
-        .find(|(_, of)| is_beyond(*of));
-    let trust = files.read_trust(s, &name, beyond.map(|(key, _)| key))?;
-    files.check_trust(s, &trust, &name, id)?;
-    let cookie_keys = files.read_cookie_keys(s)?;
-    let own_address = |family| sys::outgoing_address(family).or_else(|| address_towards_seeds(family, &seeds));
+
+    let founders = choose_founders(s, keys.electors, keys.expect, keys.existing)?;
+
+    let trust = keys
+        .files
+        .read_trust(s, &keys.name, key_beyond_loopback(listen, advertise))?;
+    keys.files.check_trust(s, &trust, &keys.name, id)?;
+    let cookie_keys = keys.files.read_cookie_keys(s)?;
+
     let advertise = advertise
         .and_then(AdvertisedAddress::new)
-        .or_else(|| default_advertise(listen, own_address));
+        .or_else(|| detect_advertise(s, listen, &keys.seeds));
+
+    Some(ClusterSettings {
+        name: keys.name,
+        listen,
+        advertise,
+        traffic_port: keys.traffic_port,
+        seeds: keys.seeds,
+        preset: keys.preset,
+        election_timeout: keys.election_timeout,
+        trust,
+        cookie_keys,
+        protocols: Protocols::OWN,
+        founders,
+    })
+}
+
+/// Returns the address in `listen`. Reports it if it is missing, or if `traffic_port` has the same port.
+fn check_listen(s: &mut SectionReader<'_>, keys: &ClusterKeys) -> Option<SocketAddr> {
+    let Some(listen) = keys.listen else {
+        let hint = format!("write listen = \"10.0.0.1:{PORT}\" in section [cluster], with the address of this machine");
+        return s.reject("listen", "it is missing", &hint);
+    };
+    if keys.traffic_port == Some(listen.port()) {
+        let hint = "write another port, or remove the key";
+        return s.reject("traffic_port", "it is the port of `listen`", hint);
+    }
+
+    Some(listen)
+}
+
+/// Returns who creates the cluster. At most one of the three keys may be set.
+fn choose_founders(
+    s: &mut SectionReader<'_>,
+    electors: Option<Electors>,
+    expect: Option<NonZeroU8>,
+    existing: bool,
+) -> Option<Founders> {
+    if let Some(warning) = electors.as_ref().and_then(Electors::warning) {
+        s.warn("electors", warning.to_string());
+    }
+
+    if existing && (electors.is_some() || expect.is_some()) {
+        let hint = "remove them, or this key";
+        return s.reject("existing", "`electors` and `expect` are for a new cluster", hint);
+    }
+
+    match (electors, expect) {
+        (None, None) if existing => Some(Founders::Nobody),
+        (None, None) => Some(Founders::Seeds),
+        (None, Some(expect)) => Some(Founders::Expect(expect)),
+        (Some(electors), None) => Some(Founders::Named(electors)),
+        (Some(_), Some(_)) => s.reject("expect", "expect and electors cannot be combined", "remove one of them"),
+    }
+}
+
+/// Returns the first key with an address that other machines can reach.
+fn key_beyond_loopback(listen: SocketAddr, advertise: Option<SocketAddr>) -> Option<&'static str> {
+    let is_beyond_loopback = |address: SocketAddr| !address.ip().to_canonical().is_loopback();
+
+    if is_beyond_loopback(listen) {
+        Some("listen")
+    } else if advertise.is_some_and(is_beyond_loopback) {
+        Some("advertise")
+    } else {
+        None
+    }
+}
+
+/// Returns the default of `advertise` on this machine. Warns if its network routes show no address.
+fn detect_advertise(s: &mut SectionReader<'_>, listen: SocketAddr, seeds: &[Seed]) -> Option<AdvertisedAddress> {
+    let own_address = |family| sys::outgoing_address(family).or_else(|| address_towards_seeds(family, seeds));
+    let advertise = default_advertise(listen, own_address);
+
     if advertise.is_none() && listen.ip().is_unspecified() && listen.port() != 0 {
         // The network may come up later: until then the peer does not start, and its service manager starts it
         // again.
         let message = format!(
             "other peers cannot connect to {listen}, and this machine has no network route yet that shows its own \
-                 address; write advertise = \"10.0.0.1:{}\", with the address of this machine",
+             address; write advertise = \"10.0.0.1:{}\", with the address of this machine",
             listen.port()
         );
         s.warn("advertise", message);
     }
-    let protocols = Protocols::OWN;
-    Some(ClusterSettings {
-        name,
-        listen,
-        advertise,
-        traffic_port,
-        seeds,
-        preset,
-        election_timeout,
-        trust,
-        cookie_keys,
-        protocols,
-        founders,
-    })
+
+    advertise
 }
 
 /// Default port for connections between peers.
@@ -178,11 +205,14 @@ pub(crate) const PORT: u16 = 7_940;
 const ADVERTISED: Text<(IpAddr, Option<u16>)> = Text::new(
     "an IP address to which other peers can connect, \"10.0.0.1:7940\"; without a port, it has that of `listen`",
     |text| {
-        let address = text
-            .parse()
-            .map(|address: SocketAddr| (address.ip(), Some(address.port())));
-        let address = address.or_else(|_| text.parse().map(|ip| (ip, None)));
-        let (ip, port) = address.map_err(|_| ValueError::new("it is not an IP address"))?;
+        let (ip, port) = if let Ok(address) = text.parse::<SocketAddr>() {
+            (address.ip(), Some(address.port()))
+        } else if let Ok(ip) = text.parse::<IpAddr>() {
+            (ip, None)
+        } else {
+            return Err(ValueError::new("it is not an IP address"));
+        };
+
         match AdvertisedAddress::new(SocketAddr::new(ip, port.unwrap_or(PORT))) {
             Some(_) => Ok((ip, port)),
             None => Err(ValueError::new(
@@ -209,17 +239,22 @@ fn parse_seed(text: &str) -> Result<Seed, ValueError> {
             None => Err(ValueError::new(format!("peers cannot connect to {address}"))),
         };
     }
+
     let hint = format!("write host:port, such as \"10.0.0.1:{PORT}\" or \"[2001:db8::1]:{PORT}\"");
-    let is_label = |label: &str| {
-        !label.is_empty() && label.len() <= 63 && label.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))
-    };
-    let is_name = |name: &str| name.len() <= 253 && name.split('.').all(is_label);
     let why = match text.rsplit_once(':').map(|(name, port)| (name, port.parse::<u16>())) {
-        Some((name, _)) if !is_name(name.strip_suffix('.').unwrap_or(name)) => "is neither an address nor a host name",
+        Some((name, _)) if !is_host_name(name) => "is neither an address nor a host name",
         Some((name, Ok(port @ 1..))) => return Ok(Seed::Name(name.to_owned(), port)),
         _ => "has no port from 1 to 65535",
     };
     Err(ValueError::new(format!("\"{}\" {why}", shorten(text))).with_hint(hint))
+}
+
+fn is_host_name(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    let is_label = |label: &str| !label.is_empty() && label.len() <= 63 && label.bytes().all(is_allowed);
+
+    let name = text.strip_suffix('.').unwrap_or(text);
+    name.len() <= 253 && name.split('.').all(is_label)
 }
 
 /// Returns the source address of this family for the first seed to which this machine has a route.
@@ -242,6 +277,7 @@ fn default_advertise(
     if listen.port() == 0 {
         return None;
     }
+
     let address = if listen.ip().is_unspecified() {
         // A socket for all IPv6 addresses accepts IPv4, too.
         outgoing_address(listen.ip()).or_else(|| outgoing_address(Ipv4Addr::UNSPECIFIED.into()))?

@@ -82,8 +82,15 @@ fn every_key_is_applied() {
     let (first, second) = (ClusterKey::generate().unwrap(), ClusterKey::generate().unwrap());
     let file = key_file(folder.path(), "cluster.key", &[&first, &second]);
     let text = format!(
-        "[cluster]\nname = \"prod\"\nlisten = \"0.0.0.0:7940\"\nadvertise = \"10.0.0.1:7940\"\npreset = \"wan\"\n\
-             seeds = [\"10.0.0.1:7940\", \"[fd00::1]:7940\", \"peers.internal:7941\"]\nkey_file = {file:?}"
+        r#"
+        [cluster]
+        name = "prod"
+        listen = "0.0.0.0:7940"
+        advertise = "10.0.0.1:7940"
+        preset = "wan"
+        seeds = ["10.0.0.1:7940", "[fd00::1]:7940", "peers.internal:7941"]
+        key_file = {file:?}
+        "#
     );
     let cluster = settings(&text, &SettingsSources::default());
     assert_eq!((cluster.name.as_str(), cluster.preset), ("prod", Preset::Wan));
@@ -285,7 +292,15 @@ fn keys_and_names_with_which_the_peer_cannot_start_are_errors() {
         assert_eq!((error.faults.count(), fault.key.as_str()), (1, key), "{error}");
         assert!(fault.wrong.contains(message), "{error}");
     }
-    let text = format!("[cluster]\nlisten = \"127.0.0.1:0\"\nkey_file = {cluster_key:?}\n[peer]\nid = \"waw-2\"");
+    let text = format!(
+        r#"
+        [cluster]
+        listen = "127.0.0.1:0"
+        key_file = {cluster_key:?}
+        [peer]
+        id = "waw-2"
+        "#
+    );
     assert_eq!(settings(&text, &SettingsSources::default()).name.as_str(), "evenkeel");
 }
 
@@ -303,8 +318,15 @@ fn expired_certificates_of_the_cluster_get_warnings() {
     let key = rcgen::KeyPair::generate().unwrap();
     let certificate = write("a.pem", &parameters.self_signed(&key).unwrap().pem());
     let text = format!(
-        "[cluster]\nlisten = \"127.0.0.1:0\"\nauthority_file = {certificate:?}\ncertificate_file = \
-             {certificate:?}\ncertificate_key_file = {:?}\n[peer]\nid = \"waw-2\"",
+        r#"
+        [cluster]
+        listen = "127.0.0.1:0"
+        authority_file = {certificate:?}
+        certificate_file = {certificate:?}
+        certificate_key_file = {:?}
+        [peer]
+        id = "waw-2"
+        "#,
         write("a.key", &key.serialize_pem())
     );
     let loaded = load(&text, &SettingsSources::default()).unwrap_or_else(|error| panic!("{error}"));

@@ -5,7 +5,14 @@ use super::*;
 #[test]
 fn an_api_beyond_loopback_requires_a_user_and_tls() {
     let hash = evenkeel_core::login::PasswordHash::of("x").unwrap();
-    let user = format!("[[api.user]]\nname = \"ada\"\nrole = \"admin\"\npassword_hash = \"{hash}\"\n");
+    let user = format!(
+        r#"
+        [[api.user]]
+        name = "ada"
+        role = "admin"
+        password_hash = "{hash}"
+        "#
+    );
     let errors = |api: &str| faults(of_text(&format!("{GOOD}[api]\n{api}"))).to_string();
     let without_user = errors("listen = \"0.0.0.0:8080\"");
     assert!(

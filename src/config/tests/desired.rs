@@ -75,7 +75,15 @@ then.pool = "web"
 
 #[test]
 fn variables_of_other_systems_are_in_the_document() {
-    let text = format!("{GOOD}[[pool]]\nname = \"b\"\nstrategy = \"random\"\nhealth = {{ type = \"none\" }}\n");
+    let text = format!(
+        r#"
+        {GOOD}
+        [[pool]]
+        name = "b"
+        strategy = "random"
+        health = {{ type = "none" }}
+        "#
+    );
     let environment = [
         ("HEALTH_CHECK_INTERVAL", "30"),
         ("LOAD_BALANCER_STRATEGY", "least_conn"),
@@ -94,8 +102,13 @@ fn variables_of_other_systems_are_in_the_document() {
     assert_eq!(desired(&with_environment(&text, &environment).unwrap()), expected);
 
     let text = format!(
-        "{GOOD}[[pool]]\nname = \"vpn\"\nhealth = {{ fall = 9 }}\nscaling = {{ driver = \"vpn\", connections = {{ up \
-            = 9 }} }}\n"
+        r#"
+        {GOOD}
+        [[pool]]
+        name = "vpn"
+        health = {{ fall = 9 }}
+        scaling = {{ driver = "vpn", connections = {{ up = 9 }} }}
+        "#
     );
     let environment = [
         ("FAILOVER_THRESHOLD", "5"),
@@ -127,7 +140,15 @@ fn variables_of_other_systems_are_in_the_document() {
 
 #[test]
 fn variables_for_checks_do_not_apply_to_pools_without_checks() {
-    let text = format!("{GOOD}[[pool]]\nname = \"b\"\n[[pool.health]]\ntype = \"none\"\n");
+    let text = format!(
+        r#"
+        {GOOD}
+        [[pool]]
+        name = "b"
+        [[pool.health]]
+        type = "none"
+        "#
+    );
     let environment = [("HEALTH_CHECK_INTERVAL", "30"), ("FAILOVER_THRESHOLD", "5")];
     let loaded = with_environment(&text, &environment).unwrap_or_else(|error| panic!("{error}"));
     let catalog = desired(&loaded);

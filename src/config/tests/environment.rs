@@ -200,7 +200,15 @@ fn each_invalid_regional_endpoint_has_its_own_error() {
 
 #[test]
 fn variables_of_other_systems_apply_to_all_pools() {
-    let text = format!("{GOOD}[[pool]]\nname = \"b\"\nstrategy = \"random\"\nhealth = {{ type = \"none\" }}\n");
+    let text = format!(
+        r#"
+        {GOOD}
+        [[pool]]
+        name = "b"
+        strategy = "random"
+        health = {{ type = "none" }}
+        "#
+    );
     for (interval, seconds) in [("30", 30), ("45s", 45), ("2m", 120)] {
         let environment = [("HEALTH_CHECK_INTERVAL", interval), ("LOAD_BALANCER_STRATEGY", "p2c")];
         let loaded = with_environment(&text, &environment).unwrap();
@@ -296,7 +304,16 @@ fn the_two_variables_for_strategies_are_not_confused() {
         loaded.warnings.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
     let endpoints = ("REGIONAL_ENDPOINTS", "us:us.example:80,eu:eu.example:80");
-    let file = format!("{GOOD}region = \"us\"\n[[pool.node]]\nid = \"web-2\"\naddress = \"a:1\"\nregion = \"eu\"\n");
+    let file = format!(
+        r#"
+        {GOOD}
+        region = "us"
+        [[pool.node]]
+        id = "web-2"
+        address = "a:1"
+        region = "eu"
+        "#
+    );
     let file = file.as_str();
     for (text, environment, expected) in [
         (

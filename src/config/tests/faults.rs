@@ -279,7 +279,17 @@ fn errors_about_unreadable_files_name_the_cause() {
 #[cfg(feature = "docker")]
 #[test]
 fn a_docker_driver_requires_an_image_a_port_and_known_placeholders() {
-    let driver = |lines: &str| format!("{GOOD}[[driver]]\nname = \"exits\"\ntype = \"docker\"\n{lines}\n");
+    let driver = |lines: &str| {
+        format!(
+            r#"
+        {GOOD}
+        [[driver]]
+        name = "exits"
+        type = "docker"
+        {lines}
+        "#
+        )
+    };
     assert_eq!(faults(of_text(&driver(""))).count(), 2);
     let required = "image = \"vpn:1\"\nport = 8000\n";
     assert!(of_text(&driver(required)).is_ok());
@@ -351,8 +361,18 @@ fn errors_about_forbidden_files_name_what_is_closed() {
 
 #[test]
 fn a_pool_with_an_undefined_driver_gets_a_warning() {
-    let pool = "[[pool]]\nname = \"vpn\"\nfailover = { driver = \"vnp\" }\nscaling = { driver = \"vpn\" }\n";
-    let driver = "[[driver]]\nname = \"vpn\"\ntype = \"exec\"\ncommand = [\"/bin/true\"]\n";
+    let pool = r#"
+        [[pool]]
+        name = "vpn"
+        failover = { driver = "vnp" }
+        scaling = { driver = "vpn" }
+    "#;
+    let driver = r#"
+        [[driver]]
+        name = "vpn"
+        type = "exec"
+        command = ["/bin/true"]
+    "#;
     let driver_warnings = |text: &str| {
         let loaded = of_text(text).unwrap();
         let messages: Vec<String> = loaded.warnings.iter().map(ToString::to_string).collect();
@@ -370,7 +390,11 @@ fn a_pool_with_an_undefined_driver_gets_a_warning() {
     );
     assert!(warning.contains("no node is moved"), "{warning}");
     assert_eq!(driver_warnings(&format!("{GOOD}{pool}")).len(), 2);
-    let cluster = "[cluster]\nlisten = \"127.0.0.1:0\"\nseeds = [\"127.0.0.1:7940\"]\n";
+    let cluster = r#"
+        [cluster]
+        listen = "127.0.0.1:0"
+        seeds = ["127.0.0.1:7940"]
+    "#;
     assert_eq!(
         driver_warnings(&format!("{GOOD}{pool}{cluster}")),
         [""; 0],

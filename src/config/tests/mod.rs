@@ -342,11 +342,28 @@ fn all_other_shipped_settings_files_are_valid() {
 
 #[test]
 fn each_kind_of_file_may_refer_to_the_other() {
-    let listener = "[[listener]]\nname = \"web\"\nlisten = \"127.0.0.1:8000\"\npool = \"web\"\n";
+    let listener = r#"
+        [[listener]]
+        name = "web"
+        listen = "127.0.0.1:8000"
+        pool = "web"
+    "#;
     let machine = format!("catalog.follow_file = false\n{listener}");
-    let catalog = "[[pool]]\nname = \"web\"\ntls = \"inner\"\nnodes = [\"https://a.example\"]\n";
+    let catalog = r#"
+        [[pool]]
+        name = "web"
+        tls = "inner"
+        nodes = ["https://a.example"]
+    "#;
     let certificate = "[[certificate]]\nnames = [\"shop.example\"]\n";
-    let misspelled = format!("{catalog}[[route]]\nname = \"a\"\nthen.pool = \"wbe\"\n");
+    let misspelled = format!(
+        r#"
+        {catalog}
+        [[route]]
+        name = "a"
+        then.pool = "wbe"
+        "#
+    );
     for (kind, text, is_valid) in [
         (FileKind::Settings, machine.as_str(), true),
         (FileKind::Settings, listener, false),

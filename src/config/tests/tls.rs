@@ -66,10 +66,19 @@ fn certificates_may_be_a_list_or_a_table_and_all_files_are_listed() {
     assert_eq!(single.handshake_timeout.as_secs(), 10);
 
     let text = format!(
-        "[listener.tls]\ndefault = \"blog.test\"\nmin_version = \"1.3\"\nhandshake_timeout = \"3s\"\n\
-         client_certificates = {{ ca_file = {blog:?} }}\n\
-         [[listener.tls.certificates]]\ncertificate_file = {shop:?}\nkey_file = {shop_key:?}\n\
-         [[listener.tls.certificates]]\ncertificate_file = {blog:?}\nkey_file = {blog_key:?}\n"
+        r#"
+        [listener.tls]
+        default = "blog.test"
+        min_version = "1.3"
+        handshake_timeout = "3s"
+        client_certificates = {{ ca_file = {blog:?} }}
+        [[listener.tls.certificates]]
+        certificate_file = {shop:?}
+        key_file = {shop_key:?}
+        [[listener.tls.certificates]]
+        certificate_file = {blog:?}
+        key_file = {blog_key:?}
+        "#
     );
     let all = listener(&text).tls.expect("TLS");
     assert!(all != single && all.handshake_timeout == Duration::from_secs(3));
@@ -324,13 +333,26 @@ fn grpc_behind_a_tcp_listener_with_tls_gets_a_warning() {
     let tls = format!("[listener.tls]\ncertificates = {{ certificate_file = {certificate:?}, key_file = {key:?} }}\n");
     let file = |check: &str, protocol: &str, tls: &str, route: &str| {
         format!(
-            "[[pool]]\nname = \"calls\"\nhealth = {{ type = \"{check}\" }}\n\
-             node = [{{ id = \"calls-1\", address = \"127.0.0.1:50051\" }}]\n\
-             [[listener]]\nname = \"calls\"\nlisten = \"127.0.0.1:8443\"\npool = \"calls\"\n\
-             protocol = \"{protocol}\"\n{tls}{route}"
+            r#"
+            [[pool]]
+            name = "calls"
+            health = {{ type = "{check}" }}
+            node = [{{ id = "calls-1", address = "127.0.0.1:50051" }}]
+            [[listener]]
+            name = "calls"
+            listen = "127.0.0.1:8443"
+            pool = "calls"
+            protocol = "{protocol}"
+            {tls}{route}
+            "#
         )
     };
-    let route = "[[route]]\nname = \"all\"\nwhen = { listener = \"calls\" }\nthen = { pool = \"calls\" }\n";
+    let route = r#"
+        [[route]]
+        name = "all"
+        when = { listener = "calls" }
+        then = { pool = "calls" }
+    "#;
     for (text, expected) in [
         (
             file("grpc", "tcp", &tls, ""),

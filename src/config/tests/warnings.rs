@@ -245,7 +245,13 @@ fn a_route_for_tcp_listeners_that_names_none_gets_a_warning() {
 #[test]
 fn a_cluster_with_limits_of_each_peer_gets_one_suggestion() {
     let route = |name: &str, count: &str| {
-        format!("[[route]]\nname = \"{name}\"\nthen = {{ rate_limit = {{ rate = \"1/s\"{count} }} }}\n")
+        format!(
+            r#"
+            [[route]]
+            name = "{name}"
+            then = {{ rate_limit = {{ rate = "1/s"{count} }} }}
+            "#
+        )
     };
     let folder = tempfile::tempdir().unwrap();
     let key = folder.path().join("cluster.key");
@@ -271,8 +277,16 @@ fn a_cluster_with_limits_of_each_peer_gets_one_suggestion() {
 
 #[test]
 fn a_host_that_is_passed_through_gets_a_warning() {
-    let routes = "[[route]]\nname = \"block\"\nwhen.host = \"a.example.com\"\nthen.refuse = 403\n[[route]]\nname = \
-        \"mail\"\nwhen.server_name = \"*.example.com\"\nthen = { pool = \"web\", passthrough = true }\n";
+    let routes = r#"
+        [[route]]
+        name = "block"
+        when.host = "a.example.com"
+        then.refuse = 403
+        [[route]]
+        name = "mail"
+        when.server_name = "*.example.com"
+        then = { pool = "web", passthrough = true }
+    "#;
     let messages = warnings(&format!("{GOOD}{routes}"));
     let expected = "route \"block\": it gets no HTTPS requests for a.example.com, because route \"mail\" passes";
     assert!(messages[0].contains(expected), "{messages:?}");
@@ -280,8 +294,16 @@ fn a_host_that_is_passed_through_gets_a_warning() {
 
 #[test]
 fn a_route_with_an_invalid_condition_hides_no_other_route() {
-    let routes = "[[route]]\nname = \"a\"\nwhen = { path = \"a\" }\nthen = { refuse = 403 }\n\
-                  [[route]]\nname = \"b\"\nwhen = { path = \"/b\" }\nthen = { refuse = 403 }\n";
+    let routes = r#"
+        [[route]]
+        name = "a"
+        when = { path = "a" }
+        then = { refuse = 403 }
+        [[route]]
+        name = "b"
+        when = { path = "/b" }
+        then = { refuse = 403 }
+    "#;
     let error = of_text(&format!("{GOOD}{routes}")).unwrap_err();
     assert_eq!((error.faults.count(), error.warnings), (1, vec![]));
 }
@@ -419,13 +441,27 @@ fn a_node_in_a_misspelled_region_gets_a_warning() {
 fn a_strict_region_needs_a_check_that_compares_node_ids() {
     let file = |driver: &str, pool: &str, address: &str, strict: bool| {
         format!(
-            "{}[[driver]]\nname = \"exits\"\n{driver}\n[[pool]]\nname = \"exits\"\n{pool}\n\
-             node = [{{ id = \"fr\", address = \"{address}\", region = \"fr\" }}, \
-             {{ id = \"de\", address = \"{address}1\", region = \"de\" }}]\n\
-             [[route]]\nname = \"fr\"\nwhen.path = \"/fr/*\"\n\
-             then = {{ pool = \"exits\", region = \"fr\", strict = {strict} }}\n\
-             [[route]]\nname = \"de\"\nwhen.path = \"/de/*\"\n\
-             then = {{ pool = \"exits\", region = \"de\", strict = {strict} }}\n",
+            r#"
+            {}
+            [[driver]]
+            name = "exits"
+            {driver}
+            [[pool]]
+            name = "exits"
+            {pool}
+            node = [
+                {{ id = "fr", address = "{address}", region = "fr" }},
+                {{ id = "de", address = "{address}1", region = "de" }},
+            ]
+            [[route]]
+            name = "fr"
+            when.path = "/fr/*"
+            then = {{ pool = "exits", region = "fr", strict = {strict} }}
+            [[route]]
+            name = "de"
+            when.path = "/de/*"
+            then = {{ pool = "exits", region = "de", strict = {strict} }}
+            "#,
             GOOD.trim_start()
         )
     };
@@ -496,9 +532,20 @@ fn a_strict_region_needs_a_check_that_compares_node_ids() {
 fn pools_of_different_countries_need_a_driver_that_locates_its_nodes() {
     let file = |driver: &str, second_region: &str| {
         format!(
-            "{}[[driver]]\nname = \"exits\"\ntype = \"exec\"\ncommand = [\"/bin/true\"]\n{driver}\n\
-             [[pool]]\nname = \"first\"\nscaling = {{ driver = \"exits\", regions = [\"no\"] }}\n\
-             [[pool]]\nname = \"second\"\nscaling = {{ driver = \"exits\", regions = [\"{second_region}\"] }}\n",
+            r#"
+            {}
+            [[driver]]
+            name = "exits"
+            type = "exec"
+            command = ["/bin/true"]
+            {driver}
+            [[pool]]
+            name = "first"
+            scaling = {{ driver = "exits", regions = ["no"] }}
+            [[pool]]
+            name = "second"
+            scaling = {{ driver = "exits", regions = ["{second_region}"] }}
+            "#,
             GOOD.trim_start()
         )
     };

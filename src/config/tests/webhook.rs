@@ -145,7 +145,14 @@ fn a_url_in_place_of_a_name_or_a_file_is_not_shown() {
 #[test]
 fn a_pagerduty_key_in_place_of_a_file_is_not_shown() {
     let key = "R0UTING0123456789012345678901234";
-    let lines = format!("[[webhook]]\nname = \"hook\"\nformat = \"pagerduty\"\nrouting_key_file = \"{key}\"");
+    let lines = format!(
+        r#"
+        [[webhook]]
+        name = "hook"
+        format = "pagerduty"
+        routing_key_file = "{key}"
+        "#
+    );
     let faults = faults(of_text(&format!("{GOOD}\n{lines}\n"))).to_string();
     assert!(
         faults.contains("remove _file from the key") && !faults.contains(key),
