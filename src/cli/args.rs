@@ -53,25 +53,16 @@ const WATCHABLE: [&str; 24] = [
 
 /// Parses the command line. The error is a text to print: the help, the version, or a usage error.
 pub(super) fn parse(args: Vec<OsString>) -> Result<CommandLine, clap::Error> {
-    let first = args.get(1).and_then(|word| word.to_str()).map(str::to_owned);
-    let (watch_tip, is_run) = (watch_tip(&args), first.as_deref() == Some("run"));
+    let first_word = args.get(1).and_then(|word| word.to_str()).map(str::to_owned);
+    let watch_tip = watch_tip(&args);
     let is_long_help = args.iter().any(|arg| arg == "--help" || arg == "help");
+
     let mut matches = help::with_groups(command(), is_long_help)
         .try_get_matches_from(args)
-        .map_err(|error| {
-            let mut error = with_usage_of_help(explain_number_error(error));
-            let tip = watch_tip.or_else(|| settings_file_tip(&error).filter(|_| is_run));
-            if let Some(tip) = tip.filter(|_| error.kind() == ErrorKind::UnknownArgument) {
-                error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
-            }
-            if let Some(tip) = first.as_deref().and_then(help::tip_for_guess) {
-                error.remove(ContextKind::SuggestedSubcommand);
-                error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
-            }
-            error
-        })?;
+        .map_err(|error| explain_error(error, first_word.as_deref(), watch_tip))?;
     let name = name_of_command(&matches);
     let args = CommandLineArgs::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command()))?;
+
     let watch = args.watch.map(|seconds| Duration::from_secs(seconds.into()));
     if watch.is_some() && !WATCHABLE.contains(&name.as_str()) {
         let message = format!(
@@ -80,6 +71,7 @@ pub(super) fn parse(args: Vec<OsString>) -> Result<CommandLine, clap::Error> {
         );
         return Err(command().error(ErrorKind::ArgumentConflict, message));
     }
+
     let color = args.no_color.is_none_or(|value| value.is_empty()) && std::io::stdout().is_terminal();
     Ok(CommandLine {
         command: args.command,
@@ -88,10 +80,36 @@ pub(super) fn parse(args: Vec<OsString>) -> Result<CommandLine, clap::Error> {
     })
 }
 
+/// Makes a usage error clearer, and adds a tip for common mistakes. `first_word` follows the name of the program.
+fn explain_error(error: clap::Error, first_word: Option<&str>, watch_tip: Option<String>) -> clap::Error {
+    let mut error = with_usage_of_help(explain_number_error(error));
+
+    if error.kind() == ErrorKind::UnknownArgument {
+        if let Some(tip) = watch_tip {
+            set_tip(&mut error, tip);
+        } else if first_word == Some("run")
+            && let Some(tip) = settings_file_tip(&error)
+        {
+            set_tip(&mut error, tip);
+        }
+    }
+
+    if let Some(tip) = first_word.and_then(help::tip_for_guess) {
+        error.remove(ContextKind::SuggestedSubcommand);
+        set_tip(&mut error, tip.to_owned());
+    }
+
+    error
+}
+
+fn set_tip(error: &mut clap::Error, tip: String) {
+    error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+}
+
 /// Returns the tip for `--watch 5`, which parses `5` as an argument of its own.
 fn watch_tip(args: &[OsString]) -> Option<String> {
-    let at = args.iter().position(|arg| arg == "--watch")?;
-    let seconds: u16 = args.get(at + 1)?.to_str()?.parse().ok()?;
+    let position = args.iter().position(|arg| arg == "--watch")?;
+    let seconds: u16 = args.get(position + 1)?.to_str()?.parse().ok()?;
     Some(format!("to set the interval, write --watch={seconds}"))
 }
 
@@ -109,10 +127,14 @@ fn explain_number_error(error: clap::Error) -> clap::Error {
         Some(IntErrorKind::PosOverflow | IntErrorKind::NegOverflow) => "it is out of range",
         Some(_) => "it is not a whole number",
     };
-    let (Some(value), Some(argument)) = (error.get(ContextKind::InvalidValue), error.get(ContextKind::InvalidArg))
-    else {
+
+    let Some(value) = error.get(ContextKind::InvalidValue) else {
         return error;
     };
+    let Some(argument) = error.get(ContextKind::InvalidArg) else {
+        return error;
+    };
+
     clap::Error::raw(
         ErrorKind::ValueValidation,
         format!("invalid value '{value}' for '{argument}': {reason}\n"),
@@ -125,6 +147,7 @@ fn with_usage_of_help(mut error: clap::Error) -> clap::Error {
     let Some(usage) = error.get(ContextKind::Usage).map(ToString::to_string) else {
         return error;
     };
+
     // The usage begins with the names of the program and the command, such as `Usage: evenkeel catalog diff`.
     let mut words = usage.split_whitespace().skip(1);
     let mut command = command().bin_name(words.next().unwrap_or("evenkeel").to_owned());
@@ -132,6 +155,7 @@ fn with_usage_of_help(mut error: clap::Error) -> clap::Error {
     while let Some(subcommand) = words.next().and_then(|name| command.find_subcommand(name)) {
         command = subcommand.clone();
     }
+
     error.insert(ContextKind::Usage, ContextValue::StyledStr(command.render_usage()));
     error
 }
@@ -155,7 +179,7 @@ pub(super) fn command() -> clap::Command {
         .find(|argument| argument.get_id() == "watch")
         .cloned();
     match watch {
-        Some(watch) => command.mut_subcommands(|within| add_watch(within, "", &watch)),
+        Some(watch) => command.mut_subcommands(|subcommand| add_watch(subcommand, "", &watch)),
         None => command,
     }
 }
@@ -168,7 +192,7 @@ fn add_watch(command: clap::Command, parent: &str, watch: &Arg) -> clap::Command
     let parent = format!("{name} ");
     command
         .arg(own)
-        .mut_subcommands(|within| add_watch(within, &parent, watch))
+        .mut_subcommands(|subcommand| add_watch(subcommand, &parent, watch))
 }
 
 /// A load balancer whose instances, called peers, form one cluster.

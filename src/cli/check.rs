@@ -47,11 +47,13 @@ pub(super) fn check(args: &CheckArgs, color: bool) -> Result<(), CliError> {
     let file = args.file.display().to_string();
     let kind = FileKind::of_file(&args.file);
     let checked = config::load_as(kind, &sources);
+
     let mut out = io::stdout().lock();
     if args.json {
         writeln!(out, "{}", check_result_json(&file, &checked, args.values))?;
         return checked.map(drop).map_err(|_| CliError::printed_settings_error());
     }
+
     let loaded = checked.map_err(|refused| CliError::Settings(refused.to_string()))?;
     for warning in &loaded.warnings {
         writeln!(out, "warning: {warning}")?;
@@ -59,30 +61,36 @@ pub(super) fn check(args: &CheckArgs, color: bool) -> Result<(), CliError> {
     if args.values {
         writeln!(out, "{}", values_table(&loaded.values, color))?;
     }
+
     let catalog = &loaded.settings.peer.catalog;
-    for record in catalog
-        .acme()
-        .iter()
-        .flat_map(|acme| catalog.certificates().iter().flat_map(|of| of.dns_records(acme)))
-    {
-        writeln!(
-            out,
-            "A certificate needs [dns] on the peers, and this DNS record: {record}"
-        )?;
+    if let Some(acme) = catalog.acme() {
+        for certificate in catalog.certificates() {
+            for record in certificate.dns_records(acme) {
+                writeln!(
+                    out,
+                    "A certificate needs [dns] on the peers, and this DNS record: {record}"
+                )?;
+            }
+        }
     }
+
     Ok(write!(out, "{}", summary(&file, kind, &loaded.settings.peer))?)
 }
 
 /// Says what a valid file contains, and how its pools and routes take effect.
 fn summary(file: &str, kind: FileKind, peer: &PeerSettings) -> String {
-    let (listeners, catalog) = (peer.proxy.listeners.len(), &peer.catalog);
-    let (pools, nodes, routes) = (catalog.pools().len(), catalog.nodes().count(), catalog.routes().len());
+    let listeners = peer.proxy.listeners.len();
+    let pools = peer.catalog.pools().len();
+    let nodes = peer.catalog.nodes().count();
+    let routes = peer.catalog.routes().len();
+
     if kind == FileKind::Catalog && listeners == 0 {
         return format!(
             "{file} is a valid catalog: pools {pools}, nodes {nodes}, routes {routes}\nTo use it, run `evenkeel apply \
                 {file}`.\n"
         );
     }
+
     let notice = match (peer.follow_file, peer.desired.is_empty()) {
         (true, _) => "",
         (false, true) => "Pools and routes come from the catalog: `evenkeel apply catalog.toml` changes them.\n",
@@ -95,13 +103,17 @@ fn summary(file: &str, kind: FileKind, peer: &PeerSettings) -> String {
 }
 
 /// Creates the JSON output of `evenkeel check`, which has the same structure with and without errors.
-fn check_result_json(file: &str, checked: &Result<LoadedSettings, SettingsError>, values: bool) -> Value {
-    let fine = DocumentError::default();
+fn check_result_json(file: &str, checked: &Result<LoadedSettings, SettingsError>, with_values: bool) -> Value {
+    let no_faults = DocumentError::default();
     let (faults, warnings) = match checked {
-        Ok(loaded) => (&fine, &loaded.warnings),
+        Ok(loaded) => (&no_faults, &loaded.warnings),
         Err(refused) => (&refused.faults, &refused.warnings),
     };
-    let values = checked.as_ref().ok().filter(|_| values).map(|loaded| &loaded.values);
+    let values = match checked {
+        Ok(loaded) if with_values => Some(&loaded.values),
+        _ => None,
+    };
+
     json!({
         "ok": checked.is_ok(),
         "file": file,

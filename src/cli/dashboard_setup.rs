@@ -43,29 +43,22 @@ pub(super) struct DashboardSetupArgs {
 pub(super) fn dashboard_setup(args: &DashboardSetupArgs) -> Result<(), CliError> {
     let folder = fs::create_dir_all(&args.folder).and_then(|()| path::absolute(&args.folder));
     let folder = folder.map_err(|error| write_error(&args.folder, &error))?;
-    let [certificate, key, password, hash] =
-        ["api.pem", "api.key", "admin.password", "admin.hash"].map(|name| folder.join(name));
+    let certificate = folder.join("api.pem");
+    let key = folder.join("api.key");
+    let password = folder.join("admin.password");
+    let hash = folder.join("admin.hash");
+
     if !certificate.exists() {
-        let (certificate_pem, key_pem) = self_signed_certificate(&args.names).map_err(|error| {
-            CliError::new(
-                format_args!("Cannot create the certificate: {error}"),
-                "Check the values of --name.",
-            )
-        })?;
-        for (file, pem) in [(&key, key_pem.as_str()), (&certificate, &certificate_pem)] {
-            secret_file::create(file, pem.trim_end()).map_err(|error| write_error(file, &error))?;
-        }
+        create_certificate(&certificate, &key, &args.names)?;
     }
     // Users may delete the password once they have copied it.
     if !hash.exists() {
-        let no_user = |error| CliError::new(error, "No user was created.");
-        let (secret, _) = new_token().map_err(no_user)?;
-        let hashed = PasswordHash::of(&secret).map_err(no_user)?.to_string();
-        secret_file::create(&password, &secret).map_err(|error| write_error(&password, &error))?;
-        secret_file::create(&hash, &hashed).map_err(|error| write_error(&hash, &error))?;
+        create_password(&password, &hash)?;
     }
+
     let quote = |file: &Path| toml::Value::from(file.display().to_string());
-    let (certificate, key) = (quote(&certificate), quote(&key));
+    let certificate = quote(&certificate);
+    let key = quote(&key);
     let user = user_section(&parse_user_name(USER)?, UserRole::Admin);
     Ok(write!(
         io::stdout().lock(),
@@ -76,20 +69,45 @@ pub(super) fn dashboard_setup(args: &DashboardSetupArgs) -> Result<(), CliError>
     )?)
 }
 
+fn create_certificate(certificate_file: &Path, key_file: &Path, names: &[String]) -> Result<(), CliError> {
+    let (certificate, key) = self_signed_certificate(names).map_err(|error| {
+        CliError::new(
+            format_args!("Cannot create the certificate: {error}"),
+            "Check the values of --name.",
+        )
+    })?;
+
+    create_file(key_file, key.trim_end())?;
+    create_file(certificate_file, certificate.trim_end())
+}
+
+fn create_password(password_file: &Path, hash_file: &Path) -> Result<(), CliError> {
+    let no_user = |error| CliError::new(error, "No user was created.");
+    let (password, _) = new_token().map_err(no_user)?;
+    let hash = PasswordHash::of(&password).map_err(no_user)?.to_string();
+
+    create_file(password_file, &password)?;
+    create_file(hash_file, &hash)
+}
+
+fn create_file(file: &Path, text: &str) -> Result<(), CliError> {
+    secret_file::create(file, text).map_err(|error| write_error(file, &error))
+}
+
 /// Returns a new certificate for these names and its key, in PEM.
 fn self_signed_certificate(names: &[String]) -> Result<(String, Zeroizing<String>), rcgen::Error> {
     let now = jiff::Timestamp::try_from(sys::wall_now()).unwrap_or_default();
     let year = i32::from(now.to_zoned(jiff::tz::TimeZone::UTC).year());
+
     let missing = LOOPBACK_NAMES
         .map(str::to_owned)
         .into_iter()
         .filter(|name| !names.contains(name));
     let mut parameters = CertificateParams::new(names.iter().cloned().chain(missing).collect::<Vec<_>>())?;
     parameters.distinguished_name.push(DnType::CommonName, "Evenkeel");
-    (parameters.not_before, parameters.not_after) = (
-        date_time_ymd(year - 1, 12, 31),
-        date_time_ymd(year + VALID_YEARS, 12, 31),
-    );
+    parameters.not_before = date_time_ymd(year - 1, 12, 31);
+    parameters.not_after = date_time_ymd(year + VALID_YEARS, 12, 31);
+
     let key = KeyPair::generate()?;
     Ok((parameters.self_signed(&key)?.pem(), Zeroizing::new(key.serialize_pem())))
 }

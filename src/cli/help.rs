@@ -92,28 +92,41 @@ pub(super) fn tip_for_guess(word: &str) -> Option<&'static str> {
 /// Lists the commands of the program in groups. The short help fits on one screen, and the long one describes each
 /// command.
 pub(super) fn with_groups(program: Command, is_long: bool) -> Command {
-    let commands = |names: &'static str| names.split(' ').filter_map(|name| program.find_subcommand(name));
     let width = if is_long { 16 } else { 12 };
-    let describe = |(title, names): &(&str, &'static str)| {
-        let line = |of: &Command| format!("  {:<width$} {}\n", of.get_name(), of.get_about().unwrap_or_default());
-        format!("{title}:\n{}\n", commands(names).map(line).collect::<String>())
-    };
-    let name = |(title, names): &(&str, &'static str)| {
-        format!(
-            "  {title:<width$} {}\n",
-            Vec::from_iter(commands(names).map(Command::get_name)).join(" ")
-        )
-    };
-    let [first, others @ ..] = &GROUPS;
-    let rest = match is_long {
-        true => others.iter().map(describe).collect::<String>() + "Options:\n{options}{after-help}",
-        false => format!(
-            "More, which --help describes:\n{}",
-            others.iter().map(name).collect::<String>()
-        ),
-    };
-    let template = format!("{{about}}\n\n{{usage-heading}} {{usage}}\n\n{}{rest}", describe(first));
+    let [(first_title, first_names), other_groups @ ..] = GROUPS;
+
+    let mut template = String::from("{about}\n\n{usage-heading} {usage}\n\n");
+    template += &describe_group(&program, first_title, first_names, width);
+
+    if is_long {
+        for (title, names) in other_groups {
+            template += &describe_group(&program, title, names, width);
+        }
+        template += "Options:\n{options}{after-help}";
+    } else {
+        template += "More, which --help describes:\n";
+        for (title, names) in other_groups {
+            let names: Vec<&str> = find_commands(&program, names).map(Command::get_name).collect();
+            template += &format!("  {title:<width$} {}\n", names.join(" "));
+        }
+    }
+
     program.help_template(template)
+}
+
+/// Returns the title of a group, and a line for each of its commands. `width` is that of the column with the names.
+fn describe_group(program: &Command, title: &str, names: &'static str, width: usize) -> String {
+    let mut text = format!("{title}:\n");
+    for command in find_commands(program, names) {
+        let about = command.get_about().unwrap_or_default();
+        text += &format!("  {:<width$} {about}\n", command.get_name());
+    }
+    text + "\n"
+}
+
+/// Returns the commands of a group that this build has.
+fn find_commands<'c>(program: &'c Command, names: &'static str) -> impl Iterator<Item = &'c Command> {
+    names.split(' ').filter_map(move |name| program.find_subcommand(name))
 }
 
 #[cfg(test)]

@@ -27,9 +27,13 @@ pub(super) struct KeygenArgs {
 
 /// Runs `evenkeel keygen`.
 pub(super) fn keygen(args: &KeygenArgs) -> Result<(), CliError> {
-    if let Some(file) = args.file.as_deref().filter(|file| args.if_missing && file.exists()) {
+    if args.if_missing
+        && let Some(file) = &args.file
+        && file.exists()
+    {
         return check_existing_key(file);
     }
+
     let key = ClusterKey::generate().ok_or_else(|| {
         CliError::new(
             "The system returned no random data",
@@ -39,8 +43,10 @@ pub(super) fn keygen(args: &KeygenArgs) -> Result<(), CliError> {
     let Some(file) = &args.file else {
         return Ok(writeln!(io::stdout().lock(), "{}", *key.to_text())?);
     };
+
     // An existing file is never overwritten, because a cluster may use its key.
     secret_file::create(file, &key.to_text()).map_err(|error| write_error(file, &error))?;
+
     let mut out = io::stdout().lock();
     writeln!(
         out,
@@ -63,6 +69,7 @@ fn check_existing_key(file: &Path) -> Result<(), CliError> {
             "Run this command as the owner of the file.",
         )
     })?;
+
     let invalid = |error: &dyn fmt::Display| {
         let hint = "Choose another file name, or remove the file.";
         CliError::new(
@@ -72,6 +79,7 @@ fn check_existing_key(file: &Path) -> Result<(), CliError> {
     };
     let text = decode_text(&bytes).map_err(|error| invalid(&error))?;
     KeyRing::parse(&text).map_err(|error| invalid(&error))?;
+
     Ok(writeln!(
         io::stdout().lock(),
         "{} already contains a cluster key; it was not changed",

@@ -22,6 +22,7 @@ pub(super) fn man(args: &ManualArgs) -> Result<(), CliError> {
         clap_mangen::Man::new(command()).render(&mut text)?;
         return Ok(io::stdout().lock().write_all(&text)?);
     };
+
     let mut command = command();
     command.build();
     let pages = write_pages(folder, &command, "evenkeel").map_err(|error| {
@@ -30,6 +31,7 @@ pub(super) fn man(args: &ManualArgs) -> Result<(), CliError> {
             "Use an existing folder.",
         )
     })?;
+
     Ok(writeln!(
         io::stdout().lock(),
         "{pages} manual pages written to {}",
@@ -44,10 +46,12 @@ fn write_pages(folder: &Path, command: &Command, name: &str) -> io::Result<usize
         .title(name)
         .render(&mut text)?;
     std::fs::write(folder.join(format!("{name}.1")), text)?;
-    let within = command
-        .get_subcommands()
-        .filter(|within| !within.is_hide_set() && within.get_name() != "help");
-    within
-        .map(|within| write_pages(folder, within, &format!("{name}-{}", within.get_name())))
-        .try_fold(1, |sum, pages| Ok(sum + pages?))
+
+    let mut pages = 1;
+    for subcommand in command.get_subcommands() {
+        if !subcommand.is_hide_set() && subcommand.get_name() != "help" {
+            pages += write_pages(folder, subcommand, &format!("{name}-{}", subcommand.get_name()))?;
+        }
+    }
+    Ok(pages)
 }

@@ -29,10 +29,12 @@ use crate::api::client::transport::block_on;
 /// failure, and 64 for wrong usage or settings.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     crate::signals::let_stops_end_first_process();
+
     let args: Vec<OsString> = args.into_iter().collect();
     if crate::process::is_launcher(&args) {
         return crate::process::run_launcher(&args);
     }
+
     let program = args
         .first()
         .map_or("evenkeel".into(), |program| program.to_string_lossy().into_owned());
@@ -44,27 +46,30 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
             return ExitCode::from(args::usage_exit_code(&message));
         }
     };
-    let done = match cli.watch {
+
+    let result = match cli.watch {
         None => cli.command.run(cli.color, &program),
         Some(every) => run_repeatedly(every, || cli.command.run(cli.color, &program)),
     };
-    crate::api::client::error::print_error_and_get_exit_code(done)
+    crate::api::client::error::print_error_and_get_exit_code(result)
 }
 
 /// Terminal sequence that moves the cursor to the top left corner and clears the screen.
-const ANEW: &str = "\x1b[H\x1b[J";
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[J";
 
 /// Calls the function `show` at this interval until it fails or the process is stopped.
 pub(crate) fn run_repeatedly(every: Duration, mut show: impl FnMut() -> Result<(), CliError>) -> Result<(), CliError> {
     loop {
         let mut out = io::stdout();
         if out.is_terminal() {
-            out.write_all(ANEW.as_bytes())?;
+            out.write_all(CLEAR_SCREEN.as_bytes())?;
         }
         // The output may be buffered behind the sequence that clears the screen, an error is not.
         out.flush()?;
+
         show()?;
         out.flush()?;
+
         block_on(async {
             sleep(every).await;
             Ok(())

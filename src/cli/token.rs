@@ -50,6 +50,7 @@ pub(super) fn token(args: &TokenArgs) -> Result<(), CliError> {
     if let Some(expires) = &args.expires {
         check_expiry(expires, sys::wall_now_ms())?;
     }
+
     let (token, hash) = new_token().map_err(|error| CliError::new(error, "No token was created."))?;
     let file = &args.file;
     secret_file::create(file, &token).map_err(|error| {
@@ -57,29 +58,24 @@ pub(super) fn token(args: &TokenArgs) -> Result<(), CliError> {
         let message = format!("Cannot write {}: {error}", file.display());
         CliError::new(message, secret_file::hint(&error, if_exists))
     })?;
-    let expires = args
-        .expires
-        .as_ref()
-        .map(|at| format!("expires = {at:?}\n"))
-        .unwrap_or_default();
-    let section = user_section(&name, args.role);
-    let pool = args
-        .pool
-        .as_ref()
-        .map(|pool| format!("pool = \"{pool}\"\n"))
-        .unwrap_or_default();
-    Ok(write!(
-        io::stdout().lock(),
-        "{section}{pool}token_sha256 = \"{hash}\"\n{expires}"
-    )?)
+
+    let mut section = user_section(&name, args.role);
+    if let Some(pool) = &args.pool {
+        section += &format!("pool = \"{pool}\"\n");
+    }
+    section += &format!("token_sha256 = \"{hash}\"\n");
+    if let Some(expires) = &args.expires {
+        section += &format!("expires = {expires:?}\n");
+    }
+    Ok(write!(io::stdout().lock(), "{section}")?)
 }
 
 /// Rejects the expiry time of a token if the settings would reject it, or if it has passed.
 fn check_expiry(expires: &str, now_ms: u64) -> Result<(), CliError> {
     let hint = "Example: --expires 2027-12-31";
-    let at = config::parse_time_or_date(expires)
+    let expiry = config::parse_time_or_date(expires)
         .ok_or_else(|| CliError::new(format_args!("{expires:?} is neither a date nor a time"), hint))?;
-    if at <= SystemTime::UNIX_EPOCH + Duration::from_millis(now_ms) {
+    if expiry <= SystemTime::UNIX_EPOCH + Duration::from_millis(now_ms) {
         return Err(CliError::new(format_args!("{expires} is in the past"), hint));
     }
     Ok(())

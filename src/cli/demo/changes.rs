@@ -27,7 +27,7 @@ impl ChangeReporter {
 
     /// Forgets what a stopped peer has seen, so that everything is new when it starts again.
     pub(super) fn forget(&mut self, peer: &PeerId) {
-        self.seen.retain(|(of, _), _| of != peer);
+        self.seen.retain(|(observer, _), _| observer != peer);
     }
 
     /// Returns the lines to print for the changes since the last call.

@@ -14,6 +14,7 @@ impl TemporaryFolder {
     pub(super) fn new() -> io::Result<Self> {
         /// Maximum number of leftover folders of earlier demos with the same process id.
         const LEFT_OVER_MAX: u32 = 100;
+
         let mut left_over = 0;
         loop {
             let name = format!("evenkeel-demo-{}-{left_over}", std::process::id());

@@ -49,6 +49,7 @@ impl KeyPresses {
         if !io::stdin().is_terminal() || tcgetpgrp(io::stdin()).ok() != Some(getpgrp()) {
             return Self::none();
         }
+
         let (sender, pressed) = mpsc::channel(16);
         // This is a thread, because a read from a terminal cannot be canceled: a runtime would wait for the task on
         // shutdown.
@@ -59,6 +60,7 @@ impl KeyPresses {
                 }
             }
         });
+
         Self {
             pressed: reader.is_ok().then_some(pressed),
             _unbuffered: UnbufferedTerminal::enable(),

@@ -21,16 +21,18 @@ impl LeaderReporter {
             let line = "no leader: the catalog cannot be changed; traffic is not affected".to_owned();
             return (self.rounds_without_leader == ROUNDS_WITHOUT_LEADER).then_some(line);
         };
-        let was_without = std::mem::take(&mut self.rounds_without_leader) >= ROUNDS_WITHOUT_LEADER;
+
+        let has_reported_no_leader = self.rounds_without_leader >= ROUNDS_WITHOUT_LEADER;
+        self.rounds_without_leader = 0;
+
         // A peer that does not know the latest leader yet may still report the previous one.
-        if !was_without
-            && self
-                .last_reported
-                .as_ref()
-                .is_some_and(|(last_term, _)| *last_term >= term)
+        if !has_reported_no_leader
+            && let Some((last_term, _)) = &self.last_reported
+            && *last_term >= term
         {
             return None;
         }
+
         let line = match &self.last_reported {
             Some((_, before)) if *before != id => format!("{id}  is the leader in term {term}, after {before}"),
             _ => format!("{id}  is the leader in term {term}"),

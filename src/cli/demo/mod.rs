@@ -9,6 +9,7 @@ mod node;
 mod peer;
 
 use std::io::{self, Write};
+use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
@@ -68,29 +69,15 @@ fn log_settings() -> LogSettings {
 
 async fn run_demo(args: &DemoArgs, program: &str) -> Result<(), CliError> {
     let mut signals = StopSignals::install()?;
-    let cannot = |error: &dyn std::fmt::Display| {
-        CliError::new(
-            format_args!("Cannot start the demo: {error}"),
-            "Check that the loopback interface is up, and that the folder for temporary files is writable.",
-        )
-    };
+
     // The folder is created before the peers, so that it is dropped after them.
-    let folder = TemporaryFolder::new().map_err(|error| cannot(&error))?;
+    let folder = TemporaryFolder::new().map_err(|error| start_error(&error))?;
     let mut nodes = Vec::new();
     for name in NODES {
-        nodes.push(SampleNode::start_new(name).await.map_err(|error| cannot(&error))?);
+        nodes.push(SampleNode::start_new(name).await.map_err(|error| start_error(&error))?);
     }
-    let mut peers: Vec<DemoPeer> = Vec::new();
-    for number in 0..PEERS {
-        let peer = DemoPeer::start_new(number, &nodes, seeds(&peers), folder.path())
-            .await
-            .map_err(|error| cannot(&error))?;
-        peers.push(peer);
-    }
-    let all = seeds(&peers);
-    for peer in &mut peers {
-        peer.set_seeds(&all);
-    }
+    let mut peers = start_peers(&nodes, folder.path()).await?;
+
     let mut keys = if args.no_input {
         KeyPresses::none()
     } else {
@@ -100,24 +87,50 @@ async fn run_demo(args: &DemoArgs, program: &str) -> Result<(), CliError> {
 
     let watched = watch(&mut peers, &mut nodes, &mut keys, &mut signals).await;
     drop(keys);
-    let end = async {
+
+    let stop_peers = async {
         for peer in &mut peers {
             peer.stop().await;
         }
     };
     let stopped = tokio::select! {
-        () = end => Ok(()),
-        () = signals.next() => Err(CliError::new("Stopped immediately after a second signal", "The demo keeps no \
-            data.")),
+        () = stop_peers => Ok(()),
+        () = signals.next() => {
+            Err(CliError::new("Stopped immediately after a second signal", "The demo keeps no data."))
+        }
     };
     watched.and(stopped)
+}
+
+/// Starts the peers one after another. For later starts, each one gets all of them as seeds.
+async fn start_peers(nodes: &[SampleNode], folder: &Path) -> Result<Vec<DemoPeer>, CliError> {
+    let mut peers: Vec<DemoPeer> = Vec::new();
+    for number in 0..PEERS {
+        let peer = DemoPeer::start_new(number, nodes, seeds(&peers), folder)
+            .await
+            .map_err(|error| start_error(&error))?;
+        peers.push(peer);
+    }
+
+    let all_seeds = seeds(&peers);
+    for peer in &mut peers {
+        peer.set_seeds(&all_seeds);
+    }
+    Ok(peers)
+}
+
+fn start_error(error: &dyn std::fmt::Display) -> CliError {
+    CliError::new(
+        format_args!("Cannot start the demo: {error}"),
+        "Check that the loopback interface is up, and that the folder for temporary files is writable.",
+    )
 }
 
 /// Returns the cluster addresses of these peers, as seeds for others.
 fn seeds(peers: &[DemoPeer]) -> Vec<Seed> {
     peers
         .iter()
-        .filter_map(|peer| peer.traffic_api_and_cluster_addresses().2)
+        .filter_map(DemoPeer::cluster_address)
         .map(Seed::Address)
         .collect()
 }
@@ -130,9 +143,11 @@ async fn watch(
     signals: &mut StopSignals,
 ) -> Result<(), CliError> {
     let begin = sys::now();
-    let (mut changes, mut leader) = (ChangeReporter::default(), LeaderReporter::default());
+    let mut changes = ChangeReporter::default();
+    let mut leader = LeaderReporter::default();
     let mut look = tokio::time::interval(LOOK_INTERVAL);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
         let lines = tokio::select! {
             _ = look.tick() => {
@@ -143,38 +158,42 @@ async fn watch(
             }
             key = keys.next() => match key {
                 KeyAction::Quit => return Ok(()),
-                KeyAction::Node(at) => match nodes.get_mut(at) {
+                KeyAction::Node(index) => match nodes.get_mut(index) {
                     Some(node) => vec![toggle_node(node).await],
                     None => continue,
                 },
-                KeyAction::Peer(at) => match peers.get_mut(at) {
+                KeyAction::Peer(index) => match peers.get_mut(index) {
                     Some(peer) => vec![toggle_peer(peer, &mut changes).await],
                     None => continue,
                 },
             },
             () = signals.next() => return Ok(()),
         };
-        let after = sys::now().saturating_duration_since(begin).as_secs_f64();
+
+        let seconds = sys::now().saturating_duration_since(begin).as_secs_f64();
         for line in lines {
-            print_now(&format!("{after:>7.1}s  {line}\n"))?;
+            print_now(&format!("{seconds:>7.1}s  {line}\n"))?;
         }
     }
 }
 
 /// Records the state of all nodes and peers, as seen by each running peer.
 fn record_changes(peers: &[DemoPeer], changes: &mut ChangeReporter) {
-    for (peer, running) in peers.iter().filter_map(|peer| Some((peer, peer.running()?))) {
+    for peer in peers {
+        let Some(running) = peer.running() else { continue };
         let handles = running.handles();
         let view = handles.view.load();
-        for of in view.pools().flat_map(|pool| &pool.nodes) {
+
+        for node in view.pools().flat_map(|pool| &pool.nodes) {
             // A peer that learned from others that a node is up may only have an old result of its own.
-            let why = if of.state.verdict == Verdict::Up {
+            let why = if node.state.verdict == Verdict::Up {
                 ""
             } else {
-                of.observation.last_result.as_str()
+                node.observation.last_result.as_str()
             };
-            changes.record(peer.id(), of.node.id.as_str(), of.state.verdict.name(), why);
+            changes.record(peer.id(), node.node.id.as_str(), node.state.verdict.name(), why);
         }
+
         for row in handles.state().peers.iter() {
             changes.record(peer.id(), row.id.as_str(), row.state.name(), "");
         }
@@ -222,27 +241,45 @@ fn print_now(text: &str) -> io::Result<()> {
     out.flush()
 }
 
-fn welcome(peers: &[DemoPeer], nodes: &[SampleNode], program: &str, keys: bool) -> String {
+fn welcome(peers: &[DemoPeer], nodes: &[SampleNode], program: &str, reads_keys: bool) -> String {
     let mut text = "Evenkeel demo: a cluster of three peers, and three sample nodes, in one process.\n\n".to_owned();
-    let mut traffic = Vec::new();
-    let mut apis = Vec::new();
     for peer in peers {
-        let (listens, api, _) = peer.traffic_api_and_cluster_addresses();
-        let shown = listens.map(|address| address.to_string()).unwrap_or_default();
-        text += &format!("  {:<7}  traffic http://{shown}/   API http://{api}/\n", peer.id());
-        traffic.push(shown);
-        apis.push(api);
+        let traffic = traffic_address_text(peer);
+        let api = peer.api_address();
+        text += &format!("  {:<7}  traffic http://{traffic}/   API http://{api}/\n", peer.id());
     }
     for node in nodes {
         text += &format!("  {:<7}  http://{}/\n", node.name(), node.address());
     }
-    if let Some(api) = apis.first() {
+
+    if let Some(api) = peers.first().map(DemoPeer::api_address) {
         text += &format!("\nOpen http://{api}/ in a browser to see the dashboard.\n");
     }
-    let first = |at: usize| traffic.get(at).cloned().unwrap_or_default();
-    let drained = nodes.first().map_or_else(String::new, |node| node.name().to_owned());
-    let api = |at: usize| apis.get(at).map(|api| format!(" --api {api}")).unwrap_or_default();
-    text += &format!(
+    text += &commands_to_try(peers, nodes, program);
+    text += if reads_keys {
+        "Keys: 1, 2, 3 stop or start a node; a, b, c kill or start a peer; q quits.\n\n"
+    } else {
+        "To stop the demo, press Ctrl-C or send SIGTERM.\n\n"
+    };
+    text
+}
+
+fn traffic_address_text(peer: &DemoPeer) -> String {
+    peer.traffic_address()
+        .map(|address| address.to_string())
+        .unwrap_or_default()
+}
+
+/// Returns sample commands, which use the peers in turn.
+fn commands_to_try(peers: &[DemoPeer], nodes: &[SampleNode], program: &str) -> String {
+    let traffic = |index: usize| peers.get(index).map(traffic_address_text).unwrap_or_default();
+    let api = |index: usize| match peers.get(index) {
+        Some(peer) => format!(" --api {}", peer.api_address()),
+        None => String::new(),
+    };
+    let drained = nodes.first().map_or("", SampleNode::name);
+
+    format!(
         "\nCommands to try in another terminal:\n\n  \
          while sleep .2; do curl -s {} || curl -s {}; done\n  \
          {program} peers{}\n  \
@@ -252,8 +289,8 @@ fn welcome(peers: &[DemoPeer], nodes: &[SampleNode], program: &str, keys: bool) 
          {program} drain {drained}{}\n  \
          {program} undrain {drained}{}\n  \
          {program} catalog history{}\n\n",
-        first(0),
-        first(1),
+        traffic(0),
+        traffic(1),
         api(0),
         api(1),
         api(2),
@@ -261,11 +298,5 @@ fn welcome(peers: &[DemoPeer], nodes: &[SampleNode], program: &str, keys: bool) 
         api(1),
         api(2),
         api(0),
-    );
-    text += if keys {
-        "Keys: 1, 2, 3 stop or start a node; a, b, c kill or start a peer; q quits.\n\n"
-    } else {
-        "To stop the demo, press Ctrl-C or send SIGTERM.\n\n"
-    };
-    text
+    )
 }

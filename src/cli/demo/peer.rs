@@ -64,11 +64,16 @@ impl DemoPeer {
         self.running.as_ref()
     }
 
-    /// Returns the addresses of the peer for traffic, for the API, and for other peers.
-    pub(super) fn traffic_api_and_cluster_addresses(&self) -> (Option<SocketAddr>, SocketAddr, Option<SocketAddr>) {
-        let traffic = self.settings.peer.proxy.listeners.first().map(|web| web.address);
-        let cluster = self.settings.peer.cluster.as_ref().map(|cluster| cluster.listen);
-        (traffic, self.api, cluster)
+    pub(super) fn traffic_address(&self) -> Option<SocketAddr> {
+        self.settings.peer.proxy.listeners.first().map(|web| web.address)
+    }
+
+    pub(super) fn api_address(&self) -> SocketAddr {
+        self.api
+    }
+
+    pub(super) fn cluster_address(&self) -> Option<SocketAddr> {
+        self.settings.peer.cluster.as_ref().map(|cluster| cluster.listen)
     }
 
     /// Sets the seeds: the peers that this peer contacts first when it starts again.
@@ -82,23 +87,21 @@ impl DemoPeer {
     pub(super) async fn start(&mut self) -> Result<(), StartError> {
         let running = crate::start(self.settings.clone()).await?;
         let handles = running.handles();
-        for (listener, bound) in self
-            .settings
-            .peer
-            .proxy
-            .listeners
-            .iter_mut()
-            .zip(handles.listeners.now().iter())
-        {
+
+        let listeners = &mut self.settings.peer.proxy.listeners;
+        for (listener, bound) in listeners.iter_mut().zip(handles.listeners.now().iter()) {
             listener.address = bound.address;
         }
-        if let (Some(cluster), Some(joined)) = (&mut self.settings.peer.cluster, &handles.cluster) {
+        if let Some(cluster) = &mut self.settings.peer.cluster
+            && let Some(joined) = &handles.cluster
+        {
             cluster.listen = joined.advertise;
         }
         if let Some(api) = running.api_address() {
             self.api = api;
             self.settings.api = ApiSettings::of_loopback(api.port());
         }
+
         self.running = Some(running);
         Ok(())
     }
@@ -133,6 +136,7 @@ fn settings(number: u16, nodes: &[SampleNode], folder: &Path) -> Result<config::
     }]});
     let desired = desired.as_object().cloned().unwrap_or_default();
     let catalog = schema::read_catalog(&desired, UnknownKeys::Refused)?.catalog;
+
     let web = ListenerSettings {
         name: "web".parse::<ListenerName>()?,
         address: free_address(8000 + number),
@@ -145,8 +149,10 @@ fn settings(number: u16, nodes: &[SampleNode], folder: &Path) -> Result<config::
         tls: None,
         access_log: None,
     };
+
     let name = "demo".parse()?;
     let id: PeerId = format!("demo-{}", number + 1).parse()?;
+
     Ok(config::Settings {
         peer: PeerSettings {
             data_dir: folder.join(id.as_str()),
