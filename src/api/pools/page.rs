@@ -24,6 +24,8 @@ pub(crate) async fn show_pool(page: PageContext, Path(name): Path<String>) -> Re
     let PageContext { dashboard, query, .. } = &page;
     let view = dashboard.handles.view.load();
     let pool = find_pool_view(&view, &name)?;
+    // The path may name the pool by a host of its site.
+    let name = pool.pool.name.to_string();
 
     let only = HistoryFilter {
         pool: Some(pool.pool.name.clone()),

@@ -39,6 +39,9 @@ fn a_site_is_found_by_any_of_its_hosts() {
         }
     }
 
+    let page = peer.get("/ui/pools/www.blog.test").text();
+    assert!(page.contains("Pool blog.test") && page.contains("/ui/nodes/"), "{page}");
+
     let without_nodes = run(&peer, "deploy blogs.test -- /bin/true").err;
     assert!(
         without_nodes.contains("Site blogs.test has no pool") && !without_nodes.contains("mean"),
