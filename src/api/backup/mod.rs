@@ -187,7 +187,7 @@ impl Operation for RestoreEntries {
         }
 
         if let Err(error) = handles.limits.save().await {
-            delivery.unsaved.push((handles.id.clone(), error));
+            delivery.unsaved.insert(handles.id.clone(), error);
         }
         ApiError::unless_saved(&delivery.unsaved)?;
 

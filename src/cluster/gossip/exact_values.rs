@@ -297,7 +297,7 @@ mod tests {
                 (0..1_000).for_each(|node| {
                     peers
                         .own
-                        .set_report(key(node), Some(&report(latency(second), 7.0, 80.0)))
+                        .set_report(key(node), Some(&report(latency(second), 7.0, 80.0)));
                 });
                 peers.send(start + Duration::from_secs(second))
             });

@@ -186,7 +186,7 @@ impl DiscoveryHandle {
                 // An earlier release passes on the services of programs too, as plain registrations.
                 let state = self.context.state.load();
                 if !state.members.contains(&peer) && !state.peers.iter().any(|row| row.id == peer && row.is_transient) {
-                    table.adopt(peer, listings, sys::now());
+                    table.adopt(&peer, listings, sys::now());
                 }
                 true
             }

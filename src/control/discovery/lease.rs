@@ -143,23 +143,23 @@ impl LeaseTable {
     }
 
     /// Adds the listings of a silent peer that another one still has, unless this peer knows them.
-    pub(super) fn adopt(&mut self, peer: PeerId, mut listings: Vec<Listing>, now: Instant) {
-        let heard = self
-            .peers
-            .get(&peer)
-            .map_or(now.checked_sub(SILENCE_MAX), |entry| Some(entry.heard));
-        let Some(heard) = heard.filter(|heard| peer != self.own && now >= *heard + SILENCE_MAX) else {
-            return;
+    pub(super) fn adopt(&mut self, peer: &PeerId, mut listings: Vec<Listing>, now: Instant) {
+        let entry = self.peers.get(peer);
+        let heard = match entry {
+            Some(entry) => Some(entry.heard),
+            None => now.checked_sub(SILENCE_MAX),
         };
+        let Some(heard) = heard else { return };
+        if *peer == self.own || now < heard + SILENCE_MAX {
+            return;
+        }
 
-        let known = self.report_of(&peer);
-        listings.retain(|listing| {
-            self.peers
-                .get(&peer)
-                .is_none_or(|entry| !entry.leases.contains_key(&listing.source))
-        });
+        if let Some(entry) = entry {
+            listings.retain(|listing| !entry.leases.contains_key(&listing.source));
+        }
+        let known = self.report_of(peer);
         self.set_report(peer.clone(), [known, listings].concat(), now);
-        if let Some(entry) = self.peers.get_mut(&peer) {
+        if let Some(entry) = self.peers.get_mut(peer) {
             entry.heard = heard;
         }
     }
@@ -430,7 +430,7 @@ mod tests {
             "other".parse::<PeerId>().unwrap(),
         );
         let mut table = LeaseTable::new("own".parse().unwrap(), Reports::new(), now);
-        table.adopt(other.clone(), vec![registration(5)], now);
+        table.adopt(&other, vec![registration(5)], now);
         assert_eq!(
             table.orphans(|_| true, now),
             [(other.clone(), vec![registration(5)])].into()
@@ -440,7 +440,7 @@ mod tests {
             ..registration(6)
         };
         table.set_report(other.clone(), vec![listing.clone()], now);
-        table.adopt(other.clone(), vec![registration(5)], now);
+        table.adopt(&other, vec![registration(5)], now);
         assert_eq!(table.report_of(&other), [listing]);
     }
 

@@ -49,7 +49,7 @@ impl ClusterEventRecorder {
                 }
             }),
             ChildSpec::task("samples", sampled, |(history, view)| async move {
-                history.sample(view).await
+                history.sample(view).await;
             }),
             ChildSpec::task("notices", self.clone(), Self::record_changes),
         ]

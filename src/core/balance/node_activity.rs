@@ -541,7 +541,7 @@ mod tests {
 
     #[test]
     fn the_time_of_the_last_response_is_stored_in_milliseconds() {
-        let (node, now) = (NodeActivity::default(), crate::sys::now());
+        let (node, now) = (NodeActivity::default(), sys::now());
         assert_eq!(node.last_response(), None);
         node.note_response(now, now);
         assert_eq!(node.last_response(), Some(now));
@@ -561,7 +561,7 @@ mod tests {
 
     #[test]
     fn a_silent_node_is_unresponsive_after_a_failed_check() {
-        let (node, now) = (NodeActivity::default(), crate::sys::now());
+        let (node, now) = (NodeActivity::default(), sys::now());
         assert!(node.suspect_silent());
         assert!(!node.suspect_silent());
         assert_eq!(
@@ -588,7 +588,7 @@ mod tests {
 
     #[test]
     fn a_node_hangs_until_it_responds_to_a_request() {
-        let (node, sent) = (NodeActivity::default(), crate::sys::now());
+        let (node, sent) = (NodeActivity::default(), sys::now());
         let now = sent + Duration::from_secs(1);
         node.record_faster_node(sent, now);
         assert!(!node.is_hanging(), "there was no trial");
@@ -608,7 +608,7 @@ mod tests {
 
     #[test]
     fn a_node_that_responds_together_with_another_one_does_not_hang() {
-        let (node, first) = (NodeActivity::default(), crate::sys::now());
+        let (node, first) = (NodeActivity::default(), sys::now());
         let at = |ms| first + Duration::from_millis(ms);
         node.note_response(first, at(20));
         // A database behind all nodes stalls, and continues just after one of the waiting requests was sent elsewhere.

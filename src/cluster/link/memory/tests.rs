@@ -170,9 +170,9 @@ async fn only_an_outage_beyond_the_idle_timeout_loses_the_link() {
     let cut = |is_cut: bool| {
         for (from, to) in [(ams.address, waw.address), (waw.address, ams.address)] {
             if is_cut {
-                simulation.0.cut(from, to)
+                simulation.0.cut(from, to);
             } else {
-                simulation.0.heal(from, to)
+                simulation.0.heal(from, to);
             }
         }
     };
@@ -249,7 +249,7 @@ async fn the_timers_of_a_dead_peer_close_no_link_of_its_successor() {
     let simulation = Simulation::new();
     let dial = |from: &Peer, to: &Peer| {
         from.link
-            .send(MessageTarget::Address(to.address), Channel::Hint, Bytes::new())
+            .send(MessageTarget::Address(to.address), Channel::Hint, Bytes::new());
     };
     let (ams, waw) = (simulation.start("ams", 1, None), simulation.start("waw", 1, None));
     // One of the two connections is retired, and closed a second later.

@@ -1,7 +1,6 @@
 //! Sends the notifications that are due, each to its receiver, and tries again if that fails.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_cluster::catalog::{AlertChange, ManagedAlert, ManagedAlerts};

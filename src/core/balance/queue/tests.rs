@@ -257,7 +257,7 @@ impl Wake for Unpark {
 
 fn block_on(position: &mut QueuePosition) {
     let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
-    let started = crate::sys::now();
+    let started = sys::now();
     while Pin::new(&mut *position)
         .poll(&mut Context::from_waker(&waker))
         .is_pending()

@@ -159,9 +159,9 @@ impl Setup {
     fn break_disk(&self, is_broken: bool) {
         let beside = self.folder.path().join("fence-web-1.record.new");
         if is_broken {
-            fs::create_dir(beside).unwrap()
+            fs::create_dir(beside).unwrap();
         } else {
-            fs::remove_dir(beside).unwrap()
+            fs::remove_dir(beside).unwrap();
         }
     }
 }

@@ -324,6 +324,9 @@ pub(crate) fn is_authority(bytes: &[u8]) -> bool {
         let (host, port) = bytes.split_at(end);
         // Longer names, and names with two dots in a row, are invalid (RFC 1035 section 2.3.4). No route matches them,
         // but a node may read one as a name that a route protects.
+        if host.len() > HOST_BYTES_MAX {
+            return false;
+        }
         let mut previous = b'.';
         for &byte in host {
             let is_empty_label = byte == b'.' && previous == b'.';
@@ -333,7 +336,7 @@ pub(crate) fn is_authority(bytes: &[u8]) -> bool {
             }
             previous = byte;
         }
-        ((1..=HOST_BYTES_MAX).contains(&host.len()), port)
+        (!host.is_empty(), port)
     };
 
     let is_port = match port {
