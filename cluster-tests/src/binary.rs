@@ -87,7 +87,7 @@ fn build_target(kind: &str, name: &str, how: Build) -> PathBuf {
                 "--no-default-features",
                 "--features",
                 DIST_FEATURES,
-            ])
+            ]);
         }
     }
     let output = command.output().expect("cargo runs");

@@ -266,7 +266,7 @@ impl RawClient {
     pub fn bytes(&mut self, length: usize) -> Result<Vec<u8>, ResponseError> {
         let mut bytes = Vec::with_capacity(length);
         self.body(Framing::Counted(length as u64), &mut |part| {
-            bytes.extend_from_slice(part)
+            bytes.extend_from_slice(part);
         })?;
         Ok(bytes)
     }

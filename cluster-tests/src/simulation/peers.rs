@@ -326,9 +326,9 @@ impl Peers {
         let (from, to) = (peer_address(from), peer_address(to));
         self.on_network(|network| {
             if is_cut {
-                network.cut(from, to)
+                network.cut(from, to);
             } else {
-                network.heal(from, to)
+                network.heal(from, to);
             }
         });
     }
@@ -353,7 +353,7 @@ impl Peers {
             network.set_default_path(NetworkPath {
                 loss,
                 ..NetworkPath::default()
-            })
+            });
         });
     }
 

@@ -189,7 +189,7 @@ fn a_slow_client_causes_backpressure_and_no_buffering() {
     }
     let mut slow = setup.connect();
     download(&mut slow, &format!("/chunked/{}", 4 * MIB), 4 * MIB, || {
-        pause(Duration::from_millis(2))
+        pause(Duration::from_millis(2));
     });
 }
 
@@ -199,7 +199,7 @@ fn slow_bodies_pass_in_both_directions() {
     let mut client = setup.connect();
     for chunked in [false, true] {
         upload(&mut client, chunked, 256 * KIB, 4_096, || {
-            pause(Duration::from_millis(5))
+            pause(Duration::from_millis(5));
         });
     }
     download(&mut client, &format!("/slow/{MIB}"), MIB, || ());

@@ -166,7 +166,7 @@ const DAMAGES: [(&str, Damage); 4] = [
     }),
     ("emptied", |path| fs::write(path, b"").expect("the file can be written")),
     ("removed", |path| {
-        fs::remove_file(path).expect("the file can be removed")
+        fs::remove_file(path).expect("the file can be removed");
     }),
 ];
 

@@ -443,7 +443,7 @@ fn record_the_data_folders() {
             assert_eq!(
                 get_once(peer.listener("web"), "/").map(|response| response.status),
                 Some(200)
-            )
+            );
         });
     }
     cluster.write("POST", "/api/v1/nodes/web-2/drain", json!({}));
@@ -457,7 +457,7 @@ fn record_the_data_folders() {
         wait_for(kind, 3 * WAIT_TIMEOUT, || is_reported(kind).then_some(()));
     }
     let cookie = shared_state::create(&cluster.peers[0], &root, |method, path, body| {
-        cluster.write(method, path, body)
+        cluster.write(method, path, body);
     });
     // Waits until the samples include the last requests and all peers have them.
     pause(Duration::from_secs(6));

@@ -285,7 +285,7 @@ address = \"10.77.0.5:9100\"
         (0..3).for_each(|peer| {
             cluster
                 .network()
-                .lose(cluster.peer_host(peer), cluster.node_host(0), 25)
+                .lose(cluster.peer_host(peer), cluster.node_host(0), 25);
         });
         let (_, took) = wait_for("the node on its other server", 6 * WAIT_TIMEOUT, || {
             (node()["server"] == "s-1").then_some(())

@@ -242,7 +242,7 @@ fn floods_cost_no_more_than_ordinary_queries() {
                 cost.add(&peer, || send_udp(&peer, repeat_with(source).take(UDP_QUERIES)));
             }
             limited.add(&limited_peer, || {
-                send_udp(&limited_peer, repeat_with(kinds[0].1).take(UDP_QUERIES))
+                send_udp(&limited_peer, repeat_with(kinds[0].1).take(UDP_QUERIES));
             });
         }
         expect_first_is_dearest(&[&costs[..], &[("over the rate limit", limited)]].concat());

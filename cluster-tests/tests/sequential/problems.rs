@@ -197,7 +197,7 @@ fn ten_things_that_break_are_named_with_the_same_words_everywhere() {
         );
         let expected = ("listener_without_pool", "Listener old of this peer rejects", None);
         check(expected, &mut || {
-            command(&["api", "--method", "DELETE", "/api/v1/pools/old"])
+            command(&["api", "--method", "DELETE", "/api/v1/pools/old"]);
         });
 
         let mut clients = Vec::new();
@@ -221,15 +221,15 @@ fn ten_things_that_break_are_named_with_the_same_words_everywhere() {
             Some("errors:api"),
         );
         expect_problem(&peer, expected, sys::wall_now(), || {
-            drop(get_once(peer.listener("api"), "/broken"))
+            drop(get_once(peer.listener("api"), "/broken"));
         });
 
         let message = format!("Peer {} has stopped or is unreachable.", loopback.id(2));
         check(("peers_missing", &message, Some("peer_lost")), &mut || {
-            others[1].process().kill()
+            others[1].process().kill();
         });
         check(("nobody_leads", "No leader is known.", Some("no_leader")), &mut || {
-            others[0].process().kill()
+            others[0].process().kill();
         });
     });
 }
