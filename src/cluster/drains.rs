@@ -163,7 +163,7 @@ fn drains_with_deadline(view: &ViewCell) -> Vec<(NodeId, NodeKey, Revision)> {
     let view = view.load();
     let nodes = view.pools().flat_map(|pool| &pool.nodes);
     nodes
-        .filter_map(|node| Some((node.node.id.clone(), node.key, node.timed_drain_revision()?)))
+        .filter_map(|node| Some((node.settings().id.clone(), node.key, node.timed_drain_revision()?)))
         .collect()
 }
 

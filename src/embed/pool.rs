@@ -138,9 +138,9 @@ fn list_nodes(view: &ViewCell, name: &PoolName) -> Vec<PoolNode> {
 
 fn describe(node: &NodeView) -> PoolNode {
     PoolNode {
-        id: node.node.id.clone(),
-        address: node.node.address.clone(),
-        region: node.node.region.clone(),
+        id: node.settings().id.clone(),
+        address: node.settings().address.clone(),
+        region: node.settings().region.clone(),
         is_usable: node.is_usable(),
     }
 }

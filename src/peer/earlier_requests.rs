@@ -13,7 +13,7 @@ pub(crate) fn count_active_requests(view: &ViewCell) -> Vec<(NodeId, u32)> {
     let view = view.load();
     let nodes = view.pools().flat_map(|pool| &pool.nodes);
     nodes
-        .map(|node| (node.node.id.clone(), node.live.in_flight()))
+        .map(|node| (node.settings().id.clone(), node.live.in_flight()))
         .filter(|(_, count)| *count > 0)
         .collect()
 }

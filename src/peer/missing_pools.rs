@@ -84,7 +84,7 @@ impl Handles {
 fn find_without_profile(tls: &NodeTls, view: &View) -> BTreeMap<PoolName, TlsName> {
     let pools = view
         .pools()
-        .filter_map(|pool| Some((&pool.pool.name, pool.pool.tls.as_ref()?)));
+        .filter_map(|pool| Some((&pool.settings().name, pool.settings().tls.as_ref()?)));
     let missing = pools.filter(|(_, profile)| !tls.has(profile));
     missing.map(|(pool, profile)| (pool.clone(), profile.clone())).collect()
 }

@@ -69,11 +69,11 @@ pub(super) async fn wait_until_informed(
 fn needs_paths(view: &View, is_restart: bool) -> bool {
     let is_ready = |node: &NodeView| node.is_usable() && !node.live.lacks_path();
     let is_missing = |node: &NodeView| {
-        node.node.is_carried
+        node.settings().is_carried
             && node.state.verdict != Verdict::Down
             && evenkeel_control::problems::is_enabled(node)
             && !is_ready(node)
-            && (is_restart || view.members().iter().any(|peer| node.node.is_reached_by(peer)))
+            && (is_restart || view.members().iter().any(|peer| node.settings().is_reached_by(peer)))
     };
 
     let waits = |pool: &PoolView| is_restart || !pool.nodes.iter().any(|node| is_ready(node));

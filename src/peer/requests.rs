@@ -128,7 +128,7 @@ impl Handles {
             for node in view.pools().flat_map(|pool| &pool.nodes) {
                 let tries = node.traffic().tries;
                 if tries > 0 {
-                    nodes.insert(node.node.id.clone(), tries);
+                    nodes.insert(node.settings().id.clone(), tries);
                 }
             }
         }

@@ -66,7 +66,7 @@ impl Attempts {
 
     /// Returns true if the setting `retries` of the pool allows another retry.
     pub(crate) fn has_retry_left(&self, pool: &PoolView) -> bool {
-        self.retries < pool.pool.retries
+        self.retries < pool.settings().retries
     }
 
     /// Takes a permit for a retry from the retry budget of the pool, which replaces that of the last retry. Returns
@@ -176,7 +176,7 @@ impl Attempts {
         now: Instant,
     ) -> RetryDecision {
         let is_free = failure == AttemptError::Connect && self.is_exempt_from_retry_limit(next, pick_request, now);
-        let is_first_backup = next.node().node.backup && self.may_try_backup(next.pool());
+        let is_first_backup = next.node().settings().backup && self.may_try_backup(next.pool());
         if !is_free && !is_first_backup && !self.has_retry_left(next.pool()) {
             return RetryDecision::No;
         }
@@ -204,9 +204,9 @@ impl Attempts {
     /// checks may not have noticed it.
     fn may_try_backup(&self, pool: &PoolView) -> bool {
         let healthy = || pool.instances.iter().filter(|node| is_healthy(node));
-        pool.pool.retries > 0
-            && healthy().any(|node| node.node.backup)
-            && healthy().all(|node| self.nodes.contains_node(node) != node.node.backup)
+        pool.settings().retries > 0
+            && healthy().any(|node| node.settings().backup)
+            && healthy().all(|node| self.nodes.contains_node(node) != node.settings().backup)
     }
 
     /// Returns true if a healthy node of the pool is left for traffic of a listener with this role, apart from `node`

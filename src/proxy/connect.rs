@@ -109,7 +109,12 @@ impl UpstreamTls {
         picked: &PickedNode,
         inner_protocol: InnerProtocol,
     ) -> Result<Option<Self>, ConnectError> {
-        Self::for_node(worker, &picked.pool().pool, &picked.node().node, inner_protocol)
+        Self::for_node(
+            worker,
+            picked.pool().settings(),
+            picked.node().settings(),
+            inner_protocol,
+        )
     }
 
     /// Returns the TLS configuration for a connection to a node that relays bytes from a listener with this role;
@@ -216,7 +221,7 @@ pub(crate) async fn reuse_or_connect(
 
     // On the heap, so that requests over open connections do not need the memory.
     let mut connecting = Box::pin(async {
-        let connect_timeout = picked.pool().pool.connect_timeout;
+        let connect_timeout = picked.pool().settings().connect_timeout;
         if node_version.is_http2() {
             let opening = open_http2_connection(worker, node, connect_timeout, tls.as_ref(), header, may_share);
             return timeout(opening_timeout(node, connect_timeout), opening)
@@ -312,7 +317,7 @@ pub(crate) async fn connect_or_fail_early(
     mut connecting: Pin<&mut impl Future<Output = Result<NodeConnection, ConnectError>>>,
 ) -> Result<NodeConnection, ConnectError> {
     let node = picked.node();
-    let pool = &picked.pool().pool;
+    let pool = picked.pool().settings();
 
     let latency = node.connect_time().unwrap_or_default().saturating_mul(CONNECT_TIMES);
     let addresses = u32::try_from(node.addresses.len()).unwrap_or(u32::MAX);
@@ -341,7 +346,7 @@ pub(crate) async fn connect_or_fail_early(
 
 /// Returns the time after which a node is blamed for a connection that it has `limit` for. A path has failed by then.
 pub(crate) fn opening_timeout(node: &NodeView, limit: Duration) -> Duration {
-    if node.node.is_carried {
+    if node.settings().is_carried {
         limit.saturating_add(PATH_SILENCE_MAX)
     } else {
         limit
@@ -380,7 +385,7 @@ pub(crate) async fn begin_connection(
         },
     };
 
-    if node.node.is_carried
+    if node.settings().is_carried
         && let Some(&address) = node.addresses.first()
     {
         let convert = |error| ConnectError::from_carrier(error, connect_timeout);
@@ -401,7 +406,7 @@ pub(crate) async fn begin_connection(
         let share = time_left / (remaining + 1);
 
         let began = sys::now();
-        let connecting = connect_to_address(&node.node.address.host, address, tls, proxy_header, scratch);
+        let connecting = connect_to_address(&node.settings().address.host, address, tls, proxy_header, scratch);
         match timeout(share, connecting).await {
             // The address may have passed to another container since the attempt began.
             Ok(Ok(_)) if node.live.is_address_stale() => return Err(ConnectError::NoAddress),
@@ -476,7 +481,7 @@ pub(crate) fn report_node_connect_failure(worker: &Worker, picked: &PickedNode, 
     match error {
         ConnectError::Own(_) => {
             if let Some(times) = worker.connects_failed.count_and_take_if_due(sys::now()) {
-                tracing::warn!(node = %node.node.id, %error, times,
+                tracing::warn!(node = %node.settings().id, %error, times,
                     "this peer lacks resources to connect to a node; check LimitNOFILE and the free local ports");
             }
             return;
@@ -486,7 +491,7 @@ pub(crate) fn report_node_connect_failure(worker: &Worker, picked: &PickedNode, 
         // A check that only connects finds nothing wrong with this node.
         ConnectError::Http2(_) => {
             if node.live.counts.mark_error_logged(ProtocolError::NotHttp.bit(false)) {
-                tracing::warn!(node = %node.node.id, pool = %picked.pool().pool.name, %error,
+                tracing::warn!(node = %node.settings().id, pool = %picked.pool().settings().name, %error,
                     "Cannot use HTTP/2 with a node. Enable it there, or remove \"http2 = true\" from its pool.");
             }
         }
@@ -498,7 +503,7 @@ pub(crate) fn report_node_connect_failure(worker: &Worker, picked: &PickedNode, 
     }
 
     increment(&node.live.counts.connect_failures);
-    tracing::debug!(node = %node.node.id, %error, "a connection to a node failed");
+    tracing::debug!(node = %node.settings().id, %error, "a connection to a node failed");
     match error {
         ConnectError::Late(after) => {
             let has_responded = |last| sys::now().saturating_duration_since(last) < *after;

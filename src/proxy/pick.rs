@@ -92,8 +92,8 @@ pub(crate) async fn pick_or_queue(
     if matches!(picked, Err(UnavailableError::NoNode))
         && let Some(pool) = source
             .current_pool(pick_request.pool)
-            .filter(|pool| pool.pool.is_asleep())
-        && let Some(scaling) = &pool.pool.scaling
+            .filter(|pool| pool.settings().is_asleep())
+        && let Some(scaling) = &pool.settings().scaling
     {
         pool.live.is_wanted.store(true, Relaxed);
         if scaling.wake_page && is_browser() {
@@ -136,7 +136,7 @@ async fn wait_for_first_node(
     let _position = pool
         .live
         .waking
-        .wait(pool.pool.queue)
+        .wait(pool.settings().queue)
         .map_err(|QueueFullError| UnavailableError::NoNode)?;
 
     loop {
@@ -203,7 +203,7 @@ fn try_pick(
         if is_view_current || source.may_still_use(picked.node(), &pick_request.ask) {
             tracing::debug!(
                 pool = %pick_request.pool,
-                node = %picked.node().node.id,
+                node = %picked.node().settings().id,
                 score = picked.node().health_score(),
                 in_flight = picked.node().live.in_flight(),
                 "Picked a node"
@@ -225,7 +225,7 @@ async fn wait_for_node(
         return Err(NoNodeError::Unusable);
     };
 
-    let deadline = sys::now() + pool.pool.queue_timeout;
+    let deadline = sys::now() + pool.settings().queue_timeout;
     loop {
         let (queue, rejections) = if lacking == UnavailableError::NoPrimary {
             (&pool.live.writers, &pool.live.turned_away_no_primary)
@@ -237,11 +237,11 @@ async fn wait_for_node(
             Err(NoNodeError::QueueFull)
         };
 
-        let (position, may_stay) = match queue.wait(pool.pool.queue) {
+        let (position, may_stay) = match queue.wait(pool.settings().queue) {
             Ok(position) => (position, true),
             // The queued requests may all wait for the same node, because their sessions belong to it. So this one gets
             // a single turn, in which it may find another node.
-            Err(QueueFullError) if has_free_slot(&pool) => match queue.wait(pool.pool.queue.saturating_mul(2)) {
+            Err(QueueFullError) if has_free_slot(&pool) => match queue.wait(pool.settings().queue.saturating_mul(2)) {
                 Ok(position) => (position, false),
                 Err(QueueFullError) => return reject(),
             },
@@ -308,7 +308,7 @@ async fn pick_in_turn(
                 let node = full_session_node();
                 awaited_node = node.as_ref().map(|node| node.key);
                 match node {
-                    Some(node) => position.keep_waiting_for(&node.live, node.node.max_connections.get()),
+                    Some(node) => position.keep_waiting_for(&node.live, node.settings().max_connections.get()),
                     None => position.keep_waiting(),
                 }
             }

@@ -351,7 +351,7 @@ pub(crate) fn has_few_connections_left(listener: &OpenListener, cap: &ProcessCon
 /// Returns true if other requests need the slot at this node.
 pub(crate) fn is_node_in_demand(picked: &PickedNode) -> bool {
     let pool = picked.pool();
-    if pool.pool.queue > 0 {
+    if pool.settings().queue > 0 {
         return !pool.live.queue.is_empty();
     }
     // Without a queue, requests for a full node are rejected immediately.

@@ -63,7 +63,7 @@ impl<'r> UpstreamTarget<'r> {
             ForwardTarget::Node { node, strict } => {
                 let (pool, _) = view.node(node)?;
                 Some(Self {
-                    pool: Cow::Owned(pool.pool.name.clone()),
+                    pool: Cow::Owned(pool.settings().name.clone()),
                     node: Some(PreferredNode {
                         id: node,
                         strict: *strict,
@@ -85,7 +85,7 @@ impl<'r> UpstreamTarget<'r> {
     pub(crate) fn leads_to_postgres(&self, view: &View) -> bool {
         self.pools()
             .filter_map(|name| view.pool(name))
-            .any(|pool| pool.pool.checks.postgres().is_some())
+            .any(|pool| pool.settings().checks.postgres().is_some())
     }
 
     /// Returns the parameters to pick a node for a request to this target.

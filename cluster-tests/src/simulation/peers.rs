@@ -211,8 +211,12 @@ impl Peers {
         let nodes = view
             .pools()
             .flat_map(|pool| &pool.nodes)
-            .filter(|node| node.node.admin != AdminState::Disabled);
-        Some(nodes.map(|node| (node.node.id.clone(), node.state.verdict)).collect())
+            .filter(|node| node.settings().admin != AdminState::Disabled);
+        Some(
+            nodes
+                .map(|node| (node.settings().id.clone(), node.state.verdict))
+                .collect(),
+        )
     }
 
     /// Replaces the catalog of a peer.

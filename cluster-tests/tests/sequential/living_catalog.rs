@@ -130,7 +130,7 @@ impl Peer {
             .set_catalog(Arc::new(Catalog::new(pools.to_vec()).expect("a catalog")));
         let view = &self.running().handles().view;
         wait_until("the peer to route by the new catalog", || {
-            view.load().pools().map(|pool| &*pool.pool).eq(pools)
+            view.load().pools().map(|pool| &*pool.settings()).eq(pools)
         });
     }
 
@@ -281,7 +281,7 @@ fn two_hundred_catalog_changes_fail_no_request_and_close_no_connection() {
                 let views = before
                     .pools()
                     .flat_map(|pool| &pool.nodes)
-                    .filter(|view| view.node.address == address);
+                    .filter(|view| view.settings().address == address);
                 for view in views {
                     wait_until("the last request of a removed node", || view.live.in_flight() == 0);
                 }

@@ -20,11 +20,14 @@ use crate::api::operation::{
 const TAILSCALE_IP: &str = "tailscale_ip";
 
 fn label<'a>(node: &'a NodeView, name: &str) -> Option<&'a str> {
-    node.node.labels.get(name).map(AsRef::as_ref)
+    node.settings().labels.get(name).map(AsRef::as_ref)
 }
 
 fn server(node: &NodeView) -> &str {
-    node.node.server.as_ref().map_or("unknown", |server| server.as_str())
+    node.settings()
+        .server
+        .as_ref()
+        .map_or("unknown", |server| server.as_str())
 }
 
 #[derive(Serialize)]
@@ -59,7 +62,7 @@ impl Operation for GetStats {
         for (region, nodes) in group_by_region(&view, pool.as_ref()) {
             let round_robin_nodes = nodes
                 .iter()
-                .filter(|(pool, _)| pool.pool.strategy_in(region) == Strategy::RoundRobin);
+                .filter(|(pool, _)| pool.settings().strategy_in(region) == Strategy::RoundRobin);
             let counted =
                 round_robin_nodes.map(|(_, node)| node.live.counts.turns.load(std::sync::atomic::Ordering::Relaxed));
             turns.insert(region, counted.sum());
@@ -79,7 +82,7 @@ impl Operation for GetStats {
 
             let describe_node = |node: &&'_ NodeView| {
                 json!(CountryNodeResponse {
-                    id: &node.node.id,
+                    id: &node.settings().id,
                     server: server(node),
                     connections: node.live.in_flight_everywhere(),
                     tailscale_ip: label(node, TAILSCALE_IP),
@@ -137,7 +140,7 @@ impl Operation for GetBestNode {
             .filter(|node| node.is_usable())
             .max_by(|a, b| {
                 let fewer_connections = || b.live.in_flight_everywhere().cmp(&a.live.in_flight_everywhere());
-                let backups_last = b.node.backup.cmp(&a.node.backup);
+                let backups_last = b.settings().backup.cmp(&a.settings().backup);
                 backups_last
                     .then_with(|| a.health_score().total_cmp(&b.health_score()))
                     .then_with(fewer_connections)
@@ -152,11 +155,11 @@ impl Operation for GetBestNode {
 
         let answer = json!({
             "selected_node": {
-                "id": best.node.id,
+                "id": best.settings().id,
                 "country": region,
                 "server": server(best),
                 "tailscale_ip": label(best, TAILSCALE_IP),
-                "address": best.node.address,
+                "address": best.settings().address,
                 "health_score": best.health_score(),
             },
             "strategy": Strategy::HealthScore,
@@ -263,18 +266,18 @@ impl Operation for ListCountryNodes {
                     run => run.name(),
                 };
                 let shown = json!({
-                    "id": node.node.id,
+                    "id": node.settings().id,
                     "country": region,
-                    "pool": pool.pool.name,
+                    "pool": pool.settings().name,
                     "status": status,
                     "server": server(node),
-                    "address": node.node.address,
+                    "address": node.settings().address,
                     "tailscale_ip": label(node, TAILSCALE_IP),
                     "connections": node.live.in_flight_everywhere(),
                     "health_score": node.health_score(),
                     "stats": { "cpu_percent": node.usage.cpu_percent, "memory_mb": node.usage.memory_mb },
                 });
-                nodes.push((&node.node.id, shown));
+                nodes.push((&node.settings().id, shown));
             }
         }
 
@@ -305,7 +308,7 @@ impl Operation for GetCurrentMetrics {
                 "requests_total": traffic.tries,
                 "errors_total": traffic.errors,
             });
-            (&node.node.id, shown)
+            (&node.settings().id, shown)
         });
         let nodes: BTreeMap<_, Value> = nodes.collect();
 

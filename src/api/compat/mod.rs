@@ -104,13 +104,13 @@ fn pool_of_region(view: &View, region: &str, name: Option<&str>) -> Result<PoolN
     let mut pools: Vec<&PoolName> = by_region
         .iter()
         .filter(|(name, _)| name.as_str() == region)
-        .flat_map(|(_, nodes)| nodes.iter().map(|(pool, _)| &pool.pool.name))
+        .flat_map(|(_, nodes)| nodes.iter().map(|(pool, _)| &pool.settings().name))
         .collect();
     pools.sort_unstable();
     pools.dedup();
     if pools.is_empty() {
         let is_scaled_there = |pool: &&Arc<PoolView>| scaled_regions(pool).any(|name| name.as_str() == region);
-        pools.extend(view.pools().filter(is_scaled_there).map(|pool| &pool.pool.name));
+        pools.extend(view.pools().filter(is_scaled_there).map(|pool| &pool.settings().name));
     }
 
     match &pools[..] {

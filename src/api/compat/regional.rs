@@ -39,8 +39,8 @@ fn region_rows(view: &View) -> Vec<Value> {
         json!({
             "region": region,
             "status": status,
-            "endpoint": nodes.first().map(|node| &node.node.address),
-            "endpoints": nodes.iter().map(|node| &node.node.address).collect::<Vec<_>>(),
+            "endpoint": nodes.first().map(|node| &node.settings().address),
+            "endpoints": nodes.iter().map(|node| &node.settings().address).collect::<Vec<_>>(),
             "weight": view.regions().get(region).map_or(1.0, |region| region.weight.get()),
             "nodes": nodes.len(),
             "healthy_nodes": healthy,
@@ -80,10 +80,13 @@ impl Operation for GetRegionStatus {
             "degraded"
         };
 
-        let mut strategies: Vec<RegionStrategy> = view.pools().map(|pool| pool.pool.region_strategy).collect();
+        let mut strategies: Vec<RegionStrategy> = view.pools().map(|pool| pool.settings().region_strategy).collect();
         strategies.dedup();
         let strategy_of_pool = |pool: &Arc<PoolView>| -> (String, Value) {
-            (pool.pool.name.to_string(), pool.pool.region_strategy.name().into())
+            (
+                pool.settings().name.to_string(),
+                pool.settings().region_strategy.name().into(),
+            )
         };
 
         let answer = json!({

@@ -163,7 +163,7 @@ impl Operation for CreateRule {
 
         let node = rule.action.node.as_ref().and_then(|id| view.node(&id.parse().ok()?));
         let listeners = call.handles.listeners.now();
-        let node_pool = node.map(|(pool, _)| pool.pool.name.as_str());
+        let node_pool = node.map(|(pool, _)| pool.settings().name.as_str());
         rule.condition
             .name_proxy_listeners(&listeners, node_pool.or(then["pool"].as_str()));
         drop(view);

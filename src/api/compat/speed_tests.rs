@@ -28,7 +28,10 @@ impl Operation for GetSpeedSummary {
         found.retain(|found| found.of.node().is_some());
 
         let measured: BTreeSet<&NodeId> = found.iter().filter_map(|found| found.of.node()).collect();
-        let nodes = view.pools().flat_map(|pool| &pool.nodes).map(|node| &node.node.id);
+        let nodes = view
+            .pools()
+            .flat_map(|pool| &pool.nodes)
+            .map(|node| &node.settings().id);
         let shown = json!({
             "nodes": found.iter().cloned().map(SpeedTestSummary::from).collect::<Vec<_>>(),
             "failed": found.iter().filter(|found| found.failure.is_some()).count(),

@@ -60,7 +60,7 @@ pub(crate) async fn show_form(page: PageContext, Path(name): Path<String>) -> Re
     let regions = action.subject.selectable_regions(subject, &view);
     let node = subject.parse().ok().and_then(|id| view.node(&id));
     let weight = match node {
-        Some((_, node)) if action.name == "weight" => Some(node.node.weight.get().to_string()),
+        Some((_, node)) if action.name == "weight" => Some(node.settings().weight.get().to_string()),
         _ => None,
     };
 

@@ -59,18 +59,18 @@ impl SubjectKind {
     pub(crate) fn selectable_regions<'v>(self, subject: &str, view: &'v View) -> Vec<&'v str> {
         let pool = view
             .pools()
-            .find(|pool| self == Self::Pool && pool.pool.name.as_str() == subject);
-        let scaled = pool.and_then(|pool| pool.pool.scaling.as_ref()?.regions.as_ref());
+            .find(|pool| self == Self::Pool && pool.settings().name.as_str() == subject);
+        let scaled = pool.and_then(|pool| pool.settings().scaling.as_ref()?.regions.as_ref());
 
         let mut regions: Vec<&str> = match scaled {
             Some(regions) => regions.iter().map(RegionName::as_str).collect(),
             None => {
                 let pools = view
                     .pools()
-                    .filter(|other| pool.is_none_or(|pool| pool.pool.name == other.pool.name));
+                    .filter(|other| pool.is_none_or(|pool| pool.settings().name == other.settings().name));
                 let regions = pools
                     .flat_map(|pool| &pool.nodes)
-                    .map(|node| view.region_of(&node.node).as_str());
+                    .map(|node| view.region_of(node.settings()).as_str());
                 regions
                     .filter(|region| self != Self::Region || *region != subject)
                     .collect()

@@ -181,7 +181,7 @@ impl DnsCandidateResponse {
             .chain(lost.map(|reason| RankReason { reason, by: Vec::new() }));
 
         Self {
-            id: node.node.id.to_string(),
+            id: node.settings().id.to_string(),
             region: region.clone(),
             rank: rank.into(),
             picked: addresses.iter().any(|address| answer.addresses.contains(address)),

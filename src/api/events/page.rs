@@ -213,7 +213,7 @@ fn unknown_names(filter: &HistoryFilter, view: &View) -> Vec<FilterProblem> {
     let is_known_region = |region: &RegionName| {
         let mut nodes = view.pools().flat_map(|pool| &pool.nodes);
         view.regions().get(region).is_some()
-            || nodes.any(|node| view.region_of(&node.node) == region)
+            || nodes.any(|node| view.region_of(node.settings()) == region)
             || view.members().iter().any(|member| member.region == *region)
     };
     let unknown = |name: &'static str, value: &str| FilterProblem {

@@ -109,7 +109,7 @@ impl ExplainResponse {
             limits: answer.limits.iter().map(LimitResponse::new).collect(),
             end,
             proxy_protocol: pool
-                .and_then(|pool| pool.pool.proxy_protocol)
+                .and_then(|pool| pool.settings().proxy_protocol)
                 .map(|version| version.name().to_owned()),
             candidates: ranked_nodes
                 .into_iter()
@@ -124,17 +124,17 @@ impl CandidateResponse {
     fn from_candidate(ranked: RankedNode<'_>, picked: Option<&NodeId>) -> Self {
         let node = ranked.node;
         Self {
-            id: node.node.id.clone(),
+            id: node.settings().id.clone(),
             region: ranked.region.clone(),
             rank: ranked.rank.into(),
-            picked: picked == Some(&node.node.id),
+            picked: picked == Some(&node.settings().id),
             health_score: node.health_score(),
             band: node.band().into(),
-            weight: node.node.weight.get(),
+            weight: node.settings().weight.get(),
             effective_weight: node.effective_weight,
             latency_ms: node.latency.map(to_ms),
             in_flight: node.live.in_flight_everywhere(),
-            max_connections: node.node.max_connections.get(),
+            max_connections: node.settings().max_connections.get(),
             through: node.live.best_path().map(|path| path.peer().clone()),
             excluded: ranked.against.into_iter().map(NodeIssue::from).collect(),
         }

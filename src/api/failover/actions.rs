@@ -168,11 +168,11 @@ pub(crate) fn region_action_buttons(page: &PageContext, region: &str, is_shifted
 
 /// Returns the buttons for a pool.
 pub(crate) fn pool_action_buttons(page: &PageContext, pool: &PoolView) -> Markup {
-    let can_scale = page.can_change() && pool.pool.scaling.is_some();
+    let can_scale = page.can_change() && pool.settings().scaling.is_some();
     let applied = page.dashboard.handles.catalog.applied();
-    let has_started = pool.nodes.iter().any(|node| applied.is_started(&node.node.id));
+    let has_started = pool.nodes.iter().any(|node| applied.is_started(&node.settings().id));
     page.action_buttons(
         &[(SCALE_UP, can_scale), (SCALE_DOWN, can_scale && has_started)],
-        pool.pool.name.as_str(),
+        pool.settings().name.as_str(),
     )
 }

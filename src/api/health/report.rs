@@ -130,7 +130,7 @@ impl HealthResponse {
         let mut empty: Vec<_> = view
             .pools()
             .filter(|pool| !is_serving(pool))
-            .map(|pool| pool.pool.name.clone())
+            .map(|pool| pool.settings().name.clone())
             .collect();
         empty.sort();
 

@@ -146,10 +146,10 @@ fn count_nodes_and_regions(handles: &Handles, only: &HistoryFilter) -> (usize, u
     let view = handles.view.load();
     let pools = view
         .pools()
-        .filter(|pool| only.pool.as_ref().is_none_or(|name| *name == pool.pool.name));
+        .filter(|pool| only.pool.as_ref().is_none_or(|name| *name == pool.settings().name));
     let nodes = pools.flat_map(|pool| &pool.nodes);
-    let nodes = nodes.filter(|node| only.node.as_ref().is_none_or(|id| *id == node.node.id));
-    let regions: Vec<&RegionName> = nodes.map(|node| view.region_of(&node.node)).collect();
+    let nodes = nodes.filter(|node| only.node.as_ref().is_none_or(|id| *id == node.settings().id));
+    let regions: Vec<&RegionName> = nodes.map(|node| view.region_of(node.settings())).collect();
     (regions.len(), regions.iter().collect::<BTreeSet<_>>().len())
 }
 

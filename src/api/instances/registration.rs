@@ -166,7 +166,7 @@ fn find_permitted_pool(call: &Call, name: &str) -> Result<PoolName, ApiError> {
     }
 
     let view = call.handles.view.load();
-    let pools = view.pools().map(|pool| &pool.pool.name);
+    let pools = view.pools().map(|pool| &pool.settings().name);
     let permitted = pools.filter(|pool| own.is_none_or(|own| own == *pool));
     find_name("pool", name, permitted)
 }

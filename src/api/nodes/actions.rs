@@ -87,8 +87,8 @@ const WEIGHT: Action = Action {
 
 /// Returns the buttons for a node.
 pub(super) fn node_action_buttons(page: &PageContext, pool: &PoolView, node: &NodeView) -> Markup {
-    let id = &node.node.id;
-    let admin = node.node.admin;
+    let id = &node.settings().id;
+    let admin = node.settings().admin;
     let can_change = page.can_change();
 
     let candidates = [
@@ -96,7 +96,7 @@ pub(super) fn node_action_buttons(page: &PageContext, pool: &PoolView, node: &No
         (UNDRAIN, can_change && matches!(admin, AdminState::Draining { .. })),
         (
             CHECK,
-            pool.pool.checks.iter().any(|check| check.kind != CheckKind::None),
+            pool.settings().checks.iter().any(|check| check.kind != CheckKind::None),
         ),
         (SPEED_TEST, true),
         (

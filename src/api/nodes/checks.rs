@@ -64,7 +64,7 @@ impl Operation for CheckNodes {
         let filter = NodeFilter {
             node: self
                 .node
-                .map(|id| find_node(&view, &id).map(|(_, node)| node.node.id.clone()))
+                .map(|id| find_node(&view, &id).map(|(_, node)| node.settings().id.clone()))
                 .transpose()?,
             pool: find_pool(&view, self.pool.as_deref())?,
             region: self

@@ -33,7 +33,7 @@ impl VerdictCounts {
             }
 
             let responds = matches!(node.state.verdict, Verdict::Up | Verdict::Degraded);
-            if responds && node.node.admin == AdminState::Enabled {
+            if responds && node.settings().admin == AdminState::Enabled {
                 tally.usable += 1;
             }
         }

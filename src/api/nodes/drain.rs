@@ -70,7 +70,7 @@ impl Operation for DrainNode {
 fn outage_warning(view: &View, id: &NodeId) -> Option<String> {
     let (pool, _) = view.node(id)?;
     let has_usable_node = pool.nodes.iter().any(|node| node.is_usable());
-    let name = &pool.pool.name;
+    let name = &pool.settings().name;
     (!has_usable_node).then(|| format!("Pool {name} has no usable node left. {}", view.outage_handling(pool)))
 }
 

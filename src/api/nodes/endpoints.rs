@@ -18,7 +18,10 @@ const LIMIT_DEFAULT: usize = 10;
 
 /// Returns true if a pool has no healthy nodes except backups.
 fn uses_backups(pool: &PoolView) -> bool {
-    !pool.nodes.iter().any(|node| node.is_usable() && !node.node.backup)
+    !pool
+        .nodes
+        .iter()
+        .any(|node| node.is_usable() && !node.settings().backup)
 }
 
 /// Usable nodes, those in the region of the client first, and in each region by health score.
@@ -86,7 +89,8 @@ impl Operation for ListEndpoints {
         let mut found = Vec::new();
         for (region, nodes) in group_by_region(&view, pool.as_ref()) {
             // Backups are listed only if their pool currently uses them.
-            let serves = |(pool, node): &PoolNode<'_>| node.is_usable() && (!node.node.backup || uses_backups(pool));
+            let serves =
+                |(pool, node): &PoolNode<'_>| node.is_usable() && (!node.settings().backup || uses_backups(pool));
             let healthy = nodes.into_iter().filter(serves);
             found.extend(healthy.map(|(pool, node)| (rank(region), region, pool, node)));
         }
@@ -94,17 +98,17 @@ impl Operation for ListEndpoints {
             rank_a
                 .cmp(rank_b)
                 .then_with(|| node_b.health_score().total_cmp(&node_a.health_score()))
-                .then_with(|| node_a.node.id.cmp(&node_b.node.id))
+                .then_with(|| node_a.settings().id.cmp(&node_b.settings().id))
         });
 
         let items = found
             .into_iter()
             .take(self.limit.unwrap_or(LIMIT_DEFAULT))
             .map(|(_, region, pool, node)| EndpointResponse {
-                id: node.node.id.clone(),
-                address: node.node.address.clone().into(),
+                id: node.settings().id.clone(),
+                address: node.settings().address.clone().into(),
                 region: region.clone(),
-                pool: pool.pool.name.clone(),
+                pool: pool.settings().name.clone(),
                 health_score: node.health_score(),
                 latency_ms: node.latency.map(to_ms),
                 connections: node.live.in_flight_everywhere(),

@@ -76,7 +76,7 @@ const COLUMNS: [NodeTableColumn; 9] = [
 
 /// Returns the state of a node in one word.
 pub(crate) fn node_status(view: &View, pool: &PoolView, node: &NodeView) -> NodeStatus {
-    match (node.node.admin, node.state.run, node.state.verdict) {
+    match (node.settings().admin, node.state.run, node.state.verdict) {
         (AdminState::Disabled, ..) => NodeStatus::Disabled,
         (AdminState::Draining { .. }, ..) => NodeStatus::Draining,
         (_, RunState::Starting, _) => NodeStatus::Starting,
@@ -140,19 +140,19 @@ impl PageContext {
             .pools()
             .flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)));
         let rows = nodes.map(|(pool, node)| NodeRow {
-            id: node.node.id.as_str(),
-            pool: pool.pool.name.as_str(),
-            region: view.region_of(&node.node).as_str(),
-            server: node.node.server.as_ref().map(ServerId::as_str),
-            address: &node.node.address,
+            id: node.settings().id.as_str(),
+            pool: pool.settings().name.as_str(),
+            region: view.region_of(node.settings()).as_str(),
+            server: node.settings().server.as_ref().map(ServerId::as_str),
+            address: &node.settings().address,
             status: node_status(&view, pool, node),
             role: shown_role(pool, node),
-            weight: node.node.weight.get(),
+            weight: node.settings().weight.get(),
             score: node.health_score(),
             connections: node.live.in_flight_everywhere(),
             latency_ms: node.latency.map(|latency| latency.as_secs_f64() * 1_000.0),
             cpu_percent: node.usage.cpu_percent,
-            traffic: traffic.get(&node.node.id).copied(),
+            traffic: traffic.get(&node.settings().id).copied(),
         });
         let (page, count) = filter.select_page(rows);
 

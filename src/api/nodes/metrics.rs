@@ -46,7 +46,7 @@ const STATES: [MetricReader<NodeView, Option<bool>>; 3] = [
 
 /// Other values of a node. The value is `None` if it was never measured.
 const VALUES: [MetricReader<NodeView, Option<f64>>; 6] = [
-    (metrics::NODE_WEIGHT, |node| Some(node.node.weight.get().into())),
+    (metrics::NODE_WEIGHT, |node| Some(node.settings().weight.get().into())),
     (metrics::NODE_EFFECTIVE_WEIGHT, |node| Some(node.effective_weight)),
     (metrics::NODE_HEALTH_SCORE, |node| Some(node.health_score())),
     (metrics::NODE_LATENCY, |node| {
@@ -69,7 +69,7 @@ pub(crate) fn write_metrics(pools: &[&PoolView], page: &mut MetricsWriter<'_>) -
         .flat_map(|pool| {
             pool.nodes
                 .iter()
-                .map(move |node| ([pool.pool.name.as_str(), node.node.id.as_str()], &**node))
+                .map(move |node| ([pool.settings().name.as_str(), node.settings().id.as_str()], &**node))
         })
         .collect();
 

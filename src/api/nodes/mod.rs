@@ -86,10 +86,10 @@ impl Operation for ListNodes {
 
         let pools = view
             .pools()
-            .filter(|pool| name.as_ref().is_none_or(|name| pool.pool.name == *name));
+            .filter(|pool| name.as_ref().is_none_or(|name| pool.settings().name == *name));
         let nodes = pools.flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)));
         let show = |(pool, node): PoolNode<'_>| NodeResponse::from_view(pool, node, &call.handles, &sources);
-        Ok(call.paginate(nodes, |(_, node)| node.node.id.to_string(), show))
+        Ok(call.paginate(nodes, |(_, node)| node.settings().id.to_string(), show))
     }
 }
 
@@ -121,7 +121,7 @@ impl Operation for GetNode {
     type Response = ResourceResponse<NodeDetailsResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let node_id = find_node(&call.handles.view.load(), &self.node).map(|(_, node)| node.node.id.clone())?;
+        let node_id = find_node(&call.handles.view.load(), &self.node).map(|(_, node)| node.settings().id.clone())?;
         let drain = drain_progress(&call.handles, &node_id).await;
 
         let (view, applied) = wait_for_current_view(&call.handles).await;
@@ -218,9 +218,9 @@ impl NodeAddressResponse {
     fn from_view(view: &NodeView) -> Option<Self> {
         Some(Self {
             address: *view.addresses.first()?,
-            weight: view.node.weight.get(),
+            weight: view.settings().weight.get(),
             effective_weight: round_to_thousandths(view.effective_weight),
-            backup: view.node.backup,
+            backup: view.settings().backup,
             verdict: view.state.verdict.into(),
             local: view.local().into(),
             latency_ms: view.latency.map(to_ms),
@@ -305,7 +305,7 @@ impl TrafficTotals {
 
 impl NodeResponse {
     fn from_view(pool: &PoolView, view: &NodeView, handles: &Handles, sources: &NodeSources<'_>) -> Self {
-        let node = &view.node;
+        let node = view.settings();
         let live = &view.live;
         let score = view.health_score();
         let single = view.resolves_differently_at_peers().then_some(view);
@@ -313,7 +313,7 @@ impl NodeResponse {
 
         Self {
             id: node.id.clone(),
-            pool: pool.pool.name.clone(),
+            pool: pool.settings().name.clone(),
             region: node.region.as_ref().unwrap_or(&handles.region).clone(),
             address: node.address.clone().into(),
             addresses: if node.has_placeholder_address() {

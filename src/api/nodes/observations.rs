@@ -22,7 +22,7 @@ impl Operation for ListObservations {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let view = call.handles.view.load();
         let (_, node) = find_node(&view, &self.node)?;
-        let opinions = view.opinions(&node.node.id).unwrap_or_default();
+        let opinions = view.opinions(&node.settings().id).unwrap_or_default();
         let own = &call.handles.id;
         let show = |opinion: &PeerObservation| {
             ObservationResponse::from_opinion(opinion, node, (opinion.peer == *own).then_some(&node.observation))
@@ -66,7 +66,7 @@ impl ObservationResponse {
         let report = &opinion.heard;
         Self {
             observer: opinion.peer.clone(),
-            node: view.node.id.clone(),
+            node: view.settings().id.clone(),
             vote: report.vote,
             reached_before: report.reached_before,
             ejected: report.ejected,

@@ -41,16 +41,16 @@ pub(crate) async fn show(page: PageContext, Path(id): Path<String>) -> Result<Re
 
     let range = page.range();
     let only = HistoryFilter {
-        node: Some(node.node.id.clone()),
+        node: Some(node.settings().id.clone()),
         ..HistoryFilter::default()
     };
     let (traffic, events, tests, drain) = tokio::join!(
         dashboard.traffic_if_loaded(only.clone(), range),
         dashboard.events_if_loaded(only, range),
-        dashboard.speed_tests_if_loaded(&node.node.id),
-        drain_progress(&dashboard.handles, &node.node.id),
+        dashboard.speed_tests_if_loaded(&node.settings().id),
+        drain_progress(&dashboard.handles, &node.settings().id),
     );
-    let down_since = dashboard.api.problems.down_since_ms(&node.node.id);
+    let down_since = dashboard.api.problems.down_since_ms(&node.settings().id);
 
     let content = html! {
         h1 { "Node " (id) " " (status_mark(node_status(&view, pool, node))) }
@@ -63,9 +63,9 @@ pub(crate) async fn show(page: PageContext, Path(id): Path<String>) -> Result<Re
         }
         @if let Some(drain) = &drain { (drain_text(drain)) }
         (node_action_buttons(&page, pool, node))
-        (facts(&view, pool, node, &NodeSources::new(&dashboard.handles).of(&node.node)))
+        (facts(&view, pool, node, &NodeSources::new(&dashboard.handles).of(node.settings())))
         div.columns {
-            (check_table(&view.opinions(&node.node.id).unwrap_or_default(), node))
+            (check_table(&view.opinions(&node.settings().id).unwrap_or_default(), node))
             (score_table(node))
         }
         (history_section(traffic.as_deref(), range, &page))
@@ -111,8 +111,8 @@ fn drain_text(drain: &DrainResponse) -> Markup {
 }
 
 fn facts(view: &View, pool: &PoolView, node: &NodeView, source: &SourceResponse) -> Markup {
-    let settings = &node.node;
-    let pool = pool.pool.name.as_str();
+    let settings = node.settings();
+    let pool = pool.settings().name.as_str();
     let region = view.region_of(settings).as_str();
     let active = node.live.in_flight_everywhere();
     let resolved = join_values(&node.addresses);
@@ -141,7 +141,7 @@ fn facts(view: &View, pool: &PoolView, node: &NodeView, source: &SourceResponse)
 fn check_table(observations: &[PeerObservation], node: &NodeView) -> Markup {
     let why_ignored = |seen: &PeerObservation| match (seen.fresh, seen.near, seen.doubtful) {
         (false, ..) => "no, it is old",
-        (_, false, _) if node.node.address.host.socket_path().is_some() => "no, the peer has its own socket",
+        (_, false, _) if node.settings().address.host.socket_path().is_some() => "no, the peer has its own socket",
         (_, false, _) => "no, the peer is in another region",
         (.., true) => "no, the peer contradicts the others",
         _ => "yes",

@@ -60,13 +60,13 @@ impl Operation for Rebalance {
 
         let in_region = view
             .pools()
-            .filter(|pool| pool.nodes.iter().any(|node| *view.region_of(&node.node) == region));
+            .filter(|pool| pool.nodes.iter().any(|node| *view.region_of(node.settings()) == region));
         let skipped_pools = in_region
-            .filter(|pool| scope.includes(&pool.pool))
+            .filter(|pool| scope.includes(pool.settings()))
             .filter_map(|pool| {
                 Some(SkippedPool {
-                    pool: pool.pool.name.clone(),
-                    reason: scope.skip_reason(&pool.pool)?.to_owned(),
+                    pool: pool.settings().name.clone(),
+                    reason: scope.skip_reason(pool.settings())?.to_owned(),
                 })
             })
             .collect();

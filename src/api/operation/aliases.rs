@@ -82,7 +82,7 @@ pub(super) fn node_with_address(view: &View, text: &str) -> Result<Option<NodeId
         return Ok(None);
     }
 
-    let nodes = view.pools().flat_map(|pool| &pool.nodes).map(|view| &view.node);
+    let nodes = view.pools().flat_map(|pool| &pool.nodes).map(|view| view.settings());
     let found: Vec<_> = nodes
         .filter(|node| is_same_address(text, &node.address))
         .take(CANDIDATES_MAX)

@@ -18,7 +18,7 @@ pub(crate) fn unknown_node(view: &View, id: &str) -> ApiError {
         "node",
         id,
         view.pools()
-            .flat_map(|pool| pool.nodes.iter().map(|node| node.node.id.as_str())),
+            .flat_map(|pool| pool.nodes.iter().map(|node| node.settings().id.as_str())),
     )
 }
 
@@ -76,14 +76,14 @@ pub(crate) fn find_name<'n, T: Clone + Display + 'n>(
 
 /// Returns the name of a pool in the view; `None` without a name.
 pub(crate) fn find_pool(view: &View, name: Option<&str>) -> Result<Option<PoolName>, ApiError> {
-    name.map(|name| find_pool_view(view, name).map(|found| found.pool.name.clone()))
+    name.map(|name| find_pool_view(view, name).map(|found| found.settings().name.clone()))
         .transpose()
 }
 
 /// Returns the pool with this name, or that of the site with this host.
 pub(crate) fn find_pool_view<'v>(view: &'v View, text: &str) -> Result<&'v Arc<PoolView>, ApiError> {
     let name = pool_of_site(view, text)?.or_else(|| text.parse().ok());
-    let unknown = || ApiError::unknown("pool", text, view.pools().map(|pool| pool.pool.name.as_str()));
+    let unknown = || ApiError::unknown("pool", text, view.pools().map(|pool| pool.settings().name.as_str()));
 
     name.and_then(|name| view.pool(&name)).ok_or_else(unknown)
 }
@@ -116,7 +116,7 @@ pub(crate) type PoolNode<'v> = (&'v Arc<PoolView>, &'v Arc<NodeView>);
 pub(crate) fn group_by_region<'v>(view: &'v View, pool: Option<&PoolName>) -> NodesByRegion<'v> {
     let mut found = NodesByRegion::new();
     for pool_view in view.pools() {
-        if pool.is_some_and(|name| pool_view.pool.name != *name) {
+        if pool.is_some_and(|name| pool_view.settings().name != *name) {
             continue;
         }
 
@@ -124,7 +124,7 @@ pub(crate) fn group_by_region<'v>(view: &'v View, pool: Option<&PoolName>) -> No
             found.entry(region).or_default();
         }
         for node in &pool_view.nodes {
-            let region = view.region_of(&node.node);
+            let region = view.region_of(node.settings());
             found.entry(region).or_default().push((pool_view, node));
         }
     }
@@ -133,7 +133,7 @@ pub(crate) fn group_by_region<'v>(view: &'v View, pool: Option<&PoolName>) -> No
 
 /// Returns the regions that the settings for scaling a pool name.
 pub(crate) fn scaled_regions(pool: &PoolView) -> impl Iterator<Item = &RegionName> {
-    pool.pool
+    pool.settings()
         .scaling
         .as_ref()
         .and_then(|scaling| scaling.regions.as_ref())

@@ -21,7 +21,7 @@ pub(crate) fn is_empty(handles: &Handles) -> bool {
 
     let has_no_nodes = view
         .pools()
-        .all(|pool| pool.nodes.is_empty() && pool.pool.scaling.is_none());
+        .all(|pool| pool.nodes.is_empty() && pool.settings().scaling.is_none());
     let mut routes = view.routes().entries().iter();
     has_no_nodes && routes.all(|entry| matches!(entry.route.then.end, Some(FinalAction::Answer(_))))
 }

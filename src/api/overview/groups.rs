@@ -42,14 +42,14 @@ fn pool_row(pool: &PoolView, traffic: &NodeTrafficList) -> NodeGroup {
     }
 
     NodeGroup {
-        name: pool.pool.name.to_string(),
+        name: pool.settings().name.to_string(),
         usable: VerdictCounts::from_nodes(&pool.nodes).usable,
         total: pool.nodes.len(),
         in_flight: pool.live.in_flight_everywhere(),
         traffic: pool
             .nodes
             .iter()
-            .filter_map(|node| traffic.get(&node.node.id).copied())
+            .filter_map(|node| traffic.get(&node.settings().id).copied())
             .reduce(NodeTraffic::plus),
         state,
     }
@@ -59,7 +59,7 @@ fn pool_row(pool: &PoolView, traffic: &NodeTrafficList) -> NodeGroup {
 pub(crate) fn region_rows(view: &View, problems: &[Problem], traffic: &NodeTrafficList) -> Vec<NodeGroup> {
     let mut rows: BTreeMap<String, NodeGroup> = BTreeMap::new();
     for node in view.pools().flat_map(|pool| &pool.nodes) {
-        let region = view.region_of(&node.node).as_str();
+        let region = view.region_of(node.settings()).as_str();
         // Most nodes are in a region that is in the map already.
         if !rows.contains_key(region) {
             rows.insert(region.to_owned(), NodeGroup::default());
@@ -69,7 +69,7 @@ pub(crate) fn region_rows(view: &View, problems: &[Problem], traffic: &NodeTraff
         row.total += 1;
         row.usable += usize::from(node.is_usable());
         row.in_flight += node.live.in_flight_everywhere();
-        if let Some(&of_node) = traffic.get(&node.node.id) {
+        if let Some(&of_node) = traffic.get(&node.settings().id) {
             row.traffic = Some(row.traffic.map_or(of_node, |sum| sum.plus(of_node)));
         }
     }

@@ -88,7 +88,7 @@ impl ClusterResponse {
 
         let nodes = view.pools().flat_map(|pool| &pool.nodes);
         let mut disagreements: Vec<VoteDisagreement> = nodes
-            .filter_map(|node| VoteDisagreement::from_votes(&view, &node.node.id))
+            .filter_map(|node| VoteDisagreement::from_votes(&view, &node.settings().id))
             .collect();
         let disagreements_unlisted = disagreements.len().saturating_sub(DISAGREEMENTS_MAX);
         disagreements.truncate(DISAGREEMENTS_MAX);

@@ -15,16 +15,18 @@ use crate::peer::Handles;
 pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     let view = handles.view.load();
     let mut pools: Vec<_> = view.pools().map(Arc::as_ref).collect();
-    pools.sort_by(|a: &&PoolView, b| a.pool.name.cmp(&b.pool.name));
+    pools.sort_by(|a: &&PoolView, b| a.settings().name.cmp(&b.settings().name));
 
     let by_verdict = pools.iter().flat_map(|pool| {
         let tally = VerdictCounts::from_nodes(&pool.nodes).by_verdict();
-        tally.map(|(verdict, nodes)| ([pool.pool.name.as_str(), verdict], nodes))
+        tally.map(|(verdict, nodes)| ([pool.settings().name.as_str(), verdict], nodes))
     });
     page.write_metric(metrics::POOL_NODES, by_verdict)?;
     page.write_histograms(
         metrics::POOL_RESPONSE,
-        pools.iter().map(|pool| (pool.pool.name.as_str(), &*pool.live.times)),
+        pools
+            .iter()
+            .map(|pool| (pool.settings().name.as_str(), &*pool.live.times)),
     )?;
 
     let of_pools: [MetricReader<PoolView, u64>; 7] = [
@@ -45,7 +47,10 @@ pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> 
         }),
     ];
     for (metric, read) in of_pools {
-        page.write_metric(metric, pools.iter().map(|pool| ([pool.pool.name.as_str()], read(pool))))?;
+        page.write_metric(
+            metric,
+            pools.iter().map(|pool| ([pool.settings().name.as_str()], read(pool))),
+        )?;
     }
 
     nodes::write_metrics(&pools, page)

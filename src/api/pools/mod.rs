@@ -35,7 +35,7 @@ impl Operation for ListPools {
         let view = call.handles.view.load();
         Ok(call.paginate(
             view.pools(),
-            |pool| pool.pool.name.to_string(),
+            |pool| pool.settings().name.to_string(),
             |pool| PoolResponse::from_view(pool, &call.handles),
         ))
     }
@@ -56,7 +56,7 @@ impl Operation for GetPool {
 
         let name = ResourceName {
             kind: ResourceKind::Pool,
-            id: pool.pool.name.to_string(),
+            id: pool.settings().name.to_string(),
         };
         let shown = PoolResponse::from_view(pool, &call.handles);
         Ok(ResourceResponse::new(call, applied.as_deref(), &name, shown))
@@ -90,20 +90,20 @@ impl PoolResponse {
         let listeners = listeners.iter();
 
         Self {
-            name: pool.pool.name.clone(),
-            strategy: pool.pool.strategy.into(),
-            check: pool.pool.checks.first().kind.name().to_owned(),
+            name: pool.settings().name.clone(),
+            strategy: pool.settings().strategy.into(),
+            check: pool.settings().checks.first().kind.name().to_owned(),
             checks: pool
-                .pool
+                .settings()
                 .checks
                 .iter()
                 .map(|check| check.kind.name().to_owned())
                 .collect(),
             listeners: listeners
-                .filter(|listener| listener.pool == pool.pool.name)
+                .filter(|listener| listener.pool == pool.settings().name)
                 .map(|listener| listener.name.clone())
                 .collect(),
-            primary: pool.primary().map(|node| node.node.id.clone()),
+            primary: pool.primary().map(|node| node.settings().id.clone()),
             nodes: VerdictCounts::from_nodes(&pool.nodes),
             in_flight: pool.live.in_flight(),
             waiting: pool.live.queue.len() + pool.live.writers.len(),

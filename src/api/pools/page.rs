@@ -25,10 +25,10 @@ pub(crate) async fn show_pool(page: PageContext, Path(name): Path<String>) -> Re
     let view = dashboard.handles.view.load();
     let pool = find_pool_view(&view, &name)?;
     // The path may name the pool by a host of its site.
-    let name = pool.pool.name.to_string();
+    let name = pool.settings().name.to_string();
 
     let only = HistoryFilter {
-        pool: Some(pool.pool.name.clone()),
+        pool: Some(pool.settings().name.clone()),
         ..HistoryFilter::default()
     };
     let filter = NodeFilter {
@@ -49,7 +49,7 @@ fn pool_facts(pool: &PoolView, handles: &Handles) -> Markup {
     let listeners = handles.listeners.now();
     let listeners: Vec<&str> = listeners
         .iter()
-        .filter(|listener| listener.pool == pool.pool.name)
+        .filter(|listener| listener.pool == pool.settings().name)
         .map(|listener| listener.name.as_str())
         .collect();
     let listeners = if listeners.is_empty() {
@@ -57,14 +57,14 @@ fn pool_facts(pool: &PoolView, handles: &Handles) -> Markup {
     } else {
         listeners.join(", ")
     };
-    let checks: Vec<&str> = pool.pool.checks.iter().map(|check| check.kind.name()).collect();
+    let checks: Vec<&str> = pool.settings().checks.iter().map(|check| check.kind.name()).collect();
 
     html! {
         dl.facts {
-            div { dt { "Strategy" } dd { (replace_underscores(pool.pool.strategy.name())) } }
+            div { dt { "Strategy" } dd { (replace_underscores(pool.settings().strategy.name())) } }
             div { dt { "Health checks" } dd { (checks.join(", ")) } }
             div { dt { "Listeners of this peer" } dd { (listeners) } }
-            @if let Some(primary) = pool.primary() { div { dt { "Primary" } dd { (primary.node.id) } } }
+            @if let Some(primary) = pool.primary() { div { dt { "Primary" } dd { (primary.settings().id) } } }
             div {
                 dt { "Active requests" }
                 dd { (format_measurement(Some(pool.live.in_flight_everywhere().into()), "")) }
@@ -81,7 +81,7 @@ pub(crate) async fn show_region(page: PageContext, Path(name): Path<String>) -> 
     let regions_of_nodes = || {
         view.pools()
             .flat_map(|pool| &pool.nodes)
-            .map(|node| view.region_of(&node.node))
+            .map(|node| view.region_of(node.settings()))
     };
     let settings = || view.regions().get(&name.parse().ok()?);
     let applied = dashboard.handles.catalog.applied();

@@ -69,13 +69,13 @@ fn unhealthy_if(is_unhealthy: bool, mut problem: Problem) -> Problem {
 
 /// Returns whether a pool has a usable node, or a request would start one.
 pub(crate) fn is_serving(pool: &PoolView) -> bool {
-    VerdictCounts::from_nodes(&pool.nodes).usable > 0 || pool.pool.is_asleep()
+    VerdictCounts::from_nodes(&pool.nodes).usable > 0 || pool.settings().is_asleep()
 }
 
 /// Describes the pools that need nodes and have no usable one. The peer is unhealthy if its clients can use no pool.
 pub(crate) fn pool_outages(handles: &Handles, view: &View, managed: &ManagedState) -> Vec<Problem> {
     let mut empty: Vec<_> = view.pools().filter(|pool| !is_serving(pool)).collect();
-    empty.sort_by_key(|pool| &pool.pool.name);
+    empty.sort_by_key(|pool| &pool.settings().name);
     let serves_any = !empty.is_empty()
         && view
             .pools()
@@ -92,7 +92,7 @@ pub(crate) fn pool_outages(handles: &Handles, view: &View, managed: &ManagedStat
 /// Returns whether clients of this peer may need the nodes of a pool. Of a peer without listeners, this is always true,
 /// because the listeners of other peers are not known.
 fn is_in_use(pool: &PoolView, handles: &Handles, view: &View) -> bool {
-    let name = &pool.pool.name;
+    let name = &pool.settings().name;
     let routes = view.routes();
     let listeners = handles.listeners.now();
 
@@ -104,7 +104,7 @@ fn is_in_use(pool: &PoolView, handles: &Handles, view: &View) -> bool {
         then.pools().any(|named| named == name)
             || then
                 .node()
-                .is_some_and(|id| pool.nodes.iter().any(|node| node.node.id == *id))
+                .is_some_and(|id| pool.nodes.iter().any(|node| node.settings().id == *id))
     };
 
     listeners.is_empty()
@@ -195,12 +195,12 @@ fn missing_primaries(listeners: &[BoundListener], view: &View, now: Now) -> Vec<
         let rivals: Vec<String> = pool
             .rival_primaries()
             .iter()
-            .map(|node| node.node.id.to_string())
+            .map(|node| node.settings().id.to_string())
             .collect();
         if rivals.is_empty() {
             found.push(problems::no_primary(pool, now));
         } else {
-            found.push(problems::rival_primaries(&pool.pool.name, rivals));
+            found.push(problems::rival_primaries(&pool.settings().name, rivals));
         }
     }
     found
@@ -232,7 +232,7 @@ pub(crate) fn describe_missing_pool(listener: &BoundListener) -> String {
 /// is never known; `None` if the listener is not affected.
 pub(crate) fn describe_missing_role_check(listener: &BoundListener, view: &View) -> Option<String> {
     let BoundListener { name, pool, role, .. } = listener;
-    if *role != Some(ListenerRole::Writer) || view.pool(pool)?.pool.checks.postgres().is_some() {
+    if *role != Some(ListenerRole::Writer) || view.pool(pool)?.settings().checks.postgres().is_some() {
         return None;
     }
 

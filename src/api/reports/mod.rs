@@ -151,13 +151,13 @@ fn reported_nodes(handles: &Handles) -> Vec<ReportedNode> {
     view.pools()
         .flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)))
         .map(|(pool, node)| ReportedNode {
-            node: node.node.id.clone(),
-            pool: pool.pool.name.clone(),
-            region: view.region_of(&node.node).clone(),
-            weight: if node.node.backup {
+            node: node.settings().id.clone(),
+            pool: pool.settings().name.clone(),
+            region: view.region_of(node.settings()).clone(),
+            weight: if node.settings().backup {
                 0.0
             } else {
-                f64::from(node.node.weight.get())
+                f64::from(node.settings().weight.get())
             },
             connections: node.live.in_flight_everywhere(),
         })

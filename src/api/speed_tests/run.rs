@@ -105,13 +105,13 @@ impl SpeedTestTargets {
         let all = || {
             view.pools()
                 .flat_map(|pool| &pool.nodes)
-                .map(|node| node.node.id.clone())
+                .map(|node| node.settings().id.clone())
                 .collect::<Vec<_>>()
         };
         let named = self
             .nodes
             .iter()
-            .map(|id| find_node(&view, id).map(|(_, node)| node.node.id.clone()));
+            .map(|id| find_node(&view, id).map(|(_, node)| node.settings().id.clone()));
         let named: Vec<NodeId> = named.collect::<Result<_, _>>()?;
         let job = match (self.all, self.nodes.is_empty(), self.peers) {
             (true, true, false) => SpeedTestJob::of_nodes(&view, &all(), &by, self.size),

@@ -73,7 +73,7 @@ async fn each_address_of_a_host_name_is_explained() {
         ..Observation::default()
     };
     let mut changes = ViewChanges::default();
-    let second = instance(2).key(&web.node.id, &web.node.address);
+    let second = instance(2).key(&web.settings().id, &web.settings().address);
     changes.add(
         &resolved,
         Event::Observed {

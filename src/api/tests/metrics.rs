@@ -24,7 +24,7 @@ fn add_limited_route(handles: &Handles) {
         when: Conditions::default(),
         then,
     };
-    let pools = view.pools().map(|pool| Pool::clone(&pool.pool)).collect();
+    let pools = view.pools().map(|pool| Pool::clone(pool.settings())).collect();
     let catalog = Catalog::of(CatalogParts {
         pools,
         routes: vec![route],

@@ -191,7 +191,7 @@ fn record_changes(peers: &[DemoPeer], changes: &mut ChangeReporter) {
             } else {
                 node.observation.last_result.as_str()
             };
-            changes.record(peer.id(), node.node.id.as_str(), node.state.verdict.name(), why);
+            changes.record(peer.id(), node.settings().id.as_str(), node.state.verdict.name(), why);
         }
 
         for row in handles.state().peers.iter() {

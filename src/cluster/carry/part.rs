@@ -177,7 +177,7 @@ impl Part for PathsPart {
         }
 
         let nodes = || view.pools().flat_map(|pool| &pool.nodes).map(|node| &**node);
-        let carried: Vec<&NodeView> = nodes().filter(|node| node.node.is_carried).collect();
+        let carried: Vec<&NodeView> = nodes().filter(|node| node.settings().is_carried).collect();
         let carriers = self.find_carriers(&view, &carried);
 
         let chosen = self.choose_paths(&view, &carriers);
@@ -187,7 +187,7 @@ impl Part for PathsPart {
             self.paths.stop_if_unused();
         }
 
-        let has_private_nodes = nodes().any(|node| node.node.scope != NodeScope::Cluster);
+        let has_private_nodes = nodes().any(|node| node.settings().scope != NodeScope::Cluster);
         has_private_nodes.then_some(step.now + TICK)
     }
 }
@@ -205,7 +205,9 @@ impl PathsPart {
                 id: peer.id.clone(),
                 region: peer.region.clone(),
             };
-            carried.iter().any(|node| view.members().may_carry(&member, &node.node))
+            carried
+                .iter()
+                .any(|node| view.members().may_carry(&member, node.settings()))
         });
         carriers
     }
@@ -281,7 +283,7 @@ fn give_paths_to_nodes(view: &View, paths: &[Arc<Path>]) {
         .collect();
 
     for pool in view.pools() {
-        for node in pool.nodes.iter().filter(|node| node.node.is_carried) {
+        for node in pool.nodes.iter().filter(|node| node.settings().is_carried) {
             let best_offer = offers.iter().filter_map(|(_, offer)| offer.get(&node.key)).max();
             let is_offered = best_offer.is_some();
             let best_paths = offers

@@ -48,7 +48,7 @@ pub(super) fn find_targets(view: &View, rules: &[CarryRule], discovered: &Discov
     let mut targets = Targets::new();
     for pool in view.pools() {
         for node in &pool.nodes {
-            let settings: &Node = &node.node;
+            let settings: &Node = node.settings();
             let is_on_this_peer = settings.scope == own_scope;
             let is_in_private_region = settings.scope == NodeScope::Region && settings.region.is_some();
             let is_private = is_on_this_peer || is_in_private_region;

@@ -169,7 +169,7 @@ impl Announcer {
                 continue;
             }
             for node in changed_nodes(pool, before) {
-                let report = (node.node.admin != AdminState::Disabled).then(|| node.own_report());
+                let report = (node.settings().admin != AdminState::Disabled).then(|| node.own_report());
                 for key in node.keys() {
                     let previous = self.announced.insert(key, report);
                     if previous != Some(report) {

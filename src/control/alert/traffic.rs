@@ -118,7 +118,7 @@ impl PeerStatusReport {
         }
 
         for pool in view.pools() {
-            let name = &pool.pool.name;
+            let name = &pool.settings().name;
             let turned_away = pool.live.turned_away.load(Relaxed);
             if turned_away > 0 {
                 let traffic = pools.entry(name.clone()).or_default();

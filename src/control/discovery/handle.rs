@@ -143,7 +143,7 @@ impl DiscoveryHandle {
         for instance in instances.iter_mut().filter(|instance| instance.refusal.is_none()) {
             let is_taken = view
                 .node(&instance.id)
-                .is_some_and(|(_, node)| node.node.origin == NodeOrigin::Catalog);
+                .is_some_and(|(_, node)| node.settings().origin == NodeOrigin::Catalog);
             if let Some(pool) = &instance.pool
                 && view.pool(pool).is_none()
             {

@@ -116,7 +116,7 @@ impl DiscoveryHandle {
     pub async fn active_requests(&self, id: &NodeId) -> Option<u64> {
         let state = self.context.state.load();
         let view = self.context.view.load();
-        let is_local = view.node(id).is_some_and(|(_, node)| node.node.is_local());
+        let is_local = view.node(id).is_some_and(|(_, node)| node.settings().is_local());
 
         // A peer that has just started may call the node before gossip counts it as alive.
         let links = self.context.link.iter().flat_map(|link| link.known().peers);
@@ -128,7 +128,7 @@ impl DiscoveryHandle {
         // A peer that shuts down still has requests. One of an earlier release has only declared pools.
         let is_declared = view
             .node(id)
-            .is_none_or(|(pool, _)| !state.is_made_by_programs(&pool.pool.name));
+            .is_none_or(|(pool, _)| !state.is_made_by_programs(&pool.settings().name));
         let may_call = |row: &PeerRow| row.state != PeerState::Dead && (is_declared || row.setup.is_some());
         let counts = |peer: &_| {
             *peer == self.own.peer || (!is_local && state.peers.iter().any(|row| row.id == *peer && may_call(row)))

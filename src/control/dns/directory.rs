@@ -247,7 +247,7 @@ impl Directory {
                 let nodes = pool
                     .instances
                     .iter()
-                    .filter(|node| node.node.region.as_ref().unwrap_or(own) == region);
+                    .filter(|node| node.settings().region.as_ref().unwrap_or(own) == region);
                 let nodes = nodes.filter(|node| has_address(first_address(node).as_slice()));
                 nodes.map(|node| self.rank_node(node, region).1.is_some()).collect()
             }
@@ -266,7 +266,7 @@ impl Directory {
 /// Returns the address of a node that answers can have. A check succeeds if one address responds, and that one becomes
 /// the first. The others may be dead.
 fn first_address(node: &NodeView) -> Option<IpAddr> {
-    if node.node.has_placeholder_address() {
+    if node.settings().has_placeholder_address() {
         return None;
     }
     node.addresses.first().map(|address| address.ip().to_canonical())
@@ -307,14 +307,14 @@ impl ListedName {
         };
 
         let Some(pool) = view.pool(pool) else { return name };
-        name.strategy = pool.pool.region_strategy;
-        let worst_rank = match pool.pool.panic {
+        name.strategy = pool.settings().region_strategy;
+        let worst_rank = match pool.settings().panic {
             PanicMode::Open => NodeRank::LastResort,
             PanicMode::Closed => NodeRank::OutOfReach,
         };
 
         for node in pool.instances.iter() {
-            let region = node.node.region.as_ref().unwrap_or(view.regions().own());
+            let region = node.settings().region.as_ref().unwrap_or(view.regions().own());
             let (rank, _) = rank_node(node, region, dead);
             let target = WeightedTarget {
                 region,

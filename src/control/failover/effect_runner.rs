@@ -402,7 +402,12 @@ impl FailoverHandle {
     pub async fn check_here(&self, AddressCheck { pool, address }: &AddressCheck) -> Result<String, String> {
         /// Maximum number of addresses to check. A further address hardly improves the chance of a response.
         const ADDRESSES_MAX: usize = 2;
-        let pool = self.context().view.load().pool(pool).map(|pool| Arc::clone(&pool.pool));
+        let pool = self
+            .context()
+            .view
+            .load()
+            .pool(pool)
+            .map(|pool| Arc::clone(pool.settings()));
         let pool = pool.ok_or_else(|| "its pool no longer exists".to_owned())?;
 
         let ips = match &address.host {

@@ -104,7 +104,7 @@ impl FailoverHandle {
         };
 
         let view = self.context().view.load();
-        let is_scaled = |pool: &PoolName| view.pool(pool).is_some_and(|pool| pool.pool.scaling.is_some());
+        let is_scaled = |pool: &PoolName| view.pool(pool).is_some_and(|pool| pool.settings().scaling.is_some());
         let mut requests = RequestCounts::new();
         for ((pool, region), traffic) in self.context().traffic.count(&view) {
             if is_scaled(&pool) {

@@ -52,11 +52,11 @@ pub(super) fn region_facts(
 ) -> BTreeMap<RegionName, RegionFacts> {
     let mut regions: BTreeMap<RegionName, RegionFacts> = BTreeMap::new();
     for node in view.pools().flat_map(|pool| &pool.nodes) {
-        let region = view.region_of(&node.node);
+        let region = view.region_of(node.settings());
         regions
             .entry(region.clone())
             .or_default()
-            .count_node(&node.node, node.is_usable(), managed);
+            .count_node(node.settings(), node.is_usable(), managed);
     }
     for (region, facts) in &mut regions {
         facts.traffic = tally.regions.get(region).copied().unwrap_or_default();
@@ -72,7 +72,7 @@ pub(super) fn own_region_healthy_for(view: &View, now: Instant) -> Option<Durati
     let nodes = view
         .pools()
         .flat_map(|pool| &pool.nodes)
-        .filter(|node| is_counted(&node.node));
+        .filter(|node| is_counted(node.settings()));
     let mut times: Vec<Option<Duration>> = nodes
         .map(|node| node.usable_since.map(|since| now.saturating_duration_since(since)))
         .collect();
@@ -95,17 +95,17 @@ pub(super) fn node_facts(
         .collect();
 
     let has_plan = |pool: &Pool| managed.intents.values().any(|intent| intent.pool == pool.name);
-    let pools = view
-        .pools()
-        .filter(|pool| pool.pool.failover.is_some() || pool.pool.scaling.is_some() || has_plan(&pool.pool));
+    let pools = view.pools().filter(|pool| {
+        pool.settings().failover.is_some() || pool.settings().scaling.is_some() || has_plan(pool.settings())
+    });
 
     let mut nodes = BTreeMap::new();
     for pool in pools {
         for node in &pool.nodes {
-            let used = usage.get(&node.node.id);
+            let used = usage.get(&node.settings().id);
             let verdict = pool.cluster_verdict(node);
             let facts = NodeFacts {
-                address: node.node.address.clone(),
+                address: node.settings().address.clone(),
                 verdict,
                 is_usable: node.is_usable(),
                 has_address: !node.addresses.is_empty(),
@@ -115,14 +115,18 @@ pub(super) fn node_facts(
                 memory_mb: used.and_then(|used| used.memory_mb).or(node.usage.memory_mb),
                 score: (node.usage != ResourceUsage::default()).then(|| node.measured_score()),
                 // The last result remains after a pool has lost its speed tests, and no other one replaces it.
-                reaches_endpoints: pool.pool.speed_test.as_ref().and_then(|_| reaches(&node.node)),
+                reaches_endpoints: pool
+                    .settings()
+                    .speed_test
+                    .as_ref()
+                    .and_then(|_| reaches(node.settings())),
                 down_because: if verdict == Verdict::Down {
                     view.verdict_reason(pool, node)
                 } else {
                     String::new()
                 },
             };
-            nodes.insert(node.node.id.clone(), facts);
+            nodes.insert(node.settings().id.clone(), facts);
         }
     }
     nodes

@@ -38,7 +38,7 @@ pub fn dead_nodes_child(view: ViewCell) -> ChildSpec {
             for pool in now_view.pools() {
                 // While all nodes are down, clients may connect to any of them. They must leave once they can.
                 let can_move =
-                    pool.pool.cut_when_down && pool.instances.iter().any(|node| node.is_usable() && works(node));
+                    pool.settings().cut_when_down && pool.instances.iter().any(|node| node.is_usable() && works(node));
 
                 for node in pool.instances.iter().filter(|node| !works(node)) {
                     let is_down = node.state.verdict == Verdict::Down;
@@ -46,7 +46,7 @@ pub fn dead_nodes_child(view: ViewCell) -> ChildSpec {
                     if node.live.in_flight() == 0 {
                         continue;
                     }
-                    if pool.pool.cut_when_down && is_down && (is_new || can_move) {
+                    if pool.settings().cut_when_down && is_down && (is_new || can_move) {
                         tokio::spawn(close_connections(view.clone(), Arc::clone(node)));
                     } else if watched.insert(node.key) {
                         tasks.spawn(watch(view.clone(), Arc::clone(node)));
@@ -73,7 +73,7 @@ fn works(node: &NodeView) -> bool {
 async fn close_connections(view: ViewCell, node: Arc<NodeView>) {
     let closed = finish_closing(view.close_connections(&node.live)).await;
     if closed > 0 {
-        tracing::info!(node = %node.node.id, closed, "closed the connections to a node that is down");
+        tracing::info!(node = %node.settings().id, closed, "closed the connections to a node that is down");
     }
 }
 
@@ -98,7 +98,7 @@ async fn watch(view: ViewCell, node: Arc<NodeView>) -> NodeKey {
 
 /// Returns true if the machine of a node responds to a connection, even if it refuses it.
 async fn responds(node: &NodeView) -> bool {
-    if node.node.is_carried {
+    if node.settings().is_carried {
         // Without a path, its connections have failed already.
         let Ok((_, mut stream)) = Carrier::open(node.live.best_path(), node.key, CONNECT_TIMEOUT) else {
             return true;
@@ -107,7 +107,12 @@ async fn responds(node: &NodeView) -> bool {
     }
 
     for address in &node.addresses {
-        match timeout(CONNECT_TIMEOUT, sys::connect_to_node(&node.node.address.host, *address)).await {
+        match timeout(
+            CONNECT_TIMEOUT,
+            sys::connect_to_node(&node.settings().address.host, *address),
+        )
+        .await
+        {
             Err(_) => {}
             Ok(Err(error))
                 if matches!(

@@ -38,7 +38,7 @@ pub fn far_regions_child(view: ViewCell, backend: CheckBackend) -> ChildSpec {
                 let tested: HashSet<_> = groups.iter().flatten().map(|node| node.key).collect();
 
                 for node in view.pools().flat_map(|pool| pool.instances.iter()) {
-                    if !tested.contains(&node.key) && !node.node.is_carried {
+                    if !tested.contains(&node.key) && !node.settings().is_carried {
                         node.live.set_lacks_path(false);
                     }
                 }
@@ -71,13 +71,13 @@ fn far_nodes(view: &View) -> Vec<Vec<Arc<NodeView>>> {
         let direct = pool
             .instances
             .current()
-            .filter(|node| node.is_usable() && !node.node.is_carried);
+            .filter(|node| node.is_usable() && !node.settings().is_carried);
         for node in direct.filter(|node| node.observation.vote.is_none()) {
-            if let Some(region) = &node.node.region
+            if let Some(region) = &node.settings().region
                 && region != view.regions().own()
             {
                 groups
-                    .entry((&pool.pool.name, region))
+                    .entry((&pool.settings().name, region))
                     .or_default()
                     .push(Arc::clone(node));
             }
@@ -92,7 +92,7 @@ async fn test_nodes(checker: ManualChecker, view: Arc<View>, nodes: Vec<Arc<Node
     let mut is_reached = false;
     for node in nodes.iter().cycle().skip(first).take(SAMPLES) {
         let filter = NodeFilter {
-            node: Some(node.node.id.clone()),
+            node: Some(node.settings().id.clone()),
             ..NodeFilter::default()
         };
         let rows = checker.check_nodes(&view, &filter).await.items;

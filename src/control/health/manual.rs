@@ -60,7 +60,7 @@ impl NodeFilter {
                 .iter()
                 .any(|node| node.is_carried && self.selects(view, pool, node))
         };
-        view.pools().any(|pool| selects(&pool.pool))
+        view.pools().any(|pool| selects(pool.settings()))
     }
 
     fn selects(&self, view: &View, pool: &Pool, node: &Node) -> bool {
@@ -230,17 +230,21 @@ fn select_checks(view: &View, filter: &NodeFilter) -> Vec<ManualCheck> {
     let fits = |pool: &Pool, node: &Node| !node.is_carried && filter.selects(view, pool, node);
     let mut jobs = Vec::new();
     for pool in view.pools() {
-        for entry in pool.nodes.iter().filter(|entry| fits(&pool.pool, &entry.node)) {
+        for entry in pool
+            .nodes
+            .iter()
+            .filter(|entry| fits(pool.settings(), entry.settings()))
+        {
             for instance in pool.instances.of(entry) {
                 // The host name of a node that is its own instance is resolved again.
                 let addresses = instance
                     .to_instance()
                     .map(|instance| instance.addresses)
                     .unwrap_or_default();
-                let node = &instance.node;
-                for check in pool.pool.checks_of(node) {
+                let node = instance.settings();
+                for check in pool.settings().checks_of(node) {
                     jobs.push(ManualCheck {
-                        pool: Arc::clone(&pool.pool),
+                        pool: Arc::clone(pool.settings()),
                         node: node.clone(),
                         addresses: addresses.clone(),
                         check,

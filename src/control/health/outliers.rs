@@ -48,7 +48,7 @@ pub fn outliers_child(context: &PeerContext) -> ChildSpec {
 
                 for pool in now_view.pools() {
                     let has_outliers = detectors
-                        .get(&pool.pool.name)
+                        .get(&pool.settings().name)
                         .is_some_and(|detector| !detector.is_at_rest());
                     if is_quiet(pool, &mut traffic) && !has_outliers && !pool.live.has_hanging_nodes() {
                         continue;
@@ -70,21 +70,21 @@ pub fn outliers_child(context: &PeerContext) -> ChildSpec {
 /// cluster have no traffic at this peer.
 fn is_quiet(pool: &PoolView, traffic: &mut HashMap<PoolName, SeenTraffic>) -> bool {
     let (in_flight, slots_taken) = pool.live.in_flight_and_slots_taken();
-    if let Some(seen) = traffic.get_mut(&pool.pool.name)
+    if let Some(seen) = traffic.get_mut(&pool.settings().name)
         && in_flight == 0
         && slots_taken == seen.slots_taken
-        && Arc::ptr_eq(&seen.pool, &pool.pool)
+        && Arc::ptr_eq(&seen.pool, pool.settings())
     {
         seen.quiet_checks = seen.quiet_checks.saturating_add(1);
         return seen.quiet_checks > QUIET_CHECKS;
     }
 
     let seen = SeenTraffic {
-        pool: Arc::clone(&pool.pool),
+        pool: Arc::clone(pool.settings()),
         slots_taken,
         quiet_checks: 0,
     };
-    traffic.insert(pool.pool.name.clone(), seen);
+    traffic.insert(pool.settings().name.clone(), seen);
     false
 }
 
@@ -93,22 +93,22 @@ fn is_quiet(pool: &PoolView, traffic: &mut HashMap<PoolName, SeenTraffic>) -> bo
 fn update_hanging_nodes(pool: &PoolView, hanging: &mut HashSet<NodeKey>, now: Instant) {
     let mut has_hanging_nodes = false;
     for node in pool.instances.iter() {
-        if !pool.pool.avoid_silent_nodes || node.live.is_probe_overdue(now) {
+        if !pool.settings().avoid_silent_nodes || node.live.is_probe_overdue(now) {
             node.live.end_hang();
         }
 
-        let id = &node.node.id;
+        let id = &node.settings().id;
         let address = node.instance_address().map(tracing::field::display);
         if node.live.is_hanging() {
             has_hanging_nodes = true;
             if hanging.insert(node.key) {
                 tracing::warn!(
-                    node = %id, address, pool = %pool.pool.name,
+                    node = %id, address, pool = %pool.settings().name,
                     "Node passes its health check but responds to no request; other nodes get its new requests"
                 );
             }
         } else if hanging.remove(&node.key) {
-            tracing::info!(node = %id, address, pool = %pool.pool.name, "Node gets new requests again");
+            tracing::info!(node = %id, address, pool = %pool.settings().name, "Node gets new requests again");
             pool.live.wake_all();
         }
     }
@@ -122,8 +122,8 @@ fn update_excluded_nodes(
     view: &view::View,
     detectors: &mut HashMap<PoolName, OutlierDetector>,
 ) -> Vec<view::Event> {
-    let name = &pool.pool.name;
-    if !pool.pool.avoid_failing_nodes {
+    let name = &pool.settings().name;
+    if !pool.settings().avoid_failing_nodes {
         detectors.remove(name);
         for node in pool.instances.iter() {
             node.live.set_excluded(false);
@@ -159,7 +159,7 @@ fn update_excluded_nodes(
     let mut changed = Vec::new();
     for (node, given) in pool.instances.iter().zip(shares) {
         if node.live.set_excluded(given.excluded_until.is_some()) {
-            let id = &node.node.id;
+            let id = &node.settings().id;
             let address = node.instance_address().map(tracing::field::display);
             match given.excluded_until {
                 Some(until) => tracing::warn!(
@@ -174,7 +174,10 @@ fn update_excluded_nodes(
         }
 
         // Another weight would move clients to other nodes.
-        let is_by_hash = pool.pool.strategy_in(view.region_of(&node.node)).is_by_hash();
+        let is_by_hash = pool
+            .settings()
+            .strategy_in(view.region_of(node.settings()))
+            .is_by_hash();
         let share = if is_by_hash { 1.0 } else { given.share };
         if (node.outlier_weight_factor() - share).abs() > f64::EPSILON {
             changed.push(view::Event::Share { node: node.key, share });
@@ -189,12 +192,12 @@ fn collect_node_stats<'v>(pool: &'v PoolView, view: &'v view::View) -> Vec<NodeS
         let (finished, failed) = node.live.counts.finished_and_failed_requests();
         NodeStats {
             node: node.key,
-            region: view.region_of(&node.node),
+            region: view.region_of(node.settings()),
             finished,
             failed,
             response_time: node.live.response_time(),
             is_in_use: node.is_usable() && !node.is_out_of_reach(),
-            is_backup: node.node.backup,
+            is_backup: node.settings().backup,
             is_suspect: node.live.is_suspect() || node.live.is_hanging(),
         }
     });
@@ -205,7 +208,7 @@ fn collect_node_stats<'v>(pool: &'v PoolView, view: &'v view::View) -> Vec<NodeS
 /// queued. Backup nodes count only if no other node is left.
 fn is_busy(pool: &PoolView) -> bool {
     let connections = |backup: bool| {
-        let nodes = pool.instances.iter().filter(|node| node.node.backup == backup);
+        let nodes = pool.instances.iter().filter(|node| node.settings().backup == backup);
         let serving = nodes.filter(|node| node.is_usable() && !node.live.is_avoided());
         serving.fold((0_u64, 0_u64), |(in_use, places), node| {
             let limit = node.slots_max().saturating_sub(node.live.exempt_slots());
@@ -289,11 +292,14 @@ mod tests {
         let mut detectors = HashMap::new();
         update_excluded_nodes(pool, &view, &mut detectors);
         assert_eq!(is_excluded(), [false, false]);
-        let main = pool.nodes.iter().find(|node| !node.node.backup).unwrap();
+        let main = pool.nodes.iter().find(|node| !node.settings().backup).unwrap();
         main.live.counts.answers[4].store(40, Relaxed);
         for _ in 0..3 {
             update_excluded_nodes(pool, &view, &mut detectors);
-            assert_eq!(is_excluded(), [!pool.nodes[0].node.backup, !pool.nodes[1].node.backup]);
+            assert_eq!(
+                is_excluded(),
+                [!pool.nodes[0].settings().backup, !pool.nodes[1].settings().backup]
+            );
         }
     }
 }

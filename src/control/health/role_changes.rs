@@ -24,10 +24,10 @@ impl ReportedRoles {
         self.rivals.retain(|pool, _| view.pool(pool).is_some());
 
         for pool_view in view.pools() {
-            let pool = &pool_view.pool.name;
+            let pool = &pool_view.settings().name;
             let timeline = pool_view.timeline().unwrap_or_default();
             if let Some(primary) = pool_view.primary() {
-                let node = &primary.node.id;
+                let node = &primary.settings().id;
                 let before = self.primaries.insert(pool.clone(), node.clone());
                 if let Some(before) = before
                     && before != *node
@@ -45,7 +45,7 @@ impl ReportedRoles {
             let rivals: Vec<NodeId> = pool_view
                 .rival_primaries()
                 .iter()
-                .map(|node| node.node.id.clone())
+                .map(|node| node.settings().id.clone())
                 .collect();
             if rivals.is_empty() {
                 self.rivals.remove(pool);

@@ -63,7 +63,7 @@ impl Sampler {
         self.readings += 1;
         for pool in view.pools() {
             for node in &pool.nodes {
-                self.read_node(&pool.pool, node);
+                self.read_node(pool.settings(), node);
             }
         }
 
@@ -97,7 +97,7 @@ impl Sampler {
     }
 
     fn read_node(&mut self, pool: &Arc<Pool>, node: &Arc<NodeView>) {
-        if let Some(sampled) = self.nodes.get_mut(&node.node.id) {
+        if let Some(sampled) = self.nodes.get_mut(&node.settings().id) {
             sampled.read(pool, node);
             return;
         }
@@ -109,7 +109,7 @@ impl Sampler {
             values: IntervalValues::default(),
         };
         sampled.read(pool, node);
-        self.nodes.insert(node.node.id.clone(), sampled);
+        self.nodes.insert(node.settings().id.clone(), sampled);
     }
 
     /// Returns the samples of all nodes, those that were removed in this interval included.
@@ -128,9 +128,9 @@ impl Sampler {
                 None
             };
             NodeSample {
-                node: node.node.id.clone(),
+                node: node.settings().id.clone(),
                 pool: pool.name.clone(),
-                region: view.region_of(&node.node).clone(),
+                region: view.region_of(node.settings()).clone(),
                 at_ms: self.begin_ms,
                 interval_s,
                 requests: values.traffic.tries,

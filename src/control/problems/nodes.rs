@@ -20,7 +20,7 @@ const UNREACHABLE_AFTER: Duration = Duration::from_secs(5);
 
 /// Returns whether the node is supposed to serve traffic.
 pub fn is_enabled(node: &NodeView) -> bool {
-    node.node.admin == AdminState::Enabled && node.node.run == RunState::Running
+    node.settings().admin == AdminState::Enabled && node.settings().run == RunState::Running
 }
 
 /// Returns true if the node is supposed to serve traffic, and is down or unknown.
@@ -30,10 +30,14 @@ pub fn is_unexpectedly_down(node: &NodeView) -> bool {
 
 /// Returns true if a peer has as many connections to the node as it may have.
 pub fn is_full(view: &View, node: &NodeView) -> bool {
-    let max = node.node.max_connections.get();
+    let max = node.settings().max_connections.get();
     // Most nodes have few connections, and the sum is quick to read.
     let sum = node.live.in_flight_everywhere();
-    let is_total = || node.node.max_connections_total.is_some_and(|total| sum >= total.get());
+    let is_total = || {
+        node.settings()
+            .max_connections_total
+            .is_some_and(|total| sum >= total.get())
+    };
     sum >= max && (is_total() || view.highest_in_flight_at_one_peer(node) >= max)
 }
 
@@ -83,14 +87,14 @@ pub fn node_problems(view: &View, pool: &PoolView, managed: &ManagedState, now: 
     let out_of_reach = usable().filter(|node| is_out_of_reach(node, now.at));
     problems.extend(OUT_OF_REACH.describe(pool, out_of_reach, |_| None));
 
-    let former = nodes().filter(|node| node.node.admin == AdminState::Enabled && pool.is_outdated_primary(node));
+    let former = nodes().filter(|node| node.settings().admin == AdminState::Enabled && pool.is_outdated_primary(node));
     problems.extend(FORMER_PRIMARY.describe(pool, former, |_| None));
 
     let full = nodes().filter(|node| node.is_usable() && is_full(view, node));
     let limit = |node: &NodeView| {
         Some(format!(
             "a peer has {}, the maximum",
-            format_count(node.node.max_connections.get(), "connection")
+            format_count(node.settings().max_connections.get(), "connection")
         ))
     };
     problems.extend(FULL.describe(pool, full, limit));
@@ -102,12 +106,12 @@ pub fn node_problems(view: &View, pool: &PoolView, managed: &ManagedState, now: 
 /// Returns an observer of a node that nobody checks, if `carry_to` may be the reason.
 fn refusing_peer<'v>(view: &'v View, pool: &PoolView, node: &NodeView) -> Option<&'v PeerId> {
     // A peer that is cut off also lacks the votes on nodes that it is not meant to check.
-    let is_for_others = node.node.scope == NodeScope::Cluster;
+    let is_for_others = node.settings().scope == NodeScope::Cluster;
     if node.state.verdict != Verdict::Unknown || is_for_others {
         return None;
     }
 
-    let observers = ObservedNode::new(&node.node, pool.pool.observe).observers(view.members());
+    let observers = ObservedNode::new(node.settings(), pool.settings().observe).observers(view.members());
     let first = *observers.first()?;
     observers
         .iter()
@@ -118,7 +122,7 @@ fn refusing_peer<'v>(view: &'v View, pool: &PoolView, node: &NodeView) -> Option
 fn by_region<'v>(nodes: impl Iterator<Item = &'v NodeView>) -> BTreeMap<Option<&'v RegionName>, Vec<&'v NodeView>> {
     let mut regions: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for node in nodes {
-        regions.entry(node.node.region.as_ref()).or_default().push(node);
+        regions.entry(node.settings().region.as_ref()).or_default().push(node);
     }
     regions
 }
@@ -133,20 +137,20 @@ pub fn nodes_down(
     let all = pool
         .nodes
         .iter()
-        .filter(|node| is_enabled(node) && node.node.region.as_ref() == region)
+        .filter(|node| is_enabled(node) && node.settings().region.as_ref() == region)
         .count();
     let is_unknown = |node: &&NodeView| node.state.verdict == Verdict::Unknown;
     let with_reason = |node: &&NodeView| match (reason(node), is_unknown(node)) {
-        (_, true) => format!("{} (unknown)", node.node.id),
-        (reason, false) if reason.is_empty() => node.node.id.to_string(),
-        (reason, false) => format!("{} ({reason})", node.node.id),
+        (_, true) => format!("{} (unknown)", node.settings().id),
+        (reason, false) if reason.is_empty() => node.settings().id.to_string(),
+        (reason, false) => format!("{} ({reason})", node.settings().id),
     };
 
     let message = format!(
         "{} of {} of {} {} {}: {}.",
         down.len(),
         format_count(all, "node"),
-        place(&pool.pool.name, region),
+        place(&pool.settings().name, region),
         is_or_are(down),
         if down.iter().any(is_unknown) {
             "unavailable"
@@ -163,12 +167,12 @@ pub fn addresses_down(pool: &PoolView, region: Option<&RegionName>, down: &[&Nod
     let nodes = pool
         .nodes
         .iter()
-        .filter(|node| node.is_usable() && node.node.region.as_ref() == region);
+        .filter(|node| node.is_usable() && node.settings().region.as_ref() == region);
     let all = nodes.flat_map(|node| pool.instances.behind(node)).count();
     let message = format!(
         "{} of {all} addresses of host names in {} {} down: {}.",
         down.len(),
-        place(&pool.pool.name, region),
+        place(&pool.settings().name, region),
         is_or_are(down),
         join_names(down.iter().map(|machine| machine_name(machine)), down.len())
     );
@@ -182,12 +186,15 @@ fn outage(
     region: Option<&RegionName>,
     down: &[&NodeView],
 ) -> Problem {
-    let advice = down.first().map(|node| advise_check(&node.node.id)).unwrap_or_default();
+    let advice = down
+        .first()
+        .map(|node| advise_check(&node.settings().id))
+        .unwrap_or_default();
     let of = down.iter().map(|node| machine_name(node)).collect();
     Problem {
         region: region.cloned(),
         of,
-        ..Problem::new(code, message, advice).in_pool(&pool.pool.name)
+        ..Problem::new(code, message, advice).in_pool(&pool.settings().name)
     }
 }
 
@@ -197,7 +204,7 @@ fn is_or_are(nodes: &[&NodeView]) -> &'static str {
 
 /// Returns the id of a node, with the address if the node has several and this is one of them.
 fn machine_name(machine: &NodeView) -> String {
-    let id = &machine.node.id;
+    let id = &machine.settings().id;
     machine
         .instance_address()
         .map_or_else(|| id.to_string(), |address| format_address_name(id, address))
@@ -222,17 +229,20 @@ fn draining_nodes(pool: &PoolView, managed: &ManagedState) -> Option<Problem> {
         pool.nodes
             .iter()
             .map(|node| &**node)
-            .filter(|node| matches!(node.node.admin, AdminState::Draining { .. }))
+            .filter(|node| matches!(node.settings().admin, AdminState::Draining { .. }))
     };
     let progress = |node: &NodeView| {
-        let by = managed.nodes.get(&node.node.id).filter(|drain| !drain.by.is_empty());
+        let by = managed
+            .nodes
+            .get(&node.settings().id)
+            .filter(|drain| !drain.by.is_empty());
         let by = by.map_or(String::new(), |drain| format!(", started by {}", drain.by));
         Some(format_count(node.live.in_flight_everywhere(), "active request") + &by)
     };
 
     let problem = DRAINING.describe(pool, draining(), progress)?;
     let since_ms = draining()
-        .filter_map(|node| managed.nodes.get(&node.node.id))
+        .filter_map(|node| managed.nodes.get(&node.settings().id))
         .map(|drain| drain.at_ms)
         .min();
     Some(Problem { since_ms, ..problem })
@@ -294,7 +304,7 @@ impl NodeTrouble {
         detail: impl Fn(&NodeView) -> Option<String>,
     ) -> Option<Problem> {
         let nodes = Vec::from_iter(nodes);
-        let name = &pool.pool.name;
+        let name = &pool.settings().name;
         let Self { one, many, .. } = self;
 
         let with_detail = |node: &&NodeView| {

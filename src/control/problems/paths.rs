@@ -23,13 +23,13 @@ pub fn path_problems(
         .flat_map(|pool| pool.instances.iter())
         .filter(|node| node.live.lacks_path());
     for node in lacking.filter(|node| is_enabled(node) && node.state.verdict != Verdict::Down) {
-        let owner = if let NodeScope::Peer(peer) = &node.node.scope {
+        let owner = if let NodeScope::Peer(peer) = &node.settings().scope {
             Some(peer)
         } else {
             None
         };
         groups
-            .entry((view.region_of(&node.node), owner))
+            .entry((view.region_of(node.settings()), owner))
             .or_default()
             .push(node);
     }
@@ -49,7 +49,7 @@ fn describe_missing_path(
     paths: &[PathStatus],
     obstacle: &impl Fn(&PeerId) -> Option<PathObstacle>,
 ) -> Option<Problem> {
-    let first = &nodes.first()?.node;
+    let first = nodes.first()?.settings();
     let members = view.members();
     let carrier = members.iter().find(|member| members.may_carry(member, first));
     let (reason, advice) = match carrier {
@@ -76,7 +76,7 @@ fn describe_missing_path(
         },
     };
 
-    let of: Vec<String> = nodes.iter().map(|node| node.node.id.to_string()).collect();
+    let of: Vec<String> = nodes.iter().map(|node| node.settings().id.to_string()).collect();
     let message = format!(
         "This peer cannot reach {} in region {region}: {reason}.",
         join_names(&of, of.len())
@@ -99,7 +99,7 @@ fn describe_missing_path(
 fn describe_obstacle(peer: &PeerId, obstacle: PathObstacle, node: &NodeView) -> (String, String) {
     match obstacle {
         PathObstacle::NoOffer => (
-            format!("peer {peer} carries no connections to {}", node.node.address),
+            format!("peer {peer} carries no connections to {}", node.settings().address),
             "Add the addresses of the nodes to `carry_to` in [peer] of that peer.".to_owned(),
         ),
         PathObstacle::NoLink => (

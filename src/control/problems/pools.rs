@@ -12,13 +12,13 @@ use super::problem::{Problem, ProblemCode};
 
 /// Describes a pool without a usable node, what happens to its requests, and how to find the cause.
 pub fn pool_outage(view: &View, pool: &PoolView, managed: &ManagedState) -> Problem {
-    let name = &pool.pool.name;
+    let name = &pool.settings().name;
     let message = format!("Pool {name} has no usable node. {}", view.outage_handling(pool));
     let down: Vec<_> = pool
         .nodes
         .iter()
         .filter(|node| is_enabled(node))
-        .map(|node| &node.node.id)
+        .map(|node| &node.settings().id)
         .collect();
 
     let mut advice: Vec<String> = Vec::new();
@@ -30,7 +30,7 @@ pub fn pool_outage(view: &View, pool: &PoolView, managed: &ManagedState) -> Prob
         advice.push(undrain);
     }
     if advice.is_empty() {
-        if pool.pool.scaling.as_ref().is_some_and(|scaling| scaling.enabled) {
+        if pool.settings().scaling.as_ref().is_some_and(|scaling| scaling.enabled) {
             advice.push("Scaling has not started one. To see why, run `evenkeel events`.".to_owned());
         } else {
             advice.push("Add a node to the pool, or enable one.".to_owned());
@@ -46,9 +46,9 @@ fn advise_undrain(pool: &PoolView, managed: &ManagedState) -> Option<String> {
     let drained = pool.nodes.iter().find(|node| {
         matches!(node.state.admin, AdminState::Draining { .. })
             && node.state.verdict != Verdict::Down
-            && managed.intents.values().all(|plan| plan.node != node.node.id)
+            && managed.intents.values().all(|plan| plan.node != node.settings().id)
     });
-    let id = &drained?.node.id;
+    let id = &drained?.settings().id;
     Some(format!(
         "Node {id} is drained. To use it again, run `evenkeel undrain {id}`."
     ))
@@ -61,7 +61,7 @@ pub fn pool_full(pool: &PoolView) -> Option<Problem> {
         return None;
     }
 
-    let name = &pool.pool.name;
+    let name = &pool.settings().name;
     let requests = format_count(count, "request");
     let wait = if count == 1 { "waits" } else { "wait" };
     let message = format!("All nodes of pool {name} are busy: {requests} {wait} for a free one.");
@@ -71,7 +71,7 @@ pub fn pool_full(pool: &PoolView) -> Option<Problem> {
 
 /// Describes a PostgreSQL pool without a primary.
 pub fn no_primary(pool: &PoolView, now: Now) -> Problem {
-    let name = &pool.pool.name;
+    let name = &pool.settings().name;
     let advice = "Promote a replica, or start or undrain the last primary.";
     let since_ms = pool.headless_since().map(|since| now.ms_at(since));
     // A notification has no other place for this time.

@@ -24,7 +24,7 @@ pub enum OtherRegionsStatus {
 impl OtherRegionsStatus {
     /// Returns the status of the nodes in other regions that could serve the requests of `region`.
     pub fn from_view(view: &View, region: &RegionName) -> Self {
-        let is_here = |node: &Arc<NodeView>| view.region_of(&node.node) == region;
+        let is_here = |node: &Arc<NodeView>| view.region_of(node.settings()) == region;
         let has_nodes_here = |pool: &Arc<PoolView>| pool.nodes.iter().any(is_here);
         // The clients of a region without nodes use any pool.
         let is_empty = !view.pools().any(has_nodes_here);
@@ -43,7 +43,7 @@ pub fn region_problems(view: &View, managed: &ManagedState, now: Instant) -> Vec
     // A region without a usable node is down, and not full.
     let is_served = |region: &RegionName| {
         let mut nodes = view.pools().flat_map(|pool| &pool.nodes);
-        nodes.any(|node| node.is_usable() && view.region_of(&node.node) == region)
+        nodes.any(|node| node.is_usable() && view.region_of(node.settings()) == region)
     };
     let others = |region: &RegionName| OtherRegionsStatus::from_view(view, region);
 

@@ -27,15 +27,17 @@ pub(super) fn list_regular_tests(view: &View, peers_every: Option<Duration>) -> 
     let own = &view.members().own().id;
     let mut tests = Vec::new();
     for pool in view.pools() {
-        let Some(testing) = &pool.pool.speed_test else { continue };
+        let Some(testing) = &pool.settings().speed_test else {
+            continue;
+        };
         let Some(every) = testing.every else { continue };
         for node in &pool.nodes {
-            if node.node.admin == AdminState::Disabled || node.node.is_carried {
+            if node.settings().admin == AdminState::Disabled || node.settings().is_carried {
                 continue;
             }
-            if testing.from == SpeedTestPeers::Every || select_measuring_peer(view, &pool.pool, node) == own {
+            if testing.from == SpeedTestPeers::Every || select_measuring_peer(view, pool.settings(), node) == own {
                 tests.push(RegularTest {
-                    subject: TestTarget::Node(node.node.id.clone()),
+                    subject: TestTarget::Node(node.settings().id.clone()),
                     placement: Some(placement_key(node)),
                     every,
                 });
@@ -58,17 +60,21 @@ pub(super) fn list_regular_tests(view: &View, peers_every: Option<Duration>) -> 
 /// Returns the peer that runs the speed tests of a node if its pool wants only one peer to do so. It stays the same
 /// when the node moves to another server, so that results before and after the move are comparable.
 pub(super) fn select_measuring_peer<'v>(view: &'v View, pool: &Pool, node: &NodeView) -> &'v PeerId {
-    let key = NodeKey::of_name(&node.node.id);
+    let key = NodeKey::of_name(&node.settings().id);
     &ObservedNode {
         key,
-        ..ObservedNode::new(&node.node, pool.observe)
+        ..ObservedNode::new(node.settings(), pool.observe)
     }
     .responsible_peer(view.members())
     .id
 }
 
 pub(super) fn placement_key(node: &NodeView) -> NodeKey {
-    NodeKey::of_placement(&node.node.id, &node.node.address, node.node.server.as_ref())
+    NodeKey::of_placement(
+        &node.settings().id,
+        &node.settings().address,
+        node.settings().server.as_ref(),
+    )
 }
 
 /// Returns the peers to which `from` measures the speed of the link: in each region the next one by name, so that each
@@ -97,10 +103,10 @@ pub(super) fn plan_node_test(
     own: &Member,
 ) -> Result<(NodeTestPlan, NodeKey), String> {
     let (pool, node) = view.node(id).ok_or_else(|| format!("node {id} no longer exists"))?;
-    if node.node.admin == AdminState::Disabled {
+    if node.settings().admin == AdminState::Disabled {
         return Err(format!("node {id} is disabled"));
     }
-    if node.node.is_carried {
+    if node.settings().is_carried {
         return Err(format!(
             "this peer does not connect to node {id} by itself; a peer of its region has to test it"
         ));
@@ -108,7 +114,7 @@ pub(super) fn plan_node_test(
 
     // `max_connections` applies to each peer separately.
     let in_flight = u64::from(view.highest_in_flight_at_one_peer(node));
-    let most = u64::from(node.node.max_connections.get());
+    let most = u64::from(node.settings().max_connections.get());
     if in_flight * 100 > BUSY_PERCENT * most {
         return Err(format!(
             "node {id} is busy with {in_flight} of {}; nodes are not tested above {BUSY_PERCENT} %",
@@ -116,29 +122,29 @@ pub(super) fn plan_node_test(
         ));
     }
 
-    let testing = pool.pool.speed_test.clone().unwrap_or_default();
+    let testing = pool.settings().speed_test.clone().unwrap_or_default();
     let endpoint_of = |node: &NodeView| {
         Some(NodeEndpoint {
-            address: node.node.address.clone(),
+            address: node.settings().address.clone(),
             at: *node.addresses.first()?,
-            transport: pool.pool.transport(&node.node),
+            transport: pool.settings().transport(node.settings()),
         })
     };
     let is_through = matches!(testing.way, SpeedTestPath::HttpProxy | SpeedTestPath::Socks5);
     let other_nodes = pool
         .nodes
         .iter()
-        .filter(|other| is_through && other.node.id != *id && other.is_usable() && !other.node.is_carried);
+        .filter(|other| is_through && other.settings().id != *id && other.is_usable() && !other.settings().is_carried);
 
     let plan = NodeTestPlan {
         id: test,
         own: own.clone(),
         of: SpeedTestSubject::Node {
             node: id.clone(),
-            pool: pool.pool.name.clone(),
-            server: node.node.server.clone(),
+            pool: pool.settings().name.clone(),
+            server: node.settings().server.clone(),
         },
-        region: view.region_of(&node.node).clone(),
+        region: view.region_of(node.settings()).clone(),
         node: endpoint_of(node).ok_or_else(|| format!("the host name of node {id} has no IP address"))?,
         size: size.unwrap_or(testing.size),
         testing,

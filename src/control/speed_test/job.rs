@@ -80,14 +80,16 @@ impl SpeedTestJob {
         for id in nodes {
             let Some((pool, node)) = view.node(id) else { continue };
             let from = pool
-                .pool
+                .settings()
                 .speed_test
                 .as_ref()
                 .map(|testing| testing.from)
                 .unwrap_or_default();
             let peers: Vec<&PeerId> = match (by, from) {
                 (PeerSelection::Peer(peer), _) => vec![peer],
-                (PeerSelection::AsPool, SpeedTestPeers::One) => vec![select_measuring_peer(view, &pool.pool, node)],
+                (PeerSelection::AsPool, SpeedTestPeers::One) => {
+                    vec![select_measuring_peer(view, pool.settings(), node)]
+                }
                 (PeerSelection::Every, _) | (PeerSelection::AsPool, SpeedTestPeers::Every) => {
                     view.members().iter().map(|peer| &peer.id).collect()
                 }

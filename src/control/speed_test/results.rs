@@ -114,13 +114,17 @@ pub fn select_latest_results(results: Vec<SpeedTestResult>, view: &View) -> Vec<
 pub(super) fn report_latencies_through(context: &PeerContext, state: &State) {
     for pool in context.view.load().pools() {
         let is_through = pool
-            .pool
+            .settings()
             .speed_test
             .as_ref()
             .is_some_and(|test| test.way != SpeedTestPath::Direct);
 
         for node in &pool.nodes {
-            let speed = if is_through { state.speed_of(&node.node) } else { None };
+            let speed = if is_through {
+                state.speed_of(node.settings())
+            } else {
+                None
+            };
             // A test that failed says nothing new about the latency.
             let latency = speed.and_then(|(_, speed)| match speed.latency_ms {
                 Some(ms) => Duration::try_from_secs_f64(ms / 1e3).ok(),

@@ -121,9 +121,9 @@ impl<'p> NodeAssessor<'p> {
 
     /// Returns the observers whose reports on this node count.
     fn observers_of(&self, node: &NodeView) -> ObserverSet {
-        let near = self.near.observers_of(&node.node, self.pool.observe);
+        let near = self.near.observers_of(node.settings(), self.pool.observe);
         // Only this peer can check a local node, so its vote always counts.
-        let near = if node.node.is_local() {
+        let near = if node.settings().is_local() {
             near
         } else {
             self.counting.intersection(near)
@@ -133,7 +133,7 @@ impl<'p> NodeAssessor<'p> {
 
     /// Returns what this peer knows of the node's health without any check.
     fn local_health(&self, node: &NodeView) -> Option<Health> {
-        if node.node.is_carried {
+        if node.settings().is_carried {
             None
         } else if node.live.is_suspect() {
             Some(Health::Down)

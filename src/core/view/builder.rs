@@ -97,7 +97,7 @@ impl<'v> PoolDraft<'v> {
     /// Returns the previous pool if it has the same settings, and so the same nodes at the same places.
     fn previous_if_unchanged(&self) -> Option<&'v Arc<PoolView>> {
         self.previous
-            .filter(|previous| Arc::ptr_eq(&previous.pool, &self.pool) && !self.has_other_nodes)
+            .filter(|previous| Arc::ptr_eq(previous.settings(), &self.pool) && !self.has_other_nodes)
     }
 
     /// Counts how often the votes of the `fresh` observers on the nodes of this pool contradict each other. Recounts
@@ -121,7 +121,7 @@ impl<'v> PoolDraft<'v> {
 impl<'v> ViewDraft<'v> {
     fn new(previous: &'v View) -> Self {
         let pools = previous.pools.iter().map(|pool| PoolDraft {
-            pool: Arc::clone(&pool.pool),
+            pool: Arc::clone(pool.settings()),
             previous: Some(pool),
             nodes: Cow::Borrowed(pool.instances.with_nodes()),
             has_other_nodes: false,
@@ -232,7 +232,7 @@ impl<'v> ViewDraft<'v> {
                     index.keys.insert(key, place);
                 }
                 if node_index < draft.pool.nodes.len() {
-                    index.nodes.insert(node.node.id.clone(), place);
+                    index.nodes.insert(node.settings().id.clone(), place);
                 }
             }
         }
@@ -307,7 +307,7 @@ fn build_pool(
 
     let leaves_at = update_instances_from_nodes(&mut nodes, pool.nodes.len(), now).then(|| now + LEAVING_STEP);
     for node in &nodes {
-        node.live.set_exempts_relays(!node.node.limits_relays());
+        node.live.set_exempts_relays(!node.settings().limits_relays());
     }
 
     let expires_at = NodeAssessor::new(&pool, observers.counting, near).assess_all(&mut nodes, judged, now);
@@ -381,7 +381,7 @@ impl PoolVariants<'_> {
         previous: Option<&PoolView>,
     ) -> Option<Arc<PoolView>> {
         let is_unshifted = |node: &NodeView| {
-            let region = node.node.region.as_ref().unwrap_or(self.regions.own());
+            let region = node.settings().region.as_ref().unwrap_or(self.regions.own());
             self.regions.shifts().iter().all(|shift| shift.region != *region)
         };
         let unshifted_count = self.base.nodes.iter().filter(|node| is_unshifted(node)).count();
@@ -405,10 +405,10 @@ impl PoolVariants<'_> {
     ) -> PoolView {
         let Self { base, regions, near } = *self;
         let previous_tiers = previous.map(|previous| &previous.tiers);
-        let tiers = Tiers::new(&base.pool, &base.instances, regions, near, rules, previous_tiers);
+        let tiers = Tiers::new(base.settings(), &base.instances, regions, near, rules, previous_tiers);
 
         PoolView {
-            pool: Arc::clone(&base.pool),
+            pool: Arc::clone(base.settings()),
             live: Arc::clone(&base.live),
             nodes: base.nodes.clone(),
             instances: base.instances.clone(),
@@ -434,7 +434,7 @@ fn update_weights(pool: &Pool, nodes: &mut [Arc<NodeView>], now: Instant) -> boo
 
     // Backup nodes never share traffic with the others, so their slow start is calculated separately.
     let mut highest_ramp = |backup: bool| {
-        let siblings = instances_in(nodes).filter(|node| node.node.backup == backup);
+        let siblings = instances_in(nodes).filter(|node| node.settings().backup == backup);
         siblings.filter_map(|node| ramp(node)).fold(0.0, f64::max)
     };
     let regular_top = highest_ramp(false);
@@ -443,11 +443,15 @@ fn update_weights(pool: &Pool, nodes: &mut [Arc<NodeView>], now: Instant) -> boo
     let mut is_ramping = false;
     for node in instances_in(nodes) {
         let degraded = node.state.verdict == Verdict::Degraded;
-        let top = if node.node.backup { backup_top } else { regular_top };
+        let top = if node.settings().backup {
+            backup_top
+        } else {
+            regular_top
+        };
         let (own, top) = ramp(node).map_or((1.0, 1.0), |own| (own, top));
         is_ramping |= own < top;
 
-        let weight = weight::effective_weight(node.node.weight, own, top, degraded) * node.share;
+        let weight = weight::effective_weight(node.settings().weight, own, top, degraded) * node.share;
         if (weight - node.effective_weight).abs() > f64::EPSILON {
             Arc::make_mut(node).effective_weight = weight;
         }

@@ -46,8 +46,8 @@ pub(super) fn log_changes_and_wake_queues(old: &View, new: &View, events: &Event
 }
 
 fn log_verdict_change(view: &View, pool_view: &PoolView, before: &NodeView, after: &NodeView, events: &EventLog) {
-    let id = &after.node.id;
-    let pool = &pool_view.pool.name;
+    let id = &after.settings().id;
+    let pool = &pool_view.settings().name;
     let was = before.state.verdict;
     let verdict = after.state.verdict;
     let why = view.verdict_reason(pool_view, after);
@@ -68,7 +68,7 @@ fn log_verdict_change(view: &View, pool_view: &PoolView, before: &NodeView, afte
 
 /// Creates the event for a changed verdict, with the votes of all peers.
 fn verdict_event(view: &View, pool: &PoolView, node: &NodeView, was: Verdict) -> Event {
-    let id = &node.node.id;
+    let id = &node.settings().id;
     let own = &view.members().own().id;
     let at_ms = sys::wall_now_ms();
 
@@ -83,8 +83,8 @@ fn verdict_event(view: &View, pool: &PoolView, node: &NodeView, was: Verdict) ->
 
     let judged = VerdictChange {
         node: id.clone(),
-        pool: pool.pool.name.clone(),
-        region: view.region_of(&node.node).clone(),
+        pool: pool.settings().name.clone(),
+        region: view.region_of(node.settings()).clone(),
         was,
         verdict: node.state.verdict,
         found: node.observation.last_result.clone(),
@@ -102,7 +102,7 @@ fn verdict_event(view: &View, pool: &PoolView, node: &NodeView, was: Verdict) ->
 
 /// Wakes the requests that wait for a pool that was removed, and logs the number of added and removed nodes.
 fn log_catalog_change_and_wake_queues(old: &View, new: &View) {
-    for gone in old.pools().filter(|old| new.pool(&old.pool.name).is_none()) {
+    for gone in old.pools().filter(|old| new.pool(&old.settings().name).is_none()) {
         gone.live.wake_all();
     }
     if new.has_same_catalog_as(old) {
@@ -138,7 +138,7 @@ fn log_instance_changes(old: &View, new: &View) {
             let removed = before.addresses.iter().filter(|address| !is_in(address, after)).count();
             if added + removed > 0 {
                 tracing::info!(
-                    node = %after.node.id, pool = %new.pool.name, addresses = after.addresses.len(), added, removed,
+                    node = %after.settings().id, pool = %new.settings().name, addresses = after.addresses.len(), added, removed,
                     "The addresses of a host name have changed"
                 );
             }
@@ -148,7 +148,8 @@ fn log_instance_changes(old: &View, new: &View) {
 
 /// Iterates over the pools that exist in both views.
 fn common_pools<'v>(old: &'v View, new: &'v View) -> impl Iterator<Item = (&'v Arc<PoolView>, &'v Arc<PoolView>)> {
-    new.pools().filter_map(|new| Some((old.pool(&new.pool.name)?, new)))
+    new.pools()
+        .filter_map(|new| Some((old.pool(&new.settings().name)?, new)))
 }
 
 /// Iterates over the nodes that exist in both pools.

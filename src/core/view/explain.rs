@@ -66,7 +66,7 @@ impl View {
         };
         rehearsal
             .pick_node(request, &AttemptedNodes::default(), rng)
-            .map(|picked| picked.node().node.id.clone())
+            .map(|picked| picked.node().settings().id.clone())
     }
 
     /// Returns the result of [`Self::rehearse`], and that of the pick for a retry which would follow it now.
@@ -87,12 +87,12 @@ impl View {
         attempted.add(&first);
         let next = rehearsal.pick_node(request, &attempted, rng).and_then(|next| {
             if is_suitable(next.node()) {
-                Ok(next.node().node.id.clone())
+                Ok(next.node().settings().id.clone())
             } else {
                 Err(UnavailableError::NoNode)
             }
         });
-        Ok((first.node().node.id.clone(), next))
+        Ok((first.node().settings().id.clone(), next))
     }
 
     /// Returns every node of a pool with its rank in picks for the clients of a listener with this role.
@@ -106,7 +106,7 @@ impl View {
             }
 
             RankedNode {
-                region: node.node.region.as_ref().unwrap_or(self.regions().own()),
+                region: node.settings().region.as_ref().unwrap_or(self.regions().own()),
                 rank,
                 against,
                 node,
@@ -119,7 +119,7 @@ impl View {
     /// instance behind its host name.
     pub fn rank_instances<'v>(&'v self, pool: &'v PoolView) -> Vec<RankedNode<'v>> {
         let ranked = |node: &'v Arc<NodeView>| {
-            let region = node.node.region.as_ref().unwrap_or(self.regions().own());
+            let region = node.settings().region.as_ref().unwrap_or(self.regions().own());
             RankedNode {
                 region,
                 rank: node.rank(),
@@ -132,7 +132,7 @@ impl View {
 
     /// Returns the peers whose reports agree with the role that a PostgreSQL server currently counts as having.
     fn peers_confirming_role(&self, node: &NodeView) -> Vec<PeerId> {
-        let opinions = self.opinions(&node.node.id).unwrap_or_default();
+        let opinions = self.opinions(&node.settings().id).unwrap_or_default();
         let same = |opinion: &PeerObservation| match (opinion.heard.replication, node.replication) {
             (Some(reported), Some(current)) => {
                 (reported.is_primary(), reported.timeline) == (current.is_primary(), current.timeline)
@@ -181,13 +181,13 @@ impl View {
             AdminState::Draining { .. } => add("draining", Vec::new()),
             AdminState::Disabled => add("disabled", Vec::new()),
         }
-        let region = node.node.region.as_ref().unwrap_or(self.regions().own());
+        let region = node.settings().region.as_ref().unwrap_or(self.regions().own());
         if self.regions().shifts().iter().any(|shift| shift.region == *region) {
             add("region_shifted", Vec::new());
         }
 
         if node.addresses.is_empty() {
-            let reason = match node.node.address.literal() {
+            let reason = match node.settings().address.literal() {
                 None => "name_leads_nowhere",
                 Some(_) if node.live.is_address_unconfirmed() => "container_unconfirmed",
                 Some(_) => "container_gone",

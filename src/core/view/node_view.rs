@@ -22,7 +22,7 @@ use crate::report::round_hundredths;
 /// A node, or an instance behind its host name, with its configuration, its state, and all observations of it.
 #[derive(Clone, Debug)]
 pub struct NodeView {
-    /// Configuration of the node.
+    /// The [settings](Self::settings), by the name that released programs use.
     pub node: Node,
     /// Key by which peers refer to the node in their messages.
     pub key: NodeKey,
@@ -73,6 +73,12 @@ pub struct NodeView {
 }
 
 impl NodeView {
+    /// Returns the settings of the node.
+    #[inline]
+    pub fn settings(&self) -> &Node {
+        &self.node
+    }
+
     /// Returns whether the node is up or degraded, is enabled, and has an address to connect to.
     pub fn is_usable(&self) -> bool {
         matches!(self.state.verdict, Verdict::Up | Verdict::Degraded) && self.is_enabled_with_address()
@@ -80,12 +86,12 @@ impl NodeView {
 
     /// Returns the number of requests and connections that this peer may have at the node now.
     pub fn slots_max(&self) -> u32 {
-        self.live.slots_max(self.node.max_connections.get())
+        self.live.slots_max(self.settings().max_connections.get())
     }
 
     /// Returns whether this peer has as many requests and connections at the node as it may have.
     pub fn is_full(&self) -> bool {
-        !self.live.has_free_slot(self.node.max_connections.get())
+        !self.live.has_free_slot(self.settings().max_connections.get())
     }
 
     /// Returns whether the node may be used as a last resort: it is enabled and has an address.
@@ -130,7 +136,7 @@ impl NodeView {
     /// Returns the time at which this peer closes the node's remaining connections; `None` if the node is not draining,
     /// or if the drain has no deadline.
     pub fn drain_deadline(&self) -> Option<Instant> {
-        match self.node.admin {
+        match self.settings().admin {
             AdminState::Draining {
                 timeout: Some(timeout), ..
             } => self.drain?.since.checked_add(timeout),
@@ -212,8 +218,8 @@ impl NodeView {
     /// address that leads to another machine in each region.
     pub(super) fn collect_votes(&self, fresh: ObserverSet, votes: &mut Vec<(usize, Health)>) {
         votes.clear();
-        let is_in_each_region = self.node.scope == NodeScope::Region && self.node.region.is_none();
-        if self.node.address.host.socket_path().is_some() || self.node.is_local() || is_in_each_region {
+        let is_in_each_region = self.settings().scope == NodeScope::Region && self.settings().region.is_none();
+        if self.settings().address.host.socket_path().is_some() || self.settings().is_local() || is_in_each_region {
             return;
         }
 

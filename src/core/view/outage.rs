@@ -21,11 +21,11 @@ impl View {
     /// Returns how requests for this pool are handled while none of its nodes is usable.
     pub fn outage_handling(&self, pool: &PoolView) -> OutageHandling {
         let tries_nodes =
-            pool.pool.panic == PanicMode::Open && pool.nodes.iter().any(|node| node.is_enabled_with_address());
+            pool.settings().panic == PanicMode::Open && pool.nodes.iter().any(|node| node.is_enabled_with_address());
         let keeps_sessions = pool
             .nodes
             .iter()
-            .any(|node| match (pool.pool.sticky_by(), node.state.admin) {
+            .any(|node| match (pool.settings().sticky_by(), node.state.admin) {
                 (Some(Sticky::Cookie(_)), AdminState::Draining { .. })
                 | (Some(Sticky::Key(_)), AdminState::Draining { timeout: Some(_), .. }) => node.keeps_sessions(),
                 _ => false,
@@ -34,8 +34,8 @@ impl View {
         // The responses of a peer that cannot connect to a node, and of one that has no node for the request.
         let statuses: &[u16] = if tries_nodes { &[502, 504] } else { &[503] };
         let leads_here = |forward: &Forward| match &forward.to {
-            ForwardTarget::Pool(name) => *name == pool.pool.name,
-            ForwardTarget::Node { node, .. } => pool.nodes.iter().any(|other| other.node.id == *node),
+            ForwardTarget::Pool(name) => *name == pool.settings().name,
+            ForwardTarget::Node { node, .. } => pool.nodes.iter().any(|other| other.settings().id == *node),
         };
         let mut fallbacks = BTreeSet::new();
         for entry in self.routes().entries() {
@@ -46,7 +46,7 @@ impl View {
                 && let Some(fallback_pool) = self.pool(&fallback.pool)
                 && has_usable_node(fallback_pool)
             {
-                fallbacks.insert(fallback_pool.pool.name.clone());
+                fallbacks.insert(fallback_pool.settings().name.clone());
             }
         }
 

@@ -57,7 +57,7 @@ impl View {
         let alive = self.observers.alive(&self.members);
         let highest = |instance: &NodeView| {
             // The reports of other peers do not tell relays from requests.
-            if !instance.node.limits_relays() {
+            if !instance.settings().limits_relays() {
                 return instance.live.limited_slots();
             }
             let place = self.index.keys.get(&instance.key).copied();
@@ -163,12 +163,12 @@ impl View {
         let mut all = 0.0;
         let mut usable = 0.0;
         for node in self.pools.iter().flat_map(|pool| pool.instances.current()) {
-            let region = node.node.region.as_ref().unwrap_or(self.regions.own());
-            if node.node.backup || region != name {
+            let region = node.settings().region.as_ref().unwrap_or(self.regions.own());
+            if node.settings().backup || region != name {
                 continue;
             }
 
-            let weight = f64::from(node.node.weight.get());
+            let weight = f64::from(node.settings().weight.get());
             all += weight;
             if node.is_usable() && !node.is_out_of_reach() {
                 usable += weight;

@@ -216,10 +216,11 @@ impl PickedNode {
         let strict = request.regions.filter(|choice| choice.strict);
         let is_allowed_region = |region: Option<&RegionName>| {
             let Some(choice) = strict else { return true };
-            region == self.node().node.region.as_ref() || region.is_some_and(|region| choice.prefer.contains(region))
+            region == self.node().settings().region.as_ref()
+                || region.is_some_and(|region| choice.prefer.contains(region))
         };
         let may_get_copy = |node: &NodeView| {
-            node.live.is_hanging() && node.is_usable() && is_allowed_region(node.node.region.as_ref())
+            node.live.is_hanging() && node.is_usable() && is_allowed_region(node.settings().region.as_ref())
         };
 
         let mut instances = self.pool.instances.with_positions();
@@ -227,7 +228,7 @@ impl PickedNode {
         let has_place = self
             .pool
             .live
-            .try_take_slot(&node.live, node.node.max_connections.get());
+            .try_take_slot(&node.live, node.settings().max_connections.get());
         has_place.then(|| Self::new(&self.pool, index))
     }
 
@@ -351,12 +352,14 @@ impl PoolView {
         let is_well = node.is_usable() && !node.is_out_of_reach() && !node.live.is_avoided();
         // A failed connection triggers a check and is no verdict: a request that requires this node has no better one.
         let is_known_down = !node.is_usable() || node.is_out_of_reach();
-        let is_tried_anyway = strict && (self.pool.panic == PanicMode::Open || !is_known_down);
+        let is_tried_anyway = strict && (self.settings().panic == PanicMode::Open || !is_known_down);
         if !self.may_serve(node) || !(is_well || is_tried_anyway) || attempted.contains(node.instance_hash()) {
             return Err(UnavailableError::NoNode);
         }
 
-        let has_place = self.live.try_take_slot(&node.live, node.node.max_connections.get());
+        let has_place = self
+            .live
+            .try_take_slot(&node.live, node.settings().max_connections.get());
         if has_place {
             Ok(PickedNode::new(self, index))
         } else {
@@ -386,7 +389,7 @@ impl PoolView {
     /// Returns whether a region is chosen before a node: the pool has nodes in several regions, and its region strategy
     /// is not `any`.
     pub fn has_regions(&self) -> bool {
-        self.tiers.regions.is_some() && self.pool.region_strategy != RegionStrategy::Any
+        self.tiers.regions.is_some() && self.settings().region_strategy != RegionStrategy::Any
     }
 
     /// Returns whether the region of a node makes a difference for a request: its pool [`Self::has_regions`], or it has
@@ -407,7 +410,7 @@ impl PoolView {
         attempted: &AttemptedNodes,
         rng: &mut Rng,
     ) -> Result<PickedNode, UnavailableError> {
-        if !regions.counters().is_empty() && self.pool.region_strategy != RegionStrategy::Any {
+        if !regions.counters().is_empty() && self.settings().region_strategy != RegionStrategy::Any {
             return self.pick_within_capacity(regions, request, attempted, rng);
         }
 
@@ -466,7 +469,7 @@ impl PoolView {
             }
         }
 
-        let chosen = match self.pool.region_strategy {
+        let chosen = match self.settings().region_strategy {
             RegionStrategy::Nearest | RegionStrategy::Any => None,
             RegionStrategy::RoundRobin | RegionStrategy::LeastLatency | RegionStrategy::Weighted => {
                 by_region.choose(rng)
@@ -476,7 +479,7 @@ impl PoolView {
             return Ok(picked);
         }
 
-        if self.pool.region_strategy == RegionStrategy::Nearest {
+        if self.settings().region_strategy == RegionStrategy::Nearest {
             for name in by_region.nearest_first(regions, request.client_region) {
                 if let Some(picked) = pick_in(name, rng) {
                     return Ok(picked);
@@ -492,7 +495,7 @@ impl PoolView {
         let Some(by_region) = &self.tiers.regions else {
             return Vec::new();
         };
-        match (self.pool.region_strategy, &by_region.chooser) {
+        match (self.settings().region_strategy, &by_region.chooser) {
             (RegionStrategy::Nearest, _) => by_region.nearest_first(regions, request.client_region).collect(),
             (_, RegionChooser::One(index)) => by_region.names.get(*index).into_iter().collect(),
             _ => Vec::new(),
@@ -533,7 +536,7 @@ impl PoolView {
             return settled;
         }
 
-        let last_resorts: &[_] = match self.pool.panic {
+        let last_resorts: &[_] = match self.settings().panic {
             PanicMode::Open => &[usable, backup, out_of_reach, rest],
             PanicMode::Closed => &[usable, backup],
         };
@@ -546,7 +549,7 @@ impl PoolView {
     /// Returns the hash that hashing strategies use; 0 for all other strategies.
     pub(super) fn strategy_hash(&self, ask: &PickContext) -> u64 {
         let by_address = || hash::hash_address(ask.client);
-        match self.pool.strategy {
+        match self.settings().strategy {
             Strategy::IpHash => by_address(),
             Strategy::ConsistentHash => ask.hash.unwrap_or_else(by_address),
             _ => 0,
@@ -588,7 +591,7 @@ impl PoolView {
 
         // A failed connection triggers a check and is no verdict: until the check has failed, such a node is better
         // than none.
-        let last_resorts: &[_] = match self.pool.panic {
+        let last_resorts: &[_] = match self.settings().panic {
             PanicMode::Open => &[usable, backup, out_of_reach, rest],
             PanicMode::Closed => &[usable, backup],
         };

@@ -77,12 +77,12 @@ impl ViewCell {
     pub fn rebalance(&self, scope: &RebalanceScope) -> RebalanceRun {
         let view = self.load();
         let takes_part = |node: &&Arc<NodeView>| {
-            node.is_usable() && !node.node.backup && *view.region_of(&node.node) == scope.region
+            node.is_usable() && !node.settings().backup && *view.region_of(node.settings()) == scope.region
         };
 
         let mut closing = Vec::new();
         for pool in view.pools() {
-            if !scope.includes(&pool.pool) || scope.skip_reason(&pool.pool).is_some() {
+            if !scope.includes(pool.settings()) || scope.skip_reason(pool.settings()).is_some() {
                 continue;
             }
 

@@ -61,7 +61,7 @@ impl View {
 
     /// Returns the shift that moves this request away from the region of a node; `None` if the request stays there.
     fn shift_of_request(&self, node: &NodeView, request: &PickRequest<'_>, rng: &mut Rng) -> Option<&Shift> {
-        let region = node.node.region.as_ref().unwrap_or(self.regions.own());
+        let region = node.settings().region.as_ref().unwrap_or(self.regions.own());
         let shift = self.regions.shifts().iter().find(|shift| shift.region == *region)?;
         let is_bound = request.regions.is_some_and(|choice| choice.strict);
         let stays = is_bound || stays_in_region(shift.stays, request.ask.stick, rng);
@@ -97,7 +97,7 @@ impl View {
     /// Returns whether all traffic is shifted away from the region of a node, so that its sessions move to other
     /// regions.
     pub(super) fn is_fully_shifted(&self, pool: &PoolView, node: &NodeView) -> bool {
-        let region = node.node.region.as_ref().unwrap_or(self.regions.own());
+        let region = node.settings().region.as_ref().unwrap_or(self.regions.own());
         let is_whole = |shift: &Shift| shift.region == *region && shift.stays == RetainedShare::NONE;
         pool.away.is_some() && self.regions.shifts().iter().any(is_whole)
     }
@@ -211,7 +211,7 @@ mod tests {
                 )
                 .unwrap();
             *counts
-                .entry(picked.node().node.region.clone().unwrap().to_string())
+                .entry(picked.node().settings().region.clone().unwrap().to_string())
                 .or_default() += 1;
         }
         counts
@@ -267,8 +267,11 @@ mod tests {
         let view = view(RegionStrategy::Nearest, 0, None, &[]);
         let key = NodeKey::of(&"us-1".parse().unwrap(), &"192.0.2.1:80".parse().unwrap());
         let (pool, node) = view.node_by_key(key).unwrap();
-        for _ in 0..node.node.max_connections.get() {
-            assert!(pool.live.try_take_slot(&node.live, node.node.max_connections.get()));
+        for _ in 0..node.settings().max_connections.get() {
+            assert!(
+                pool.live
+                    .try_take_slot(&node.live, node.settings().max_connections.get())
+            );
         }
         assert_eq!(shares(&view, |_| Affinity::Node(key)).get("us"), None);
     }
@@ -279,7 +282,10 @@ mod tests {
         for (stays, expected) in [(0, None), (10, Some(key))] {
             let view = view(RegionStrategy::Nearest, stays, None, &[]);
             let (pool, node) = view.node_by_key(key).unwrap();
-            while pool.live.try_take_slot(&node.live, node.node.max_connections.get()) {}
+            while pool
+                .live
+                .try_take_slot(&node.live, node.settings().max_connections.get())
+            {}
             let name = "web".parse().unwrap();
             let client = PickContext::of(IpAddr::V4(Ipv4Addr::LOCALHOST), sys::now());
             let request = PickRequest::one_of(

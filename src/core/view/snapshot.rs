@@ -85,16 +85,16 @@ impl View {
     pub fn is_checked(&self) -> bool {
         let is_known = |node: &NodeView, is_checked: bool| {
             let is_asked = node.observation.checks_total > 0 || node.state.verdict != Verdict::Unknown;
-            node.node.admin == AdminState::Disabled
+            node.settings().admin == AdminState::Disabled
                 // Its name does not resolve, or no driver locates it. Peers in its region may have found that out.
                 || node.observation.vote == Some(Health::Down)
                 || node.state.verdict == Verdict::Down
-                || !self.members.iter().any(|member| node.node.is_reached_by(member))
+                || !self.members.iter().any(|member| node.settings().is_reached_by(member))
                 || (!node.addresses.is_empty() && (is_asked || !is_checked))
         };
 
         self.pools.iter().all(|pool| {
-            let is_checked = pool.pool.checks.are_periodic();
+            let is_checked = pool.settings().checks.are_periodic();
             pool.nodes.iter().all(|node| is_known(node, is_checked))
         })
     }
@@ -138,7 +138,8 @@ impl View {
     pub(super) fn opinions_on(&self, key: NodeKey) -> Option<Vec<PeerObservation>> {
         let place = *self.index.keys.get(&key)?;
         let (pool, node) = self.node_by_key(key)?;
-        let near = NearbyObservers::new(&self.observers, &self.members).observers_of(&node.node, pool.pool.observe);
+        let near =
+            NearbyObservers::new(&self.observers, &self.members).observers_of(node.settings(), pool.settings().observe);
 
         let opinion = |slot: usize, report: NodeHealthReport, in_flight: u32| {
             let peer = self.observers.get(slot).map(|observer| &observer.id);
@@ -226,7 +227,7 @@ impl View {
 /// A pool with its nodes and the data that its strategy prepared.
 #[derive(Debug)]
 pub struct PoolView {
-    /// Configuration of the pool.
+    /// The [settings](Self::settings), by the name that released programs use.
     pub pool: Arc<Pool>,
     /// Live counters of the pool.
     pub live: Arc<PoolActivity>,
@@ -250,6 +251,14 @@ pub struct PoolView {
     pub(super) roles: Option<Arc<ReplicationRoles>>,
     /// The same pool for clients that only read, if its nodes have roles. `None` in the readers' pool itself.
     pub(super) readers: Option<Arc<PoolView>>,
+}
+
+impl PoolView {
+    /// Returns the settings of the pool.
+    #[inline]
+    pub fn settings(&self) -> &Arc<Pool> {
+        &self.pool
+    }
 }
 
 /// Observers whose reports on the nodes of a pool are valid.

@@ -195,7 +195,7 @@ struct TierBuilder<'t> {
 
 impl TierBuilder<'_> {
     fn region_of<'n>(&'n self, node: &'n NodeView) -> &'n RegionName {
-        node.node.region.as_ref().unwrap_or(self.regions.own())
+        node.settings().region.as_ref().unwrap_or(self.regions.own())
     }
 
     /// Returns the tier of the nodes for which the function `belongs` returns true; `previous` itself if nothing has
@@ -272,7 +272,7 @@ impl TierBuilder<'_> {
 
         let residents = nodes
             .iter()
-            .filter(|node| !node.node.backup)
+            .filter(|node| !node.settings().backup)
             .map(|node| self.region_of(node));
         let all: Vec<RegionName> = residents.collect::<BTreeSet<_>>().into_iter().cloned().collect();
         let intended = self.chooser_if_all_usable(&all, &usable, &chooser, previous.map(Arc::as_ref));
@@ -351,13 +351,13 @@ impl TierBuilder<'_> {
             AdminState::Disabled => false,
         };
         let is_resident =
-            |node: &NodeView| stays(node) && !node.node.backup && !node.has_left() && (self.rules.may)(node);
+            |node: &NodeView| stays(node) && !node.settings().backup && !node.has_left() && (self.rules.may)(node);
 
         let residents = self.nodes.with_positions().filter(|(_, node)| is_resident(node));
         let residents = residents.map(|(at, node)| HashCandidate {
             at: u32::try_from(at).unwrap_or(u32::MAX),
             key: node.instance_hash(),
-            weight: node.node.weight.get(),
+            weight: node.settings().weight.get(),
             region: has_regions.then(|| self.region_of(node).clone()),
         });
         SessionTables::from_candidates(residents.collect(), previous)
@@ -379,7 +379,7 @@ pub(super) fn node_rank(node: &NodeView) -> NodeRank {
 
     if node.is_out_of_reach() {
         NodeRank::OutOfReach
-    } else if node.node.backup {
+    } else if node.settings().backup {
         NodeRank::Backup
     } else {
         NodeRank::Usable
@@ -388,19 +388,20 @@ pub(super) fn node_rank(node: &NodeView) -> NodeRank {
 
 /// Returns true if a node was started or discovered, and has not worked yet.
 fn is_new(node: &NodeView) -> bool {
-    node.node.run == RunState::Starting || node.node.origin != NodeOrigin::Catalog && !node.observation.reached_before
+    node.settings().run == RunState::Starting
+        || node.settings().origin != NodeOrigin::Catalog && !node.observation.reached_before
 }
 
 fn new_candidate(node: &NodeView) -> PickCandidate {
     PickCandidate {
         live: Arc::clone(&node.live),
         key: node.instance_hash(),
-        weight: f64::from(node.node.weight.get()),
+        weight: f64::from(node.settings().weight.get()),
         effective_weight: node.effective_weight,
         latency: node.latency,
         score: node.score(),
         share: node.outlier_weight_factor(),
-        max_in_flight: node.node.max_connections.get(),
+        max_in_flight: node.settings().max_connections.get(),
     }
 }
 

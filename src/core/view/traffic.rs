@@ -49,13 +49,13 @@ impl TrafficCounter {
                 node_count += 1;
                 let current = node.traffic();
                 // Most of many nodes are idle.
-                if nodes.get(&node.node.id) == Some(&current) {
+                if nodes.get(&node.settings().id) == Some(&current) {
                     continue;
                 }
 
-                let last_counts = nodes.insert(node.node.id.clone(), current).unwrap_or_default();
-                let region = view.region_of(&node.node);
-                sums.entry((pool.pool.name.clone(), region.clone()))
+                let last_counts = nodes.insert(node.settings().id.clone(), current).unwrap_or_default();
+                let region = view.region_of(node.settings());
+                sums.entry((pool.settings().name.clone(), region.clone()))
                     .or_default()
                     .add_increase(&last_counts, &current);
                 regions

@@ -111,8 +111,8 @@ impl ExchangeNote {
 
     /// Records that the request is sent to this node, after this number of retries.
     pub(crate) fn record_attempt(&mut self, picked: &PickedNode, retries: u8) {
-        self.pool = Some(picked.pool().pool.name.clone());
-        self.node = Some(picked.node().node.id.clone());
+        self.pool = Some(picked.pool().settings().name.clone());
+        self.node = Some(picked.node().settings().id.clone());
         self.retries = retries;
         self.sent_at = Some(sys::now());
         // The client did not get the response to the previous attempt.
@@ -153,7 +153,7 @@ impl ExchangeNote {
         self.record_attempt(picked, self.retries);
         self.sent_at = Some(sent_at);
         if let Some(trace) = &mut self.trace {
-            trace.record_switch_back_to_node(&picked.node().node.id);
+            trace.record_switch_back_to_node(&picked.node().settings().id);
         }
     }
 

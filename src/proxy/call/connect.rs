@@ -32,11 +32,12 @@ impl ProgramCaller {
     /// the pool has them.
     pub(super) async fn connect(&self, picked: &PickedNode, protocol: InnerProtocol) -> Result<Opened, ConnectError> {
         let node = picked.node();
-        let pool = &picked.pool().pool;
-        let tls = self
-            .tls
-            .load()
-            .of(&pool.transport(&node.node), protocol, &node.node.address.host)?;
+        let pool = picked.pool().settings();
+        let tls = self.tls.load().of(
+            &pool.transport(node.settings()),
+            protocol,
+            &node.settings().address.host,
+        )?;
         increment(&node.live.counts.connections);
 
         let opening = async {
@@ -70,7 +71,7 @@ impl ProgramCaller {
             self.report_failed_node(node);
         }
         CallError::Connect {
-            node: node.node.id.clone(),
+            node: node.settings().id.clone(),
             error: Box::new(error),
         }
     }
@@ -80,9 +81,9 @@ impl ProgramCaller {
 /// connection.
 async fn open(picked: &PickedNode) -> Result<(Opened, Option<ConnectionInfo>), ConnectError> {
     let node = picked.node();
-    let within = picked.pool().pool.connect_timeout;
+    let within = picked.pool().settings().connect_timeout;
 
-    if node.node.is_carried {
+    if node.settings().is_carried {
         let convert = |error| ConnectError::from_carrier(error, within);
         let (carrier, mut stream) = Carrier::open(node.live.best_path(), node.key, within).map_err(convert)?;
         std::future::poll_fn(|cx| stream.poll_connected(cx))
@@ -95,7 +96,7 @@ async fn open(picked: &PickedNode) -> Result<(Opened, Option<ConnectionInfo>), C
     for &address in &node.addresses {
         // An unreachable address must not use up the time of the addresses after it.
         let share = within / u32::try_from(node.addresses.len()).unwrap_or(u32::MAX);
-        match timeout(share, sys::connect_to_node(&node.node.address.host, address)).await {
+        match timeout(share, sys::connect_to_node(&node.settings().address.host, address)).await {
             Ok(Ok(_)) if node.live.is_address_stale() => return Err(ConnectError::NoAddress),
             Ok(Ok(stream)) => {
                 sys::tune_connection(&stream);
@@ -123,7 +124,7 @@ pub struct NodeStream {
 impl Debug for NodeStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("NodeStream")
-            .field("node", &self.permit.node().node.id)
+            .field("node", &self.permit.node().settings().id)
             .finish_non_exhaustive()
     }
 }

@@ -82,7 +82,7 @@ impl HttpConnections {
     pub(super) fn keep(&self, picked: &PickedNode, connection: CallConnection) {
         let count_max = picked
             .pool()
-            .pool
+            .settings()
             .idle_connections
             .map_or(self.settings.connections_max, |count| count as usize);
         self.with_node(picked.node(), |node| match connection.sender {
@@ -209,7 +209,7 @@ impl ProgramCaller {
             self.open_http(picked, is_http2).await
         });
 
-        let within = picked.pool().pool.connect_timeout;
+        let within = picked.pool().settings().connect_timeout;
         timeout(opening_timeout(picked.node(), within), opening)
             .await
             .unwrap_or(Err(ConnectError::Timeout(within)))
@@ -238,7 +238,7 @@ impl ProgramCaller {
         let (io, carrier) = self.connect(picked, protocol).await?;
         let io = TokioIo::new(io);
 
-        let address = &picked.node().node.address;
+        let address = &picked.node().settings().address;
         let authority = address.authority().parse().map_err(|_| ConnectError::NoAddress)?;
         let setup = Arc::new(Setup {
             carrier,

@@ -70,7 +70,7 @@ impl CallTarget {
             && self
                 .caller
                 .current_pool(pool)
-                .is_some_and(|current| has_session_tables(&current.pool))
+                .is_some_and(|current| has_session_tables(current.settings()))
         {
             ask.stick = Affinity::Key(hash);
         }
@@ -94,7 +94,7 @@ impl CallTarget {
                 }
                 Ok(_) => {}
                 Err(NoNodeError::Unusable) => match caller.current_pool(request.pool) {
-                    Some(pool) if waited >= pool.pool.queue_timeout => return Err(CallError::NoNode(name())),
+                    Some(pool) if waited >= pool.settings().queue_timeout => return Err(CallError::NoNode(name())),
                     None if waited >= Pool::new(name()).queue_timeout => return Err(CallError::NoPool(name())),
                     _ => {}
                 },
@@ -127,18 +127,19 @@ impl CallTarget {
     ) -> PickedNode {
         let Some(session) = self.session else { return picked };
         let pool = picked.pool();
-        if has_session_tables(&pool.pool) || pool.pool.strategy == Strategy::ConsistentHash {
+        if has_session_tables(pool.settings()) || pool.settings().strategy == Strategy::ConsistentHash {
             return picked;
         }
 
-        let first = &picked.node().node;
-        let is_like_first = |node: &NodeView| node.node.region == first.region && node.node.backup == first.backup;
+        let first = picked.node().settings();
+        let is_like_first =
+            |node: &NodeView| node.settings().region == first.region && node.settings().backup == first.backup;
         let rendezvous_hash = |id: &&NodeId| hash_bytes(&(session ^ hash_bytes(id.as_str().as_bytes())).to_le_bytes());
         let session_node = pool
             .nodes
             .iter()
             .filter(|node| is_healthy(node) && is_like_first(node) && !tried.contains_node(node))
-            .map(|node| &node.node.id)
+            .map(|node| &node.settings().id)
             .max_by_key(rendezvous_hash);
         let Some(id) = session_node.filter(|id| **id != first.id) else {
             return picked;
@@ -161,9 +162,9 @@ fn wait_for_better_node(picked: &PickedNode, ask: &PickContext) -> Duration {
     let node = picked.node();
     if !has_failed(node, ask) {
         Duration::ZERO
-    } else if node.node.is_carried && node.live.best_path().is_none() {
+    } else if node.settings().is_carried && node.live.best_path().is_none() {
         // An attempt would fail for certain. A program that has just started gets its paths within seconds.
-        picked.pool().pool.queue_timeout.max(LAST_RESORT_AFTER)
+        picked.pool().settings().queue_timeout.max(LAST_RESORT_AFTER)
     } else {
         LAST_RESORT_AFTER
     }
@@ -191,19 +192,19 @@ impl fmt::Debug for Node {
 impl Node {
     /// Returns the id of the node.
     pub fn id(&self) -> &NodeId {
-        &self.picked.node().node.id
+        &self.picked.node().settings().id
     }
 
     /// Returns the region of the node; `None`: its settings name none.
     pub fn region(&self) -> Option<&RegionName> {
-        self.picked.node().node.region.as_ref()
+        self.picked.node().settings().region.as_ref()
     }
 
     /// Returns the address for a client that connects by itself; `None`: the node is in another private region or on a
     /// Unix socket, so that only [`Self::connect`] reaches it.
     pub fn address(&self) -> Option<SocketAddr> {
         let node = self.picked.node();
-        if node.node.has_placeholder_address() {
+        if node.settings().has_placeholder_address() {
             return None;
         }
         node.addresses.first().copied()

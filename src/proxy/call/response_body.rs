@@ -81,7 +81,7 @@ impl Body for PoolResponseBody {
                     picked.node().live.counts.count_incomplete_response(this.status);
                 }
 
-                let error = CallError::from_hyper(&picked.node().node.id, &error);
+                let error = CallError::from_hyper(&picked.node().settings().id, &error);
                 this.finish();
                 Poll::Ready(Some(Err(error)))
             }

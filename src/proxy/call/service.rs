@@ -164,7 +164,7 @@ impl PendingCall<'_> {
     fn may_repeat_at(&self, picked: &PickedNode, failure: AttemptError, repeats: u32) -> bool {
         let caller = &self.service.target.caller;
         let node = picked.node();
-        let has_path = !node.node.is_carried || node.live.best_path().is_some();
+        let has_path = !node.settings().is_carried || node.live.best_path().is_some();
         let repeats_max = if failure == AttemptError::Path {
             LOST_PATHS_MAX
         } else {
@@ -227,7 +227,7 @@ impl PendingCall<'_> {
     ) -> Result<(Response<Incoming>, CallConnection, u16), Failure> {
         let caller = &self.service.target.caller;
         let node = picked.node();
-        let is_http2 = self.service.is_grpc || picked.pool().pool.http2;
+        let is_http2 = self.service.is_grpc || picked.pool().settings().http2;
         let mut connection = caller
             .reuse_or_connect(picked, is_http2, fresh_only)
             .await
@@ -266,12 +266,12 @@ impl PendingCall<'_> {
                 if !h2_error(&error).is_some_and(h2::Error::is_reset) {
                     caller.connections.discard(node, &connection.setup);
                 }
-                (failure, CallError::from_hyper(&node.node.id, &error))
+                (failure, CallError::from_hyper(&node.settings().id, &error))
             }
             Err(failure) => {
                 // A firewall may have dropped the connection, while health checks pass on new ones.
                 caller.connections.discard(node, &connection.setup);
-                (failure, CallError::Timeout(node.node.id.clone()))
+                (failure, CallError::Timeout(node.settings().id.clone()))
             }
         };
 
@@ -296,7 +296,7 @@ impl PendingCall<'_> {
         head: impl Future<Output = T>,
     ) -> Result<T, AttemptError> {
         let caller = &*self.service.target.caller;
-        let pool = &picked.pool().pool;
+        let pool = picked.pool().settings();
         let node = picked.node();
         let live = &node.live;
 
@@ -350,7 +350,7 @@ impl PendingCall<'_> {
     /// Returns true if the request may give up on its node before the timeout, because another node can take it.
     fn may_leave(&self, picked: &PickedNode) -> bool {
         let caller = &*self.service.target.caller;
-        picked.pool().pool.avoid_silent_nodes
+        picked.pool().settings().avoid_silent_nodes
             && self.may_retry(picked, AttemptError::Timeout)
             && self.attempts.can_switch_node(caller, picked, &self.pick)
             && picked.pool().live.try_acquire_retry_uncounted().is_some()
@@ -358,7 +358,7 @@ impl PendingCall<'_> {
 
     /// Returns the head of the request for a connection. Its host is that of the program, or else that of the node.
     fn head_for(&self, picked: &PickedNode, connection: &CallConnection) -> Parts {
-        let pool = &picked.pool().pool;
+        let pool = picked.pool().settings();
         let mut head = self.head.clone();
         let mut uri = std::mem::take(&mut head.uri).into_parts();
 
@@ -374,7 +374,7 @@ impl PendingCall<'_> {
 
         uri.path_and_query.get_or_insert(PathAndQuery::from_static("/"));
         if matches!(connection.sender, Sender::Http2(_)) {
-            let is_plain = pool.transport(&picked.node().node) == Transport::Plain;
+            let is_plain = pool.transport(picked.node().settings()) == Transport::Plain;
             uri.scheme = Some(if is_plain { Scheme::HTTP } else { Scheme::HTTPS });
             uri.authority = Some(host);
             head.version = Version::HTTP_2;

@@ -147,8 +147,8 @@ impl RoutedRequest<'_> {
             let (affinity, _) =
                 sticky::session_affinity(request, routed.client, (pool, upstream.regions), view, &keys, now_s);
             ask.stick = affinity;
-            ask.hash = sticky::strategy_hash(request, &pool.pool);
-            no_retry = find_no_retry_reason(request, &pool.pool);
+            ask.hash = sticky::strategy_hash(request, pool.settings());
+            no_retry = find_no_retry_reason(request, pool.settings());
         }
 
         let target = String::from_utf8_lossy(routed.target_for_node(request)).into_owned();

@@ -126,7 +126,7 @@ impl ExitSearch<'_> {
             };
 
             // A node without a region counts as being near the peer, which says nothing about where its traffic leaves.
-            if picked.node().node.region.is_some() || self.request.destination.exit_region.is_none() {
+            if picked.node().settings().region.is_some() || self.request.destination.exit_region.is_none() {
                 return Ok(picked);
             }
             attempts.add_node(&picked);
@@ -178,7 +178,7 @@ impl ExitSearch<'_> {
         };
 
         let give_up = async {
-            sleep(picked.pool().pool.exit.timeout).await;
+            sleep(picked.pool().settings().exit.timeout).await;
             self.worker.request_health_check(picked.node());
             let may_retry = attempts.has_retry_left(picked.pool());
             let has_alternative =
@@ -190,7 +190,7 @@ impl ExitSearch<'_> {
 
         let mut outbound = connect().await?;
         let opened = tokio::select! {
-            opened = outbound.open_tunnel(&picked.pool().pool.exit, self.request) => opened,
+            opened = outbound.open_tunnel(&picked.pool().settings().exit, self.request) => opened,
             () = give_up => return Err(ProxyError::TIMEOUT),
         };
 
@@ -202,7 +202,7 @@ impl ExitSearch<'_> {
             Ok(opened) => opened.map(|()| outbound),
             Err(error) => {
                 if let Some(times) = self.worker.exits_failed.count_and_take_if_due(sys::now()) {
-                    tracing::warn!(node = %picked.node().node.id, %error, times,
+                    tracing::warn!(node = %picked.node().settings().id, %error, times,
                         "An exit does not work as a proxy. Check `exit` in its pool.");
                 }
                 self.worker.request_health_check(picked.node());

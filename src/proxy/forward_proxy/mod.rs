@@ -156,7 +156,7 @@ impl Transfer<'_> {
         let server = &mut outbound.stream;
         let ended = if let Some(request) = plain {
             let http_proxy = match picked {
-                Some(picked) if !outbound.is_tunnel => Some(&picked.pool().pool.exit),
+                Some(picked) if !outbound.is_tunnel => Some(&picked.pool().settings().exit),
                 _ => None,
             };
             plain::forward(client, server, request, http_proxy, &limits, &count_up, &count_down).await?

@@ -50,7 +50,7 @@ pub(super) fn exceeds_max_body(worker: &Worker, exchange: &mut Exchange, target:
         return false;
     }
 
-    let pool_limit = || worker.with_view(|view| view.pool(&target.pool)?.pool.max_body);
+    let pool_limit = || worker.with_view(|view| view.pool(&target.pool)?.settings().max_body);
     routed.max_body = routed.max_body.or_else(pool_limit);
     matches!((request.length, routed.max_body), (Length::Counted(length), Some(max)) if length > max)
 }
@@ -78,7 +78,7 @@ pub(super) async fn read_body_ahead(
         return Continue(());
     }
 
-    let find_pool = |view: &View| view.pool(&target.pool).map(|pool| Arc::clone(&pool.pool));
+    let find_pool = |view: &View| view.pool(&target.pool).map(|pool| Arc::clone(pool.settings()));
     let Some(pool) = context.worker.with_view(find_pool) else {
         return Continue(());
     };

@@ -190,7 +190,7 @@ impl<'a> OwnConnections<'a> {
 
     /// Returns the PROXY header for a request of this client, if the picked node expects one.
     pub(super) fn proxy_header(&self, picked: &PickedNode, client: IpAddr) -> Option<Box<[u8]>> {
-        let version = picked.pool().pool.proxy_protocol?;
+        let version = picked.pool().settings().proxy_protocol?;
 
         // `X-Forwarded-For` has no port.
         let port = if client == self.info.client.ip() {

@@ -19,7 +19,7 @@ const TEXT_BYTES_MAX: usize = 256;
 pub(super) fn is_slow(context: &ConnectionContext<'_>, exchange: &Exchange, picked: &PickedNode) -> bool {
     let response_time = exchange.timeline.response_time(exchange.began);
     let failed_requests = &context.worker.shared.failed_requests;
-    failed_requests.is_slow(&picked.pool().pool, response_time)
+    failed_requests.is_slow(picked.pool().settings(), response_time)
 }
 
 /// Lists a request whose node has sent the head of its response, if that is an error or late, or if another node has
@@ -31,7 +31,7 @@ pub(super) fn record_response(context: &ConnectionContext<'_>, exchange: &mut Ex
         .timeline
         .failed
         .iter()
-        .any(|attempt| attempt.node.as_ref() != Some(&picked.node().node.id));
+        .any(|attempt| attempt.node.as_ref() != Some(&picked.node().settings().id));
     let cause = match status {
         500.. => "the node responded with an error",
         _ if is_retried => "another node had to respond",

@@ -30,8 +30,8 @@ pub(crate) fn write_head_for_node(
     edits: Option<&FieldEdits<'_>>,
     mut out: HeadWriter<'_>,
 ) {
-    let pool = &picked.pool().pool;
-    let node = &picked.node().node;
+    let pool = picked.pool().settings();
+    let node = picked.node().settings();
 
     let sends_client_host = pool.host_sent == HostHeaderSource::Client && !head.authority.is_empty();
     let node_host = if sends_client_host {

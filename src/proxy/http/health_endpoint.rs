@@ -27,7 +27,7 @@ pub(super) fn health_response(worker: &Worker, listener: &OpenListener) -> Fixed
     });
 
     // A balancer in front has to send the request that wakes the pool.
-    let is_asleep = || worker.with_view(|view| view.pool(name).is_some_and(|pool| pool.pool.is_asleep()));
+    let is_asleep = || worker.with_view(|view| view.pool(name).is_some_and(|pool| pool.settings().is_asleep()));
     let status = if worker.is_going_out_of_service() {
         "draining"
     } else if usable == 0 && !name.is_none() && !is_asleep() {

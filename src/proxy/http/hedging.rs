@@ -62,7 +62,7 @@ impl HedgedRequests {
     pub(super) fn last_deadline(&self) -> Option<Instant> {
         self.0
             .iter()
-            .map(|hedged| hedged.sent_at + hedged.upstream.picked.pool().pool.response_timeout)
+            .map(|hedged| hedged.sent_at + hedged.upstream.picked.pool().settings().response_timeout)
             .max()
     }
 
@@ -146,7 +146,7 @@ impl<'r> AlternativeFinder<'r> {
         Self {
             pick_request,
             attempts,
-            is_watched: picked.pool().pool.avoid_silent_nodes,
+            is_watched: picked.pool().settings().avoid_silent_nodes,
         }
     }
 

@@ -7,8 +7,8 @@ use super::h1::error::ProtocolError;
 
 /// Logs that a response was rejected, or not forwarded to its end.
 pub(super) fn log_rejected_response(picked: &PickedNode, error: ProtocolError) {
-    let node = &picked.node().node.id;
-    let pool = &picked.pool().pool;
+    let node = &picked.node().settings().id;
+    let pool = picked.pool().settings();
 
     if !picked.node().live.counts.mark_error_logged(error.bit(false)) {
         tracing::debug!(%node, pool = %pool.name, %error, "A response is invalid or incomplete.");
@@ -26,8 +26,8 @@ pub(super) fn log_rejected_response(picked: &PickedNode, error: ProtocolError) {
 /// Logs that a response was forwarded although it is invalid.
 pub(super) fn log_tolerated_response(picked: &PickedNode, error: ProtocolError) {
     if picked.node().live.counts.mark_error_logged(error.bit(true)) {
-        let node = &picked.node().node.id;
-        let pool = &picked.pool().pool.name;
+        let node = &picked.node().settings().id;
+        let pool = &picked.pool().settings().name;
         tracing::info!(%node, %pool, %error,
             "An invalid response was accepted. After each response with this error the connection to the \
              node is closed.");

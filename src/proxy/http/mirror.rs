@@ -90,7 +90,7 @@ fn try_start_copy(context: &ConnectionContext<'_>, exchange: &Exchange, mirror: 
     spawn_local(async move {
         let worker = &permit.0;
         let send_copy = async |fresh_only| {
-            let until = sys::now() + picked.pool().pool.response_timeout;
+            let until = sys::now() + picked.pool().settings().response_timeout;
             subrequest::send(
                 worker,
                 &picked,

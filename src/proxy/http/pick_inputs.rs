@@ -61,8 +61,8 @@ impl PickInputs {
                 None
             };
 
-            let hash = sticky::strategy_hash(request, &pool.pool);
-            let (stick, cookie) = if pool.pool.sticky.is_some() {
+            let hash = sticky::strategy_hash(request, pool.settings());
+            let (stick, cookie) = if pool.settings().sticky.is_some() {
                 let keys = worker.shared.cookie_keys.load();
                 let now_s = sys::wall_now_ms() / 1_000;
                 sticky::session_affinity(request, client, (pool, target.regions), view, &keys, now_s)
@@ -101,7 +101,7 @@ impl PickInputs {
     /// Returns the cookie that keeps the session on this node, if the client needs a new one.
     pub(super) fn new_session_cookie(&self, worker: &Worker, picked: &PickedNode, is_secure: bool) -> Option<Vec<u8>> {
         let pool = picked.pool();
-        pool.pool.sticky.as_ref()?;
+        pool.settings().sticky.as_ref()?;
         // The hash of the session key determines the node. A cookie would take precedence over it, even for the next
         // session of this client.
         if matches!(self.ask.stick, Affinity::Key(_)) {

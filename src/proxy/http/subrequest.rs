@@ -49,7 +49,7 @@ impl Subrequest {
         target: &[u8],
         edits: Option<&FieldEdits<'_>>,
     ) -> Self {
-        let node_version = request.version_for_pool(&picked.pool().pool);
+        let node_version = request.version_for_pool(picked.pool().settings());
         let head = |out: &mut Vec<u8>| {
             let writer = HeadWriter::new(node_version, out);
             forward::write_head_for_node(context, request, picked, target, edits, writer);
@@ -150,7 +150,7 @@ pub(super) async fn send(
             // A node that has become slow gets more time for the next subrequests.
             live.note_response_time(now.saturating_duration_since(began));
             let has_responded = has_received || live.last_response().is_some_and(|last| last >= began);
-            if !has_responded && picked.pool().pool.avoid_silent_nodes {
+            if !has_responded && picked.pool().settings().avoid_silent_nodes {
                 worker.report_silent_node(picked.node());
             }
             AttemptError::Timeout

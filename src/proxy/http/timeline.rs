@@ -68,8 +68,8 @@ impl Timeline {
         let [connected, sent, ended] = later.unwrap_or([now; 3]);
 
         NodeAttempt {
-            pool: picked.pool().pool.name.clone(),
-            node: Some(picked.node().node.id.clone()),
+            pool: picked.pool().settings().name.clone(),
+            node: Some(picked.node().settings().id.clone()),
             result,
             connect_ms: ms_between(began, connected),
             send_ms: ms_between(connected, sent),

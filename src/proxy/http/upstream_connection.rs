@@ -39,7 +39,7 @@ impl UpstreamConnection {
             setup,
             idle_time,
             has_received: false,
-            heads: ResponseReader::for_pool(&picked.pool().pool),
+            heads: ResponseReader::for_pool(picked.pool().settings()),
         }
     }
 
@@ -132,7 +132,7 @@ impl UpstreamConnection {
     pub(super) fn body_decoder(&self, picked: &PickedNode, response: &ResponseHead, with_trailers: bool) -> Decoder {
         match response.length {
             Length::Counted(_) if self.stream.io.is_http2() && with_trailers => Decoder::UntilEnd(None),
-            length => Decoder::for_response(length, Tolerance::for_pool(&picked.pool().pool)),
+            length => Decoder::for_response(length, Tolerance::for_pool(picked.pool().settings())),
         }
     }
 

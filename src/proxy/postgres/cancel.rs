@@ -47,9 +47,9 @@ pub(crate) async fn cancel_query(
                 is_delivered |= matches!(sending.join_next().await, Some(Ok(true)));
             }
 
-            let tls = UpstreamTls::for_relay(worker, &pool.pool, &node.node, role);
-            let proxy_header = pool.pool.proxy_protocol.map(|version| version.header(Some(info)));
-            let connect_timeout = pool.pool.connect_timeout;
+            let tls = UpstreamTls::for_relay(worker, pool.settings(), node.settings(), role);
+            let proxy_header = pool.settings().proxy_protocol.map(|version| version.header(Some(info)));
+            let connect_timeout = pool.settings().connect_timeout;
             let scratch = worker.scratch.clone();
 
             // Many clients may cancel at once. The semaphore is never closed, so a permit always comes.
@@ -104,7 +104,7 @@ async fn send_cancel_request(
         Ok::<_, ConnectError>(())
     };
 
-    let id = &node.node.id;
+    let id = &node.settings().id;
     match timeout(limit, sending).await {
         Ok(Ok(())) => return true,
         Ok(Err(error)) => tracing::debug!(node = %id, %error, "a cancel request did not reach a server"),

@@ -20,7 +20,7 @@ impl ServerConnection {
     /// Adds an open connection to this server of a node. Returns `None` for a node with a literal address, which always
     /// is the same server.
     pub(crate) fn open(node: &NodeView, server: SocketAddr) -> Option<Self> {
-        if node.node.address.literal().is_some() {
+        if node.settings().address.literal().is_some() {
             return None;
         }
         let live = Arc::clone(&node.live);

@@ -56,7 +56,7 @@ impl TcpPickInputs {
     /// Returns the properties that matter for the choice of a node in this pool.
     pub(crate) fn pick_context(self, pool: &PoolName, view: &View) -> PickContext {
         let Self { client, client_id, .. } = self;
-        let Some(pool) = view.pool(pool).map(|pool| &pool.pool) else {
+        let Some(pool) = view.pool(pool).map(|pool| pool.settings()) else {
             return PickContext::of(client, sys::now());
         };
 
@@ -77,7 +77,7 @@ impl TcpPickInputs {
 /// Returns true if the choice of a node depends on the MQTT client id.
 fn needs_mqtt_client_id(view: &View, target: &UpstreamTarget<'_>) -> bool {
     let wants = |name: &PoolName| {
-        let Some(pool) = view.pool(name).map(|pool| &pool.pool) else {
+        let Some(pool) = view.pool(name).map(|pool| pool.settings()) else {
             return false;
         };
         pool.sticky_by() == Some(&Sticky::Key(HashKey::MqttClientId))

@@ -135,7 +135,7 @@ async fn connect_to_pool(
                     (Ok(()), sent) => return Ok((picked, connection, sent)),
                     // The node may have received these bytes, so no other one may get them.
                     (Err(CarryError::Lost), 1..) => return Err(ExchangeEnd::Broken),
-                    (Err(error), _) => ConnectError::from_carrier(error, picked.pool().pool.connect_timeout),
+                    (Err(error), _) => ConnectError::from_carrier(error, picked.pool().settings().connect_timeout),
                 };
                 report_connect_failure(worker, listener, &picked, &error);
                 error
@@ -169,14 +169,14 @@ pub(crate) async fn connect_to_node(
     mode: ConnectMode,
 ) -> Result<NodeConnection, ConnectError> {
     let node = picked.node();
-    let pool = &picked.pool().pool;
+    let pool = picked.pool().settings();
     increment(&node.live.counts.connections);
 
     let is_passthrough = mode == ConnectMode::Passthrough;
     let tls = if is_passthrough {
         Ok(None)
     } else {
-        UpstreamTls::for_relay(worker, pool, &node.node, pick_request.role)
+        UpstreamTls::for_relay(worker, pool, node.settings(), pick_request.role)
     };
     let header = pool.proxy_protocol.map(|version| version.header(Some(info)));
 

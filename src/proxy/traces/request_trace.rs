@@ -96,14 +96,14 @@ impl RequestTrace {
             return None;
         }
 
-        let node = &picked.node().node;
+        let node = picked.node().settings();
         self.end_attempt();
         let span = random_span_id(rng);
         self.tries.push(TracedAttempt {
             span,
             began: sys::now(),
             ended: None,
-            pool: picked.pool().pool.name.clone(),
+            pool: picked.pool().settings().name.clone(),
             node: node.id.clone(),
             address: node.address.clone(),
             through: None,

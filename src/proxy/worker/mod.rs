@@ -319,11 +319,11 @@ impl Worker {
     fn idle_connections_max(&self, pool: &PoolView, node: &NodeView) -> usize {
         let settings = &self.shared.settings;
         let count_max = pool
-            .pool
+            .settings()
             .idle_connections
             .map_or(settings.idle.connections_max, |count| count as usize);
 
-        if node.node.max_connections_total.is_some() {
+        if node.settings().max_connections_total.is_some() {
             // Idle connections occupy a server too. One place stays free for other workers and for health checks.
             return count_max.min((node.slots_max() as usize - 1) / settings.workers);
         }

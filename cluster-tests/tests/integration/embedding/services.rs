@@ -122,7 +122,7 @@ async fn a_declared_pool_keeps_its_settings_and_the_api_creates_none() {
         let view = seed.handles().view.load();
         assert_eq!(
             view.pool(&name.parse().unwrap())
-                .map(|of| (of.pool.retries, of.pool.http2)),
+                .map(|of| (of.settings().retries, of.settings().http2)),
             Some(expected)
         );
     }

@@ -399,7 +399,7 @@ fn a_peer_offers_only_what_its_own_settings_permit() {
             .pools()
             .flat_map(|pool| &pool.nodes)
             .filter(|node| targets.contains_key(&node.key));
-        nodes.map(|node| node.node.id.to_string()).collect::<Vec<_>>()
+        nodes.map(|node| node.settings().id.to_string()).collect::<Vec<_>>()
     };
     assert_eq!(offered(&[]), ["container"]);
     assert_eq!(

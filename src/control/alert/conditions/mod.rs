@@ -83,7 +83,7 @@ const ROWS: [NodeCondition; 6] = [
             let sum = Some(f64::from(node.live.in_flight_everywhere()));
             let all = over_or_near_maximum(sum, limits.connections);
             // Each peer counts the connections to a node for itself, so the peer with most connections decides.
-            let places = f64::from(node.node.max_connections.get());
+            let places = f64::from(node.settings().max_connections.get());
             let of_places = limits.connections_percent.map(|percent| places * percent / 100.0);
             // No single peer has more connections than all together, and the total is cheaper to read.
             let fullest = over_or_near_maximum(sum, of_places).and_then(|_| {
@@ -122,9 +122,9 @@ const ROWS: [NodeCondition; 6] = [
         sees: |node, policy, inputs| {
             let least = policy.limits.speed_mbps?;
             // Without speed tests, nobody can tell whether the node is slow.
-            let pool = &inputs.view.node(&node.node.id)?.0.pool;
+            let pool = inputs.view.node(&node.node.id)?.0.settings();
             pool.speed_test.as_ref()?;
-            let speed = (inputs.speed_of)(&node.node);
+            let speed = (inputs.speed_of)(node.settings());
             let measured = speed
                 .into_iter()
                 .flat_map(|speed| [speed.download_mbps, speed.upload_mbps]);
@@ -151,14 +151,20 @@ fn has_speed_alert(node: &NodeView, pool: &Pool, inputs: &AlertInputs<'_>) -> bo
     let subject = AlertSubject {
         condition: AlertCondition::Speed,
         pool: Some(pool.name.clone()),
-        region: node.node.region.clone(),
+        region: node.settings().region.clone(),
     };
     let alert = inputs
         .managed
         .alerts
         .get(&subject.to_string())
         .filter(|alert| alert.cleared_ms.is_none());
-    alert.is_some_and(|alert| alert.alert.of.iter().any(|affected| affected == node.node.id.as_str()))
+    alert.is_some_and(|alert| {
+        alert
+            .alert
+            .of
+            .iter()
+            .any(|affected| affected == node.settings().id.as_str())
+    })
 }
 
 fn over_or_near_maximum(value: Option<f64>, maximum: Option<f64>) -> Option<(f64, LimitPosition)> {
@@ -195,7 +201,7 @@ fn under_or_near_minimum(value: f64, minimum: Option<f64>, best: f64) -> Option<
 pub(super) fn evaluate_conditions(inputs: &AlertInputs<'_>) -> Vec<ObservedCondition> {
     let mut observed = Vec::new();
     for pool in inputs.view.pools() {
-        let policy = inputs.catalog.alerts_of(&pool.pool);
+        let policy = inputs.catalog.alerts_of(pool.settings());
         evaluate_nodes(pool, policy, inputs, &mut observed);
         evaluate_traffic(pool, policy, inputs, &mut observed);
     }
@@ -273,7 +279,7 @@ fn is_affected(node: &NodeView, subject: &AlertSubject, inputs: &AlertInputs<'_>
                     .of
                     .iter()
                     .chain(named)
-                    .any(|affected| affected == node.node.id.as_str())
+                    .any(|affected| affected == node.settings().id.as_str())
         })
 }
 
@@ -283,7 +289,7 @@ fn evaluate_nodes(
     inputs: &AlertInputs<'_>,
     observed: &mut Vec<ObservedCondition>,
 ) {
-    let name = &pool.pool.name;
+    let name = &pool.settings().name;
     let of_pool = |condition, affected| ObservedCondition {
         subject: AlertSubject {
             condition,
@@ -325,7 +331,7 @@ fn evaluate_nodes(
     }
 
     for node in pool.rival_primaries() {
-        observed.push(of_pool(AlertCondition::RivalPrimaries, node.node.id.to_string()));
+        observed.push(of_pool(AlertCondition::RivalPrimaries, node.settings().id.to_string()));
     }
 }
 
@@ -338,8 +344,8 @@ fn evaluate_node(
 ) {
     let subject = |condition| AlertSubject {
         condition,
-        pool: Some(pool.pool.name.clone()),
-        region: node.node.region.clone(),
+        pool: Some(pool.settings().name.clone()),
+        region: node.settings().region.clone(),
     };
     let down = |affected| ObservedCondition {
         subject: subject(AlertCondition::NodeDown),
@@ -351,7 +357,7 @@ fn evaluate_node(
 
     if node.state.verdict == Verdict::Down {
         // Other values of a node that is down mean nothing, and neither do its addresses.
-        observed.push(down(node.node.id.to_string()));
+        observed.push(down(node.settings().id.to_string()));
         return;
     }
 
@@ -359,7 +365,7 @@ fn evaluate_node(
         if instance.state.verdict == Verdict::Down
             && let Some(address) = instance.instance_address()
         {
-            observed.push(down(format_address_name(&node.node.id, address)));
+            observed.push(down(format_address_name(&node.settings().id, address)));
         }
     }
 
@@ -371,7 +377,7 @@ fn evaluate_node(
         if position != LimitPosition::Near || is_affected(node, &subject, inputs) {
             observed.push(ObservedCondition {
                 subject,
-                affected: node.node.id.to_string(),
+                affected: node.settings().id.to_string(),
                 value: (position != LimitPosition::Unknown).then_some(value),
                 is_over: position == LimitPosition::Over,
                 lasts: (row.lasts)(policy),
@@ -382,9 +388,9 @@ fn evaluate_node(
 
 /// Returns how long scaling may take to start the first node of a pool; `None` if the pool has nodes or needs none.
 fn first_start_timeout(pool: &PoolView) -> Option<Duration> {
-    let scaling = pool.pool.scaling.as_ref()?;
+    let scaling = pool.settings().scaling.as_ref()?;
     let needs_node = scaling.enabled && scaling.min_nodes > 0 && scaling.regions.is_some();
-    let has_node = pool.nodes.iter().any(|node| node.node.run != RunState::Starting);
+    let has_node = pool.nodes.iter().any(|node| node.settings().run != RunState::Starting);
     (needs_node && !has_node).then_some(scaling.verify_timeout)
 }
 
@@ -396,7 +402,7 @@ fn lacks_primary(pool: &PoolView) -> bool {
 /// Returns true if a PostgreSQL pool had a primary, or a listener forwards writes to it. Other pools may consist of
 /// replicas on purpose.
 fn needs_primary(pool: &PoolView, inputs: &AlertInputs<'_>) -> bool {
-    let has_listener = |cluster_report: &ClusterReport| cluster_report.writer_pools.contains(&pool.pool.name);
+    let has_listener = |cluster_report: &ClusterReport| cluster_report.writer_pools.contains(&pool.settings().name);
     pool.headless_since().is_some() || inputs.cluster_report.is_some_and(has_listener)
 }
 
@@ -408,7 +414,7 @@ fn evaluate_traffic(
     inputs: &AlertInputs<'_>,
     observed: &mut Vec<ObservedCondition>,
 ) {
-    let name = &pool.pool.name;
+    let name = &pool.settings().name;
     let Some(pool_traffic) = inputs.cluster_report.and_then(|report| report.pools.get(name)) else {
         return;
     };
@@ -456,7 +462,8 @@ pub(super) fn error_shares<'a>(
     pool: &PoolView,
     pool_traffic: &'a PoolTraffic,
 ) -> BTreeMap<Option<&'a RegionName>, ErrorShare> {
-    let has_node_in = |region: Option<&RegionName>| pool.nodes.iter().any(|node| node.node.region.as_ref() == region);
+    let has_node_in =
+        |region: Option<&RegionName>| pool.nodes.iter().any(|node| node.settings().region.as_ref() == region);
     let has_node_without_region = has_node_in(None);
     let mut by_region: BTreeMap<Option<&RegionName>, Traffic> = BTreeMap::new();
     for (region, traffic) in &pool_traffic.regions {

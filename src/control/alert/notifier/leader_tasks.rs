@@ -226,7 +226,7 @@ fn is_still_needed(action: &OperationAction, alert: &Alert, managed: &ManagedSta
 fn busiest_region(view: &View, pool: &str) -> Option<RegionName> {
     let pool = view.pool(&pool.parse().ok()?)?;
     let busiest = pool.nodes.iter().max_by_key(|node| node.live.in_flight_everywhere())?;
-    Some(view.region_of(&busiest.node).clone())
+    Some(view.region_of(busiest.settings()).clone())
 }
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ pub(super) fn summarize(subject: &AlertSubject, affected: &[Affected], inputs: &
             limit(limits.response_ms)
         ),
         AlertCondition::RivalPrimaries => {
-            of_pool(&|pool| problems::rival_primaries(&pool.pool.name, all_names()).summary())
+            of_pool(&|pool| problems::rival_primaries(&pool.settings().name, all_names()).summary())
         }
         AlertCondition::NoPrimary => of_pool(&|pool| problems::no_primary(pool, inputs.now).summary()),
         AlertCondition::PlanAbandoned => describe_abandoned_plan(first, affected.len(), inputs),
@@ -109,13 +109,13 @@ fn describe_down_nodes(pool: &PoolView, region: Option<&RegionName>, affected: &
         .nodes
         .iter()
         .map(|node| &**node)
-        .filter(|node| names.contains(node.node.id.as_str()))
+        .filter(|node| names.contains(node.settings().id.as_str()))
         .collect();
 
     let is_named = |machine: &&NodeView| {
         let name = machine
             .instance_address()
-            .map(|address| format_address_name(&machine.node.id, address));
+            .map(|address| format_address_name(&machine.settings().id, address));
         name.is_some_and(|name| names.contains(name.as_str()))
     };
     let addresses: Vec<&NodeView> = pool
@@ -316,7 +316,7 @@ fn describe_connection_limits(subject: &AlertSubject, node: &str, inputs: &Alert
         .parse()
         .ok()
         .and_then(|node| inputs.view.node(&node))
-        .map(|(_, node)| node.node.max_connections);
+        .map(|(_, node)| node.settings().max_connections);
     let of_all = limits
         .connections
         .map(|limit| format!("{limit} from all peers together"));
@@ -356,11 +356,11 @@ fn explain_rejections(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> Strin
         queue,
         queue_timeout: timeout,
         ..
-    } = &*view.pool;
+    } = &*view.settings();
 
     let mut nodes = enabled_nodes(subject, inputs);
     let are_full = match (nodes.next(), nodes.next()) {
-        (Some(only), None) => format!("its only node {} has reached `max_connections`", only.node.id),
+        (Some(only), None) => format!("its only node {} has reached `max_connections`", only.settings().id),
         _ => "all of its nodes that may serve these requests have reached `max_connections`".to_owned(),
     };
 
@@ -406,7 +406,7 @@ fn explain_capacity(pool: &PoolView, inputs: &AlertInputs<'_>) -> String {
     let regions: BTreeSet<&RegionName> = pool
         .nodes
         .iter()
-        .map(|node| inputs.view.region_of(&node.node))
+        .map(|node| inputs.view.region_of(node.settings()))
         .collect();
     let limits = regions.into_iter().filter_map(|region| {
         let capacity = inputs.view.regions().get(region)?.capacity?;

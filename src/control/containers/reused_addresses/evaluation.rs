@@ -78,16 +78,16 @@ impl KnownContainers<'_> {
         let polled = self.own.polled_nodes();
         for pool in view.pools() {
             // A check that compares the id of the node needs no driver.
-            let is_identified = pool.pool.checks.identify_nodes();
-            let Pool { failover, scaling, .. } = &*pool.pool;
+            let is_identified = pool.settings().checks.identify_nodes();
+            let Pool { failover, scaling, .. } = &*pool.settings();
             let has_driver = scaling.is_some() || failover.as_ref().is_some_and(|policy| policy.by.driver().is_some());
 
             // The address of a carried node means another machine here. Its carrier looks after it.
-            for node in pool.nodes.iter().filter(|node| !node.node.is_carried) {
-                let Some(address) = node.node.address.literal() else {
+            for node in pool.nodes.iter().filter(|node| !node.settings().is_carried) {
+                let Some(address) = node.settings().address.literal() else {
                     continue;
                 };
-                let id = &node.node.id;
+                let id = &node.settings().id;
                 let connection = self.connections.take_history(node.key);
                 let has_moved = self.watch_for_move(node, address, &connection, &mut findings);
 
@@ -103,14 +103,17 @@ impl KnownContainers<'_> {
                     findings.report.gone.insert(node.key);
                 }
 
-                let record = self.recorded.get(id).filter(|record| record.is_at(&node.node.address));
+                let record = self
+                    .recorded
+                    .get(id)
+                    .filter(|record| record.is_at(&node.settings().address));
                 if is_located {
                     // Other peers need the recorded ones, so they come first.
                     located.push((record.is_none(), node.key));
                 }
 
                 // A disabled node gets no requests. When it is enabled again, its container has to be located first.
-                let is_disabled = node.node.admin == AdminState::Disabled;
+                let is_disabled = node.settings().admin == AdminState::Disabled;
                 let record = match record {
                     Some(record) if !is_identified && !is_disabled => record,
                     _ => {
@@ -160,7 +163,7 @@ impl KnownContainers<'_> {
         connection: &ConnectionHistory,
         findings: &mut AddressFindings,
     ) -> bool {
-        let Some(located_at) = self.own.located_at(&node.node.id, address) else {
+        let Some(located_at) = self.own.located_at(&node.settings().id, address) else {
             return false;
         };
         findings.watched.insert(node.key, address);
@@ -442,7 +445,7 @@ mod tests {
             assert_eq!(peer.excluded(sys::now()), peer.keys(excluded));
 
             // In another private region, the same address is another machine.
-            let mut pool = Pool::clone(&peer.view.pools().next().unwrap().pool);
+            let mut pool = Pool::clone(peer.view.pools().next().unwrap().settings());
             pool.nodes[0].is_carried = true;
             peer.view = view::first_view(
                 &Catalog::new(vec![pool]).unwrap(),

@@ -385,7 +385,7 @@ pub fn wake_child(handle: &FailoverHandle) -> ChildSpec {
             let asleep: Vec<_> = view
                 .load()
                 .pools()
-                .filter(|pool| pool.pool.is_asleep())
+                .filter(|pool| pool.settings().is_asleep())
                 .cloned()
                 .collect();
 
@@ -395,7 +395,7 @@ pub fn wake_child(handle: &FailoverHandle) -> ChildSpec {
                     continue;
                 }
                 let what = OperationAction::Wake {
-                    pool: pool.pool.name.clone(),
+                    pool: pool.settings().name.clone(),
                     region: region.clone(),
                 };
                 let operation = ManualOperation {

@@ -132,7 +132,7 @@ async fn a_speed_test_moves_no_node_after_its_pool_has_lost_them() {
             .node(&"us-1".parse().unwrap())
             .unwrap()
             .1
-            .node
+            .settings()
             .clone();
         let speed = NodeSpeed {
             at_s: 1,

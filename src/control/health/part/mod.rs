@@ -266,7 +266,7 @@ impl HealthChecks {
             let view = view.get_or_insert_with(|| self.context.view.load());
             let node = due.targets.first().and_then(|target| view.node(&target.node));
             if let Some((_, node)) = node
-                && node.node.is_carried
+                && node.settings().is_carried
             {
                 let context = self.context.clone();
                 let node = Arc::clone(node);
@@ -351,7 +351,7 @@ async fn check_at_carrier(context: &PeerContext, node: &NodeView, check: &Check)
         && node.state.verdict != Verdict::Down
     {
         let filter = NodeFilter {
-            node: Some(node.node.id.clone()),
+            node: Some(node.settings().id.clone()),
             ..NodeFilter::default()
         };
         if let Some(report) = context.call(path.peer(), filter, check.timeout + CALL_TIME).await {
@@ -480,8 +480,8 @@ impl HealthChecks {
             return;
         };
 
-        let id = &node.node.id;
-        let name = &pool.pool.name;
+        let id = &node.settings().id;
+        let name = &pool.settings().name;
         let address = node.instance_address().map(tracing::field::display);
         match suspicion {
             SuspicionChange::Disproved | SuspicionChange::Reconnected => {

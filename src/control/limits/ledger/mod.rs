@@ -121,7 +121,7 @@ impl UseLedger {
 
     /// Records the use of a node, and returns the places of this peer there; 0: it has no limit for all peers.
     fn places_at(&mut self, own: &PeerId, pool: &PoolView, node: &NodeView, before: PlaceUse) -> u32 {
-        let Some(total) = node.node.max_connections_total else {
+        let Some(total) = node.settings().max_connections_total else {
             return 0;
         };
 

@@ -342,7 +342,7 @@ impl SpeedTests {
         self.schedule
             .replace_tests(list_regular_tests(&view, every), now, &mut self.rng);
 
-        let nodes = view.pools().flat_map(|pool| &pool.nodes).map(|node| &node.node);
+        let nodes = view.pools().flat_map(|pool| &pool.nodes).map(|node| node.settings());
         let stay: BTreeSet<NodeKey> = nodes
             .map(|node| NodeKey::of_placement(&node.id, &node.address, node.server.as_ref()))
             .collect();

@@ -87,7 +87,7 @@ impl<'v> ViewDraft<'v> {
     /// Creates the node for the new catalog, with its previous state if it is the same node.
     fn node_with_previous_state(&self, pool: &Pool, node: &Node, now: Instant) -> Arc<NodeView> {
         let previous_node = self.previous.index.nodes.get(&node.id).map(|&place| self.node(place));
-        let Some(before) = previous_node.filter(|before| before.node.is_at_same_place(node)) else {
+        let Some(before) = previous_node.filter(|before| before.settings().is_at_same_place(node)) else {
             let new = NodeView {
                 is_from_start: self.previous.pools.is_empty(),
                 ..new_node(node, pool, now)
@@ -100,7 +100,7 @@ impl<'v> ViewDraft<'v> {
         };
 
         let needs_confirmed_id = pool.checks.identify_nodes();
-        if before.node == *node && before.needs_confirmed_id == needs_confirmed_id {
+        if before.settings() == *node && before.needs_confirmed_id == needs_confirmed_id {
             return Arc::clone(before);
         }
         Arc::new(NodeView {
@@ -163,7 +163,7 @@ pub(super) fn new_node(node: &Node, pool: &Pool, now: Instant) -> NodeView {
 fn reset_turns_for_new_round_robin(previous: &Pool, pool: &Pool, nodes: &[Arc<NodeView>], members: &Members) {
     for node in nodes {
         let region = node
-            .node
+            .settings()
             .region
             .as_ref()
             .unwrap_or_else(|| members.default_node_region());
@@ -194,7 +194,7 @@ impl View {
 
     /// Returns whether this view was built from `catalog`.
     pub fn is_of(&self, catalog: &Catalog) -> bool {
-        self.pools.iter().map(|pool| &*pool.pool).eq(catalog.pools())
+        self.pools.iter().map(|pool| &*pool.settings()).eq(catalog.pools())
             && self.routes.written == catalog.routes()
             && self
                 .regions
@@ -208,7 +208,7 @@ impl View {
                 .pools
                 .iter()
                 .zip(&other.pools)
-                .all(|(pool, other)| Arc::ptr_eq(&pool.pool, &other.pool))
+                .all(|(pool, other)| Arc::ptr_eq(pool.settings(), other.settings()))
             && Arc::ptr_eq(&self.routes, &other.routes)
             && Arc::ptr_eq(&self.regions, &other.regions)
     }

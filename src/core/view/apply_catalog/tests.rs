@@ -111,7 +111,7 @@ fn pick(view: &View, client: u32) -> Result<PickedNode, UnavailableError> {
 /// Returns the nodes that are picked for 500 clients.
 fn pick_for_clients(view: &View) -> Vec<NodeId> {
     (0..500)
-        .map(|client| pick(view, client).unwrap().node().node.id.clone())
+        .map(|client| pick(view, client).unwrap().node().settings().id.clone())
         .collect()
 }
 
@@ -144,7 +144,7 @@ fn remaining_nodes_keep_their_state_and_get_new_settings() {
         assert_eq!(now.state.verdict, Verdict::Up, "{name}");
     }
     let (web, a) = changed.node(&id("a")).unwrap();
-    assert_eq!((web.pool.retries, a.node.weight.get()), (9, 5));
+    assert_eq!((web.settings().retries, a.settings().weight.get()), (9, 5));
     assert!(
         Arc::ptr_eq(&web.live, &view.pool(&"web".parse().unwrap()).unwrap().live),
         "the request queue is kept"

@@ -56,7 +56,7 @@ impl ViewDraft<'_> {
 
         let mut is_taken_over = false;
         for instance in instances {
-            let key = instance.key(&node.node.id, &node.node.address);
+            let key = instance.key(&node.settings().id, &node.settings().address);
             if let Some(found) = unmatched.iter().position(|position| nodes[*position].key == key) {
                 let known = Arc::make_mut(&mut nodes[unmatched.swap_remove(found)]);
                 known.addresses.clone_from(&instance.addresses);
@@ -100,7 +100,7 @@ impl ViewDraft<'_> {
             let behind_names = &draft.nodes[draft.pool.nodes.len()..];
             behind_names.iter().filter_map(|instance| {
                 let node_position = instance.instance_state()?.of;
-                Some((&draft.nodes[node_position].node, instance))
+                Some((draft.nodes[node_position].settings(), instance))
             })
         });
         let mut instances = instances.peekable();
@@ -224,7 +224,7 @@ fn new_instance(
     pool: &Pool,
     now: Instant,
 ) -> NodeView {
-    let settings = instance.settings(&node.node);
+    let settings = instance.settings(node.settings());
     let new = new_node(&settings, pool, now);
     let state = InstanceState {
         of: node_position,
@@ -249,7 +249,7 @@ fn new_instance(
 
     NodeView {
         node: settings,
-        key: instance.key(&node.node.id, &node.node.address),
+        key: instance.key(&node.settings().id, &node.settings().address),
         addresses: instance.addresses.clone(),
         address_key: None,
         address_reports: Vec::new(),
@@ -284,7 +284,7 @@ pub(in crate::view) fn update_instances_from_nodes(
             continue;
         };
         let node = &nodes[position];
-        if node.node.admin == AdminState::Disabled {
+        if node.settings().admin == AdminState::Disabled {
             // The health checks do not resolve its name any more.
             mark_as_former_instance(instance, now);
             if node.is_group() {
@@ -298,10 +298,10 @@ pub(in crate::view) fn update_instances_from_nodes(
             rank,
         };
         let settings = Node {
-            address: instance.node.address.clone(),
-            ..found.settings(&node.node)
+            address: instance.settings().address.clone(),
+            ..found.settings(node.settings())
         };
-        let is_current = instance.node == settings
+        let is_current = instance.settings() == settings
             && instance.state.admin == node.state.admin
             && instance.state.run == node.state.run
             && instance.drain == node.drain;

@@ -67,7 +67,7 @@ impl Instances {
         let all = if node.is_group() { self.behind_names() } else { &[] };
         all.iter()
             .map(|instance| &**instance)
-            .filter(|instance| instance.node.id == node.node.id && !instance.has_left())
+            .filter(|instance| instance.settings().id == node.settings().id && !instance.has_left())
     }
 
     /// Returns everything that has a state and counters: the nodes, followed by the instances behind their host names.

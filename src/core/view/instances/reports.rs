@@ -90,13 +90,13 @@ impl NodeView {
     /// Updates the key of the node's only address after its addresses have changed. Returns true if it is another one.
     pub(in crate::view) fn update_address_key(&mut self) -> bool {
         let is_one = matches!(self.expansion, Expansion::Single)
-            && self.node.fixed_address().is_none()
+            && self.settings().fixed_address().is_none()
             && !self.addresses.is_empty();
         let instance = || Instance {
             addresses: self.addresses.clone(),
             rank: None,
         };
-        let key = is_one.then(|| instance().key(&self.node.id, &self.node.address));
+        let key = is_one.then(|| instance().key(&self.settings().id, &self.settings().address));
 
         let before = std::mem::replace(&mut self.address_key, key);
         if before != key {
@@ -119,7 +119,7 @@ impl PoolView {
             is_up && self.observers.counting.contains(stored.slot) && is_elsewhere(stored.slot)
         };
 
-        let has_name = node.node.fixed_address().is_none();
+        let has_name = node.settings().fixed_address().is_none();
         let is_down = node.state.verdict == Verdict::Down;
         if is_down && has_name && node.reports.iter().any(is_reached) {
             Verdict::Degraded

@@ -16,7 +16,7 @@ impl NodeView {
         if self.instance_state().is_some() {
             self.key.encode_as_id()
         } else {
-            self.node.id.clone()
+            self.settings().id.clone()
         }
     }
 
@@ -26,7 +26,7 @@ impl NodeView {
         if self.instance_state().is_some() {
             hash_bytes(&self.key.to_bytes())
         } else {
-            id_hash(&self.node.id)
+            id_hash(&self.settings().id)
         }
     }
 }
@@ -54,7 +54,7 @@ impl View {
     pub fn node_of_cookie(&self, pool: &PoolName, id: &NodeId) -> Option<&Arc<NodeView>> {
         let pool = self.pool(pool)?;
         if let Some(place) = self.index.nodes.get(id) {
-            if pool.nodes.get(place.node)?.node.id != *id {
+            if pool.nodes.get(place.node)?.settings().id != *id {
                 return None;
             }
             let position = pool.instances.with_sessions_of(place.node)?;
@@ -75,7 +75,7 @@ impl View {
     pub fn keeps_session_at(&self, pool: &PoolName, session_node: NodeKey) -> bool {
         let node = self
             .node_by_key(session_node)
-            .filter(|(its_pool, _)| its_pool.pool.name == *pool);
+            .filter(|(its_pool, _)| its_pool.settings().name == *pool);
         node.is_some_and(|(its_pool, node)| {
             !node.is_group() && node.keeps_sessions() && !self.is_fully_shifted(its_pool, node)
         })

@@ -147,7 +147,7 @@ fn an_explanation_says_that_some_addresses_are_avoided() {
         let ranked = view.rank_nodes(view.pools().next().unwrap(), None);
         let web = ranked
             .into_iter()
-            .find(|ranked| ranked.node.node.id.as_str() == "web")
+            .find(|ranked| ranked.node.settings().id.as_str() == "web")
             .unwrap();
         web.against.iter().map(|reason| reason.reason).collect()
     };

@@ -45,7 +45,9 @@ impl PoolView {
         let Some((roles, role)) = self.roles.as_ref().zip(role) else {
             return (node.rank(), None);
         };
-        let is_primary = self.primary().is_some_and(|primary| primary.node.id == node.node.id);
+        let is_primary = self
+            .primary()
+            .is_some_and(|primary| primary.settings().id == node.settings().id);
         let rank = match role {
             ListenerRole::Reader => roles.rank_for_reads(node),
             ListenerRole::Writer if is_primary && node.is_enabled_with_address() => NodeRank::Usable,
@@ -104,7 +106,7 @@ impl PoolView {
                     at,
                 };
                 let writes = roles.is_demoted(node).then(|| ending(ListenerRole::Writer, None));
-                let since = roles.behind.get(&node.key).zip(self.pool.cut_lagging_after);
+                let since = roles.behind.get(&node.key).zip(self.settings().cut_lagging_after);
                 let reads = since.map(|(since, after)| ending(ListenerRole::Reader, Some(*since + after)));
                 [writes, reads].into_iter().flatten()
             })
@@ -166,10 +168,10 @@ impl View {
             .ok_or(UnavailableError::NoPrimary)?;
         let node = &pool.instances[position];
 
-        let region = node.node.region.as_ref().unwrap_or(self.regions.own());
+        let region = node.settings().region.as_ref().unwrap_or(self.regions.own());
         let needs_other_node = request
             .node
-            .is_some_and(|preferred| preferred.strict && *preferred.id != node.node.id);
+            .is_some_and(|preferred| preferred.strict && *preferred.id != node.settings().id);
         let needs_other_region = request
             .regions
             .is_some_and(|choice| choice.strict && !choice.prefer.contains(region));
@@ -180,7 +182,10 @@ impl View {
         if !node.is_enabled_with_address() || node.live.is_suspect() {
             return Err(UnavailableError::NoPrimary);
         }
-        if !pool.live.try_take_slot(&node.live, node.node.max_connections.get()) {
+        if !pool
+            .live
+            .try_take_slot(&node.live, node.settings().max_connections.get())
+        {
             return Err(UnavailableError::Full);
         }
 

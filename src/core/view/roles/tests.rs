@@ -81,7 +81,7 @@ fn take(view: &View, role: ListenerRole, rng: &mut Rng) -> Result<String, Unavai
         ..PickRequest::one_of(&pool, context)
     };
     view.pick_node(&request, &AttemptedNodes::default(), rng)
-        .map(|picked| picked.node().node.id.to_string())
+        .map(|picked| picked.node().settings().id.to_string())
 }
 
 /// Returns the nodes that are picked for 100 readers.
@@ -129,7 +129,7 @@ fn a_running_primary_is_a_former_one_after_another_was_promoted() {
         let view = view_of(found);
         let pool = view.pools().next().unwrap();
         let former = pool.nodes.iter().filter(|node| pool.is_outdated_primary(node));
-        former.map(|node| node.node.id.to_string()).collect()
+        former.map(|node| node.settings().id.to_string()).collect()
     };
     assert_eq!(former(&["P2", "P3", "R3"]), ["db-0"]);
     assert_eq!(former(&["P2", "P3!"]), ["db-0"], "the promoted server has failed");
@@ -216,7 +216,7 @@ fn closed_connections(view: &View, by: Instant) -> Vec<String> {
             .iter()
             .find(|node| Arc::ptr_eq(&node.live, &ending.live))
             .unwrap()
-            .node
+            .settings()
             .id
             .clone()
     };

@@ -22,7 +22,7 @@ impl View {
             Affinity::Free => None,
             Affinity::Node(key) => {
                 let place = self.index.keys.get(&key)?;
-                if self.pools.get(place.pool)?.pool.name != pool.pool.name {
+                if self.pools.get(place.pool)?.settings().name != pool.settings().name {
                     return None;
                 }
                 pool.instances.with_sessions_of(place.node)
@@ -60,7 +60,7 @@ impl View {
         }
         let pool = self.pool(request.pool)?.for_role(request.role);
         let node = &pool.instances[self.find_session_node(pool, request, &AttemptedNodes::default())?];
-        node.keeps_sessions().then_some(&node.node.id)
+        node.keeps_sessions().then_some(&node.settings().id)
     }
 
     /// Returns the node that has to release a slot for this request: its session stays there, and every slot is taken.
@@ -105,10 +105,10 @@ impl PoolView {
         };
 
         let rank = |node: &&Arc<NodeView>| {
-            let region = node.node.region.as_ref().unwrap_or(regions.own());
+            let region = node.settings().region.as_ref().unwrap_or(regions.own());
             let preference = choice.and_then(|choice| choice.prefer.iter().rev().position(|name| name == region));
             let hash = hash_bytes(&[session, node.instance_hash()].map(u64::to_be_bytes).concat());
-            (preference, !node.node.backup, hash)
+            (preference, !node.settings().backup, hash)
         };
 
         let usable = self.instances.with_positions().filter(is_usable).map(|(_, node)| node);
@@ -130,7 +130,7 @@ impl PoolView {
         attempted: &AttemptedNodes,
         shifted_from: Option<&RegionName>,
     ) -> Option<Result<PickedNode, UnavailableError>> {
-        let is_counted = !regions.counters().is_empty() && self.pool.region_strategy != RegionStrategy::Any;
+        let is_counted = !regions.counters().is_empty() && self.settings().region_strategy != RegionStrategy::Any;
         let mut regions_at_capacity: Vec<&RegionName> = Vec::new();
         let mut regular_region = None;
 
@@ -144,7 +144,7 @@ impl PoolView {
             };
 
             let node = &self.instances[home.position];
-            let region = node.node.region.as_ref().unwrap_or(regions.own());
+            let region = node.settings().region.as_ref().unwrap_or(regions.own());
             regular_region = shifted_from.or(home.regular_region);
             if regular_region.is_none_or(|regular_region| regular_region == region) {
                 Self::charge_region(picked.node(), regions, request, attempted);
@@ -178,7 +178,9 @@ impl PoolView {
         attempted: &AttemptedNodes,
     ) -> Option<Result<PickedNode, UnavailableError>> {
         let node = self.find_usable_session_node(index, choice, regions, attempted)?;
-        let has_place = self.live.try_take_slot(&node.live, node.node.max_connections.get());
+        let has_place = self
+            .live
+            .try_take_slot(&node.live, node.settings().max_connections.get());
         Some(if has_place {
             Ok(PickedNode::new(self, index))
         } else {
@@ -195,7 +197,7 @@ impl PoolView {
         attempted: &AttemptedNodes,
     ) -> Option<&Arc<NodeView>> {
         let node = &self.instances[index];
-        let region = node.node.region.as_ref().unwrap_or(regions.own());
+        let region = node.settings().region.as_ref().unwrap_or(regions.own());
         let is_elsewhere = choice.is_some_and(|choice| choice.strict && !choice.prefer.contains(region));
         let is_usable = !is_elsewhere
             && node.keeps_sessions()
@@ -220,7 +222,13 @@ impl PoolView {
         regions_at_capacity: &[&RegionName],
     ) -> Option<SessionNode<'v>> {
         let homes = self.tiers.homes.as_ref()?;
-        let region = |position: usize| self.instances[position].node.region.as_ref().unwrap_or(regions.own());
+        let region = |position: usize| {
+            self.instances[position]
+                .settings()
+                .region
+                .as_ref()
+                .unwrap_or(regions.own())
+        };
         let is_allowed = |position: usize| {
             let node = &self.instances[position];
             node.keeps_sessions_by_hash()
@@ -238,7 +246,7 @@ impl PoolView {
         }
 
         let chosen = request.regions.map(|choice| &choice.prefer[..]).unwrap_or_default();
-        let client = match self.pool.region_strategy {
+        let client = match self.settings().region_strategy {
             RegionStrategy::Nearest => request.client_region,
             _ => None,
         };

@@ -87,7 +87,7 @@ fn served(view: &View, stick: Affinity) -> Result<String, UnavailableError> {
         &AttemptedNodes::default(),
         &mut Rng::from_seed(7),
     )?;
-    Ok(picked.node().node.id.as_str().to_owned())
+    Ok(picked.node().settings().id.as_str().to_owned())
 }
 
 /// Returns the nodes of 200 sessions.
@@ -231,7 +231,7 @@ fn a_session_waits_for_a_full_node_but_not_for_a_failed_one() {
     let picked = view
         .pick_node(&request, &AttemptedNodes::default(), &mut Rng::from_seed(1))
         .unwrap();
-    assert_eq!(picked.node().node.id.as_str(), "a");
+    assert_eq!(picked.node().settings().id.as_str(), "a");
     assert_eq!(
         served(&view, at("a")),
         Err(UnavailableError::Full),
@@ -240,7 +240,7 @@ fn a_session_waits_for_a_full_node_but_not_for_a_failed_one() {
     let mut attempted = AttemptedNodes::default();
     attempted.add(&picked);
     let replacement = view.pick_node(&request, &attempted, &mut Rng::from_seed(1)).unwrap();
-    assert_ne!(replacement.node().node.id.as_str(), "a");
+    assert_ne!(replacement.node().settings().id.as_str(), "a");
     drop((picked, replacement));
 
     let (_, b) = view.node(&"b".parse().unwrap()).unwrap();
@@ -294,7 +294,7 @@ fn strict_routes_take_precedence_over_sessions() {
         let picked = view
             .pick_node(&request, &AttemptedNodes::default(), &mut Rng::from_seed(3))
             .unwrap();
-        picked.node().node.id.as_str().to_owned()
+        picked.node().settings().id.as_str().to_owned()
     };
     assert_eq!(served(&lenient, at("a")), "a");
     assert!(["c", "d"].contains(&&*served(&strict, at("a"))));

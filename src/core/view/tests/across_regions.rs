@@ -4,7 +4,7 @@ use super::*;
 
 /// Returns the view after its nodes were moved to these regions, among which `strategy` chooses.
 fn with_regions(view: &View, strategy: RegionStrategy, regions: &[&str]) -> View {
-    let mut pool = Pool::clone(&view.pools[0].pool);
+    let mut pool = Pool::clone(view.pools[0].settings());
     pool.region_strategy = strategy;
     for (node, region) in pool.nodes.iter_mut().zip(regions) {
         node.region = Some(region.parse().unwrap());
@@ -24,7 +24,7 @@ fn a_route_can_name_regions_although_the_pool_treats_all_alike() {
     };
     let together = view_of(settings, &[("a", "U"), ("b", "U"), ("c", "U")]);
     let view = with_regions(&together, RegionStrategy::Any, &["eu", "us", "us"]);
-    let name = view.pools[0].pool.name.clone();
+    let name = view.pools[0].settings().name.clone();
     let in_eu = |strict| RegionChoice {
         prefer: vec!["eu".parse().unwrap()],
         strict,
@@ -40,7 +40,7 @@ fn a_route_can_name_regions_although_the_pool_treats_all_alike() {
                 ..PickRequest::one_of(&name, context)
             };
             let picked = view.pick_node(&request, &AttemptedNodes::default(), &mut rng)?;
-            ids.insert(picked.node().node.id.clone(), ());
+            ids.insert(picked.node().settings().id.clone(), ());
         }
         Ok::<String, UnavailableError>(ids.keys().map(NodeId::as_str).collect::<Vec<_>>().join(" "))
     };
@@ -61,13 +61,13 @@ fn picked_for_home(view: &View, attempted: &AttemptedNodes) -> String {
     let (home, mut rng) = ("home".parse().unwrap(), Rng::from_seed(1));
     let request = PickRequest {
         client_region: Some(&home),
-        ..PickRequest::one_of(&view.pools[0].pool.name, client(1))
+        ..PickRequest::one_of(&view.pools[0].settings().name, client(1))
     };
     let pick = |_| {
         view.pick_node(&request, attempted, &mut rng)
             .unwrap()
             .node()
-            .node
+            .settings()
             .id
             .to_string()
     };
@@ -107,7 +107,7 @@ fn a_shift_sends_no_request_to_nodes_that_this_peer_cannot_reach() {
         stays: RetainedShare::NONE,
     };
     let parts = CatalogParts {
-        pools: vec![Pool::clone(&view.pools[0].pool)],
+        pools: vec![Pool::clone(view.pools[0].settings())],
         shifts: vec![shift],
         ..Default::default()
     };
@@ -128,7 +128,7 @@ fn a_shift_sends_no_request_to_nodes_that_this_peer_cannot_reach() {
     let b = id("b");
     let at_b = PickRequest {
         node: Some(PreferredNode { id: &b, strict: true }),
-        ..PickRequest::one_of(&view.pools[0].pool.name, client(1))
+        ..PickRequest::one_of(&view.pools[0].settings().name, client(1))
     };
     retry.add(&view.pick_node(&at_b, &first, &mut Rng::from_seed(1)).unwrap());
     assert_eq!(picked_for_home(&view, &first), "b c");
@@ -148,13 +148,13 @@ fn round_robin_reaches_every_node_when_regions_take_turns() {
         &[("a", "U"), ("b", "U"), ("c", "U"), ("d", "U")],
     );
     let mut view = with_regions(&together, RegionStrategy::RoundRobin, &["eu", "eu", "us", "us"]);
-    let name = view.pools[0].pool.name.clone();
+    let name = view.pools[0].settings().name.clone();
     let mut rng = Rng::from_seed(1);
     let mut counts: BTreeMap<NodeId, u32> = BTreeMap::new();
     for number in 0..200 {
         let request = PickRequest::one_of(&name, client(number));
         let picked = view.pick_node(&request, &AttemptedNodes::default(), &mut rng).unwrap();
-        *counts.entry(picked.node().node.id.clone()).or_default() += 1;
+        *counts.entry(picked.node().settings().id.clone()).or_default() += 1;
         drop(picked);
         // The turns continue although the nodes get other weights.
         let vote = if number % 2 == 0 { Health::Degraded } else { Health::Up };

@@ -38,7 +38,7 @@ fn view_of(pool: Pool, nodes: &[(&str, &str)]) -> View {
             "?" => None,
             _ => Some(Health::Up),
         };
-        changes.add(&view, observed(&node.node.id, vote));
+        changes.add(&view, observed(&node.settings().id, vote));
     }
     view.with_changes(changes, started)
 }
@@ -128,7 +128,7 @@ fn picked_ids(view: &View, attempted: &AttemptedNodes) -> Result<String, Unavail
     let mut ids = BTreeMap::new();
     for i in 0..200 {
         let picked = view.pools[0].pick_node(&client(i), attempted, &mut rng)?;
-        ids.insert(picked.node().node.id.clone(), ());
+        ids.insert(picked.node().settings().id.clone(), ());
     }
     Ok(ids.keys().map(NodeId::as_str).collect::<Vec<_>>().join(" "))
 }
@@ -228,7 +228,7 @@ fn each_retry_uses_another_node_even_if_the_view_changes() {
         for round in 0..5 {
             let picked = view.pools[0].pick_node(&client(7), &attempted, &mut rng).unwrap();
             attempted.add(&picked);
-            order.push(picked.node().node.id.to_string());
+            order.push(picked.node().settings().id.to_string());
             drop(picked);
             let vote = if round % 2 == 0 { Health::Degraded } else { Health::Up };
             view = after(&view, observed(&id("b"), Some(vote)), sys::now());
@@ -255,7 +255,7 @@ fn a_request_tries_each_node_at_most_once() {
             assert!(
                 !attempted.contains_node(picked.node()),
                 "{strategy}: {} after {number} others",
-                picked.node().node.id
+                picked.node().settings().id
             );
             attempted.add(&picked);
             assert!(attempted.contains_node(picked.node()));
@@ -306,7 +306,7 @@ fn shares(view: &View, requests: u32, at_once: usize) -> Vec<f64> {
         let at = pool
             .nodes
             .iter()
-            .position(|node| node.node.id == picked.node().node.id)
+            .position(|node| node.settings().id == picked.node().settings().id)
             .unwrap();
         counts[at] += 1;
         active.push(picked);
@@ -440,7 +440,7 @@ fn a_node_that_fails_fast_gets_only_its_reduced_share() {
             let picked = view.pools[0]
                 .pick_node(&client(number), &AttemptedNodes::default(), &mut rng)
                 .unwrap();
-            if picked.node().node.id == id("c") {
+            if picked.node().settings().id == id("c") {
                 // The request ends at once, so the node is always idle.
                 failed += 1;
             } else {
@@ -572,10 +572,12 @@ fn consistent_hashing_keeps_a_node_until_it_is_overloaded() {
         ..PickContext::of(IpAddr::V4(Ipv4Addr::LOCALHOST), sys::now())
     };
     let take = |rng: &mut Rng| pool.pick_node(&context, &AttemptedNodes::default(), rng).unwrap();
-    let preferred = take(&mut rng).node().node.id.clone();
+    let preferred = take(&mut rng).node().settings().id.clone();
     let few_connections: Vec<PickedNode> = (0..9).map(|_| take(&mut rng)).collect();
     assert!(
-        few_connections.iter().all(|picked| picked.node().node.id == preferred),
+        few_connections
+            .iter()
+            .all(|picked| picked.node().settings().id == preferred),
         "a few connections of one client use the same node"
     );
     let many_connections: Vec<PickedNode> = (0..192).map(|_| take(&mut rng)).collect();
@@ -584,19 +586,19 @@ fn consistent_hashing_keeps_a_node_until_it_is_overloaded() {
         assert!(
             f64::from(node.live.in_flight()) <= bound,
             "{}: {}",
-            node.node.id,
+            node.settings().id,
             node.live.in_flight()
         );
     }
     drop((few_connections, many_connections));
-    assert_eq!(take(&mut rng).node().node.id, preferred);
+    assert_eq!(take(&mut rng).node().settings().id, preferred);
     // While the node is down, another node gets the requests of this key. Afterwards, they return.
     let without_preferred = after(&view, observed(&preferred, Some(Health::Down)), sys::now());
     let substitute = without_preferred.pools[0]
         .pick_node(&context, &AttemptedNodes::default(), &mut rng)
         .unwrap()
         .node()
-        .node
+        .settings()
         .id
         .clone();
     assert_ne!(substitute, preferred);
@@ -611,7 +613,7 @@ fn consistent_hashing_keeps_a_node_until_it_is_overloaded() {
             .pick_node(&context, &AttemptedNodes::default(), &mut rng)
             .unwrap()
             .node()
-            .node
+            .settings()
             .id,
         preferred
     );
@@ -631,7 +633,10 @@ fn concurrent_picks_never_exceed_the_connection_limit() {
                             continue;
                         };
                         let node = picked.node();
-                        assert!(node.live.in_flight() <= node.node.max_connections.get(), "{strategy}");
+                        assert!(
+                            node.live.in_flight() <= node.settings().max_connections.get(),
+                            "{strategy}"
+                        );
                     }
                 });
             }
@@ -730,13 +735,13 @@ fn the_health_score_strategy_picks_the_highest_displayed_score() {
         let scores: BTreeMap<String, f64> = view.pools[0]
             .nodes
             .iter()
-            .map(|node| (node.node.id.to_string(), node.health_score()))
+            .map(|node| (node.settings().id.to_string(), node.health_score()))
             .collect();
         let picked = view.pools[0]
             .pick_node(&client(round), &AttemptedNodes::default(), &mut rng)
             .unwrap();
         let best = scores.values().copied().fold(0.0, f64::max);
-        let picked_score = scores[picked.node().node.id.as_str()];
+        let picked_score = scores[picked.node().settings().id.as_str()];
         assert!(picked_score >= best, "{picked_score} was picked from {scores:?}");
         // Some requests never end, so that connections affect the scores.
         if rng.below(4) == 0 {
@@ -751,7 +756,7 @@ fn a_preferred_node_is_replaced_unless_it_is_strict() {
         let mut settings = pool_with(Strategy::RoundRobin);
         settings.panic = panic;
         let (view, preferred) = (view_of(settings, &[("a", state), ("b", "U")]), id("a"));
-        let name = view.pools[0].pool.name.clone();
+        let name = view.pools[0].settings().name.clone();
         let node = Some(PreferredNode { id: &preferred, strict });
         let request = PickRequest {
             node,
@@ -759,7 +764,7 @@ fn a_preferred_node_is_replaced_unless_it_is_strict() {
         };
         let picked = view.pick_node(&request, &AttemptedNodes::default(), &mut Rng::from_seed(1));
         picked
-            .map(|picked| picked.node().node.id.as_str().to_owned())
+            .map(|picked| picked.node().settings().id.as_str().to_owned())
             .unwrap_or_default()
     };
     for (state, lenient, strict_open, strict_closed) in [
@@ -789,7 +794,7 @@ fn a_preferred_node_that_is_excluded_is_replaced_unless_it_is_strict() {
         id("a"),
     );
     view.node(&preferred).unwrap().1.live.set_excluded(true);
-    let name = view.pools[0].pool.name.clone();
+    let name = view.pools[0].settings().name.clone();
     for (strict, expected) in [(false, "b"), (true, "a")] {
         let node = Some(PreferredNode { id: &preferred, strict });
         let request = PickRequest {
@@ -799,6 +804,6 @@ fn a_preferred_node_that_is_excluded_is_replaced_unless_it_is_strict() {
         let picked = view
             .pick_node(&request, &AttemptedNodes::default(), &mut Rng::from_seed(1))
             .unwrap();
-        assert_eq!(picked.node().node.id, id(expected), "strict: {strict}");
+        assert_eq!(picked.node().settings().id, id(expected), "strict: {strict}");
     }
 }

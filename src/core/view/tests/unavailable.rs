@@ -13,7 +13,7 @@ fn a_silent_node_has_another_reason_than_one_with_failed_connections() {
         let chances = view.rank_nodes(&view.pools[0], None);
         let chance = chances
             .into_iter()
-            .find(|chance| chance.node.node.id.as_str() == id)
+            .find(|chance| chance.node.settings().id.as_str() == id)
             .unwrap();
         chance.against.iter().map(|reason| reason.reason).collect()
     };
@@ -133,7 +133,7 @@ fn the_text_about_a_drained_pool_mentions_sessions_that_stay() {
             },
             &[("a", "U")],
         );
-        let mut pool = Pool::clone(&before.pools[0].pool);
+        let mut pool = Pool::clone(before.pools[0].settings());
         pool.nodes[0].admin = AdminState::Draining {
             begun: Revision::ZERO,
             timeout,

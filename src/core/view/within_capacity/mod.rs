@@ -135,7 +135,7 @@ impl PoolView {
         let preferred = request.regions.map(|choice| &choice.prefer[..]).unwrap_or_default();
         let may_leave = request.regions.is_none_or(|choice| !choice.strict);
 
-        let is_nearest = self.pool.region_strategy == RegionStrategy::Nearest;
+        let is_nearest = self.settings().region_strategy == RegionStrategy::Nearest;
         let near = is_nearest.then(|| by_region.nearest_first(regions, request.client_region));
         // A region without a usable node is chosen all the same: the region that replaces it gets the request as a
         // guest.
@@ -219,7 +219,7 @@ impl PoolView {
         request: &PickRequest<'_>,
         attempted: &AttemptedNodes,
     ) {
-        let region = node.node.region.as_ref().unwrap_or(regions.own());
+        let region = node.settings().region.as_ref().unwrap_or(regions.own());
         count_region_request(Some(region), regions, !attempted.is_empty());
         if let Some(live) = regions.counters().get(region) {
             live.charge(request.ask.now);

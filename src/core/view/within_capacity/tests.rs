@@ -111,7 +111,11 @@ fn send_session_requests(
                     ..PickRequest::one_of(&pool, context)
                 };
                 match view.pick_node(&request, &AttemptedNodes::default(), &mut rng) {
-                    Ok(picked) => *served.entry(picked.node().node.id.as_str().to_owned()).or_default() += 1,
+                    Ok(picked) => {
+                        *served
+                            .entry(picked.node().settings().id.as_str().to_owned())
+                            .or_default() += 1
+                    }
                     Err(UnavailableError::OverCapacity) => rejected += 1,
                     Err(other) => panic!("{other:?}"),
                 }

@@ -132,7 +132,7 @@ fn report_cut_response(connection: &ClientConnection<'_>, upstream: &ResponseSou
     } else {
         increment(&failures.answers_cut);
     }
-    tracing::debug!(node = %upstream.picked.node().node.id, %error, "A response was cut off.");
+    tracing::debug!(node = %upstream.picked.node().settings().id, %error, "A response was cut off.");
 
     let node_connection = upstream.connection.as_deref();
     let cause = match error {

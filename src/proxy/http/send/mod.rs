@@ -71,7 +71,7 @@ pub(super) async fn send_request(
     prepare_upload(&connection.context, &mut connection.exchange, upstream);
     upstream.picked.count_request();
 
-    let response_timeout = upstream.picked.pool().pool.response_timeout;
+    let response_timeout = upstream.picked.pool().settings().response_timeout;
     let expects_continue = connection.exchange.request.expects_continue;
     let continue_by = expects_continue.then(|| started + CONTINUE_WAIT);
     let mut sending = RequestSender {

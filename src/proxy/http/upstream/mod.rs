@@ -180,7 +180,7 @@ async fn try_node(
                 && refusal != CarryError::Lost
                 && connection.exchange.replay.is_replayable()
             {
-                let error = ConnectError::from_carrier(refusal, upstream.picked.pool().pool.connect_timeout);
+                let error = ConnectError::from_carrier(refusal, upstream.picked.pool().settings().connect_timeout);
                 return Box::pin(request.decide_after_connect_error(connection, upstream.picked, error)).await;
             }
 
@@ -208,7 +208,7 @@ async fn try_node(
 fn connection_needs(connection: &ClientConnection<'_>, picked: &PickedNode, fresh_only: bool) -> ConnectionNeeds {
     let Exchange { request, routed, .. } = &connection.exchange;
     ConnectionNeeds {
-        node_version: request.version_for_pool(&picked.pool().pool),
+        node_version: request.version_for_pool(picked.pool().settings()),
         head_bytes: request.target.len() + request.fields.text_bytes(),
         is_replayable: request.is_always_replayable(),
         fresh_only,

@@ -47,13 +47,13 @@ pub(crate) fn session_affinity(
     now_s: u64,
 ) -> (Affinity, Option<SessionCookie>) {
     let by_fallback = || {
-        pool.pool
+        pool.settings()
             .sticky_fallback()
             .iter()
             .find_map(|key| hash_request_value(head, key))
     };
 
-    match pool.pool.sticky_by() {
+    match pool.settings().sticky_by() {
         None => (Affinity::Free, None),
         Some(Sticky::Key(key)) => {
             let key_hash = hash_request_value(head, key)
@@ -65,7 +65,7 @@ pub(crate) fn session_affinity(
             let session = cookie_fields(head)
                 .flat_map(|field| query::cookie_values(field, cookie.name.as_bytes()))
                 .take(COOKIES_MAX)
-                .filter_map(|value| verify_cookie(keys, &pool.pool.name, value, now_s))
+                .filter_map(|value| verify_cookie(keys, &pool.settings().name, value, now_s))
                 .find_map(|verified| find_session(&verified, pool, choice, view, now_s));
             match session {
                 Some(cookie) => (Affinity::Node(cookie.home), Some(cookie)),
@@ -83,8 +83,8 @@ fn find_session(
     view: &View,
     now_s: u64,
 ) -> Option<SessionCookie> {
-    let node = view.node_of_cookie(&pool.pool.name, &cookie.node)?;
-    let region = node.node.region.as_ref().unwrap_or(view.regions().own());
+    let node = view.node_of_cookie(&pool.settings().name, &cookie.node)?;
+    let region = node.settings().region.as_ref().unwrap_or(view.regions().own());
     if choice.is_some_and(|choice| choice.strict && !choice.prefer.contains(region)) {
         return None;
     }
@@ -111,7 +111,7 @@ pub(crate) fn new_session_cookie(
     keys: &CookieKeys,
     (now_s, is_secure): (u64, bool),
 ) -> Option<Vec<u8>> {
-    let Some(Sticky::Cookie(cookie)) = pool.pool.sticky_by() else {
+    let Some(Sticky::Cookie(cookie)) = pool.settings().sticky_by() else {
         return None;
     };
     if !node.keeps_sessions() {
@@ -123,7 +123,7 @@ pub(crate) fn new_session_cookie(
             let remaining_s = current.ends_s.saturating_sub(now_s);
             remaining_s > cookie.ttl.as_secs()
         } else {
-            view.keeps_session_at(&pool.pool.name, current.home)
+            view.keeps_session_at(&pool.settings().name, current.home)
         };
         if is_still_right {
             return None;
@@ -131,7 +131,7 @@ pub(crate) fn new_session_cookie(
     }
 
     let ends_s = now_s.saturating_add(cookie.max_age().as_secs());
-    let value = sign_cookie(keys, &pool.pool.name, &node.cookie_id(), ends_s);
+    let value = sign_cookie(keys, &pool.settings().name, &node.cookie_id(), ends_s);
     Some(format_set_cookie(cookie, &value, is_secure))
 }
 

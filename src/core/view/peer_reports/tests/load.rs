@@ -75,7 +75,7 @@ fn consistent_hashing_avoids_a_node_that_other_peers_overload() {
         let picked = stage.view.pools[0]
             .pick_node(&context, &AttemptedNodes::default(), &mut Rng::from_seed(1))
             .unwrap();
-        picked.node().node.id.clone()
+        picked.node().settings().id.clone()
     };
     let preferred = pick(&stage);
     let number = (0..4).find(|&number| id(number) == preferred).unwrap();

@@ -175,7 +175,7 @@ impl Stage {
             let picked = self.view.pools[0]
                 .pick_node(&context, &AttemptedNodes::default(), &mut rng)
                 .unwrap();
-            ids.insert(picked.node().node.id.to_string());
+            ids.insert(picked.node().settings().id.to_string());
         }
         ids.into_iter().collect()
     }
@@ -246,7 +246,7 @@ fn a_locally_unreachable_node_is_used_after_backups_unless_panic_is_closed() {
         } else {
             Err(UnavailableError::NoNode)
         };
-        assert_eq!(picked.map(|picked| picked.node().node.id.clone()), expected);
+        assert_eq!(picked.map(|picked| picked.node().settings().id.clone()), expected);
     }
 }
 
@@ -623,7 +623,7 @@ fn the_region_with_the_lowest_latency_is_measured_from_this_peer() {
             .view
             .pick_node(&request, &AttemptedNodes::default(), &mut Rng::from_seed(1))
             .unwrap();
-        picked.node().node.id.clone()
+        picked.node().settings().id.clone()
     };
     assert_eq!(
         picked(&stage),
@@ -878,7 +878,7 @@ fn incremental_updates_equal_a_full_computation() {
         stage.tell([event]);
         let pool = &stage.view.pools[0];
         for node in &pool.nodes {
-            let opinions = stage.view.opinions(&node.node.id).unwrap();
+            let opinions = stage.view.opinions(&node.settings().id).unwrap();
             let counting = opinions.iter().filter(|of| of.fresh && !of.doubtful).map(|of| of.heard);
             let votes: Vec<HealthVote> = counting
                 .filter_map(|report| {
