@@ -50,7 +50,7 @@ pub struct Container {
     /// `created`, `running`, `exited` and the like.
     pub state: String,
     /// The value of the label `evenkeel.intent`; empty if the label is missing.
-    pub intent: String,
+    pub plan_id: String,
 }
 
 impl Engine {
@@ -95,7 +95,7 @@ impl Engine {
                 id: column(),
                 name: column(),
                 state: column(),
-                intent: column(),
+                plan_id: column(),
             }
         });
         containers.collect()
@@ -113,10 +113,10 @@ impl Engine {
     }
 
     /// Counts the containers of a node whose label `evenkeel.intent` has this value.
-    pub fn count_made_by(&self, node: &str, intent: &str) -> usize {
+    pub fn count_made_by(&self, node: &str, plan_id: &str) -> usize {
         self.containers(node)
             .iter()
-            .filter(|found| found.intent == intent)
+            .filter(|found| found.plan_id == plan_id)
             .count()
     }
 

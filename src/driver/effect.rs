@@ -65,7 +65,8 @@ pub struct Effect {
     /// The action to carry out.
     pub action: DriverAction,
     /// Id of the plan, which all its steps share. Of two plans for a node, the later one has the greater id.
-    pub intent: PlanId,
+    #[serde(rename = "intent")]
+    pub plan_id: PlanId,
     /// Term of the leader that requests the effect.
     pub term: Term,
     /// The node that the action is about.
@@ -95,7 +96,7 @@ impl Effect {
             .chain(node.address.as_deref())
             .chain(servers);
 
-        names.any(|name| name.contains(text)) || self.intent.to_string() == text
+        names.any(|name| name.contains(text)) || self.plan_id.to_string() == text
     }
 }
 

@@ -27,7 +27,7 @@ fn node_id() -> NodeId {
 
 fn fence_with_results() -> Fence {
     let mut fence = Fence::new(node_id(), Term::new(7).expect("the sample is valid"));
-    let intent = PlanId::of_revision(42);
+    let plan_id = PlanId::of_revision(42);
     for (action, outcome) in [
         (
             DriverAction::Switch,
@@ -38,8 +38,8 @@ fn fence_with_results() -> Fence {
         ),
         (DriverAction::Undo, Err(EffectError::new("the hypervisor said no"))),
     ] {
-        fence.record_start(intent, action);
-        fence.record_result(intent, action, &outcome);
+        fence.record_start(plan_id, action);
+        fence.record_result(plan_id, action, &outcome);
     }
     fence
 }

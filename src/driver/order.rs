@@ -66,7 +66,8 @@ pub enum ExecutorResponse {
         /// The highest term of all requests for the node.
         term: Term,
         /// The latest plan that has begun an action on the node.
-        intent: Option<PlanId>,
+        #[serde(rename = "intent")]
+        plan_id: Option<PlanId>,
     },
     /// The executor does not know which term last changed the node, because its data folder is new or damaged. Nothing
     /// was done.

@@ -54,7 +54,7 @@ fn driver(settings: DockerSettings) -> Docker {
 fn effect(action: DriverAction, node: &str, revision: u64) -> Effect {
     Effect {
         action,
-        intent: PlanId::of_revision(revision),
+        plan_id: PlanId::of_revision(revision),
         term: Term::new(7).expect("a term"),
         node: EffectNode {
             id: node.parse().expect("a node"),
@@ -153,7 +153,7 @@ async fn a_switch_can_be_undone_or_finished() {
         assert_eq!(engine.states(&node), format!("{node}-first running"));
     }
 
-    switch.intent = PlanId::of_revision(2);
+    switch.plan_id = PlanId::of_revision(2);
     driver.act(&switch).await.expect("the second switch succeeds");
     let finish = Effect {
         action: DriverAction::Finish,
@@ -167,7 +167,7 @@ async fn a_switch_can_be_undone_or_finished() {
 
     // A node whose container died can be switched, too.
     engine.kill(&format!("{node}.i2"));
-    switch.intent = PlanId::of_revision(3);
+    switch.plan_id = PlanId::of_revision(3);
     driver
         .act(&switch)
         .await
@@ -205,7 +205,7 @@ async fn a_node_is_started_and_stopped() {
         assert_eq!(engine.states(&node), format!("{node}.i1 running"));
     }
     let other = Effect {
-        intent: PlanId::of_revision(2),
+        plan_id: PlanId::of_revision(2),
         ..start.clone()
     };
     let failed = driver.act(&other).await.expect_err("the container is already running");
@@ -535,7 +535,7 @@ async fn an_interrupted_switch_can_be_repeated_or_undone() {
             assert_eq!(engine.states(&node), format!("{node}-first running"));
 
             let second = Effect {
-                intent: PlanId::of_revision(2),
+                plan_id: PlanId::of_revision(2),
                 ..switch
             };
             FailingProxy::start(requests).await.act(settings, &second).await;

@@ -222,7 +222,7 @@ fn exec_driver(peer: usize) -> String {
     )
 }
 
-/// Returns the journal entries of all peers: `(begin, action, intent, term, again)`.
+/// Returns the journal entries of all peers: `(begin, action, plan, term, again)`.
 fn read_journals(peers: usize) -> Vec<(String, String, String, u64, bool)> {
     let read_journal = |peer: usize| std::fs::read_to_string(journal_folder(peer).join("journal")).unwrap_or_default();
     let lines: Vec<String> = (0..peers)
@@ -258,14 +258,14 @@ fn assert_plans_ran_once(cluster: &Cluster, context: &str, may_repeat: bool) {
     let mut begin_counts: BTreeMap<(String, String), usize> = BTreeMap::new();
     let mut performed: BTreeSet<(String, String)> = BTreeSet::new();
     let mut end_counts: BTreeMap<(String, String), usize> = BTreeMap::new();
-    for (phase, action, intent, _, again) in read_journals(3) {
+    for (phase, action, plan_id, _, again) in read_journals(3) {
         if phase == "end" && !(again && may_repeat) {
-            *end_counts.entry((intent.clone(), action.clone())).or_default() += 1;
+            *end_counts.entry((plan_id.clone(), action.clone())).or_default() += 1;
         }
         if phase == "begin" {
-            performed.insert((intent.clone(), action.clone()));
+            performed.insert((plan_id.clone(), action.clone()));
             // Such a repetition is permitted, because nobody knows how far the first run came.
-            *begin_counts.entry((intent, action)).or_default() += usize::from(!(again && may_repeat));
+            *begin_counts.entry((plan_id, action)).or_default() += usize::from(!(again && may_repeat));
         }
     }
     assert!(
@@ -277,8 +277,8 @@ fn assert_plans_ran_once(cluster: &Cluster, context: &str, may_repeat: bool) {
         "{context}: {end_counts:?}"
     );
     for attempt in &attempts {
-        let intent = attempt["intent"].as_str().expect("a plan has an intent").to_owned();
-        let performed = |action: &str| performed.contains(&(intent.clone(), action.to_owned()));
+        let plan_id = attempt["intent"].as_str().expect("a plan has an id").to_owned();
+        let performed = |action: &str| performed.contains(&(plan_id.clone(), action.to_owned()));
         match attempt["outcome"].as_str().expect("a finished plan has an outcome") {
             "done" => {
                 assert!(
@@ -566,10 +566,10 @@ fn an_executor_rejects_orders_of_a_former_leader() {
         assert_eq!(second_attempt["executor"], executor.as_str(), "{second_attempt}");
         let journal_before = read_journals(3);
 
-        let intent = first_attempt["intent"].as_str().expect("a plan has an intent");
-        let order_of = |intent: &str, action: DriverAction| {
+        let plan_id = first_attempt["intent"].as_str().expect("a plan has an id");
+        let order_of = |plan_id: &str, action: DriverAction| {
             let effect = json!({
-                "action": action, "intent": intent, "term": term,
+                "action": action, "intent": plan_id, "term": term,
                 "node": { "id": "web-1", "pool": "web", "region": "default", "address": "10.77.0.4:9000" },
                 "from": { "id": "s-0", "address": "10.77.0.4:9000" },
                 "to": { "id": "s-1", "address": "10.77.0.5:9100" },
@@ -579,22 +579,22 @@ fn an_executor_rejects_orders_of_a_former_leader() {
         // Orders for the former leader's own plan, for the plan of the new leader, and for a plan newer than both.
         let number = second_attempt["intent"]
             .as_str()
-            .and_then(|intent| intent[1..].parse::<u64>().ok())
-            .expect("a plan has an intent");
+            .and_then(|plan_id| plan_id[1..].parse::<u64>().ok())
+            .expect("a plan has an id");
         let newest = format!("i{}", number + 100);
-        for (intent, action) in [
-            (intent, DriverAction::Undo),
-            (intent, DriverAction::Switch),
+        for (plan_id, action) in [
+            (plan_id, DriverAction::Undo),
+            (plan_id, DriverAction::Switch),
             (
-                second_attempt["intent"].as_str().expect("a plan has an intent"),
+                second_attempt["intent"].as_str().expect("a plan has an id"),
                 DriverAction::Undo,
             ),
             (&newest, DriverAction::Switch),
         ] {
-            let response = send_order(&cluster, &executor, &order_of(intent, action));
+            let response = send_order(&cluster, &executor, &order_of(plan_id, action));
             assert!(
                 matches!(response, ExecutorResponse::Stale { .. }),
-                "{action} of {intent}: {response:?}"
+                "{action} of {plan_id}: {response:?}"
             );
         }
         assert_eq!(read_journals(3), journal_before, "the driver must not run");

@@ -117,10 +117,10 @@ fn a_node_moves_to_another_server_when_its_container_dies() {
             (&json!("us-b"), &json!("up")),
             "{response}"
         );
-        let intent = attempts[0]["intent"].as_str().expect("a plan has an intent");
+        let plan_id = attempts[0]["intent"].as_str().expect("a plan has an id");
         assert_eq!(
             engine.states(&id),
-            format!("{id}.{intent} running"),
+            format!("{id}.{plan_id} running"),
             "only the new container may remain"
         );
         let load = Load::start(&Plan::get(peer.listener("exits"), 50));

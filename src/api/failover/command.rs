@@ -162,7 +162,7 @@ async fn write<O: Args + Callable<Response = WriteReceipt>>(
 }
 
 const PLANS: [Column<PlanStatus>; 8] = [
-    ("PLAN", |plan| plan.intent.to_string()),
+    ("PLAN", |plan| plan.plan_id.to_string()),
     ("TYPE", |plan| plan.plan.to_string()),
     ("NODE", |plan| plan.node.to_string()),
     ("REGION", |plan| plan.region.to_string()),
@@ -221,7 +221,7 @@ const BLACKLISTED: [Column<BlacklistEntry>; 4] = [
 ];
 
 const ENDED_PLANS: [Column<EndedPlan>; 9] = [
-    ("PLAN", |ended| ended.plan.intent.to_string()),
+    ("PLAN", |ended| ended.plan.plan_id.to_string()),
     ("TYPE", |ended| ended.plan.plan.to_string()),
     ("NODE", |ended| ended.plan.node.to_string()),
     ("FROM", |ended| or_dash(ended.plan.from.as_ref())),

@@ -115,9 +115,9 @@ impl Operation for ResolvePlan {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let applied = call.handles.catalog.applied();
-        let plans = applied.managed().into_iter().flat_map(|managed| managed.intents.keys());
-        let intent = self.plan.parse().or_else(|_| find_name("plan", &self.plan, plans))?;
-        request_plan(call, OperationAction::Resolve { intent }).await
+        let plans = applied.managed().into_iter().flat_map(|managed| managed.plans.keys());
+        let plan_id = self.plan.parse().or_else(|_| find_name("plan", &self.plan, plans))?;
+        request_plan(call, OperationAction::Resolve { plan_id }).await
     }
 }
 
@@ -127,13 +127,15 @@ impl Operation for ResolvePlan {
 #[schemars(rename = "PlanResult")]
 pub(crate) enum PlanResponse {
     Begun {
-        intent: PlanId,
+        #[serde(rename = "intent")]
+        plan_id: PlanId,
         node: NodeId,
         to: Option<ServerId>,
         candidates: Vec<ServerCandidate>,
     },
     Closed {
-        intent: PlanId,
+        #[serde(rename = "intent")]
+        plan_id: PlanId,
         outcome: PlanOutcome,
     },
 }
@@ -142,15 +144,15 @@ impl fmt::Display for PlanResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Begun {
-                intent,
+                plan_id,
                 node,
                 to: Some(to),
                 ..
             } => {
-                write!(f, "Plan {intent} has started: node {node}, target server {to}")
+                write!(f, "Plan {plan_id} has started: node {node}, target server {to}")
             }
-            Self::Begun { intent, node, .. } => write!(f, "Plan {intent} has started: node {node}"),
-            Self::Closed { intent, .. } => write!(f, "Plan {intent} is marked as resolved"),
+            Self::Begun { plan_id, node, .. } => write!(f, "Plan {plan_id} has started: node {node}"),
+            Self::Closed { plan_id, .. } => write!(f, "Plan {plan_id} is marked as resolved"),
         }
     }
 }
@@ -174,21 +176,21 @@ pub(crate) async fn request_plan(call: &mut Call, action: OperationAction) -> Re
     };
     match call.handles.failover.operate(operation).await {
         OperationResponse::Planned {
-            intent,
+            plan_id,
             node,
             to,
             candidates,
         } => {
             call.status = StatusCode::ACCEPTED;
             Ok(PlanResponse::Begun {
-                intent,
+                plan_id,
                 node,
                 to,
                 candidates,
             })
         }
-        OperationResponse::Resolved { intent } => Ok(PlanResponse::Closed {
-            intent,
+        OperationResponse::Resolved { plan_id } => Ok(PlanResponse::Closed {
+            plan_id,
             outcome: PlanOutcome::Resolved,
         }),
         OperationResponse::Refused(refused) => Err(plan_error(refused)),

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evenkeel_cluster::catalog::{Intent, ManagedDrill, ManagedShift, ManagedState, PlanAttempt};
+use evenkeel_cluster::catalog::{ManagedDrill, ManagedShift, ManagedState, Plan, PlanAttempt};
 use evenkeel_core::model::{
     Catalog, DrillCounts, DrillOutcome, FailoverDriver, FailoverMode, NodeId, PeerId, PlanId, PlanKind, PlanOutcome,
     PlanStep, PlanStepRecord, Pool, PoolName, RegionName, ScheduledDrill, ServerCandidate, ServerId, ShiftKind, Term,
@@ -34,7 +34,7 @@ impl Operation for GetFailover {
         let now_ms = sys::wall_now_ms();
 
         let ended = |attempt: &PlanAttempt| EndedPlan {
-            plan: PlanStatus::new(attempt.id, attempt.intent.clone()),
+            plan: PlanStatus::new(attempt.id, attempt.plan.clone()),
             outcome: attempt.outcome.into(),
             ended: rfc3339_from_ms(attempt.ended_ms),
         };
@@ -44,7 +44,7 @@ impl Operation for GetFailover {
                 node: id.clone(),
                 server: moved.server,
                 address: moved.address,
-                intent: moved.intent,
+                plan_id: moved.plan_id,
             })
         });
         let started = managed.started.iter().map(|(id, started)| {
@@ -64,9 +64,9 @@ impl Operation for GetFailover {
             leader: election.leader(&call.handles.id).cloned(),
             term: election.term,
             plans: managed
-                .intents
+                .plans
                 .iter()
-                .map(|(id, intent)| PlanStatus::new(*id, intent.clone()))
+                .map(|(id, plan)| PlanStatus::new(*id, plan.clone()))
                 .collect(),
             attempts: managed.attempts.iter().rev().map(ended).collect(),
             attempts_failed: managed
@@ -117,7 +117,8 @@ pub(crate) struct FailoverStatus {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 pub(super) struct PlanStatus {
     /// The id of the plan.
-    pub(super) intent: PlanId,
+    #[serde(rename = "intent")]
+    pub(super) plan_id: PlanId,
     pub(super) plan: Open<PlanKind>,
     pub(super) node: NodeId,
     pub(super) pool: PoolName,
@@ -147,36 +148,36 @@ pub(super) struct StepStatus {
 }
 
 impl PlanStatus {
-    fn new(id: PlanId, intent: Intent) -> Self {
+    fn new(id: PlanId, plan: Plan) -> Self {
         let step = |record: &PlanStepRecord| StepStatus {
             step: record.step,
             at: rfc3339_from_ms(record.at_ms),
             term: record.term,
         };
         Self {
-            intent: id,
-            plan: intent.plan.into(),
-            node: intent.node,
-            pool: intent.pool,
-            region: intent.region,
-            step: intent.step.into(),
-            mode: intent.mode.into(),
-            driver: intent
+            plan_id: id,
+            plan: plan.kind.into(),
+            node: plan.node,
+            pool: plan.pool,
+            region: plan.region,
+            step: plan.step.into(),
+            mode: plan.mode.into(),
+            driver: plan
                 .driver
                 .as_ref()
                 .map_or(FailoverDriver::STATIC, |driver| driver.as_str())
                 .to_owned(),
-            executor: intent.executor,
-            from: intent.from,
-            from_address: intent.from_address,
-            to: intent.to,
-            address: intent.address,
-            trigger: intent.trigger,
-            evidence: intent.evidence,
-            by: intent.by,
-            candidates: intent.candidates,
-            steps: intent.steps.iter().map(step).collect(),
-            failure: intent.failure,
+            executor: plan.executor,
+            from: plan.from,
+            from_address: plan.from_address,
+            to: plan.to,
+            address: plan.address,
+            trigger: plan.trigger,
+            evidence: plan.evidence,
+            by: plan.by,
+            candidates: plan.candidates,
+            steps: plan.steps.iter().map(step).collect(),
+            failure: plan.failure,
         }
     }
 }
@@ -291,7 +292,8 @@ pub(super) struct MovedNodeStatus {
     pub(super) node: NodeId,
     pub(super) server: Option<ServerId>,
     pub(super) address: String,
-    pub(super) intent: PlanId,
+    #[serde(rename = "intent")]
+    pub(super) plan_id: PlanId,
 }
 
 /// A node that scaling has started.

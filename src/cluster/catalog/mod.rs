@@ -62,9 +62,9 @@ pub use file::CatalogFile;
 pub use handle::CatalogHandle;
 pub use json::{Etag, EtagError, JsonError, JsonObject, encode_canonical, parse_object};
 pub use managed::{
-    AlertChange, ContainerAddressChange, DrillChange, DrillEnd, EarlierPlans, FailedMove, Intent, ManagedAlert,
-    ManagedAlerts, ManagedDrill, ManagedNode, ManagedServer, ManagedShift, ManagedSilence, ManagedState, NodeContainer,
-    NodeLoad, NodeMove, PlanAttempt, PlanChange, ScalingResults, ServerFailures, ServerSnapshot, ShiftChange,
+    AlertChange, ContainerAddressChange, DrillChange, DrillEnd, EarlierPlans, FailedMove, ManagedAlert, ManagedAlerts,
+    ManagedDrill, ManagedNode, ManagedServer, ManagedShift, ManagedSilence, ManagedState, NodeContainer, NodeLoad,
+    NodeMove, Plan, PlanAttempt, PlanChange, ScalingResults, ServerFailures, ServerSnapshot, ShiftChange,
     SilenceChange, StartedNode, StrategySwitch,
 };
 pub use outdated_peers::common_level;

@@ -26,9 +26,9 @@ impl Machine {
     /// wrong.
     pub(super) fn update_plan_steps(&mut self, facts: &Facts<'_>, now: Instant) {
         let before = std::mem::take(&mut self.steps);
-        let entered = facts.managed.intents.iter().map(|(id, intent)| {
-            let same = before.get(id).filter(|(step, _)| *step == intent.step);
-            (*id, same.copied().unwrap_or((intent.step, now)))
+        let entered = facts.managed.plans.iter().map(|(id, plan)| {
+            let same = before.get(id).filter(|(step, _)| *step == plan.step);
+            (*id, same.copied().unwrap_or((plan.step, now)))
         });
         self.steps = entered.collect();
     }
@@ -41,7 +41,7 @@ impl Machine {
     ) -> Vec<(&'a Pool, &'a Node, PlanReason)> {
         let mut watched = BTreeSet::new();
         let mut due = Vec::new();
-        let planned: BTreeSet<&NodeId> = facts.managed.intents.values().map(|intent| &intent.node).collect();
+        let planned: BTreeSet<&NodeId> = facts.managed.plans.values().map(|plan| &plan.node).collect();
         for pool in facts.catalog.pools() {
             let Some(failover) = &pool.failover else { continue };
             for node in &pool.nodes {

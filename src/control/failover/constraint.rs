@@ -1,6 +1,6 @@
 //! Checks plans against constraints. Each constraint is a row of one table.
 
-use evenkeel_cluster::catalog::{FailedMove, Intent};
+use evenkeel_cluster::catalog::{FailedMove, Plan};
 use evenkeel_core::model::{
     AdminState, AlertCondition, DriverName, FailoverPolicy, NodeId, PeerId, PlanKind, PlanOutcome, Pool, RegionName,
     Verdict,
@@ -90,9 +90,9 @@ const ROWS: [Constraint; 16] = [
         check: |proposal, facts| {
             let (id, _) = facts
                 .managed
-                .intents
+                .plans
                 .iter()
-                .find(|(_, intent)| Some(&intent.node) == proposal.node)?;
+                .find(|(_, plan)| Some(&plan.node) == proposal.node)?;
             Some(format!(
                 "plan {id} of the node was abandoned; check the node, then run `evenkeel failover resolve {id}`"
             ))
@@ -417,13 +417,13 @@ fn count_nodes_in_region(proposal: &PlanProposal<'_>, facts: &Facts<'_>) -> u32 
     let count = pool.map_or(0, |pool| proposal.lost.count_remaining(pool, proposal.region, facts));
 
     // A node that is being started counts too, even if the outcome of its plan is unknown.
-    let is_coming = |intent: &&Intent| {
-        intent.plan == PlanKind::Start
-            && intent.pool == proposal.pool.name
-            && intent.region == *proposal.region
-            && nodes.iter().all(|node| node.id != intent.node)
+    let is_coming = |plan: &&Plan| {
+        plan.kind == PlanKind::Start
+            && plan.pool == proposal.pool.name
+            && plan.region == *proposal.region
+            && nodes.iter().all(|node| node.id != plan.node)
     };
-    let coming = facts.managed.intents.values().filter(is_coming).count();
+    let coming = facts.managed.plans.values().filter(is_coming).count();
     count.saturating_add(u32::try_from(coming).unwrap_or(u32::MAX))
 }
 

@@ -204,16 +204,16 @@ pub(super) fn had_recent_plan(node: &Node, recent: &BTreeSet<PlanId>, facts: &Fa
     let ManagedState {
         nodes,
         started,
-        intents,
+        plans,
         attempts,
         ..
     } = facts.managed;
     let is_recent = |attempt: &PlanAttempt| recent.contains(&attempt.id);
-    let is_in_progress = intents.values().any(|intent| intent.node == node.id);
+    let is_in_progress = plans.values().any(|plan| plan.node == node.id);
     if is_in_progress
         || attempts
             .iter()
-            .any(|attempt| is_recent(attempt) && attempt.intent.node == node.id)
+            .any(|attempt| is_recent(attempt) && attempt.plan.node == node.id)
     {
         return true;
     }

@@ -54,7 +54,7 @@ impl Machine {
                     action: DriverAction::Stop,
                     // The order belongs to no plan. Its id is higher than those of all existing plans of the node, and
                     // lower than the next one.
-                    intent: PlanId::of_revision(facts.revision),
+                    plan_id: PlanId::of_revision(facts.revision),
                     term: facts.term,
                     node: EffectNode {
                         id: id.clone(),

@@ -126,8 +126,8 @@ fn drill_obstacle(name: &RegionName, to: Option<&RegionName>, begun: Option<u64>
     if let Some((shifted, _)) = other_shift {
         return Some(format!("traffic of region \"{shifted}\" is already shifted"));
     }
-    let mut plans = facts.managed.intents.values();
-    if let Some(moving) = plans.find(|plan| plan.plan == PlanKind::Move && plan.is_under_way()) {
+    let mut plans = facts.managed.plans.values();
+    if let Some(moving) = plans.find(|plan| plan.kind == PlanKind::Move && plan.is_under_way()) {
         return Some(format!("node \"{}\" is being moved", moving.node));
     }
 

@@ -65,14 +65,18 @@ impl EffectRunner {
                 driver,
                 effect,
             } => {
-                let intent = effect.intent;
+                let plan_id = effect.plan_id;
                 let action = effect.action;
                 let order = ExecutorRequest::Act {
                     driver,
                     effect: Box::new(effect),
                 };
                 let answer = self.send_order(&executor, order, term).await;
-                Some(Input::Answered { intent, action, answer })
+                Some(Input::Answered {
+                    plan_id,
+                    action,
+                    answer,
+                })
             }
             Output::StopCopy {
                 executor,
@@ -93,7 +97,7 @@ impl EffectRunner {
             }
             Output::Fence {
                 executor,
-                intent,
+                plan_id,
                 action,
                 node,
                 challenge,
@@ -101,20 +105,24 @@ impl EffectRunner {
                 let answer = self
                     .send_order(&executor, ExecutorRequest::Fence { node, term, challenge }, term)
                     .await;
-                Some(Input::Answered { intent, action, answer })
+                Some(Input::Answered {
+                    plan_id,
+                    action,
+                    answer,
+                })
             }
-            Output::CountDrain { intent, node } => Some(Input::Drained {
-                intent,
+            Output::CountDrain { plan_id, node } => Some(Input::Drained {
+                plan_id,
                 left: self.handle.context().drain_left(&node).await,
             }),
             Output::Verify {
-                intent,
+                plan_id,
                 pool,
                 address,
                 region,
             } => {
                 let found = self.handle.check_in(&region, AddressCheck { pool, address }).await;
-                Some(Input::Verified { intent, found })
+                Some(Input::Verified { plan_id, found })
             }
             Output::Tell(_) | Output::Reply { .. } => None,
         }
@@ -127,19 +135,19 @@ impl EffectRunner {
                 let written = self.write_change(CatalogChange::Plan(progress), term).await;
                 Some(Input::Planned { preparation, written })
             }
-            FailoverWrite::Progress { intent, progress } => {
+            FailoverWrite::Progress { plan_id, progress } => {
                 let written = drop_revision(self.write_change(CatalogChange::Plan(progress), term).await);
-                Some(Input::Progressed { intent, written })
+                Some(Input::Progressed { plan_id, written })
             }
             FailoverWrite::Resolve {
                 ticket,
-                intent,
+                plan_id,
                 progress,
             } => {
                 let written = self.write_change(CatalogChange::Plan(progress), term).await.map(drop);
                 Some(Input::Resolved {
                     ticket,
-                    intent,
+                    plan_id,
                     written,
                 })
             }

@@ -1,7 +1,7 @@
 //! Derives events from the difference between two catalogs. Every peer has the same catalogs, so each can record the
 //! events, whoever the leader was.
 
-use evenkeel_cluster::catalog::{Intent, ManagedShift, ManagedState};
+use evenkeel_cluster::catalog::{ManagedShift, ManagedState, Plan};
 use evenkeel_core::model::{DrillEvent, Event, EventKind, PeerId, PlanEvent, PlanId, PlanStep, RegionName, ShiftEvent};
 
 /// Returns the events that led from one state of the catalog to the next, ordered by time.
@@ -26,8 +26,8 @@ pub fn events_between(before: &ManagedState, after: &ManagedState, own: &PeerId,
 
 /// Records the new steps of all plans, and the plans that have ended.
 fn record_plans(before: &ManagedState, after: &ManagedState, record: &mut impl FnMut(String, u64, EventKind)) {
-    for (id, intent) in &after.intents {
-        record_steps(*id, intent, before.intents.get(id), record);
+    for (id, plan) in &after.plans {
+        record_steps(*id, plan, before.plans.get(id), record);
     }
 
     for attempt in &after.attempts {
@@ -36,13 +36,13 @@ fn record_plans(before: &ManagedState, after: &ManagedState, record: &mut impl F
             continue;
         }
 
-        record_steps(attempt.id, &attempt.intent, before.intents.get(&attempt.id), record);
+        record_steps(attempt.id, &attempt.plan, before.plans.get(&attempt.id), record);
         let ended = EventKind::PlanEnded {
-            plan: plan_event(attempt.id, &attempt.intent),
+            plan: plan_event(attempt.id, &attempt.plan),
             outcome: attempt.outcome,
-            failure: attempt.intent.failure.clone(),
-            steps: attempt.intent.steps.clone(),
-            took_ms: attempt.ended_ms.saturating_sub(attempt.intent.at_ms()),
+            failure: attempt.plan.failure.clone(),
+            steps: attempt.plan.steps.clone(),
+            took_ms: attempt.ended_ms.saturating_sub(attempt.plan.at_ms()),
         };
         record(format!("{}-end", attempt.id), attempt.ended_ms, ended);
     }
@@ -117,31 +117,26 @@ fn record_drills(before: &ManagedState, after: &ManagedState, record: &mut impl 
 }
 
 /// Records an event for the start of a plan, and for each step since the last catalog.
-fn record_steps(
-    id: PlanId,
-    intent: &Intent,
-    previous: Option<&Intent>,
-    record: &mut impl FnMut(String, u64, EventKind),
-) {
+fn record_steps(id: PlanId, plan: &Plan, previous: Option<&Plan>, record: &mut impl FnMut(String, u64, EventKind)) {
     let recorded = previous.map_or(0, |previous| previous.steps.len());
-    for (position, step_record) in intent.steps.iter().enumerate().skip(recorded) {
+    for (position, step_record) in plan.steps.iter().enumerate().skip(recorded) {
         if position == 0 {
             record(
                 format!("{id}-begin"),
                 step_record.at_ms,
-                EventKind::PlanBegun(plan_event(id, intent)),
+                EventKind::PlanBegun(plan_event(id, plan)),
             );
             continue;
         }
 
         let failure = match step_record.step {
-            PlanStep::Undo | PlanStep::Abandoned => intent.failure.clone(),
+            PlanStep::Undo | PlanStep::Abandoned => plan.failure.clone(),
             _ => None,
         };
         let step = EventKind::PlanStep {
-            intent: id,
-            node: intent.node.clone(),
-            region: intent.region.clone(),
+            plan_id: id,
+            node: plan.node.clone(),
+            region: plan.region.clone(),
             step: step_record.step,
             failure,
             term: step_record.term,
@@ -154,21 +149,21 @@ fn record_steps(
     }
 }
 
-fn plan_event(id: PlanId, intent: &Intent) -> PlanEvent {
+fn plan_event(id: PlanId, plan: &Plan) -> PlanEvent {
     PlanEvent {
-        intent: id,
-        plan: intent.plan,
-        node: intent.node.clone(),
-        pool: intent.pool.clone(),
-        region: intent.region.clone(),
-        trigger: intent.trigger.clone(),
-        evidence: intent.evidence.clone(),
-        by: intent.by.clone(),
-        from: intent.from.clone(),
-        to: intent.to.clone(),
-        executor: intent.executor.clone(),
-        candidates: intent.candidates.clone(),
-        term: intent.steps.first().map_or(0, |record| record.term),
+        plan_id: id,
+        plan: plan.kind,
+        node: plan.node.clone(),
+        pool: plan.pool.clone(),
+        region: plan.region.clone(),
+        trigger: plan.trigger.clone(),
+        evidence: plan.evidence.clone(),
+        by: plan.by.clone(),
+        from: plan.from.clone(),
+        to: plan.to.clone(),
+        executor: plan.executor.clone(),
+        candidates: plan.candidates.clone(),
+        term: plan.steps.first().map_or(0, |record| record.term),
     }
 }
 

@@ -137,9 +137,9 @@ impl RegionFacts {
     pub fn count_node(&mut self, node: &Node, is_usable: bool, managed: &ManagedState) {
         let is_moved = || {
             managed
-                .intents
+                .plans
                 .values()
-                .any(|intent| intent.node == node.id && intent.plan == PlanKind::Move)
+                .any(|plan| plan.node == node.id && plan.kind == PlanKind::Move)
         };
         if node.backup || node.run == RunState::Starting || (node.admin != AdminState::Enabled && !is_moved()) {
             return;

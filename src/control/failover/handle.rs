@@ -132,22 +132,22 @@ impl FailoverHandle {
     /// Carries out an order of a leader. If the order has an outdated term, it is rejected and recorded as an event.
     pub async fn handle_order(&self, request: ExecutorRequest) -> ExecutorResponse {
         let ordered_action = match &request {
-            ExecutorRequest::Act { effect, .. } => Some((effect.node.id.clone(), effect.intent, effect.term.get())),
+            ExecutorRequest::Act { effect, .. } => Some((effect.node.id.clone(), effect.plan_id, effect.term.get())),
             ExecutorRequest::Describe | ExecutorRequest::Fence { .. } | ExecutorRequest::Measure { .. } => None,
         };
         let answer = self.executor.order(request).await;
 
         if let ExecutorResponse::Stale { term: highest, .. } = &answer
-            && let Some((node, intent, term)) = ordered_action
+            && let Some((node, plan_id, term)) = ordered_action
         {
             let highest = highest.get();
             let happened = EventKind::OrderRefused {
                 node,
-                intent,
+                plan_id,
                 term,
                 highest,
             };
-            let id = format!("{}-late-{intent}-{term}-{highest}", self.context().own.id);
+            let id = format!("{}-late-{plan_id}-{term}-{highest}", self.context().own.id);
             self.context().events.push(Event {
                 id,
                 at_ms: sys::wall_now_ms(),

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use evenkeel_cluster::catalog::Intent;
+use evenkeel_cluster::catalog::Plan;
 use evenkeel_core::model::{Node, NodeId, PlanKind, Pool, RegionName};
 
 use super::down_nodes::DownNodes;
@@ -74,6 +74,6 @@ fn count_included_nodes(
 /// Returns whether the peer that runs a node cannot be asked to stop it. While the outcome of the start is unknown, the
 /// node may still come up, so it counts.
 fn has_unavailable_owner(node: &Node, pool: &Pool, facts: &Facts<'_>) -> bool {
-    let is_start = |intent: &Intent| intent.node == node.id && intent.plan == PlanKind::Start;
-    pool.scaling.is_some() && !is_stoppable(node, pool, facts) && !facts.managed.intents.values().any(is_start)
+    let is_start = |plan: &Plan| plan.node == node.id && plan.kind == PlanKind::Start;
+    pool.scaling.is_some() && !is_stoppable(node, pool, facts) && !facts.managed.plans.values().any(is_start)
 }

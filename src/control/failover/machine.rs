@@ -107,41 +107,41 @@ impl Machine {
         match input {
             Input::Probed { preparation, found } => self.on_servers_probed(preparation, found, facts, now, &mut out),
             Input::Planned { preparation, written } => self.on_plan_written(preparation, written, facts, now, &mut out),
-            Input::Progressed { intent, written } => {
-                if let Some(carrying) = self.carried.get_mut(&intent) {
+            Input::Progressed { plan_id, written } => {
+                if let Some(carrying) = self.carried.get_mut(&plan_id) {
                     carrying.on_progress_written(&written, now);
                 }
             }
             Input::Resolved {
                 ticket,
-                intent,
+                plan_id,
                 written,
             } => {
                 let answered = match written {
-                    Ok(()) => OperationResponse::Resolved { intent },
+                    Ok(()) => OperationResponse::Resolved { plan_id },
                     Err(unwritten) => OperationResponse::Refused(operation_error(unwritten)),
                 };
                 out.push(Output::Reply { ticket, answered });
             }
             Input::Shifted { written } => self.shifting.on_shift_written(&written, now),
             Input::Answered {
-                intent: id,
+                plan_id: id,
                 action,
                 answer,
             } => {
                 if let Some(carrying) = self.carried.get_mut(&id)
-                    && let Some(intent) = facts.managed.intents.get(&id)
+                    && let Some(plan) = facts.managed.plans.get(&id)
                 {
-                    out.extend(carrying.on_executor_response(id, intent, action, answer, facts, now));
+                    out.extend(carrying.on_executor_response(id, plan, action, answer, facts, now));
                 }
             }
-            Input::Drained { intent, left } => {
-                if let Some(carrying) = self.carried.get_mut(&intent) {
+            Input::Drained { plan_id, left } => {
+                if let Some(carrying) = self.carried.get_mut(&plan_id) {
                     carrying.on_drain_count(&left);
                 }
             }
-            Input::Verified { intent, found } => {
-                if let Some(carrying) = self.carried.get_mut(&intent) {
+            Input::Verified { plan_id, found } => {
+                if let Some(carrying) = self.carried.get_mut(&plan_id) {
                     carrying.on_check_result(found);
                 }
             }
@@ -153,18 +153,18 @@ impl Machine {
     /// Continues the committed plans.
     fn continue_plans(&mut self, facts: &Facts<'_>, now: Instant, out: &mut Vec<Output>) {
         self.update_plan_steps(facts, now);
-        let intents = &facts.managed.intents;
-        self.carried.retain(|id, _| intents.contains_key(id));
-        for (id, intent) in intents {
+        let plans = &facts.managed.plans;
+        self.carried.retain(|id, _| plans.contains_key(id));
+        for (id, plan) in plans {
             let entered = self.steps.get(id).map_or(now, |(_, entered)| *entered);
             let carrying = self
                 .carried
                 .entry(*id)
-                .or_insert_with(|| PlanExecution::new(intent, entered, facts, now));
-            let Some(mut output) = carrying.tick(*id, intent, facts, now) else {
+                .or_insert_with(|| PlanExecution::new(plan, entered, facts, now));
+            let Some(mut output) = carrying.tick(*id, plan, facts, now) else {
                 continue;
             };
-            self.add_load_to_plan_end(intent, &mut output, facts, now);
+            self.add_load_to_plan_end(plan, &mut output, facts, now);
             out.push(output);
         }
     }

@@ -72,7 +72,8 @@ pub enum OperationAction {
     /// Closes an abandoned plan. The operator confirms that everything it left behind is in order.
     Resolve {
         /// Id of the abandoned plan that is to be closed.
-        intent: PlanId,
+        #[serde(rename = "intent")]
+        plan_id: PlanId,
     },
 }
 
@@ -83,7 +84,8 @@ pub enum OperationResponse {
     /// A plan for the request was committed, and is now carried out.
     Planned {
         /// Id of the plan that was committed for the request.
-        intent: PlanId,
+        #[serde(rename = "intent")]
+        plan_id: PlanId,
         /// Id of the node. A new node is named after the plan.
         node: NodeId,
         /// Server to which the node moves.
@@ -96,7 +98,8 @@ pub enum OperationResponse {
     /// The abandoned plan was closed.
     Resolved {
         /// Id of the abandoned plan that was closed.
-        intent: PlanId,
+        #[serde(rename = "intent")]
+        plan_id: PlanId,
     },
     /// The request was rejected, or its result is unknown.
     Refused(OperationError),

@@ -83,7 +83,7 @@ impl Machine {
                 self.wake_pool(pool, &region, ticket, facts, now, out);
             }
             OperationAction::Forget { node } => self.forget_node(&node, ticket, by, facts, now, out),
-            OperationAction::Resolve { intent } => out.push(resolve_plan(intent, ticket, &by, facts)),
+            OperationAction::Resolve { plan_id } => out.push(resolve_plan(plan_id, ticket, &by, facts)),
         }
     }
 
@@ -101,7 +101,7 @@ impl Machine {
         let evidence = sanitize_text(&request.reason.evidence);
         let is_start = |attempt: &&PlanAttempt| {
             let is_recent = facts.wall_now_ms.saturating_sub(attempt.ended_ms) < HOUR_MS;
-            is_recent && attempt.intent.plan == PlanKind::Start && attempt.intent.evidence == evidence
+            is_recent && attempt.plan.kind == PlanKind::Start && attempt.plan.evidence == evidence
         };
         let scaling = pool.scaling.as_ref().filter(|scaling| scaling.enabled);
         let is_scaled = scaling.is_some_and(|scaling| scaled_regions(pool, scaling, facts).contains(region));
@@ -136,16 +136,16 @@ impl Machine {
 
 /// Returns the write that closes a plan for an operator, or the refusal if the plan can still go on.
 fn resolve_plan(id: PlanId, ticket: u64, by: &str, facts: &Facts<'_>) -> Output {
-    let Some(intent) = facts.managed.intents.get(&id) else {
+    let Some(plan) = facts.managed.plans.get(&id) else {
         let message = format!("there is no running or abandoned plan {id}");
         return Output::refusal(ticket, OperationError::NotFound { message });
     };
-    let executor_responds = intent
+    let executor_responds = plan
         .executor
         .as_ref()
         .is_none_or(|executor| facts.executors.contains_key(executor));
-    if intent.step != PlanStep::Abandoned && executor_responds {
-        let reason = format!("plan {id} is still running, at step {}", intent.step.name());
+    if plan.step != PlanStep::Abandoned && executor_responds {
+        let reason = format!("plan {id} is still running, at step {}", plan.step.name());
         return Output::refusal(ticket, OperationError::against("under_way", reason));
     }
 
@@ -155,8 +155,8 @@ fn resolve_plan(id: PlanId, ticket: u64, by: &str, facts: &Facts<'_>) -> Output 
         format!("resolved by {by}")
     };
     let progress = PlanChange::End {
-        intent: id,
-        from: intent.step,
+        plan_id: id,
+        from: plan.step,
         outcome: PlanOutcome::Resolved,
         address: None,
         failure: Some(failure),
@@ -164,7 +164,7 @@ fn resolve_plan(id: PlanId, ticket: u64, by: &str, facts: &Facts<'_>) -> Output 
     };
     Output::Write(FailoverWrite::Resolve {
         ticket,
-        intent: id,
+        plan_id: id,
         progress,
     })
 }

@@ -50,7 +50,7 @@ impl Machine {
             };
 
             let executor = find_owner(id, driver, facts).unwrap_or_else(|| started.executor.clone());
-            let is_planned = facts.managed.intents.values().any(|intent| intent.node == *id);
+            let is_planned = facts.managed.plans.values().any(|plan| plan.node == *id);
             let has_driver = facts
                 .executors
                 .get(&executor)
@@ -151,27 +151,27 @@ impl Machine {
             executor: Some(executor),
             driver: started.driver.clone(),
             ranked: ServerRanking::default(),
-            intent: None,
+            proposed: None,
         };
 
         let empty_pool = Pool::new(started.pool.clone());
         let pool = facts.catalog.pool(&started.pool).unwrap_or(&empty_pool);
         let node = facts.node(id).map(|(_, node)| node);
-        let mut intent = pending.make_intent(node, pool, None, Vec::new(), facts);
-        intent.node.clone_from(id);
+        let mut plan = pending.make_plan(node, pool, None, Vec::new(), facts);
+        plan.node.clone_from(id);
         if node.is_none() {
             // The node may have been moved since its start.
             let moved = facts.managed.nodes.get(id).and_then(|managed| managed.moved.as_ref());
             let (address, server) = moved.map_or((&started.address, &started.server), |moved| {
                 (&moved.address, &moved.server)
             });
-            intent.from_address = Some(address.clone());
-            intent.from = server.clone();
+            plan.from_address = Some(address.clone());
+            plan.from = server.clone();
             // It gets no requests, so it needs no drain.
-            intent.step = PlanStep::Act;
+            plan.step = PlanStep::Act;
         }
 
-        out.push(pending.begin_write(self.last_preparation, intent, facts));
+        out.push(pending.begin_write(self.last_preparation, plan, facts));
         self.preparations.insert(self.last_preparation, pending);
     }
 }

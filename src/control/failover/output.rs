@@ -42,7 +42,7 @@ pub enum Output {
         /// Peer whose driver will carry out the next action on the node.
         executor: PeerId,
         /// Id of the plan that waits for the driver.
-        intent: PlanId,
+        plan_id: PlanId,
         /// Action that will be requested from the driver next.
         action: DriverAction,
         /// Id of the node whose record of earlier actions is lost.
@@ -53,14 +53,14 @@ pub enum Output {
     /// Asks all peers for their remaining requests to a node.
     CountDrain {
         /// Id of the plan that waits until the node is drained.
-        intent: PlanId,
+        plan_id: PlanId,
         /// Id of the node that is being drained.
         node: NodeId,
     },
     /// Checks a node from this peer, with the health checks of its pool.
     Verify {
         /// Id of the plan that has moved or started the node.
-        intent: PlanId,
+        plan_id: PlanId,
         /// Pool of the node, whose health checks are used.
         pool: PoolName,
         /// Address at which the node should respond after its move or start.
@@ -102,7 +102,7 @@ pub enum FailoverWrite {
     /// Moves a plan to another step, or ends it.
     Progress {
         /// Id of the plan that continues or ends.
-        intent: PlanId,
+        plan_id: PlanId,
         /// New step or outcome of the plan.
         progress: PlanChange,
     },
@@ -111,7 +111,7 @@ pub enum FailoverWrite {
         /// Number of the operator's request to close the plan.
         ticket: u64,
         /// Id of the abandoned plan that is closed.
-        intent: PlanId,
+        plan_id: PlanId,
         /// Change of the catalog that ends the plan as resolved by an operator.
         progress: PlanChange,
     },
@@ -194,14 +194,14 @@ pub enum Input {
         /// Number of the operator's request to close the plan.
         ticket: u64,
         /// Id of the abandoned plan that was to be closed.
-        intent: PlanId,
+        plan_id: PlanId,
         /// Result of writing to the catalog that the plan is closed.
         written: Result<(), FailoverWriteError>,
     },
     /// Result of writing a plan's next step or outcome.
     Progressed {
         /// Id of the plan whose step or outcome was to be written.
-        intent: PlanId,
+        plan_id: PlanId,
         /// Result of writing the step or outcome.
         written: Result<(), String>,
     },
@@ -213,7 +213,7 @@ pub enum Input {
     /// Response to [`Output::Ask`] or [`Output::Fence`].
     Answered {
         /// Id of the plan for which the driver was asked.
-        intent: PlanId,
+        plan_id: PlanId,
         /// Action that was requested from the driver.
         action: DriverAction,
         /// Response of the executor; `None`: there was no response, or this peer is no longer the leader.
@@ -222,14 +222,14 @@ pub enum Input {
     /// Result of [`Output::CountDrain`].
     Drained {
         /// Id of the plan that drains the node.
-        intent: PlanId,
+        plan_id: PlanId,
         /// Remaining requests to the node by peer; `None`: the peer did not respond.
         left: Vec<(PeerId, Option<DrainProgress>)>,
     },
     /// Result of [`Output::Verify`].
     Verified {
         /// Id of the plan whose node was checked.
-        intent: PlanId,
+        plan_id: PlanId,
         /// Result of the check as text, or the reason why it failed.
         found: Result<String, String>,
     },

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use evenkeel_cluster::catalog::{Intent, JsonObject, PlanChange, ServerSnapshot};
+use evenkeel_cluster::catalog::{JsonObject, Plan, PlanChange, ServerSnapshot};
 use evenkeel_core::model::bounds::REASON_BYTES_MAX;
 use evenkeel_core::model::{
     DriverName, FailoverMode, Node, NodeId, PeerId, PlanId, PlanKind, PlanStep, Pool, PoolName, RegionName,
@@ -36,7 +36,7 @@ pub(super) struct PendingPlan {
     /// Servers to probe for the node, and the excluded ones with the reason.
     pub(super) ranked: ServerRanking,
     /// Plan that is being written to the catalog.
-    pub(super) intent: Option<Box<Intent>>,
+    pub(super) proposed: Option<Box<Plan>>,
 }
 
 /// A request for a plan that moves, starts or stops a node.
@@ -60,11 +60,11 @@ impl PendingPlan {
     }
 
     /// Notes that the plan is being written to the catalog, and returns that write.
-    pub(super) fn begin_write(&mut self, preparation: u64, intent: Intent, facts: &Facts<'_>) -> Output {
-        let intent = Box::new(intent);
-        self.intent = Some(intent.clone());
+    pub(super) fn begin_write(&mut self, preparation: u64, plan: Plan, facts: &Facts<'_>) -> Output {
+        let plan = Box::new(plan);
+        self.proposed = Some(plan.clone());
         let progress = PlanChange::Plan {
-            intent,
+            plan,
             term: facts.term.get(),
         };
         Output::Write(FailoverWrite::Plan { preparation, progress })
@@ -83,14 +83,14 @@ impl PendingPlan {
     }
 
     /// Creates the plan that is written to the catalog.
-    pub(super) fn make_intent(
+    pub(super) fn make_plan(
         &self,
         node: Option<&Node>,
         pool: &Pool,
         to: Option<&ServerId>,
         candidates: Vec<ServerCandidate>,
         facts: &Facts<'_>,
-    ) -> Intent {
+    ) -> Plan {
         let failover = pool.failover.clone().unwrap_or_default();
         let mode = match self.plan {
             PlanKind::Stop => self.mode.unwrap_or(FailoverMode::Graceful),
@@ -118,8 +118,8 @@ impl PendingPlan {
             (PlanKind::Move, FailoverMode::Immediate, None) => PlanStep::Verify,
             _ => PlanStep::Act,
         };
-        Intent {
-            plan: self.plan,
+        Plan {
+            kind: self.plan,
             // The catalog names a new node after the revision of its plan.
             node: node.map_or_else(placeholder_node_id, |node| node.id.clone()),
             pool: self.pool.clone(),
@@ -177,13 +177,13 @@ pub(super) fn select_executor(driver: &DriverName, request: &PlanRequest<'_>, fa
         let started = started
             .filter(|(id, node)| facts.managed.locate_started_node(id, node).1 == peer)
             .count();
-        let intents = facts
+        let plans = facts
             .managed
-            .intents
+            .plans
             .values()
-            .filter(|intent| intent.executor.as_ref() == Some(peer))
+            .filter(|plan| plan.executor.as_ref() == Some(peer))
             .count();
-        started + intents
+        started + plans
     };
 
     let best = able.min_by_key(|(peer, executor)| {
@@ -209,11 +209,11 @@ pub(super) fn make_probe(
     let servers = pending.ranked.best.clone();
     let by = match (&pending.driver, &pending.executor, node) {
         (Some(driver), Some(executor), _) => {
-            let intent = pending.make_intent(node, pool, None, Vec::new(), facts);
+            let plan = pending.make_plan(node, pool, None, Vec::new(), facts);
             let effects = servers.iter().map(|server| {
                 // A probe belongs to no plan. Its id is higher than those of all existing plans, and lower than the
                 // next one.
-                let effect = make_effect(PlanId::of_revision(facts.revision), &intent, DriverAction::Probe, facts);
+                let effect = make_effect(PlanId::of_revision(facts.revision), &plan, DriverAction::Probe, facts);
                 evenkeel_driver::Effect {
                     to: Some(effect_server(server)),
                     ..effect

@@ -83,7 +83,7 @@ impl Machine {
             executor,
             driver: by.driver().cloned(),
             ranked,
-            intent: None,
+            proposed: None,
         };
 
         if needs_server {
@@ -91,8 +91,8 @@ impl Machine {
             let probe = make_probe(number, request.node, request.pool, &pending, facts);
             out.push(Output::Probe(probe));
         } else {
-            let intent = pending.make_intent(request.node, request.pool, None, Vec::new(), facts);
-            out.push(pending.begin_write(number, intent, facts));
+            let plan = pending.make_plan(request.node, request.pool, None, Vec::new(), facts);
+            out.push(pending.begin_write(number, plan, facts));
         }
         self.preparations.insert(number, pending);
     }
@@ -168,7 +168,7 @@ impl Machine {
         }
 
         let pending = match self.preparations.get(&number) {
-            Some(pending) if pending.intent.is_none() => pending,
+            Some(pending) if pending.proposed.is_none() => pending,
             _ => return,
         };
         let node = pending
@@ -242,9 +242,9 @@ impl Machine {
             return self.reject_pending_plan(number, rejection, facts, now, out);
         }
 
-        let intent = pending.make_intent(node, pool, Some(&to), candidates, facts);
+        let plan = pending.make_plan(node, pool, Some(&to), candidates, facts);
         if let Some(pending) = self.preparations.get_mut(&number) {
-            out.push(pending.begin_write(number, intent, facts));
+            out.push(pending.begin_write(number, plan, facts));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use evenkeel_cluster::catalog::{Intent, PlanChange};
+use evenkeel_cluster::catalog::{Plan, PlanChange};
 use evenkeel_core::model::{EventKind, PlanId, PlanKind, PlanOutcome, ServerCandidate};
 
 use super::constraint::ONE_PLAN_IN_A_REGION;
@@ -49,16 +49,16 @@ impl Machine {
                 };
                 self.recorded_violations.remove(&pending.plan_key());
                 let id = PlanId::of_revision(revision);
-                let planned = facts.managed.intents.get(&id);
+                let planned = facts.managed.plans.get(&id);
                 if let Some(ticket) = pending.ticket
-                    && let Some(intent) = pending.intent
+                    && let Some(plan) = pending.proposed
                 {
-                    let node = planned.map_or_else(|| intent.node.clone(), |planned| planned.node.clone());
+                    let node = planned.map_or_else(|| plan.node.clone(), |planned| planned.node.clone());
                     let answered = OperationResponse::Planned {
-                        intent: id,
+                        plan_id: id,
                         node,
-                        to: intent.to.clone(),
-                        candidates: intent.candidates,
+                        to: plan.to.clone(),
+                        candidates: plan.candidates,
                     };
                     out.push(Output::Reply { ticket, answered });
                 }
@@ -188,7 +188,7 @@ impl Machine {
 
 impl Machine {
     /// Adds the load of the other nodes to the end of a plan that has started a node because of the load.
-    pub(super) fn add_load_to_plan_end(&self, intent: &Intent, output: &mut Output, facts: &Facts<'_>, now: Instant) {
+    pub(super) fn add_load_to_plan_end(&self, plan: &Plan, output: &mut Output, facts: &Facts<'_>, now: Instant) {
         let Output::Write(FailoverWrite::Progress { progress, .. }) = output else {
             return;
         };
@@ -200,10 +200,10 @@ impl Machine {
         else {
             return;
         };
-        if intent.plan != PlanKind::Start {
+        if plan.kind != PlanKind::Start {
             return;
         }
-        let Some(pool) = facts.catalog.pool(&intent.pool) else {
+        let Some(pool) = facts.catalog.pool(&plan.pool) else {
             return;
         };
 
@@ -211,17 +211,17 @@ impl Machine {
         let ended = self
             .scaling
             .down
-            .count_ended_nodes(pool, &intent.region, &self.lost, facts, now);
+            .count_ended_nodes(pool, &plan.region, &self.lost, facts, now);
         let others = self
             .lost
-            .count_remaining(pool, &intent.region, facts)
+            .count_remaining(pool, &plan.region, facts)
             .saturating_sub(ended + 1);
         let has_enough = pool.scaling.as_ref().is_some_and(|scaling| others >= scaling.min_nodes);
-        if has_enough && [LOAD_HIGH, REMEDY].contains(&intent.trigger.as_str()) {
+        if has_enough && [LOAD_HIGH, REMEDY].contains(&plan.trigger.as_str()) {
             *load = self
                 .scaling
                 .loads
-                .load_per_node_without(&intent.node, pool, &intent.region, facts);
+                .load_per_node_without(&plan.node, pool, &plan.region, facts);
         }
     }
 }

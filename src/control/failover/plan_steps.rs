@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use evenkeel_cluster::catalog::{Intent, PlanChange, ServerSnapshot};
+use evenkeel_cluster::catalog::{Plan, PlanChange, ServerSnapshot};
 use evenkeel_core::model::{
     AdminState, DrainProgress, DriverName, FailoverMode, FailoverPolicy, NodeAddress, PeerId, PlanId, PlanKind,
     PlanOutcome, PlanStep, Server, ServerId, Verdict,
@@ -81,10 +81,10 @@ pub(super) struct PlanExecution {
 
 impl PlanExecution {
     /// Creates the state of a plan at its current step. `entered`: the time at which this peer first saw it there.
-    pub(super) fn new(intent: &Intent, entered: Instant, facts: &Facts<'_>, now: Instant) -> Self {
-        let is_of_earlier = intent.steps.last().is_none_or(|record| record.term != facts.term.get());
+    pub(super) fn new(plan: &Plan, entered: Instant, facts: &Facts<'_>, now: Instant) -> Self {
+        let is_of_earlier = plan.steps.last().is_none_or(|record| record.term != facts.term.get());
         Self {
-            step: intent.step,
+            step: plan.step,
             entered,
             is_of_earlier,
             is_waiting: false,
@@ -105,12 +105,12 @@ impl PlanExecution {
     }
 
     /// Returns the next action for the plan, if one is due.
-    pub(super) fn tick(&mut self, id: PlanId, intent: &Intent, facts: &Facts<'_>, now: Instant) -> Option<Output> {
-        if self.step != intent.step {
+    pub(super) fn tick(&mut self, id: PlanId, plan: &Plan, facts: &Facts<'_>, now: Instant) -> Option<Output> {
+        if self.step != plan.step {
             let is_waiting = self.is_waiting;
             *self = Self {
                 is_waiting,
-                ..Self::new(intent, now, facts, now)
+                ..Self::new(plan, now, facts, now)
             };
         }
 
@@ -118,17 +118,17 @@ impl PlanExecution {
             return None;
         }
         if let Some(progress) = self.to_write.clone() {
-            return Some(self.wait_for_result_of(Output::Write(FailoverWrite::Progress { intent: id, progress })));
+            return Some(self.wait_for_result_of(Output::Write(FailoverWrite::Progress { plan_id: id, progress })));
         }
 
-        match intent.step {
-            PlanStep::Drain => self.run_drain_step(id, intent, facts, now),
-            PlanStep::Act => self.run_act_step(id, intent, facts, now),
-            PlanStep::Verify => self.run_verify_step(id, intent, facts, now),
-            PlanStep::Finish => self.request_action(id, intent, DriverAction::Finish, facts, now),
-            PlanStep::Undo if intent.driver.is_none() => self.end_plan(id, intent, PlanOutcome::RolledBack, None),
-            PlanStep::Undo => self.request_action(id, intent, DriverAction::Undo, facts, now),
-            PlanStep::Abandoned => self.try_resume(id, intent, facts, now),
+        match plan.step {
+            PlanStep::Drain => self.run_drain_step(id, plan, facts, now),
+            PlanStep::Act => self.run_act_step(id, plan, facts, now),
+            PlanStep::Verify => self.run_verify_step(id, plan, facts, now),
+            PlanStep::Finish => self.request_action(id, plan, DriverAction::Finish, facts, now),
+            PlanStep::Undo if plan.driver.is_none() => self.end_plan(id, plan, PlanOutcome::RolledBack, None),
+            PlanStep::Undo => self.request_action(id, plan, DriverAction::Undo, facts, now),
+            PlanStep::Abandoned => self.try_resume(id, plan, facts, now),
             PlanStep::Unknown => None,
         }
     }
@@ -140,7 +140,7 @@ impl PlanExecution {
 
     fn write_progress(&mut self, id: PlanId, progress: PlanChange) -> Option<Output> {
         self.to_write = Some(progress.clone());
-        Some(self.wait_for_result_of(Output::Write(FailoverWrite::Progress { intent: id, progress })))
+        Some(self.wait_for_result_of(Output::Write(FailoverWrite::Progress { plan_id: id, progress })))
     }
 
     fn enter_step(
@@ -152,7 +152,7 @@ impl PlanExecution {
         failure: Option<String>,
     ) -> Option<Output> {
         let change = PlanChange::Step {
-            intent: id,
+            plan_id: id,
             from: self.step,
             to,
             address,
@@ -162,21 +162,15 @@ impl PlanExecution {
         self.write_progress(id, change)
     }
 
-    fn end_plan(
-        &mut self,
-        id: PlanId,
-        intent: &Intent,
-        outcome: PlanOutcome,
-        failure: Option<String>,
-    ) -> Option<Output> {
-        let failure = match (&intent.failure, failure) {
+    fn end_plan(&mut self, id: PlanId, plan: &Plan, outcome: PlanOutcome, failure: Option<String>) -> Option<Output> {
+        let failure = match (&plan.failure, failure) {
             (Some(before), Some(after)) => Some(format!("{before}; then: {after}")),
             (before, after) => after.or_else(|| before.clone()),
         };
         self.write_progress(
             id,
             PlanChange::End {
-                intent: id,
+                plan_id: id,
                 from: self.step,
                 outcome,
                 address: None,
@@ -187,26 +181,26 @@ impl PlanExecution {
     }
 
     /// Ends the plan after its changes were undone. The node may have a new address.
-    fn end_rolled_back_plan(&mut self, id: PlanId, intent: &Intent, address: Option<String>) -> Option<Output> {
+    fn end_rolled_back_plan(&mut self, id: PlanId, plan: &Plan, address: Option<String>) -> Option<Output> {
         let change = PlanChange::End {
-            intent: id,
+            plan_id: id,
             from: self.step,
             outcome: PlanOutcome::RolledBack,
             address,
-            failure: intent.failure.clone(),
+            failure: plan.failure.clone(),
             load: None,
         };
         self.write_progress(id, change)
     }
 
-    fn run_drain_step(&mut self, id: PlanId, intent: &Intent, facts: &Facts<'_>, now: Instant) -> Option<Output> {
-        if let Some(why) = find_cancel_reason(intent, facts) {
-            return self.end_plan(id, intent, PlanOutcome::Cancelled, Some(why));
+    fn run_drain_step(&mut self, id: PlanId, plan: &Plan, facts: &Facts<'_>, now: Instant) -> Option<Output> {
+        if let Some(why) = find_cancel_reason(plan, facts) {
+            return self.end_plan(id, plan, PlanOutcome::Cancelled, Some(why));
         }
 
-        let is_over = now.saturating_duration_since(self.entered) >= Duration::from_millis(intent.drain_timeout_ms);
+        let is_over = now.saturating_duration_since(self.entered) >= Duration::from_millis(plan.drain_timeout_ms);
         if self.is_drained || is_over {
-            return match (&intent.driver, &intent.address) {
+            return match (&plan.driver, &plan.address) {
                 // Without a driver, the address is known from the start.
                 (None, Some(_)) => self.enter_step(id, PlanStep::Verify, facts, None, None),
                 _ => self.enter_step(id, PlanStep::Act, facts, None, None),
@@ -214,39 +208,39 @@ impl PlanExecution {
         }
 
         self.not_before = now + DRAIN_CHECK_INTERVAL;
-        let node = intent.node.clone();
-        Some(self.wait_for_result_of(Output::CountDrain { intent: id, node }))
+        let node = plan.node.clone();
+        Some(self.wait_for_result_of(Output::CountDrain { plan_id: id, node }))
     }
 
-    fn run_act_step(&mut self, id: PlanId, intent: &Intent, facts: &Facts<'_>, now: Instant) -> Option<Output> {
-        if intent.driver.is_none() {
+    fn run_act_step(&mut self, id: PlanId, plan: &Plan, facts: &Facts<'_>, now: Instant) -> Option<Output> {
+        if plan.driver.is_none() {
             return self.enter_step(id, PlanStep::Verify, facts, None, None);
         }
-        match intent.plan {
-            PlanKind::Move => self.request_action(id, intent, DriverAction::Switch, facts, now),
-            PlanKind::Start => self.request_action(id, intent, DriverAction::Start, facts, now),
-            PlanKind::Stop if intent.trigger == FORGOTTEN => self.end_plan(id, intent, PlanOutcome::Done, None),
-            PlanKind::Stop => self.request_action(id, intent, DriverAction::Stop, facts, now),
+        match plan.kind {
+            PlanKind::Move => self.request_action(id, plan, DriverAction::Switch, facts, now),
+            PlanKind::Start => self.request_action(id, plan, DriverAction::Start, facts, now),
+            PlanKind::Stop if plan.trigger == FORGOTTEN => self.end_plan(id, plan, PlanOutcome::Done, None),
+            PlanKind::Stop => self.request_action(id, plan, DriverAction::Stop, facts, now),
             PlanKind::Unknown => None,
         }
     }
 
-    fn run_verify_step(&mut self, id: PlanId, intent: &Intent, facts: &Facts<'_>, now: Instant) -> Option<Output> {
-        let address = intent.address.as_deref().and_then(|address| address.parse().ok());
+    fn run_verify_step(&mut self, id: PlanId, plan: &Plan, facts: &Facts<'_>, now: Instant) -> Option<Output> {
+        let address = plan.address.as_deref().and_then(|address| address.parse().ok());
         let Some(address) = address else {
             let failure = "the new address of the node is not known".to_owned();
             return self.enter_step(id, PlanStep::Undo, facts, None, Some(failure));
         };
 
-        let node = facts.nodes.get(&intent.node).filter(|node| node.address == address);
+        let node = facts.nodes.get(&plan.node).filter(|node| node.address == address);
         let is_up = node.is_some_and(|node| node.is_up() && node.has_address);
         // At a new address, all votes are from after the move. At the same address they may be older, so this peer
         // also checks the node itself.
-        let is_elsewhere = intent.address != intent.from_address;
+        let is_elsewhere = plan.address != plan.from_address;
         if is_up && (is_elsewhere || self.is_verified) {
-            return match (intent.plan, &intent.driver) {
+            return match (plan.kind, &plan.driver) {
                 (PlanKind::Move, Some(_)) => self.enter_step(id, PlanStep::Finish, facts, None, None),
-                _ => self.end_plan(id, intent, PlanOutcome::Done, None),
+                _ => self.end_plan(id, plan, PlanOutcome::Done, None),
             };
         }
 
@@ -267,7 +261,7 @@ impl PlanExecution {
             return self.enter_step(id, PlanStep::Undo, facts, None, Some(failure));
         }
 
-        let limit = Duration::from_millis(intent.verify_timeout_ms);
+        let limit = Duration::from_millis(plan.verify_timeout_ms);
         let is_over = now.saturating_duration_since(self.entered) >= limit;
         // The timeout may have ended while there was no leader, so this one checks the node at least once.
         if is_over
@@ -287,11 +281,11 @@ impl PlanExecution {
             .catalog
             .servers()
             .iter()
-            .find(|server| Some(&server.id) == intent.to.as_ref());
-        let region = server.map_or(&intent.region, |server| &server.region).clone();
+            .find(|server| Some(&server.id) == plan.to.as_ref());
+        let region = server.map_or(&plan.region, |server| &server.region).clone();
         Some(self.wait_for_result_of(Output::Verify {
-            intent: id,
-            pool: intent.pool.clone(),
+            plan_id: id,
+            pool: plan.pool.clone(),
             address,
             region,
         }))
@@ -300,14 +294,14 @@ impl PlanExecution {
     fn request_action(
         &mut self,
         id: PlanId,
-        intent: &Intent,
+        plan: &Plan,
         action: DriverAction,
         facts: &Facts<'_>,
         now: Instant,
     ) -> Option<Output> {
-        let (Some(driver), Some(executor)) = (&intent.driver, &intent.executor) else {
+        let (Some(driver), Some(executor)) = (&plan.driver, &plan.executor) else {
             let failure = "the plan names no driver or no peer that runs it".to_owned();
-            return self.end_plan(id, intent, PlanOutcome::Failed, Some(failure));
+            return self.end_plan(id, plan, PlanOutcome::Failed, Some(failure));
         };
         if self
             .silent_since
@@ -324,9 +318,9 @@ impl PlanExecution {
         if let Some(challenge) = self.challenge.take() {
             return Some(self.wait_for_result_of(Output::Fence {
                 executor,
-                intent: id,
+                plan_id: id,
                 action,
-                node: intent.node.clone(),
+                node: plan.node.clone(),
                 challenge,
             }));
         }
@@ -335,7 +329,7 @@ impl PlanExecution {
         let again = self.has_lost_fence && self.may_have_begun;
         let effect = Effect {
             again,
-            ..make_effect(id, intent, action, facts)
+            ..make_effect(id, plan, action, facts)
         };
         let driver = driver.clone();
         Some(self.wait_for_result_of(Output::Ask {
@@ -347,10 +341,10 @@ impl PlanExecution {
 
     /// Resumes an abandoned plan once its executor is back and the region has no other plan. Ends the plan if another
     /// peer can move the node instead.
-    fn try_resume(&mut self, id: PlanId, intent: &Intent, facts: &Facts<'_>, now: Instant) -> Option<Output> {
+    fn try_resume(&mut self, id: PlanId, plan: &Plan, facts: &Facts<'_>, now: Instant) -> Option<Output> {
         self.not_before = now + ABANDONED_CHECK_INTERVAL;
-        let driver = intent.driver.as_ref()?;
-        let executor = intent.executor.as_ref()?;
+        let driver = plan.driver.as_ref()?;
+        let executor = plan.executor.as_ref()?;
 
         let is_executor_back = facts
             .executors
@@ -360,17 +354,17 @@ impl PlanExecution {
             // A new leader may not have heard from the executor yet, so the plan ends at the next check at the
             // earliest.
             let was_silent = self.silent_since.replace(now).is_some();
-            if !was_silent || !can_be_taken_over(intent, driver, facts) {
+            if !was_silent || !can_be_taken_over(plan, driver, facts) {
                 return None;
             }
             let why = format!("peer \"{executor}\" cannot continue the plan, and another peer can move the node");
-            return self.end_plan(id, intent, PlanOutcome::Resolved, Some(why));
+            return self.end_plan(id, plan, PlanOutcome::Resolved, Some(why));
         }
 
         self.silent_since = None;
-        let before = intent.last_active_step()?;
-        let is_free = facts.managed.plan_in(&intent.region).is_none();
-        let is_due = is_free && now.saturating_duration_since(self.entered) >= resume_pause(intent);
+        let before = plan.last_active_step()?;
+        let is_free = facts.managed.plan_in(&plan.region).is_none();
+        let is_due = is_free && now.saturating_duration_since(self.entered) >= resume_pause(plan);
         if is_due {
             self.enter_step(id, before, facts, None, None)
         } else {
@@ -382,14 +376,14 @@ impl PlanExecution {
     pub(super) fn on_executor_response(
         &mut self,
         id: PlanId,
-        intent: &Intent,
+        plan: &Plan,
         action: DriverAction,
         answer: Option<ExecutorResponse>,
         facts: &Facts<'_>,
         now: Instant,
     ) -> Option<Output> {
         self.is_waiting = false;
-        if self.step != intent.step || !belongs_to_step(intent, action) {
+        if self.step != plan.step || !belongs_to_step(plan, action) {
             return None;
         }
         let Some(answer) = answer else {
@@ -408,8 +402,8 @@ impl PlanExecution {
                 self.not_before = now + REQUEST_INTERVAL;
                 None
             }
-            ExecutorResponse::Done(done) => self.on_action_done(id, intent, action, done.address, facts),
-            ExecutorResponse::Failed { why } => self.on_action_failed(id, intent, action, why, facts, now),
+            ExecutorResponse::Done(done) => self.on_action_done(id, plan, action, done.address, facts),
+            ExecutorResponse::Failed { why } => self.on_action_failed(id, plan, action, why, facts, now),
             ExecutorResponse::NoFence { challenge } => {
                 self.challenge = Some(challenge);
                 self.silent_since = None;
@@ -420,7 +414,7 @@ impl PlanExecution {
                 self.silent_since = None;
                 None
             }
-            ExecutorResponse::Stale { term, intent: latest } => {
+            ExecutorResponse::Stale { term, plan_id: latest } => {
                 let latest = latest.map_or_else(String::new, |latest| format!(" and plan {latest}"));
                 self.record_no_response(
                     Some(format!(
@@ -442,15 +436,15 @@ impl PlanExecution {
     fn on_action_done(
         &mut self,
         id: PlanId,
-        intent: &Intent,
+        plan: &Plan,
         action: DriverAction,
         address: Option<String>,
         facts: &Facts<'_>,
     ) -> Option<Output> {
-        let address = address.map(|address| add_tls_if_used(address, action, intent, facts));
+        let address = address.map(|address| add_tls_if_used(address, action, plan, facts));
         match action {
             DriverAction::Switch | DriverAction::Start => {
-                let address = address.or_else(|| intent.from_address.clone());
+                let address = address.or_else(|| plan.from_address.clone());
                 if address.is_none() {
                     let why = "the driver started a node, but did not return its address; the driver must return \
                                `address`";
@@ -458,8 +452,8 @@ impl PlanExecution {
                 }
                 self.enter_step(id, PlanStep::Verify, facts, address, None)
             }
-            DriverAction::Undo => self.end_rolled_back_plan(id, intent, address),
-            _ => self.end_plan(id, intent, PlanOutcome::Done, None),
+            DriverAction::Undo => self.end_rolled_back_plan(id, plan, address),
+            _ => self.end_plan(id, plan, PlanOutcome::Done, None),
         }
     }
 
@@ -467,7 +461,7 @@ impl PlanExecution {
     fn on_action_failed(
         &mut self,
         id: PlanId,
-        intent: &Intent,
+        plan: &Plan,
         action: DriverAction,
         why: String,
         facts: &Facts<'_>,
@@ -479,10 +473,8 @@ impl PlanExecution {
         match action {
             DriverAction::Switch | DriverAction::Start => self.enter_step(id, PlanStep::Undo, facts, None, Some(why)),
             // The node is where it should be. An operator has to remove what is left behind.
-            DriverAction::Finish if failing_for >= FINISH_MAX => {
-                self.end_plan(id, intent, PlanOutcome::Done, Some(why))
-            }
-            _ if failing_for >= SILENT_MAX => self.end_plan(id, intent, PlanOutcome::Failed, Some(why)),
+            DriverAction::Finish if failing_for >= FINISH_MAX => self.end_plan(id, plan, PlanOutcome::Done, Some(why)),
+            _ if failing_for >= SILENT_MAX => self.end_plan(id, plan, PlanOutcome::Failed, Some(why)),
             // Cleanup has to succeed in the end: a container engine that restarts fails for a while.
             _ => {
                 self.record_failed_cleanup(action, now);
@@ -548,19 +540,19 @@ impl PlanExecution {
 }
 
 /// Returns the reason why a plan must not go on after its drain, if there is one.
-fn find_cancel_reason(intent: &Intent, facts: &Facts<'_>) -> Option<String> {
-    let Some((_, node)) = facts.node(&intent.node) else {
+fn find_cancel_reason(plan: &Plan, facts: &Facts<'_>) -> Option<String> {
+    let Some((_, node)) = facts.node(&plan.node) else {
         return Some("the node was removed from the catalog".to_owned());
     };
-    if intent.trigger == VERDICT_DOWN && facts.nodes.get(&intent.node).is_some_and(NodeFacts::is_up) {
+    if plan.trigger == VERDICT_DOWN && facts.nodes.get(&plan.node).is_some_and(NodeFacts::is_up) {
         return Some("the node is up again".to_owned());
     }
-    if intent.plan != PlanKind::Move {
+    if plan.kind != PlanKind::Move {
         return None;
     }
 
     // Meanwhile, users may have excluded the server, or put the server or the node in another region.
-    let to = intent.to.as_ref()?;
+    let to = plan.to.as_ref()?;
     let is_allowed = facts.catalog.server(to).is_some_and(|server| {
         node.target_region().is_none_or(|region| server.region == *region)
             && !facts.managed.is_blacklisted(&server.id, facts.wall_now_ms)
@@ -570,13 +562,13 @@ fn find_cancel_reason(intent: &Intent, facts: &Facts<'_>) -> Option<String> {
 
 /// Returns whether failover would move the node of an abandoned plan again, with the driver of another peer, if the
 /// plan had ended. The node must be down, or it would run twice.
-fn can_be_taken_over(intent: &Intent, driver: &DriverName, facts: &Facts<'_>) -> bool {
+fn can_be_taken_over(plan: &Plan, driver: &DriverName, facts: &Facts<'_>) -> bool {
     let is_down = facts
         .nodes
-        .get(&intent.node)
+        .get(&plan.node)
         .is_some_and(|node| node.verdict == Verdict::Down);
     let is_automatic = facts
-        .node(&intent.node)
+        .node(&plan.node)
         .filter(|(_, node)| node.admin == AdminState::Enabled)
         .and_then(|(pool, _)| pool.failover.as_ref())
         .is_some_and(|failover| failover.enabled && failover.by.driver() == Some(driver));
@@ -584,20 +576,20 @@ fn can_be_taken_over(intent: &Intent, driver: &DriverName, facts: &Facts<'_>) ->
         .executors
         .values()
         .any(|executor| executor.drivers.contains_key(driver));
-    intent.plan == PlanKind::Move && is_down && is_automatic && has_driver
+    plan.kind == PlanKind::Move && is_down && is_automatic && has_driver
 }
 
 /// Returns the time for which a plan stays abandoned at least. An executor that is back may reject the plan all the
 /// same, and the plan then blocks all others of its region. So the pause doubles each time.
-fn resume_pause(intent: &Intent) -> Duration {
-    let abandoned = intent.steps.iter().filter(|record| record.step == PlanStep::Abandoned);
+fn resume_pause(plan: &Plan) -> Duration {
+    let abandoned = plan.steps.iter().filter(|record| record.step == PlanStep::Abandoned);
     let earlier_times = u32::try_from(abandoned.count()).unwrap_or(u32::MAX).saturating_sub(1);
     ABANDONED_CHECK_INTERVAL.saturating_mul(2_u32.saturating_pow(earlier_times))
 }
 
 /// Returns whether an action belongs to the current step of a plan. Late responses to earlier actions are ignored.
-fn belongs_to_step(intent: &Intent, action: DriverAction) -> bool {
-    match intent.step {
+fn belongs_to_step(plan: &Plan, action: DriverAction) -> bool {
+    match plan.step {
         PlanStep::Act => matches!(action, DriverAction::Switch | DriverAction::Start | DriverAction::Stop),
         PlanStep::Finish => action == DriverAction::Finish,
         PlanStep::Undo => action == DriverAction::Undo,
@@ -607,8 +599,8 @@ fn belongs_to_step(intent: &Intent, action: DriverAction) -> bool {
 
 /// Returns the address of a node for the one that its driver has returned. Drivers of containers return only an IP
 /// address and a port, also for a node that uses TLS.
-fn add_tls_if_used(address: String, action: DriverAction, intent: &Intent, facts: &Facts<'_>) -> String {
-    let before = intent
+fn add_tls_if_used(address: String, action: DriverAction, plan: &Plan, facts: &Facts<'_>) -> String {
+    let before = plan
         .from_address
         .as_ref()
         .and_then(|before| before.parse::<NodeAddress>().ok());
@@ -616,7 +608,7 @@ fn add_tls_if_used(address: String, action: DriverAction, intent: &Intent, facts
     let of_pool = || {
         facts
             .catalog
-            .pool(&intent.pool)?
+            .pool(&plan.pool)?
             .nodes
             .first()
             .map(|node| node.address.clone())
@@ -642,7 +634,7 @@ fn add_tls_if_used(address: String, action: DriverAction, intent: &Intent, facts
 }
 
 /// Creates the request that asks a driver for an action of a plan.
-pub(super) fn make_effect(id: PlanId, intent: &Intent, action: DriverAction, facts: &Facts<'_>) -> Effect {
+pub(super) fn make_effect(id: PlanId, plan: &Plan, action: DriverAction, facts: &Facts<'_>) -> Effect {
     let server = |id: &Option<ServerId>, snapshot: &Option<ServerSnapshot>| {
         let id = id.as_ref()?;
         match snapshot {
@@ -657,16 +649,16 @@ pub(super) fn make_effect(id: PlanId, intent: &Intent, action: DriverAction, fac
 
     Effect {
         action,
-        intent: id,
+        plan_id: id,
         term: facts.term,
         node: EffectNode {
-            id: intent.node.clone(),
-            pool: intent.pool.clone(),
-            region: intent.region.clone(),
-            address: intent.from_address.clone(),
+            id: plan.node.clone(),
+            pool: plan.pool.clone(),
+            region: plan.region.clone(),
+            address: plan.from_address.clone(),
         },
-        from: server(&intent.from, &intent.from_server),
-        to: server(&intent.to, &intent.to_server),
+        from: server(&plan.from, &plan.from_server),
+        to: server(&plan.to, &plan.to_server),
         again: false,
     }
 }

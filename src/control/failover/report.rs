@@ -94,7 +94,7 @@ pub(super) fn node_facts(
         .map(|usage| (&usage.node, usage))
         .collect();
 
-    let has_plan = |pool: &Pool| managed.intents.values().any(|intent| intent.pool == pool.name);
+    let has_plan = |pool: &Pool| managed.plans.values().any(|plan| plan.pool == pool.name);
     let pools = view.pools().filter(|pool| {
         pool.settings().failover.is_some() || pool.settings().scaling.is_some() || has_plan(pool.settings())
     });

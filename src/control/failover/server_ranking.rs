@@ -146,7 +146,7 @@ fn was_left_with_same_load(server: &Server, node: &Node, reason: &PlanReason, fa
         return false;
     }
     let is_move = |attempt: &&PlanAttempt| {
-        attempt.intent.plan == PlanKind::Move && attempt.intent.node == node.id && attempt.outcome == PlanOutcome::Done
+        attempt.plan.kind == PlanKind::Move && attempt.plan.node == node.id && attempt.outcome == PlanOutcome::Done
     };
     let moves = facts.managed.attempts.iter().filter(is_move);
     let Some(arrived_ms) = moves.clone().map(|attempt| attempt.ended_ms).max() else {
@@ -155,8 +155,8 @@ fn was_left_with_same_load(server: &Server, node: &Node, reason: &PlanReason, fa
 
     let there_for = Duration::from_millis(facts.wall_now_ms.saturating_sub(arrived_ms));
     let is_left = |attempt: &PlanAttempt| {
-        attempt.intent.from.as_ref() == Some(&server.id)
-            && may_follow_node(&attempt.intent.trigger)
+        attempt.plan.from.as_ref() == Some(&server.id)
+            && may_follow_node(&attempt.plan.trigger)
             && facts.wall_now_ms.abs_diff(attempt.ended_ms) < DAY_MS
     };
     there_for.saturating_sub(reason.lasted) < CAME_ALONG_WITHIN && moves.clone().any(is_left)

@@ -13,7 +13,7 @@ pub(super) fn select_node_to_stop<'a>(pool: &'a Pool, region: &RegionName, facts
     let started = started_nodes(pool, region, facts);
     let can_stop = |node: &Node| is_stoppable(node, pool, facts) && !has_failed_to_stop(&node.id, facts);
     started
-        .max_by_key(|(node, intent)| (can_stop(node), !is_usable(node, facts), *intent))
+        .max_by_key(|(node, plan_id)| (can_stop(node), !is_usable(node, facts), *plan_id))
         .map(|(node, _)| node)
 }
 
@@ -28,7 +28,7 @@ pub(super) fn started_nodes<'a>(
     pool.nodes
         .iter()
         .filter(is_listed)
-        .filter_map(move |node| Some((node, facts.managed.started.get(&node.id)?.intent)))
+        .filter_map(move |node| Some((node, facts.managed.started.get(&node.id)?.plan_id)))
 }
 
 /// Returns whether the peer that runs a started node can stop it now.

@@ -34,7 +34,7 @@ impl Machine {
                 && is_stoppable(node, pool, facts)
                 && !self.is_stop_delayed(&node.id, pool, region, facts)
         });
-        let Some((node, _)) = stoppable.max_by_key(|(node, intent)| (!is_usable(node, facts), *intent)) else {
+        let Some((node, _)) = stoppable.max_by_key(|(node, plan_id)| (!is_usable(node, facts), *plan_id)) else {
             return;
         };
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use evenkeel_cluster::catalog::Intent;
+use evenkeel_cluster::catalog::Plan;
 use evenkeel_core::balance::score::HealthRating;
 use evenkeel_core::model::{FailoverPolicy, ServerId, Verdict};
 
@@ -65,9 +65,9 @@ impl PlanReason {
 }
 
 /// Name of the trigger for plans that an operator requested.
-pub(super) const FORCED: &str = Intent::FORCED;
+pub(super) const FORCED: &str = Plan::FORCED;
 /// Name of the trigger for plans that are the remedy of an alert.
-pub(super) const REMEDY: &str = Intent::REMEDY;
+pub(super) const REMEDY: &str = Plan::REMEDY;
 /// Name of the trigger for starts because of a high load, or because a pool has too few nodes.
 pub(super) const LOAD_HIGH: &str = "load_high";
 /// Name of the trigger for stops because a pool has more than `max_nodes`.
@@ -77,7 +77,7 @@ pub(super) const FORGOTTEN: &str = "forgotten";
 /// Name of the trigger for moves because users have put the server of a node in another region.
 pub(super) const SERVER_REGION: &str = "server_region";
 /// Name of the trigger for plans because a node is down.
-pub(super) const VERDICT_DOWN: &str = Intent::VERDICT_DOWN;
+pub(super) const VERDICT_DOWN: &str = Plan::VERDICT_DOWN;
 
 struct MoveTrigger {
     name: &'static str,

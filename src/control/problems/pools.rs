@@ -46,7 +46,7 @@ fn advise_undrain(pool: &PoolView, managed: &ManagedState) -> Option<String> {
     let drained = pool.nodes.iter().find(|node| {
         matches!(node.state.admin, AdminState::Draining { .. })
             && node.state.verdict != Verdict::Down
-            && managed.intents.values().all(|plan| plan.node != node.settings().id)
+            && managed.plans.values().all(|plan| plan.node != node.settings().id)
     });
     let id = &drained?.settings().id;
     Some(format!(

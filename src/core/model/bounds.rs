@@ -23,7 +23,7 @@ pub const LABELS_MAX: usize = 32;
 /// Maximum length of the name of a label, and of its value, in bytes.
 pub const LABEL_BYTES_MAX: usize = 256;
 /// Maximum number of running and abandoned plans to move, start or stop nodes. Another plan ends an abandoned one.
-pub const INTENTS_MAX: usize = 64;
+pub const PLANS_MAX: usize = 64;
 /// Maximum number of finished plans to move, start or stop nodes that the catalog keeps.
 pub const ATTEMPTS_MAX: usize = 64;
 /// Maximum number of moves of a node whose times are kept. This is also the highest allowed limit of moves per hour.

@@ -387,7 +387,7 @@ fn completed_moves(events: &[Event]) -> impl Iterator<Item = &PlanEvent> {
             plan,
             outcome: PlanOutcome::Done,
             ..
-        } if plan.plan == PlanKind::Move && seen.insert(&plan.intent) => Some(plan),
+        } if plan.plan == PlanKind::Move && seen.insert(&plan.plan_id) => Some(plan),
         _ => None,
     })
 }
@@ -604,9 +604,9 @@ mod tests {
 
     #[test]
     fn only_completed_moves_are_counted() {
-        let ended = |intent: &str, outcome: &str| -> Event {
+        let ended = |plan_id: &str, outcome: &str| -> Event {
             let plan = serde_json::json!({
-                "id": format!("{intent}-end"), "at_ms": 7, "peer": "ams-1", "kind": "plan_ended", "intent": intent, "plan": "move",
+                "id": format!("{plan_id}-end"), "at_ms": 7, "peer": "ams-1", "kind": "plan_ended", "intent": plan_id, "plan": "move",
                 "node": "a", "pool": "web", "region": "us", "trigger": "forced", "evidence": "", "by": "", "candidates": [], "term": 1,
                 "outcome": outcome, "steps": [], "took_ms": 9
             });

@@ -23,7 +23,7 @@ pub(super) const LABEL_PREFIX: &str = "evenkeel.";
 /// Id of the node. A container that an operator created needs only this label.
 pub(super) const NODE_LABEL: &str = "evenkeel.node";
 /// Id of the plan that created the container.
-pub(super) const INTENT_LABEL: &str = "evenkeel.intent";
+pub(super) const PLAN_LABEL: &str = "evenkeel.intent";
 /// Id of the previous container of the node; empty if there was none.
 const BEFORE_LABEL: &str = "evenkeel.before";
 /// Id of the cluster that created the container.
@@ -56,7 +56,7 @@ pub(super) struct Container {
     /// Id of the node that runs in the container.
     pub(super) node: NodeId,
     /// Id of the plan that created it; `None` if an operator or a previous cluster of the peer did.
-    pub(super) intent: Option<PlanId>,
+    pub(super) plan_id: Option<PlanId>,
     /// Id of the previous container, from the label.
     pub(super) before: Option<String>,
     /// Creation time, in seconds since 1970.
@@ -103,7 +103,7 @@ impl Container {
             name: read_name(summary.names, &id),
             id,
             node: labels.get(NODE_LABEL)?.parse().ok()?,
-            intent: read_plan_id(&labels),
+            plan_id: read_plan_id(&labels),
             before: labels.get(BEFORE_LABEL).cloned(),
             created_s: summary.created.unwrap_or_default(),
             state: match summary.state? {
@@ -123,12 +123,12 @@ impl Container {
 
     /// Returns true if the peer created the container in its previous cluster, before its data folder was cleared.
     pub(super) fn is_of_previous_cluster(&self) -> bool {
-        self.before.is_some() && self.intent.is_none()
+        self.before.is_some() && self.plan_id.is_none()
     }
 
     /// Returns the sort key for the order in which containers ran their node: first those of operators, then by plan.
     fn sort_key(&self) -> (Option<PlanId>, i64) {
-        (self.intent, self.created_s)
+        (self.plan_id, self.created_s)
     }
 }
 
@@ -207,7 +207,7 @@ fn relevant_labels(labels: Option<HashMap<String, String>>, owner: &ContainerOwn
     let [cluster, peer, folder] = owner_labels(owner).map(|(label, own)| labels.get(label).map(|text| *text == own));
     match (cluster, peer, folder) {
         (None | Some(true), ..) => {}
-        (_, Some(true), Some(true)) => drop(labels.remove(INTENT_LABEL)),
+        (_, Some(true), Some(true)) => drop(labels.remove(PLAN_LABEL)),
         _ => labels.clear(),
     }
     labels
@@ -222,7 +222,7 @@ fn owner_labels(owner: &ContainerOwner) -> [(&'static str, String); 3] {
 }
 
 fn read_plan_id(labels: &HashMap<String, String>) -> Option<PlanId> {
-    labels.get(INTENT_LABEL)?.parse().ok()
+    labels.get(PLAN_LABEL)?.parse().ok()
 }
 
 /// Returns true if the text can be a container id. It becomes part of a URL path, so other characters are rejected.
@@ -251,7 +251,7 @@ pub(super) struct NodeContainers {
     pub(super) own: Vec<Container>,
     /// All other containers.
     pub(super) other_containers: Vec<Container>,
-    intent: PlanId,
+    plan_id: PlanId,
 }
 
 /// The previous state of a node, before a plan.
@@ -264,16 +264,16 @@ pub(super) enum PreviousContainer {
 }
 
 impl NodeContainers {
-    pub(super) fn new(containers: Vec<Container>, intent: PlanId) -> Self {
+    pub(super) fn new(containers: Vec<Container>, plan_id: PlanId) -> Self {
         let (mut own, other_containers): (Vec<_>, Vec<_>) = containers
             .into_iter()
-            .partition(|container| container.intent == Some(intent));
+            .partition(|container| container.plan_id == Some(plan_id));
         // A running container comes first, because it is the one to keep.
         own.sort_by_key(|container| (container.state != ContainerPhase::Up, Reverse(container.created_s)));
         Self {
             own,
             other_containers,
-            intent,
+            plan_id,
         }
     }
 
@@ -288,7 +288,7 @@ impl NodeContainers {
     pub(super) fn earlier_containers(&self) -> impl Iterator<Item = &Container> {
         self.other_containers
             .iter()
-            .filter(|container| container.intent.is_none_or(|intent| intent < self.intent))
+            .filter(|container| container.plan_id.is_none_or(|plan_id| plan_id < self.plan_id))
     }
 
     /// Returns the previous container of the node. It is named in the label of the plan's container. If there is no
@@ -322,7 +322,7 @@ impl NodeContainers {
 
 /// Returns the name of the container that a plan creates.
 pub(super) fn container_name(effect: &Effect) -> String {
-    format!("{}.{}", effect.node.id, effect.intent)
+    format!("{}.{}", effect.node.id, effect.plan_id)
 }
 
 /// Returns the labels by which the driver recognizes the container later.
@@ -334,7 +334,7 @@ pub(super) fn container_labels(
     let EffectNode { id, pool, region, .. } = &effect.node;
     let mut labels: HashMap<String, String> = [
         (NODE_LABEL, id.to_string()),
-        (INTENT_LABEL, effect.intent.to_string()),
+        (PLAN_LABEL, effect.plan_id.to_string()),
         (BEFORE_LABEL, previous_id.unwrap_or_default().to_owned()),
         (TERM_LABEL, effect.term.to_string()),
         (POOL_LABEL, pool.to_string()),
@@ -495,12 +495,12 @@ mod tests {
     use super::super::tests::owner;
     use super::*;
 
-    fn container(id: &str, intent: Option<u64>, state: ContainerPhase) -> Container {
+    fn container(id: &str, plan_id: Option<u64>, state: ContainerPhase) -> Container {
         Container {
             id: id.to_owned(),
             name: id.to_owned(),
             node: "us-1".parse().unwrap(),
-            intent: intent.map(PlanId::of_revision),
+            plan_id: plan_id.map(PlanId::of_revision),
             before: None,
             created_s: 0,
             state,
@@ -598,14 +598,14 @@ mod tests {
 
     #[test]
     fn labels_assign_containers_to_nodes() {
-        let own = read(summary(&[(NODE_LABEL, "us-1"), (INTENT_LABEL, "i42")])).unwrap();
+        let own = read(summary(&[(NODE_LABEL, "us-1"), (PLAN_LABEL, "i42")])).unwrap();
         assert_eq!(
-            (own.name.as_str(), own.intent),
+            (own.name.as_str(), own.plan_id),
             ("us-1.i42", Some(PlanId::of_revision(42)))
         );
         assert_eq!(own.is_healthy, Some(false));
-        let odd = read(summary(&[(NODE_LABEL, "us-1"), (INTENT_LABEL, "yesterday")])).unwrap();
-        assert_eq!(odd.intent, None, "an operator created this container");
+        let odd = read(summary(&[(NODE_LABEL, "us-1"), (PLAN_LABEL, "yesterday")])).unwrap();
+        assert_eq!(odd.plan_id, None, "an operator created this container");
         assert_eq!(read(summary(&[])), None);
         assert_eq!(read(summary(&[(NODE_LABEL, "Not A Node")])), None);
         let mut hostile = summary(&[(NODE_LABEL, "us-1")]);

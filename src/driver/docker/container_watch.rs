@@ -276,7 +276,7 @@ mod tests {
             id: id.to_owned(),
             name: id.to_owned(),
             node: node.parse().unwrap(),
-            intent: None,
+            plan_id: None,
             before: None,
             created_s: 0,
             state: if ip.is_some() {

@@ -105,7 +105,7 @@ impl Docker {
 
         if matches!(&created, Err(error) if error.is_conflict()) {
             // An earlier request may have created the container, and its response was lost.
-            let own = (Some(effect.node.id.clone()), Some(effect.intent));
+            let own = (Some(effect.node.id.clone()), Some(effect.plan_id));
             let details = client.inspect(&name).await.map_err(|error| cannot(&error))?;
             created = match details.filter(|details| details.made_for == own) {
                 Some(details) => Ok(details.id),
@@ -122,7 +122,7 @@ impl Docker {
             id,
             name,
             node: effect.node.id.clone(),
-            intent: Some(effect.intent),
+            plan_id: Some(effect.plan_id),
             before: previous.map(|previous| previous.id.clone()),
             created_s: 0,
             location: ContainerAddresses::default(),

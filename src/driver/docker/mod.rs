@@ -137,7 +137,7 @@ impl Docker {
         let containers = client.list_node_containers(&effect.node.id).await;
         let containers = containers
             .map_err(|error| request_error(format_args!("containers of node {}", effect.node.id), "listed", &error))?;
-        Ok(NodeContainers::new(containers, effect.intent))
+        Ok(NodeContainers::new(containers, effect.plan_id))
     }
 
     async fn switch(&self, client: &DockerClient<'_>, effect: &Effect) -> Result<EffectResult, EffectError> {
@@ -235,7 +235,7 @@ impl Docker {
             return Err(EffectError::new(format!(
                 "cannot remove the old containers of node {}: the new container of plan {} does not exist on the \
                     Docker engine at {}",
-                effect.node.id, effect.intent, self.settings.engine
+                effect.node.id, effect.plan_id, self.settings.engine
             )));
         }
 
@@ -526,7 +526,7 @@ impl Driver for Docker {
         // During a switch, this is the container of the later plan.
         let Some(container) = running
             .into_iter()
-            .max_by_key(|container| (container.intent, container.created_s))
+            .max_by_key(|container| (container.plan_id, container.created_s))
         else {
             return Ok(None);
         };
@@ -577,7 +577,7 @@ impl fmt::Debug for Docker {
 /// Keeps one container per node. During a switch, it is the one of the later plan.
 fn keep_one_per_node(running: &mut Vec<Container>) {
     running.sort_by(|a, b| {
-        let latest_first = (b.intent, b.created_s).cmp(&(a.intent, a.created_s));
+        let latest_first = (b.plan_id, b.created_s).cmp(&(a.plan_id, a.created_s));
         a.node.cmp(&b.node).then(latest_first)
     });
 

@@ -33,7 +33,7 @@ enum ContainerVariable {
     /// Region of the node that will run in the container.
     Region,
     /// Id of the plan for which the container is created.
-    Intent,
+    PlanId,
 }
 
 /// All variables except labels.
@@ -45,7 +45,7 @@ const WORDS: [(&str, ContainerVariable); 8] = [
     ("node", ContainerVariable::Node),
     ("pool", ContainerVariable::Pool),
     ("region", ContainerVariable::Region),
-    ("intent", ContainerVariable::Intent),
+    ("intent", ContainerVariable::PlanId),
 ];
 
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -112,7 +112,7 @@ impl ContainerVariable {
             effect
                 .to
                 .as_ref()
-                .ok_or_else(|| format!("{self} has no value: plan {} has no server", effect.intent))
+                .ok_or_else(|| format!("{self} has no value: plan {} has no server", effect.plan_id))
         };
         let address = |server: &EffectServer| {
             let read = server.address.parse::<ServerAddress>();
@@ -147,7 +147,7 @@ impl ContainerVariable {
             Self::Node => effect.node.id.to_string(),
             Self::Pool => effect.node.pool.to_string(),
             Self::Region => effect.node.region.to_string(),
-            Self::Intent => effect.intent.to_string(),
+            Self::PlanId => effect.plan_id.to_string(),
         })
     }
 }

@@ -298,7 +298,7 @@ impl ExecutorInner {
                     (None, Err(response)) => RequestStep::Respond(response),
                     (None, Ok((driver, permit))) => {
                         // The start must be on disk before the driver is called.
-                        fence.record_start(effect.intent, effect.action);
+                        fence.record_start(effect.plan_id, effect.action);
                         if let Err(why) = self.save_fence_if_changed(state, &before, fence).await {
                             return RequestStep::Respond(unable_response(why));
                         }
@@ -406,7 +406,7 @@ impl ExecutorInner {
     ) -> Arc<RunningEffect> {
         tracing::info!(
             node = %effect.node.id,
-            intent = %effect.intent,
+            intent = %effect.plan_id,
             term = %effect.term,
             action = %effect.action,
             again = effect.again,
@@ -415,7 +415,7 @@ impl ExecutorInner {
 
         let running_effect = Arc::new(RunningEffect {
             key,
-            intent: effect.intent,
+            plan_id: effect.plan_id,
             outcome: watch::Sender::new(None),
             ended: OnceLock::new(),
             is_delivered: AtomicBool::new(false),
@@ -470,14 +470,18 @@ impl ExecutorInner {
         running_effect: &Arc<RunningEffect>,
         outcome: Result<EffectResult, EffectError>,
     ) {
-        let intent = running_effect.intent;
+        let plan_id = running_effect.plan_id;
         let action = match running_effect.key {
             EffectKey::Step(_, action) => action,
             EffectKey::Probe(_) => DriverAction::Probe,
         };
         match &outcome {
-            Ok(done) => tracing::info!(node = %id, %intent, %action, note = done.note, "Driver action finished"),
-            Err(failed) => tracing::warn!(node = %id, %intent, %action, why = failed.why, "Driver action failed"),
+            Ok(done) => {
+                tracing::info!(node = %id, intent = %plan_id, %action, note = done.note, "Driver action finished")
+            }
+            Err(failed) => {
+                tracing::warn!(node = %id, intent = %plan_id, %action, why = failed.why, "Driver action failed")
+            }
         }
 
         // If this executor is gone, another one may use the folder by now.
@@ -486,10 +490,10 @@ impl ExecutorInner {
         if let FenceState::Whole { fence: before, .. } = &state.memory {
             let before = before.clone();
             let mut fence = before.clone();
-            fence.record_result(intent, action, &outcome);
+            fence.record_result(plan_id, action, &outcome);
             if let Err(error) = executor.save_fence_if_changed(&mut state, &before, fence.clone()).await {
                 tracing::error!(
-                    node = %id, %intent, %action, error,
+                    node = %id, intent = %plan_id, %action, error,
                     "Cannot save the result of a driver action to disk. It is lost if this peer stops."
                 );
                 state.memory = FenceState::Whole { fence, on_disk: false };
@@ -518,13 +522,13 @@ impl ExecutorInner {
 }
 
 fn warn_of_stale_request(node: &NodeId, term: Term, highest: Term, effect: Option<&Effect>) {
-    let intent = effect.map(|effect| tracing::field::display(effect.intent));
+    let plan_id = effect.map(|effect| tracing::field::display(effect.plan_id));
     let action = effect.map(|effect| tracing::field::display(effect.action));
     if term < highest {
-        tracing::warn!(%node, %term, %highest, intent, action, "Rejected a driver action from an earlier term: \
+        tracing::warn!(%node, %term, %highest, intent = plan_id, action, "Rejected a driver action from an earlier term: \
             another leader was elected since");
     } else {
-        tracing::warn!(%node, %term, %highest, intent, action, "Rejected a driver action of an earlier plan: the node \
+        tracing::warn!(%node, %term, %highest, intent = plan_id, action, "Rejected a driver action of an earlier plan: the node \
             has a newer plan");
     }
 }

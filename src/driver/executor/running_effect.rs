@@ -15,7 +15,7 @@ use super::super::order::ExecutorResponse;
 #[derive(Debug)]
 pub(super) struct RunningEffect {
     pub(super) key: EffectKey,
-    pub(super) intent: PlanId,
+    pub(super) plan_id: PlanId,
     /// The result; `None` while the effect is running.
     pub(super) outcome: watch::Sender<Option<ExecutorResponse>>,
     pub(super) ended: OnceLock<Instant>,
@@ -67,7 +67,7 @@ impl EffectKey {
     pub(super) fn from_effect(effect: &Effect) -> Self {
         match effect.action {
             DriverAction::Probe => Self::Probe(effect.to.as_ref().map(|server| server.id.clone())),
-            action => Self::Step(effect.intent, action),
+            action => Self::Step(effect.plan_id, action),
         }
     }
 }

@@ -51,7 +51,8 @@ pub(crate) struct Fence {
 /// The state of a plan on this executor.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 struct FencedPlan {
-    intent: PlanId,
+    #[serde(rename = "intent")]
+    plan_id: PlanId,
     steps: BTreeMap<DriverAction, ActionStatus>,
 }
 
@@ -128,7 +129,7 @@ impl Fence {
     pub(crate) fn stale_response(&self) -> ExecutorResponse {
         ExecutorResponse::Stale {
             term: self.term,
-            intent: self.plan.as_ref().map(|plan| plan.intent),
+            plan_id: self.plan.as_ref().map(|plan| plan.plan_id),
         }
     }
 
@@ -137,12 +138,12 @@ impl Fence {
     ///
     /// Even then, a known result is returned, but nothing is started.
     pub(crate) fn decide_effect(&self, effect: &Effect, is_busy: bool) -> FenceDecision {
-        let is_late = self.plan.as_ref().is_some_and(|plan| effect.intent < plan.intent);
+        let is_late = self.plan.as_ref().is_some_and(|plan| effect.plan_id < plan.plan_id);
         if effect.term < self.term || is_late {
             return FenceDecision::Respond(self.stale_response());
         }
 
-        let plan = self.plan.as_ref().filter(|plan| plan.intent == effect.intent);
+        let plan = self.plan.as_ref().filter(|plan| plan.plan_id == effect.plan_id);
         if let Some(response) = plan.and_then(|plan| plan.known_response(effect.action)) {
             return FenceDecision::Respond(response);
         }
@@ -156,13 +157,13 @@ impl Fence {
 
     /// Notes that the driver is about to be called. A later plan replaces the previous one. Probes are not noted,
     /// because they change nothing and may be repeated.
-    pub(crate) fn record_start(&mut self, intent: PlanId, action: DriverAction) {
+    pub(crate) fn record_start(&mut self, plan_id: PlanId, action: DriverAction) {
         if action == DriverAction::Probe {
             return;
         }
-        let plan = self.plan.take().filter(|plan| plan.intent == intent);
+        let plan = self.plan.take().filter(|plan| plan.plan_id == plan_id);
         let mut plan = plan.unwrap_or(FencedPlan {
-            intent,
+            plan_id,
             steps: BTreeMap::new(),
         });
         plan.steps.insert(action, ActionStatus::Begun);
@@ -172,7 +173,7 @@ impl Fence {
     /// Notes the result of an action.
     pub(crate) fn record_result(
         &mut self,
-        intent: PlanId,
+        plan_id: PlanId,
         action: DriverAction,
         outcome: &Result<EffectResult, EffectError>,
     ) {
@@ -180,7 +181,7 @@ impl Fence {
             Ok(done) => ActionStatus::Done(done.clone()),
             Err(failed) => ActionStatus::Failed(failed.clone()),
         };
-        let fenced_plan = self.plan.as_mut().filter(|plan| plan.intent == intent);
+        let fenced_plan = self.plan.as_mut().filter(|plan| plan.plan_id == plan_id);
         // A probe was not noted at its start, so its result is not noted either.
         if let Some(recorded) = fenced_plan.and_then(|plan| plan.steps.get_mut(&action)) {
             *recorded = step;
@@ -248,7 +249,7 @@ impl FencedPlan {
     fn known_response(&self, action: DriverAction) -> Option<ExecutorResponse> {
         if let Some(why) = self.exclusion_reason(action) {
             return Some(ExecutorResponse::Failed {
-                why: format!("{why}, so it is too late for action {action} of plan {}", self.intent),
+                why: format!("{why}, so it is too late for action {action} of plan {}", self.plan_id),
             });
         }
         match self.steps.get(&action)? {

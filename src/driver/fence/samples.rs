@@ -11,7 +11,7 @@ pub(crate) fn term(number: u64) -> Term {
     Term::new(number).expect("the sample is valid")
 }
 
-pub(crate) fn intent(number: u64) -> PlanId {
+pub(crate) fn plan_id(number: u64) -> PlanId {
     PlanId::of_revision(number)
 }
 
@@ -20,10 +20,10 @@ pub(crate) fn node(id: &str) -> NodeId {
 }
 
 /// Returns a step of a plan for node `web-1`, requested by the leader of a term.
-pub(crate) fn effect((of_term, of_intent): (u64, u64), action: DriverAction) -> Effect {
+pub(crate) fn effect((of_term, of_plan): (u64, u64), action: DriverAction) -> Effect {
     Effect {
         action,
-        intent: intent(of_intent),
+        plan_id: plan_id(of_plan),
         term: term(of_term),
         node: EffectNode {
             id: node("web-1"),

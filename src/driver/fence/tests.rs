@@ -2,7 +2,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;
 
-use super::samples::{effect, intent, node, term};
+use super::samples::{effect, node, plan_id, term};
 use super::*;
 
 const WEB: &str = "web-1";
@@ -13,13 +13,9 @@ fn fence(of_term: u64) -> Fence {
 
 /// Returns the fence after these steps, each with its plan, action and result.
 fn with_steps(mut fence: Fence, steps: &[(u64, DriverAction, Result<&str, &str>)]) -> Fence {
-    for (of_intent, action, outcome) in steps {
-        fence.record_start(intent(*of_intent), *action);
-        fence.record_result(
-            intent(*of_intent),
-            *action,
-            &outcome.map(done).map_err(EffectError::new),
-        );
+    for (of_plan, action, outcome) in steps {
+        fence.record_start(plan_id(*of_plan), *action);
+        fence.record_result(plan_id(*of_plan), *action, &outcome.map(done).map_err(EffectError::new));
     }
     fence
 }
@@ -42,10 +38,10 @@ fn failed(decision: &FenceDecision) -> &str {
     }
 }
 
-fn stale(of_term: u64, of_intent: Option<u64>) -> FenceDecision {
+fn stale(of_term: u64, of_plan: Option<u64>) -> FenceDecision {
     FenceDecision::Respond(ExecutorResponse::Stale {
         term: term(of_term),
-        intent: of_intent.map(intent),
+        plan_id: of_plan.map(plan_id),
     })
 }
 
@@ -64,11 +60,11 @@ fn a_new_fence_allows_every_action() {
 fn every_action_of_an_earlier_term_is_rejected() {
     let fence = with_steps(fence(3), &[(7, DriverAction::Switch, Ok("moved"))]);
     for action in DriverAction::ALL {
-        for of_intent in [6, 7, 8] {
+        for of_plan in [6, 7, 8] {
             assert_eq!(
-                fence.decide_effect(&effect((2, of_intent), action), false),
+                fence.decide_effect(&effect((2, of_plan), action), false),
                 stale(3, Some(7)),
-                "{action} {of_intent}"
+                "{action} {of_plan}"
             );
         }
     }
@@ -104,7 +100,7 @@ fn a_later_plan_discards_the_steps_of_the_earlier_one() {
         fence.decide_effect(&effect((3, 8), DriverAction::Switch), false),
         run(false)
     );
-    fence.record_start(intent(8), DriverAction::Switch);
+    fence.record_start(plan_id(8), DriverAction::Switch);
     assert_eq!(
         fence.decide_effect(&effect((3, 8), DriverAction::Undo), false),
         run(false),
@@ -163,7 +159,7 @@ fn an_interrupted_action_runs_again_and_is_marked_as_repeated() {
         DriverAction::Stop,
     ] {
         let mut fence = fence(3);
-        fence.record_start(intent(7), action);
+        fence.record_start(plan_id(7), action);
         assert_eq!(
             fence.decide_effect(&effect((4, 7), action), false),
             run(true),
@@ -180,14 +176,14 @@ fn an_interrupted_action_runs_again_and_is_marked_as_repeated() {
 #[test]
 fn no_action_starts_while_another_one_is_running() {
     let mut fence = fence(3);
-    fence.record_start(intent(7), DriverAction::Switch);
+    fence.record_start(plan_id(7), DriverAction::Switch);
     for action in DriverAction::ALL {
-        for of_intent in [7, 8] {
-            let decision = fence.decide_effect(&effect((4, of_intent), action), true);
+        for of_plan in [7, 8] {
+            let decision = fence.decide_effect(&effect((4, of_plan), action), true);
             assert_eq!(
                 decision,
                 FenceDecision::Respond(ExecutorResponse::Running),
-                "{action} of {of_intent}"
+                "{action} of {of_plan}"
             );
         }
     }
@@ -196,7 +192,7 @@ fn no_action_starts_while_another_one_is_running() {
 #[test]
 fn switch_start_and_finish_fail_after_undo() {
     let started = |mut fence: Fence| {
-        fence.record_start(intent(7), DriverAction::Undo);
+        fence.record_start(plan_id(7), DriverAction::Undo);
         fence
     };
     for undone in [
@@ -286,8 +282,8 @@ fn start_fails_after_stop() {
 fn probes_are_fenced_by_term_and_not_recorded() {
     let before = with_steps(fence(3), &[(7, DriverAction::Switch, Ok("moved"))]);
     let mut fence = before.clone();
-    fence.record_start(intent(9), DriverAction::Probe);
-    fence.record_result(intent(9), DriverAction::Probe, &Ok(done("there")));
+    fence.record_start(plan_id(9), DriverAction::Probe);
+    fence.record_result(plan_id(9), DriverAction::Probe, &Ok(done("there")));
     assert_eq!(fence, before);
     fence.raise_term(term(5));
     assert_eq!(
@@ -329,13 +325,13 @@ fn fences_of_any_size_survive_a_round_trip() {
             address: Some(format!("https://{host}h:65535")),
             note: "\u{10ffff}\"".repeat(10_000),
         };
-        (intent(u64::MAX), action, sanitize_result(Ok(result), &[]))
+        (plan_id(u64::MAX), action, sanitize_result(Ok(result), &[]))
     };
     let mut full = Fence::new(node(&"x".repeat(63)), Term::MAX);
-    for (of_intent, action, outcome) in DriverAction::ALL.map(longest) {
+    for (of_plan, action, outcome) in DriverAction::ALL.map(longest) {
         assert!(outcome.is_ok(), "{outcome:?}");
-        full.record_start(of_intent, action);
-        full.record_result(of_intent, action, &outcome);
+        full.record_start(of_plan, action);
+        full.record_result(of_plan, action, &outcome);
     }
     let some = with_steps(
         fence(3),
@@ -359,7 +355,7 @@ fn the_file_format_is_stable() {
             (7, DriverAction::Undo, Err("no")),
         ],
     );
-    fence.record_start(intent(7), DriverAction::Stop);
+    fence.record_start(plan_id(7), DriverAction::Stop);
     let steps = r#"{"switch":{"done":{"address":null,"note":"moved"}},"undo":{"failed":{"why":"no"}},"stop":"begun"}"#;
     let body = format!(r#"{{"node":"web-1","term":3,"plan":{{"intent":"i7","steps":{steps}}}}}"#).into_bytes();
     let length = u32::try_from(body.len()).unwrap().to_be_bytes();
@@ -397,7 +393,7 @@ fn inconsistent_files_and_files_of_other_nodes_are_rejected() {
     ] {
         let invalid = Fence {
             plan: Some(FencedPlan {
-                intent: intent(7),
+                plan_id: plan_id(7),
                 steps,
             }),
             ..fence(3)
@@ -465,7 +461,7 @@ fn node_names_that_look_like_file_suffixes_do_not_collide() {
 enum Event {
     Order {
         term: u64,
-        intent: u64,
+        plan_id: u64,
         action: DriverAction,
     },
     End {
@@ -475,9 +471,9 @@ enum Event {
 }
 
 fn events() -> impl Strategy<Value = Vec<Event>> {
-    let order = (1..5_u64, 1..4_u64, 0..DriverAction::ALL.len()).prop_map(|(term, intent, action)| Event::Order {
+    let order = (1..5_u64, 1..4_u64, 0..DriverAction::ALL.len()).prop_map(|(term, plan_id, action)| Event::Order {
         term,
-        intent,
+        plan_id,
         action: DriverAction::ALL[action],
     });
     let event =
@@ -528,7 +524,7 @@ proptest! {
                 Event::End { is_ok } => {
                     if let Some((plan, action)) = running.take() {
                         fence.record_result(
-                            intent(plan),
+                            plan_id(plan),
                             action,
                             &if is_ok { Ok(done("")) } else { Err(EffectError::new("no")) },
                         );
@@ -537,7 +533,7 @@ proptest! {
                         }
                     }
                 }
-                Event::Order { term: of_term, intent: plan, action } => {
+                Event::Order { term: of_term, plan_id: plan, action } => {
                     let order = effect((of_term, plan), action);
                     fence.raise_term(order.term);
                     match fence.decide_effect(&order, running.is_some()) {
@@ -554,7 +550,7 @@ proptest! {
                             if action != DriverAction::Probe {
                                 latest_plan = plan;
                             }
-                            fence.record_start(intent(plan), action);
+                            fence.record_start(plan_id(plan), action);
                             running = Some((plan, action));
                         }
                         FenceDecision::Respond(ExecutorResponse::Done(_)) => {
@@ -612,8 +608,8 @@ fn only_old_files_of_removed_nodes_are_deleted() {
     ] {
         let mut fence = Fence::new(node(name), term(3));
         for step in steps {
-            fence.record_start(intent(7), *step);
-            fence.record_result(intent(7), *step, &outcome);
+            fence.record_start(plan_id(7), *step);
+            fence.record_result(plan_id(7), *step, &outcome);
         }
         FenceFile::new(folder.path(), &node(name)).write(&fence).unwrap();
         fs::write(exec.join(format!("command-{name}.json")), "{}").unwrap();

@@ -33,7 +33,7 @@ fn fences_and_requests_stay_compatible_with_released_versions() {
     };
     let effect = Effect {
         action: DriverAction::Switch,
-        intent: PlanId::of_revision(42),
+        plan_id: PlanId::of_revision(42),
         term: Term::new(7).unwrap(),
         node: EffectNode {
             id: "web-1".parse().unwrap(),

@@ -133,11 +133,11 @@ impl Subject for Plans {
         let journal = std::sync::Arc::clone(&world.peers.journal);
         let journal = lock(&journal);
         for (peer, effect) in &journal[self.seen_at.len()..] {
-            let (action, plan, again) = (effect.action, effect.intent, effect.again);
+            let (action, plan, again) = (effect.action, effect.plan_id, effect.again);
             world.note(&format_args!("p{peer:02}: {action} of plan {plan}, again: {again}"));
             // A peer that has lost its disk cannot know what it has done.
             let is_repeated = journal.iter().zip(&self.seen_at).any(|((by, earlier), at)| {
-                (earlier.intent, earlier.action) == (plan, action) && !world.peers.was_wiped_since(*by, *at)
+                (earlier.plan_id, earlier.action) == (plan, action) && !world.peers.was_wiped_since(*by, *at)
             });
             self.seen_at.push(world.peers.elapsed());
             if is_repeated && !again {

@@ -8,7 +8,7 @@ use evenkeel_core::model::{Catalog, NodeId, PlanKind, PlanOutcome, PoolName, Reg
 use serde::{Deserialize, Serialize};
 
 use super::super::json::JsonObject;
-use super::{Intent, ManagedState, PlanAttempt};
+use super::{ManagedState, Plan, PlanAttempt};
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
@@ -73,34 +73,34 @@ impl PlanAttempt {
     /// Returns the servers that failed according to this plan: the one that the node left because of a problem, and the
     /// one on which the plan failed. A move that an operator requested is no failure of the server that the node left.
     pub fn failed_servers(&self) -> impl Iterator<Item = &ServerId> {
-        let intent = &self.intent;
-        let had_problem = match intent.plan {
-            PlanKind::Move => intent.trigger != Intent::FORCED,
+        let plan = &self.plan;
+        let had_problem = match plan.kind {
+            PlanKind::Move => plan.trigger != Plan::FORCED,
             // The node was stopped because another one takes its place, which needs a server that works.
-            PlanKind::Stop => [Intent::VERDICT_DOWN, Intent::REMEDY].contains(&intent.trigger.as_str()),
+            PlanKind::Stop => [Plan::VERDICT_DOWN, Plan::REMEDY].contains(&plan.trigger.as_str()),
             PlanKind::Start | PlanKind::Unknown => false,
         };
         let has_left = had_problem && self.outcome != PlanOutcome::Cancelled;
         let has_failed = matches!(self.outcome, PlanOutcome::RolledBack | PlanOutcome::Failed);
 
-        let source = if has_left { intent.from.as_ref() } else { None };
-        let target = if has_failed { intent.to.as_ref() } else { None };
+        let source = if has_left { plan.from.as_ref() } else { None };
+        let target = if has_failed { plan.to.as_ref() } else { None };
         source.into_iter().chain(target)
     }
 
     /// Returns true if the plan was to stop a node, and failed.
     fn is_failed_stop(&self) -> bool {
-        self.intent.plan == PlanKind::Stop && self.outcome == PlanOutcome::Failed
+        self.plan.kind == PlanKind::Stop && self.outcome == PlanOutcome::Failed
     }
 
     /// Returns the move, if it failed.
     fn failed_move(&self) -> Option<FailedMove> {
         let has_failed =
-            self.intent.plan == PlanKind::Move && matches!(self.outcome, PlanOutcome::RolledBack | PlanOutcome::Failed);
+            self.plan.kind == PlanKind::Move && matches!(self.outcome, PlanOutcome::RolledBack | PlanOutcome::Failed);
         has_failed.then(|| FailedMove {
-            at_ms: self.intent.at_ms(),
+            at_ms: self.plan.at_ms(),
             outcome: self.outcome,
-            failure: self.intent.failure.clone(),
+            failure: self.plan.failure.clone(),
         })
     }
 }
@@ -114,7 +114,7 @@ impl ServerFailures {
 
 impl ScalingResults {
     fn add(&mut self, attempt: &PlanAttempt) {
-        match attempt.intent.plan {
+        match attempt.plan.kind {
             PlanKind::Start => {
                 self.started_ms = later_plausible_ms(self.started_ms, attempt.ended_ms);
                 let has_failed = attempt.outcome != PlanOutcome::Done;
@@ -156,17 +156,17 @@ impl EarlierPlans {
             self.servers.entry(server.clone()).or_default().add(attempt);
         }
 
-        let Intent {
-            plan,
+        let Plan {
+            kind,
             node,
             pool,
             region,
             ..
-        } = &attempt.intent;
+        } = &attempt.plan;
         if attempt.is_failed_stop() {
             self.failed_stops.insert(node.clone(), attempt.ended_ms);
         }
-        match plan {
+        match kind {
             PlanKind::Start | PlanKind::Stop => {
                 let regions = self.scaling.entry(pool.clone()).or_default();
                 regions.entry(region.clone()).or_default().add(attempt);
@@ -219,7 +219,7 @@ impl ManagedState {
         let earlier = self.earlier.scaling.get(pool).and_then(|regions| regions.get(region));
         let mut results = earlier.copied().unwrap_or_default();
         for attempt in &self.attempts {
-            if attempt.intent.pool == *pool && attempt.intent.region == *region {
+            if attempt.plan.pool == *pool && attempt.plan.region == *region {
                 results.add(attempt);
             }
         }
@@ -230,7 +230,7 @@ impl ManagedState {
     /// node that is remembered has failed.
     pub fn failed_stop_ms(&self, node: &NodeId) -> Option<u64> {
         let mut attempts = self.attempts.iter().rev();
-        let listed = attempts.find(|attempt| attempt.intent.node == *node && attempt.is_failed_stop());
+        let listed = attempts.find(|attempt| attempt.plan.node == *node && attempt.is_failed_stop());
         listed
             .map(|attempt| attempt.ended_ms)
             .or_else(|| self.earlier.failed_stops.get(node).copied())
@@ -239,7 +239,7 @@ impl ManagedState {
     /// Returns the move of a node that began at this time, if it failed.
     pub fn failed_move(&self, node: &NodeId, begun_ms: u64) -> Option<FailedMove> {
         let is_this_move = |attempt: &&PlanAttempt| {
-            attempt.intent.plan == PlanKind::Move && attempt.intent.node == *node && attempt.intent.at_ms() == begun_ms
+            attempt.plan.kind == PlanKind::Move && attempt.plan.node == *node && attempt.plan.at_ms() == begun_ms
         };
         match self.attempts.iter().rev().find(is_this_move) {
             Some(attempt) => attempt.failed_move(),

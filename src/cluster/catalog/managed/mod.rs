@@ -27,7 +27,7 @@ pub use container::NodeContainer;
 pub use drill::{DrillChange, DrillEnd, ManagedDrill};
 pub use earlier_plans::{EarlierPlans, FailedMove, ScalingResults, ServerFailures};
 pub use node::{ContainerAddressChange, ManagedNode, NodeLoad, NodeMove, StartedNode};
-pub use plan::{Intent, PlanAttempt, PlanChange, ServerSnapshot};
+pub use plan::{Plan, PlanAttempt, PlanChange, ServerSnapshot};
 pub use server::ManagedServer;
 pub use shift::{ManagedShift, ShiftChange};
 pub use silence::{ManagedSilence, SilenceChange};
@@ -66,8 +66,8 @@ pub struct ManagedState {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub drills: BTreeMap<RegionName, ManagedDrill>,
     /// Plans that are running or abandoned.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub intents: BTreeMap<PlanId, Intent>,
+    #[serde(rename = "intents", default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub plans: BTreeMap<PlanId, Plan>,
     /// Last plans that have ended, the newest last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attempts: Vec<PlanAttempt>,
@@ -165,8 +165,8 @@ impl ManagedState {
         if let Some(managed) = self.nodes.get(&node.id) {
             managed.apply_to(node);
         }
-        if let Some((id, intent)) = self.intents.iter().rfind(|(_, intent)| intent.node == node.id) {
-            intent.apply_to(*id, node);
+        if let Some((id, plan)) = self.plans.iter().rfind(|(_, plan)| plan.node == node.id) {
+            plan.apply_to(*id, node);
         }
     }
 
@@ -181,27 +181,27 @@ impl ManagedState {
 
     /// Adds the nodes that plans are starting, once they have an address that can be checked.
     fn add_starting_nodes(&self, catalog: &mut Catalog) {
-        for intent in self.intents.values().filter(|intent| intent.plan == PlanKind::Start) {
-            let Some(address) = intent.address.as_ref().and_then(|address| address.parse().ok()) else {
+        for plan in self.plans.values().filter(|plan| plan.kind == PlanKind::Start) {
+            let Some(address) = plan.address.as_ref().and_then(|address| address.parse().ok()) else {
                 continue;
             };
-            if !matches!(intent.step, PlanStep::Verify | PlanStep::Finish) {
+            if !matches!(plan.step, PlanStep::Verify | PlanStep::Finish) {
                 continue;
             }
 
             let node = Node {
-                region: Some(intent.region.clone()),
-                server: intent.to.clone(),
+                region: Some(plan.region.clone()),
+                server: plan.to.clone(),
                 run: RunState::Starting,
-                ..Node::new(intent.node.clone(), address)
+                ..Node::new(plan.node.clone(), address)
             };
-            catalog.add_node(&intent.pool, node);
+            catalog.add_node(&plan.pool, node);
         }
     }
 
     /// Applies the drains, moves and running plans of all nodes.
     fn apply_to_nodes(&self, catalog: &mut Catalog) {
-        if self.nodes.is_empty() && self.intents.is_empty() && self.started.is_empty() {
+        if self.nodes.is_empty() && self.plans.is_empty() && self.started.is_empty() {
             return;
         }
 

@@ -64,7 +64,8 @@ pub struct NodeMove {
     #[serde(default)]
     pub executor: Option<PeerId>,
     /// ID of the plan that moved the node.
-    pub intent: PlanId,
+    #[serde(rename = "intent")]
+    pub plan_id: PlanId,
 }
 
 /// A node whose container has a new address.
@@ -98,7 +99,8 @@ pub struct StartedNode {
     #[serde(default)]
     pub driver: Option<DriverName>,
     /// ID of the plan that started the node.
-    pub intent: PlanId,
+    #[serde(rename = "intent")]
+    pub plan_id: PlanId,
     /// Time of the start, in milliseconds since 1970, by the clock of the leader.
     pub at_ms: u64,
 }

@@ -56,7 +56,7 @@ impl ManagedState {
                     from: written.server.clone(),
                     from_address: from.clone(),
                     executor: Some(executor.clone()),
-                    intent: PlanId::of_revision(revision),
+                    plan_id: PlanId::of_revision(revision),
                 });
             }
         }

@@ -20,9 +20,10 @@ use super::NodeLoad;
 
 /// The committed record of a plan to move, start or stop a node.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
-pub struct Intent {
+pub struct Plan {
     /// Kind of the plan: move, start or stop.
-    pub plan: PlanKind,
+    #[serde(rename = "plan")]
+    pub kind: PlanKind,
     /// ID of the node that is moved, started or stopped.
     pub node: NodeId,
     /// Pool of the node that is moved, started or stopped.
@@ -131,7 +132,7 @@ pub struct PlanAttempt {
     pub ended_ms: u64,
     /// The complete record of the plan.
     #[serde(flatten)]
-    pub intent: Intent,
+    pub plan: Plan,
 }
 
 /// A change of the plans to move, start or stop nodes, written by the leader.
@@ -141,14 +142,16 @@ pub enum PlanChange {
     /// A new plan. If it starts a node, the ID of the node is made from the name of the pool and the ID of the plan.
     Plan {
         /// The plan at its first step.
-        intent: Box<Intent>,
+        #[serde(rename = "intent")]
+        plan: Box<Plan>,
         /// Term of the leader that made the plan.
         term: u64,
     },
     /// A plan continues with its next step.
     Step {
         /// ID of the plan that continues.
-        intent: PlanId,
+        #[serde(rename = "intent")]
+        plan_id: PlanId,
         /// Step that the plan leaves.
         from: PlanStep,
         /// Step that the plan reaches.
@@ -165,7 +168,8 @@ pub enum PlanChange {
     /// A plan has ended.
     End {
         /// ID of the plan that ends.
-        intent: PlanId,
+        #[serde(rename = "intent")]
+        plan_id: PlanId,
         /// Last step of the plan.
         from: PlanStep,
         /// Result with which the plan ends.
@@ -187,14 +191,14 @@ impl PlanChange {
     /// Returns a short description of the change, for the history of the catalog.
     pub fn summary(&self) -> String {
         match self {
-            Self::Plan { intent, .. } => format!("plan: {} node \"{}\"", intent.plan.name(), intent.node),
-            Self::Step { intent, to, .. } => format!("plan {intent}: {}", to.name()),
-            Self::End { intent, outcome, .. } => format!("plan {intent}: {}", outcome.name()),
+            Self::Plan { plan, .. } => format!("plan: {} node \"{}\"", plan.kind.name(), plan.node),
+            Self::Step { plan_id, to, .. } => format!("plan {plan_id}: {}", to.name()),
+            Self::End { plan_id, outcome, .. } => format!("plan {plan_id}: {}", outcome.name()),
         }
     }
 }
 
-impl Intent {
+impl Plan {
     /// The [`Self::trigger`] of plans that an operator requested.
     pub const FORCED: &'static str = "forced";
     /// The [`Self::trigger`] of plans that are the remedy of an alert.
@@ -232,12 +236,12 @@ impl Intent {
 
     pub(super) fn apply_to(&self, id: PlanId, node: &mut Node) {
         let stops =
-            self.plan == PlanKind::Stop && matches!(self.step, PlanStep::Drain | PlanStep::Act | PlanStep::Abandoned);
+            self.kind == PlanKind::Stop && matches!(self.step, PlanStep::Drain | PlanStep::Act | PlanStep::Abandoned);
         if stops {
             node.run = RunState::Stopping;
         }
 
-        let drains = stops || (self.plan == PlanKind::Move && matches!(self.step, PlanStep::Drain | PlanStep::Act));
+        let drains = stops || (self.kind == PlanKind::Move && matches!(self.step, PlanStep::Drain | PlanStep::Act));
         if drains && self.mode == FailoverMode::Graceful && node.admin == AdminState::Enabled {
             let begun = Revision::new(id.revision()).unwrap_or(Revision::ZERO);
             node.admin = AdminState::Draining {
@@ -246,7 +250,7 @@ impl Intent {
             };
         }
 
-        if self.plan == PlanKind::Move
+        if self.kind == PlanKind::Move
             && self.uses_new_address()
             && let Some(address) = self.address.as_ref().and_then(|address| address.parse().ok())
         {

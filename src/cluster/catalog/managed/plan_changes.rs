@@ -1,20 +1,20 @@
 //! Applies the start, the progress and the end of plans to the managed state.
 
-use evenkeel_core::model::bounds::{CANDIDATES_TOLD_MAX, INTENTS_MAX, MOVES_KEPT_MAX};
+use evenkeel_core::model::bounds::{CANDIDATES_TOLD_MAX, MOVES_KEPT_MAX, PLANS_MAX};
 use evenkeel_core::model::{
     Catalog, NodeId, PlanId, PlanKind, PlanOutcome, PlanStep, PlanStepRecord, PoolName, RegionName, ServerId,
 };
 
 use super::plan::DesiredPlacement;
-use super::{Intent, ManagedState, NodeLoad, NodeMove, PlanAttempt, PlanChange, StartedNode};
+use super::{ManagedState, NodeLoad, NodeMove, Plan, PlanAttempt, PlanChange, StartedNode};
 use crate::catalog::write::{CatalogWrite, CatalogWriteError};
 
 impl ManagedState {
     /// Returns the plan that is running in a region, if any.
     pub fn plan_in(&self, region: &RegionName) -> Option<PlanId> {
-        let mut intents = self.intents.iter();
-        intents
-            .find(|(_, intent)| intent.region == *region && intent.is_under_way())
+        let mut plans = self.plans.iter();
+        plans
+            .find(|(_, plan)| plan.region == *region && plan.is_under_way())
             .map(|(id, _)| *id)
     }
 
@@ -28,9 +28,9 @@ impl ManagedState {
         catalog: &Catalog,
     ) -> Result<(), CatalogWriteError> {
         match progress {
-            PlanChange::Plan { intent, term } => self.add_plan(intent, *term, revision, write, catalog),
+            PlanChange::Plan { plan, term } => self.add_plan(plan, *term, revision, write, catalog),
             PlanChange::Step {
-                intent: id,
+                plan_id: id,
                 from,
                 to,
                 address,
@@ -39,15 +39,15 @@ impl ManagedState {
             } => {
                 if *from == PlanStep::Abandoned {
                     // Another plan may have begun, or resumed, since the leader found the region free.
-                    let region = self.intent_at_step(*id, *from)?.region.clone();
+                    let region = self.plan_at_step(*id, *from)?.region.clone();
                     self.check_no_plan_in(&region)?;
                 }
 
-                let intent = self.intent_at_step(*id, *from)?;
-                intent.step = *to;
-                intent.address = address.clone().or(intent.address.take());
-                intent.failure = failure.clone().or(intent.failure.take());
-                intent.steps.push(PlanStepRecord {
+                let plan = self.plan_at_step(*id, *from)?;
+                plan.step = *to;
+                plan.address = address.clone().or(plan.address.take());
+                plan.failure = failure.clone().or(plan.failure.take());
+                plan.steps.push(PlanStepRecord {
                     step: *to,
                     at_ms: write.at_ms,
                     term: *term,
@@ -55,18 +55,18 @@ impl ManagedState {
                 Ok(())
             }
             PlanChange::End {
-                intent: id,
+                plan_id: id,
                 from,
                 outcome,
                 address,
                 failure,
                 load,
             } => {
-                let intent = self.intent_at_step(*id, *from)?;
+                let plan = self.plan_at_step(*id, *from)?;
                 if *outcome == PlanOutcome::RolledBack {
-                    intent.address.clone_from(address);
+                    plan.address.clone_from(address);
                 }
-                intent.failure = failure.clone().or(intent.failure.take());
+                plan.failure = failure.clone().or(plan.failure.take());
                 self.end_plan(*id, *outcome, *load, write);
                 Ok(())
             }
@@ -81,74 +81,74 @@ impl ManagedState {
         Err(CatalogWriteError::Conflict { message })
     }
 
-    fn intent_at_step(&mut self, id: PlanId, step: PlanStep) -> Result<&mut Intent, CatalogWriteError> {
-        let intent = self.intents.get_mut(&id);
-        let intent = intent.ok_or_else(|| CatalogWriteError::NotFound {
+    fn plan_at_step(&mut self, id: PlanId, step: PlanStep) -> Result<&mut Plan, CatalogWriteError> {
+        let plan = self.plans.get_mut(&id);
+        let plan = plan.ok_or_else(|| CatalogWriteError::NotFound {
             message: format!("there is no plan {id}"),
         })?;
-        if intent.step == step {
-            return Ok(intent);
+        if plan.step == step {
+            return Ok(plan);
         }
-        let message = format!("plan {id} is at step {}, not at {}", intent.step.name(), step.name());
+        let message = format!("plan {id} is at step {}, not at {}", plan.step.name(), step.name());
         Err(CatalogWriteError::Conflict { message })
     }
 
     fn add_plan(
         &mut self,
-        intent: &Intent,
+        plan: &Plan,
         term: u64,
         revision: u64,
         write: &CatalogWrite,
         catalog: &Catalog,
     ) -> Result<(), CatalogWriteError> {
         let conflict = |message: String| Err(CatalogWriteError::Conflict { message });
-        self.check_no_plan_in(&intent.region)?;
+        self.check_no_plan_in(&plan.region)?;
 
         let id = PlanId::of_revision(revision);
-        let mut intent = intent.clone();
-        if intent.plan == PlanKind::Start {
-            intent.node = new_node_id(&intent.pool, id);
-        } else if let Some((other, _)) = self.intents.iter().find(|(_, other)| other.node == intent.node) {
-            return conflict(format!("plan {other} for node \"{}\" has not ended", intent.node));
-        } else if intent.plan == PlanKind::Stop && self.started.contains_key(&intent.node) {
+        let mut plan = plan.clone();
+        if plan.kind == PlanKind::Start {
+            plan.node = new_node_id(&plan.pool, id);
+        } else if let Some((other, _)) = self.plans.iter().find(|(_, other)| other.node == plan.node) {
+            return conflict(format!("plan {other} for node \"{}\" has not ended", plan.node));
+        } else if plan.kind == PlanKind::Stop && self.started.contains_key(&plan.node) {
             // The node may belong to a pool that users have removed.
         } else {
-            intent.written = Some(find_desired_placement(&intent.node, catalog)?);
+            plan.written = Some(find_desired_placement(&plan.node, catalog)?);
         }
 
-        let has_room = self.intents.len() < INTENTS_MAX || self.end_one_abandoned_plan(id, write);
+        let has_room = self.plans.len() < PLANS_MAX || self.end_one_abandoned_plan(id, write);
         if !has_room {
-            return conflict(format!("the limit of {INTENTS_MAX} running plans is reached"));
+            return conflict(format!("the limit of {PLANS_MAX} running plans is reached"));
         }
 
-        intent.candidates.truncate(CANDIDATES_TOLD_MAX);
-        intent.steps = vec![PlanStepRecord {
-            step: intent.step,
+        plan.candidates.truncate(CANDIDATES_TOLD_MAX);
+        plan.steps = vec![PlanStepRecord {
+            step: plan.step,
             at_ms: write.at_ms,
             term,
         }];
 
-        if intent.plan == PlanKind::Move {
-            let moves = &mut self.nodes.entry(intent.node.clone()).or_default().moves_ms;
+        if plan.kind == PlanKind::Move {
+            let moves = &mut self.nodes.entry(plan.node.clone()).or_default().moves_ms;
             moves.push(write.at_ms);
             let excess = moves.len().saturating_sub(MOVES_KEPT_MAX);
             moves.drain(..excess);
         }
 
-        self.intents.insert(id, intent);
+        self.plans.insert(id, plan);
         Ok(())
     }
 
     /// Ends an abandoned plan, so that there is room for the plan `new_plan`. Its node stays as it is, as if an
     /// operator had resolved the plan. Returns false if no plan is abandoned.
     fn end_one_abandoned_plan(&mut self, new_plan: PlanId, write: &CatalogWrite) -> bool {
-        let abandoned = self.intents.iter_mut().filter(|(_, intent)| !intent.is_under_way());
+        let abandoned = self.plans.iter_mut().filter(|(_, plan)| !plan.is_under_way());
         // The oldest one ends first. A node that may still start counts for the size of its pool, so starts come last.
-        let oldest = abandoned.min_by_key(|(id, intent)| (intent.plan == PlanKind::Start, **id));
-        let Some((id, intent)) = oldest else { return false };
+        let oldest = abandoned.min_by_key(|(id, plan)| (plan.kind == PlanKind::Start, **id));
+        let Some((id, plan)) = oldest else { return false };
 
-        let reason = format!("plan {new_plan} took its place, because there were {INTENTS_MAX} plans");
-        intent.failure = Some(match intent.failure.take() {
+        let reason = format!("plan {new_plan} took its place, because there were {PLANS_MAX} plans");
+        plan.failure = Some(match plan.failure.take() {
             Some(before) => format!("{before}; then: {reason}"),
             None => reason,
         });
@@ -157,80 +157,80 @@ impl ManagedState {
         true
     }
 
-    fn record_move(&mut self, id: PlanId, intent: &Intent, server: Option<ServerId>) {
-        let Some(written) = &intent.written else { return };
-        let Some(address) = &intent.address else { return };
+    fn record_move(&mut self, id: PlanId, plan: &Plan, server: Option<ServerId>) {
+        let Some(written) = &plan.written else { return };
+        let Some(address) = &plan.address else { return };
 
-        self.nodes.entry(intent.node.clone()).or_default().moved = Some(NodeMove {
+        self.nodes.entry(plan.node.clone()).or_default().moved = Some(NodeMove {
             server,
             address: address.clone(),
             from: written.server.clone(),
             from_address: written.address.clone(),
-            executor: intent.executor.clone(),
-            intent: id,
+            executor: plan.executor.clone(),
+            plan_id: id,
         });
     }
 
-    fn record_start(&mut self, id: PlanId, intent: &Intent, load: Option<NodeLoad>, at_ms: u64) {
-        let Some(address) = &intent.address else { return };
-        let Some(executor) = &intent.executor else { return };
+    fn record_start(&mut self, id: PlanId, plan: &Plan, load: Option<NodeLoad>, at_ms: u64) {
+        let Some(address) = &plan.address else { return };
+        let Some(executor) = &plan.executor else { return };
 
         let started = StartedNode {
-            pool: intent.pool.clone(),
-            region: intent.region.clone(),
-            server: intent.to.clone(),
+            pool: plan.pool.clone(),
+            region: plan.region.clone(),
+            server: plan.to.clone(),
             address: address.clone(),
             executor: executor.clone(),
-            driver: intent.driver.clone(),
-            intent: id,
+            driver: plan.driver.clone(),
+            plan_id: id,
             at_ms,
         };
-        self.started.insert(intent.node.clone(), started);
+        self.started.insert(plan.node.clone(), started);
         if let Some(load) = load {
-            self.started_loads.insert(intent.node.clone(), load);
+            self.started_loads.insert(plan.node.clone(), load);
         }
     }
 
     fn end_plan(&mut self, id: PlanId, outcome: PlanOutcome, load: Option<NodeLoad>, write: &CatalogWrite) {
-        let Some(intent) = self.intents.remove(&id) else { return };
+        let Some(plan) = self.plans.remove(&id) else { return };
 
-        match (intent.plan, outcome) {
+        match (plan.kind, outcome) {
             (PlanKind::Move, PlanOutcome::Done) => {
                 // Has no effect if users have changed the server or address of the node in the meantime.
-                self.record_move(id, &intent, intent.to.clone());
+                self.record_move(id, &plan, plan.to.clone());
             }
-            (PlanKind::Move, PlanOutcome::Resolved) if intent.last_active_step() == Some(PlanStep::Finish) => {
-                self.record_move(id, &intent, intent.to.clone());
+            (PlanKind::Move, PlanOutcome::Resolved) if plan.last_active_step() == Some(PlanStep::Finish) => {
+                self.record_move(id, &plan, plan.to.clone());
             }
-            (PlanKind::Move, PlanOutcome::RolledBack) if intent.address != intent.from_address => {
-                self.record_move(id, &intent, intent.from.clone());
+            (PlanKind::Move, PlanOutcome::RolledBack) if plan.address != plan.from_address => {
+                self.record_move(id, &plan, plan.from.clone());
             }
-            (PlanKind::Start, PlanOutcome::Done) => self.record_start(id, &intent, load, write.at_ms),
+            (PlanKind::Start, PlanOutcome::Done) => self.record_start(id, &plan, load, write.at_ms),
             (PlanKind::Stop, PlanOutcome::Done) => {
-                self.started.remove(&intent.node);
-                self.started_loads.remove(&intent.node);
+                self.started.remove(&plan.node);
+                self.started_loads.remove(&plan.node);
             }
             _ => {}
         }
 
-        if intent.plan == PlanKind::Move
-            && intent.step == PlanStep::Drain
-            && let Some(managed) = self.nodes.get_mut(&intent.node)
+        if plan.kind == PlanKind::Move
+            && plan.step == PlanStep::Drain
+            && let Some(managed) = self.nodes.get_mut(&plan.node)
         {
             // The node was not touched, so the move does not count.
-            managed.moves_ms.retain(|at_ms| *at_ms != intent.at_ms());
+            managed.moves_ms.retain(|at_ms| *at_ms != plan.at_ms());
         }
 
-        let intent = Intent {
+        let plan = Plan {
             from_server: None,
             to_server: None,
-            ..intent
+            ..plan
         };
         self.add_attempt(PlanAttempt {
             id,
             outcome,
             ended_ms: write.at_ms,
-            intent,
+            plan,
         });
     }
 }
@@ -255,5 +255,5 @@ fn new_node_id(pool: &PoolName, id: PlanId) -> NodeId {
     // Cannot fail: both parts contain only characters that are allowed in a name, and their length is limited.
     format!("{pool}-{id}")
         .parse()
-        .expect("a part of a name and an intent are a name")
+        .expect("a part of a name and the id of a plan are a name")
 }

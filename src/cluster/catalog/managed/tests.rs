@@ -1,5 +1,5 @@
 use evenkeel_core::model::PlanOutcome;
-use evenkeel_core::model::bounds::{ATTEMPTS_MAX, INTENTS_MAX};
+use evenkeel_core::model::bounds::{ATTEMPTS_MAX, PLANS_MAX};
 use serde_json::json;
 
 use super::super::write::{Author, CatalogChange, CatalogWrite, CatalogWriteError};
@@ -25,7 +25,8 @@ fn the_load_of_a_started_node_survives_a_leader_of_an_earlier_release() {
         address: String,
         executor: String,
         driver: Option<String>,
-        intent: String,
+        #[serde(rename = "intent")]
+        plan_id: String,
         at_ms: u64,
     }
     #[derive(Deserialize, Serialize)]
@@ -126,9 +127,9 @@ fn a_plan_of_a_later_version_is_unknown_and_keeps_its_keys() {
         "plan": "clone", "node": "web-1", "pool": "web", "region": "us", "step": "think", "trigger": "moon", "more": 1,
     } } });
     let managed: ManagedState = serde_json::from_value(stored).unwrap();
-    let intent = managed.intents.values().next().unwrap();
-    assert_eq!((intent.plan, intent.step), (PlanKind::Unknown, PlanStep::Unknown));
-    assert_eq!(intent.other["more"], 1);
+    let plan = managed.plans.values().next().unwrap();
+    assert_eq!((plan.kind, plan.step), (PlanKind::Unknown, PlanStep::Unknown));
+    assert_eq!(plan.other["more"], 1);
 }
 
 #[test]
@@ -139,7 +140,7 @@ fn a_new_plan_takes_the_place_of_the_oldest_abandoned_one() {
         })
     };
     let full = |step: &str| -> ManagedState {
-        let plans = (1..=INTENTS_MAX).map(|number| {
+        let plans = (1..=PLANS_MAX).map(|number| {
             let kind = if number == 1 { "start" } else { "move" };
             (
                 format!("i{number}"),
@@ -153,8 +154,11 @@ fn a_new_plan_takes_the_place_of_the_oldest_abandoned_one() {
     pool.nodes
         .push(Node::new("web-1".parse().unwrap(), "10.0.0.1:80".parse().unwrap()));
     let catalog = Catalog::new(vec![pool]).unwrap();
-    let intent = serde_json::from_value(plan("move", "web-1", "eu", "act")).unwrap();
-    let change = PlanChange::Plan { intent, term: 1 };
+    let new_plan = serde_json::from_value(plan("move", "web-1", "eu", "act")).unwrap();
+    let change = PlanChange::Plan {
+        plan: new_plan,
+        term: 1,
+    };
     let write = CatalogWrite {
         change: CatalogChange::Plan(change.clone()),
         if_match: None,
@@ -166,8 +170,8 @@ fn a_new_plan_takes_the_place_of_the_oldest_abandoned_one() {
 
     let mut managed = full("abandoned");
     managed.apply_plan_change(&change, 100, &write, &catalog).unwrap();
-    assert_eq!(managed.intents.len(), INTENTS_MAX);
-    assert!(managed.intents.contains_key(&PlanId::of_revision(100)));
+    assert_eq!(managed.plans.len(), PLANS_MAX);
+    assert!(managed.plans.contains_key(&PlanId::of_revision(100)));
     let [ended] = &managed.attempts[..] else {
         panic!("one plan has ended: {:?}", managed.attempts)
     };
@@ -178,7 +182,7 @@ fn a_new_plan_takes_the_place_of_the_oldest_abandoned_one() {
     );
     assert!(
         ended
-            .intent
+            .plan
             .failure
             .as_ref()
             .is_some_and(|why| why.starts_with("plan i100 took its place")),

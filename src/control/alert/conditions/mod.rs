@@ -533,7 +533,7 @@ fn evaluate_cluster(inputs: &AlertInputs<'_>, observed: &mut Vec<ObservedConditi
         }
     }
 
-    let plans = inputs.managed.intents.values();
+    let plans = inputs.managed.plans.values();
     for plan in plans.filter(|plan| plan.step == PlanStep::Abandoned) {
         observe(AlertCondition::PlanAbandoned, plan.node.to_string(), Duration::ZERO);
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use evenkeel_cluster::catalog::{AlertChange, CatalogChange, Intent, ManagedAlerts, ManagedState};
+use evenkeel_cluster::catalog::{AlertChange, CatalogChange, ManagedAlerts, ManagedState, Plan};
 use evenkeel_core::model::{Alert, PeerId, PlanKind, RegionName, Remedy, Term};
 use evenkeel_core::view::View;
 use tokio::time::sleep;
@@ -187,8 +187,8 @@ async fn start_remedy(failover: FailoverHandle, remedy: Remedy, alert: Alert) ->
 
     loop {
         let refused = match failover.operate(operation.clone()).await {
-            OperationResponse::Planned { intent, node, .. } => return Ok(format!("plan {intent} of node {node}")),
-            OperationResponse::Resolved { intent } => return Ok(format!("plan {intent}")),
+            OperationResponse::Planned { plan_id, node, .. } => return Ok(format!("plan {plan_id} of node {node}")),
+            OperationResponse::Resolved { plan_id } => return Ok(format!("plan {plan_id}")),
             OperationResponse::Refused(refused) => refused,
         };
 
@@ -212,14 +212,14 @@ fn is_still_needed(action: &OperationAction, alert: &Alert, managed: &ManagedSta
         .alerts
         .get(&alert.subject.to_string())
         .filter(|alert| alert.cleared_ms.is_none());
-    let is_same = |plan: &Intent| match action {
+    let is_same = |plan: &Plan| match action {
         OperationAction::Scale { pool, region, .. } => {
-            (plan.plan, &plan.pool, &plan.region) == (PlanKind::Start, pool, region)
+            (plan.kind, &plan.pool, &plan.region) == (PlanKind::Start, pool, region)
         }
         OperationAction::Move { node, .. } => plan.node == *node,
         OperationAction::Wake { .. } | OperationAction::Forget { .. } | OperationAction::Resolve { .. } => false,
     };
-    active.is_some() && !managed.intents.values().any(is_same)
+    active.is_some() && !managed.plans.values().any(is_same)
 }
 
 /// Returns the region of the pool's node with the most active requests.

@@ -430,7 +430,7 @@ fn explain_capacity(pool: &PoolView, inputs: &AlertInputs<'_>) -> String {
 fn describe_abandoned_plan(node: &str, count: usize, inputs: &AlertInputs<'_>) -> String {
     let mut plans = inputs
         .managed
-        .intents
+        .plans
         .iter()
         .filter(|(_, plan)| plan.step == PlanStep::Abandoned);
     let plan = plans.find(|(_, plan)| plan.node.as_str() == node);

@@ -363,7 +363,7 @@ fn needs_leader(applied: &AppliedCatalog) -> bool {
     let first = regions.next();
     applied
         .managed()
-        .is_some_and(|managed| !managed.intents.is_empty() || !managed.shifts.is_empty())
+        .is_some_and(|managed| !managed.plans.is_empty() || !managed.shifts.is_empty())
         || catalog
             .pools()
             .iter()

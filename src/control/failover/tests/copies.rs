@@ -158,7 +158,7 @@ fn another_peer_probes_the_servers_if_the_executor_has_just_failed() {
         if is_down {
             world.dead.insert("192.0.2.1:80".to_owned());
             world.run(Duration::from_secs(2));
-            assert_eq!(world.body.managed.attempts[0].intent.executor, Some(sibling()));
+            assert_eq!(world.body.managed.attempts[0].plan.executor, Some(sibling()));
         } else {
             let to = Some("s-4".parse().unwrap());
             let action = OperationAction::Move {

@@ -160,9 +160,9 @@ impl Exits {
         let started = managed.started.get(id).map(|started| &started.region);
         let starting = || {
             managed
-                .intents
+                .plans
                 .values()
-                .find(|intent| intent.node.as_str() == id)
+                .find(|plan| plan.node.as_str() == id)
                 .map(|plan| &plan.region)
         };
         started
@@ -214,7 +214,7 @@ fn assert_plans(exits: &Exits) {
             .filter(|effect| effect.action == DriverAction::Switch);
         let plans = effects
             .filter(|effect| effect.node.id.as_str() == id)
-            .map(|effect| effect.intent);
+            .map(|effect| effect.plan_id);
         plans.collect::<BTreeSet<_>>().len()
     };
     for id in exits.world.node_ids() {

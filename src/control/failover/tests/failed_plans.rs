@@ -26,9 +26,9 @@ fn a_failed_rollback_is_retried_for_ten_minutes() {
         world
             .body
             .managed
-            .intents
+            .plans
             .values()
-            .any(|intent| intent.step == PlanStep::Undo)
+            .any(|plan| plan.step == PlanStep::Undo)
     });
     world.run(Duration::from_secs(30));
     assert_eq!(outcomes(&world), []);
@@ -43,7 +43,7 @@ fn a_failed_rollback_is_retried_for_ten_minutes() {
         outcomes(world) == [PlanOutcome::Failed]
     });
     let attempt = &world.body.managed.attempts[0];
-    assert!(attempt.ended_ms - attempt.intent.at_ms() >= 600_000);
+    assert!(attempt.ended_ms - attempt.plan.at_ms() >= 600_000);
 }
 
 #[test]
@@ -53,9 +53,9 @@ fn leader_changes_do_not_extend_a_failed_rollback() {
         world
             .body
             .managed
-            .intents
+            .plans
             .values()
-            .any(|intent| intent.step == PlanStep::Undo)
+            .any(|plan| plan.step == PlanStep::Undo)
     });
     for _ in 0..4 {
         assert_eq!(outcomes(&world), []);
@@ -71,12 +71,7 @@ fn an_executor_without_a_fence_learns_that_an_action_may_have_started() {
     world.hand.slow = u32::MAX;
     world.dead.insert("192.0.2.1:80".to_owned());
     world.until("the executor runs the plan", |world| {
-        world
-            .body
-            .managed
-            .intents
-            .values()
-            .any(|intent| intent.step == PlanStep::Act)
+        world.body.managed.plans.values().any(|plan| plan.step == PlanStep::Act)
     });
     world.run(Duration::from_secs(2));
     (world.hand.slow, world.hand.has_no_fence) = (0, true);
@@ -101,20 +96,15 @@ fn a_plan_of_a_silent_executor_is_abandoned_then_resumed_or_resolved() {
     world.dead.insert("192.0.2.1:80".to_owned());
     world.hand.slow = u32::MAX;
     world.until("the executor runs the plan", |world| {
-        world
-            .body
-            .managed
-            .intents
-            .values()
-            .any(|intent| intent.step == PlanStep::Act)
+        world.body.managed.plans.values().any(|plan| plan.step == PlanStep::Act)
     });
     world.hand.is_silent = true;
     world.run(Duration::from_secs(590));
-    let step = |world: &World| world.body.managed.intents.values().next().unwrap().step;
+    let step = |world: &World| world.body.managed.plans.values().next().unwrap().step;
     assert_eq!(step(&world), PlanStep::Act);
     world.run(Duration::from_secs(30));
     assert_eq!(step(&world), PlanStep::Abandoned);
-    let id = *world.body.managed.intents.keys().next().unwrap();
+    let id = *world.body.managed.plans.keys().next().unwrap();
     let OperationResponse::Refused(OperationError::Against { constraint, .. }) = world.operate(OperationAction::Move {
         node: node("us-1"),
         to: None,
@@ -133,26 +123,21 @@ fn a_plan_of_a_silent_executor_is_abandoned_then_resumed_or_resolved() {
     world.dead.insert("192.0.2.1:80".to_owned());
     world.hand.slow = u32::MAX;
     world.until("the executor runs the plan", |world| {
-        world
-            .body
-            .managed
-            .intents
-            .values()
-            .any(|intent| intent.step == PlanStep::Act)
+        world.body.managed.plans.values().any(|plan| plan.step == PlanStep::Act)
     });
     world.hand.is_silent = true;
     world.until("the plan is abandoned", |world| {
         world
             .body
             .managed
-            .intents
+            .plans
             .values()
-            .any(|intent| intent.step == PlanStep::Abandoned)
+            .any(|plan| plan.step == PlanStep::Abandoned)
     });
-    let id = *world.body.managed.intents.keys().next().unwrap();
+    let id = *world.body.managed.plans.keys().next().unwrap();
     assert_eq!(
-        world.operate(OperationAction::Resolve { intent: id }),
-        OperationResponse::Resolved { intent: id }
+        world.operate(OperationAction::Resolve { plan_id: id }),
+        OperationResponse::Resolved { plan_id: id }
     );
     assert_eq!(outcomes(&world), [PlanOutcome::Resolved]);
 }
@@ -167,13 +152,13 @@ fn a_move_that_ends_while_its_node_drains_does_not_count() {
         mode: None,
         ignores_limits: false,
     };
-    let OperationResponse::Planned { intent, .. } = world.operate(move_action) else {
+    let OperationResponse::Planned { plan_id, .. } = world.operate(move_action) else {
         panic!()
     };
     world.hand.is_silent = true;
     assert_eq!(
-        world.operate(OperationAction::Resolve { intent }),
-        OperationResponse::Resolved { intent }
+        world.operate(OperationAction::Resolve { plan_id }),
+        OperationResponse::Resolved { plan_id }
     );
     assert_eq!(outcomes(&world), [PlanOutcome::Resolved]);
     assert!(
@@ -192,9 +177,9 @@ fn a_plan_that_its_executor_always_rejects_is_resumed_less_and_less_often() {
         world
             .body
             .managed
-            .intents
+            .plans
             .values()
-            .any(|intent| intent.step == PlanStep::Abandoned)
+            .any(|plan| plan.step == PlanStep::Abandoned)
     };
     world.until("the plan is abandoned", is_abandoned);
     world.run(Duration::from_secs(25));
@@ -203,7 +188,7 @@ fn a_plan_that_its_executor_always_rejects_is_resumed_less_and_less_often() {
         "there is no time for an alert, and for other plans in the region"
     );
     world.run(Duration::from_secs(7_200));
-    let steps = &world.body.managed.intents.values().next().unwrap().steps;
+    let steps = &world.body.managed.plans.values().next().unwrap().steps;
     assert!(steps.len() < 18, "{} steps", steps.len());
 }
 
@@ -213,12 +198,7 @@ fn start_world_without_executor() -> World {
     world.dead.insert("192.0.2.1:80".to_owned());
     world.hand.slow = u32::MAX;
     world.until("the executor runs the plan", |world| {
-        world
-            .body
-            .managed
-            .intents
-            .values()
-            .any(|intent| intent.step == PlanStep::Act)
+        world.body.managed.plans.values().any(|plan| plan.step == PlanStep::Act)
     });
     (world.hand.is_silent, world.hand.has_sibling, world.hand.slow) = (true, true, 0);
     world
@@ -231,8 +211,8 @@ fn another_peer_moves_a_node_whose_peer_failed_during_a_move() {
     assert_eq!(outcomes(&world), [], "the executor may return");
     world.run(Duration::from_secs(40));
     assert_eq!(outcomes(&world), [PlanOutcome::Resolved, PlanOutcome::Done]);
-    let intent = &world.body.managed.attempts[1].intent;
-    assert_eq!(intent.executor.as_ref().unwrap().as_str(), "fra-1");
+    let plan = &world.body.managed.attempts[1].plan;
+    assert_eq!(plan.executor.as_ref().unwrap().as_str(), "fra-1");
     assert_eq!(world.address("us-1"), "192.0.2.3:80");
 }
 
@@ -262,8 +242,8 @@ fn only_one_abandoned_plan_of_a_region_resumes_at_a_time() {
     // The executor rejects the plans of both nodes.
     world.hand.highest = 1_000;
     world.until("both plans are abandoned", |world| {
-        let intents = &world.body.managed.intents;
-        intents.len() == 2 && intents.values().all(|intent| intent.step == PlanStep::Abandoned)
+        let plans = &world.body.managed.plans;
+        plans.len() == 2 && plans.values().all(|plan| plan.step == PlanStep::Abandoned)
     });
     // The next leader finds that both are due.
     (world.hand.highest, world.hand.slow) = (0, 20);
@@ -273,9 +253,9 @@ fn only_one_abandoned_plan_of_a_region_resumes_at_a_time() {
     let running = world
         .body
         .managed
-        .intents
+        .plans
         .values()
-        .filter(|intent| intent.is_under_way())
+        .filter(|plan| plan.is_under_way())
         .count();
     assert_eq!(running, 1);
     world.until("both nodes are moved", |world| {
@@ -289,14 +269,7 @@ fn a_silent_plan_is_abandoned_despite_leader_changes_and_can_be_resolved_early()
         let mut world = start_world(&json!({ "driver": "vpn" }));
         world.dead.insert("192.0.2.1:80".to_owned());
         world.hand.slow = u32::MAX;
-        let is_acting = |world: &World| {
-            world
-                .body
-                .managed
-                .intents
-                .values()
-                .any(|intent| intent.step == PlanStep::Act)
-        };
+        let is_acting = |world: &World| world.body.managed.plans.values().any(|plan| plan.step == PlanStep::Act);
         world.until("the executor runs the plan", is_acting);
         world.run(Duration::from_secs(1));
         world.hand.is_silent = true;
@@ -311,25 +284,25 @@ fn a_silent_plan_is_abandoned_despite_leader_changes_and_can_be_resolved_early()
         world
             .body
             .managed
-            .intents
+            .plans
             .values()
-            .all(|intent| intent.step == PlanStep::Abandoned)
+            .all(|plan| plan.step == PlanStep::Abandoned)
     );
 
     let mut world = with_silent_executor();
     world.run(Duration::from_secs(10));
-    let id = *world.body.managed.intents.keys().next().unwrap();
+    let id = *world.body.managed.plans.keys().next().unwrap();
     assert_eq!(
-        world.operate(OperationAction::Resolve { intent: id }),
-        OperationResponse::Resolved { intent: id }
+        world.operate(OperationAction::Resolve { plan_id: id }),
+        OperationResponse::Resolved { plan_id: id }
     );
     assert_eq!(outcomes(&world), [PlanOutcome::Resolved]);
 
     let mut world = with_silent_executor();
     world.hand.is_silent = false;
-    let id = *world.body.managed.intents.keys().next().unwrap();
+    let id = *world.body.managed.plans.keys().next().unwrap();
     let OperationResponse::Refused(OperationError::Against { constraint, .. }) =
-        world.operate(OperationAction::Resolve { intent: id })
+        world.operate(OperationAction::Resolve { plan_id: id })
     else {
         panic!()
     };
@@ -344,7 +317,7 @@ fn a_plan_is_not_abandoned_while_its_executor_starts_after_a_long_outage() {
     let mut world = start_world(&json!({ "driver": "vpn" }));
     world.dead.insert("192.0.2.1:80".to_owned());
     world.hand.slow = u32::MAX;
-    let step = |world: &World| world.body.managed.intents.values().next().map(|intent| intent.step);
+    let step = |world: &World| world.body.managed.plans.values().next().map(|plan| plan.step);
     world.until("the executor runs the plan", |world| step(world) == Some(PlanStep::Act));
     world.run(Duration::from_secs(1));
     // For a while there is no leader, and the executor starts after the next one.
@@ -363,7 +336,7 @@ fn a_leader_with_a_wrong_clock_waits_for_an_executor_as_long_as_any_other() {
         let mut world = start_world(&json!({ "driver": "vpn" }));
         world.dead.insert("192.0.2.1:80".to_owned());
         world.hand.slow = u32::MAX;
-        let step = |world: &World| world.body.managed.intents.values().next().map(|intent| intent.step);
+        let step = |world: &World| world.body.managed.plans.values().next().map(|plan| plan.step);
         world.until("the executor runs the plan", |world| step(world) == Some(PlanStep::Act));
         world.hand.is_silent = true;
         world.run(Duration::from_secs(90));
@@ -385,24 +358,24 @@ fn resolving_an_abandoned_finish_keeps_the_node_on_its_new_server() {
         world
             .body
             .managed
-            .intents
+            .plans
             .values()
-            .any(|intent| intent.step == PlanStep::Finish)
+            .any(|plan| plan.step == PlanStep::Finish)
     });
     world.hand.is_silent = true;
     world.until("the plan is abandoned", |world| {
         world
             .body
             .managed
-            .intents
+            .plans
             .values()
-            .any(|intent| intent.step == PlanStep::Abandoned)
+            .any(|plan| plan.step == PlanStep::Abandoned)
     });
     assert_eq!(world.address("us-1"), "192.0.2.3:80");
-    let id = *world.body.managed.intents.keys().next().unwrap();
+    let id = *world.body.managed.plans.keys().next().unwrap();
     assert_eq!(
-        world.operate(OperationAction::Resolve { intent: id }),
-        OperationResponse::Resolved { intent: id }
+        world.operate(OperationAction::Resolve { plan_id: id }),
+        OperationResponse::Resolved { plan_id: id }
     );
     assert_eq!(world.address("us-1"), "192.0.2.3:80");
 }

@@ -50,12 +50,12 @@ fn move_others(world: &mut World) {
     world.dead.extend((1..REGIONS).map(|region| address(region, 1)));
     world.until("all nodes have left their servers", |world| {
         let has_left = |region: usize| world.address(&format!("exit-{region}")) != address(region, 1);
-        world.body.managed.intents.is_empty() && (1..REGIONS).all(has_left)
+        world.body.managed.plans.is_empty() && (1..REGIONS).all(has_left)
     });
     let attempts = &world.body.managed.attempts;
     assert_eq!(attempts.len(), ATTEMPTS_MAX);
     assert!(
-        attempts.iter().all(|attempt| attempt.intent.region.as_str() != "r0"),
+        attempts.iter().all(|attempt| attempt.plan.region.as_str() != "r0"),
         "the first region is still listed"
     );
 }
@@ -66,7 +66,7 @@ fn a_failed_server_stays_the_last_choice_after_many_other_plans() {
     // The servers accept connections, so their probes succeed, but they never respond.
     world.deaf.insert(address(0, 1));
     world.until("the node is moved", |world| world.address("exit-0") == address(0, 2));
-    world.until("the plan ends", |world| world.body.managed.intents.is_empty());
+    world.until("the plan ends", |world| world.body.managed.plans.is_empty());
     move_others(&mut world);
     assert_eq!(world.body.managed.earlier.servers["r0-1"].count, 1);
     world.deaf.insert(address(0, 2));

@@ -24,7 +24,7 @@ fn start_world_with_lost_node(scaling: &Value) -> (World, String) {
     }));
     assert!(matches!(world.operate(scale_up()), OperationResponse::Planned { .. }));
     world.until("a second node runs", |world| {
-        world.node_ids().len() == 2 && world.body.managed.intents.is_empty()
+        world.node_ids().len() == 2 && world.body.managed.plans.is_empty()
     });
     let lost = world.node_ids()[1].clone();
     world.dead.insert(world.address(&lost));
@@ -47,8 +47,8 @@ fn plans(world: &World) -> Vec<String> {
         assert_eq!(attempt.outcome, PlanOutcome::Done);
         format!(
             "{} {}",
-            attempt.intent.plan.name(),
-            attempt.intent.executor.as_ref().unwrap()
+            attempt.plan.kind.name(),
+            attempt.plan.executor.as_ref().unwrap()
         )
     });
     described.collect()
@@ -171,7 +171,7 @@ fn nodes_above_a_lowered_maximum_are_drained_one_by_one() {
     world.dead.clear();
     assert!(matches!(world.operate(scale_up()), OperationResponse::Planned { .. }));
     world.until("three nodes run", |world| {
-        world.node_ids().len() == 3 && world.body.managed.intents.is_empty()
+        world.node_ids().len() == 3 && world.body.managed.plans.is_empty()
     });
     let mut desired = world.body.desired.clone();
     desired["pool"][0]["scaling"]["max_nodes"] = json!(1);
@@ -233,7 +233,7 @@ fn an_operator_can_remove_a_node_whose_machine_is_gone_for_good() {
 
     assert!(matches!(world.operate(scale_up()), OperationResponse::Planned { .. }));
     world.until("a node runs", |world| {
-        world.node_ids().len() == 2 && world.body.managed.intents.is_empty()
+        world.node_ids().len() == 2 && world.body.managed.plans.is_empty()
     });
     let running = world.node_ids()[1].clone();
     let OperationResponse::Refused(OperationError::Against { constraint, .. }) = world.operate(forget(&running)) else {

@@ -56,7 +56,7 @@ fn a_node_of_a_dead_server_moves_to_the_best_reachable_server() {
     );
     let attempt = &world.body.managed.attempts[0];
     let found: Vec<(&str, &str)> = attempt
-        .intent
+        .plan
         .candidates
         .iter()
         .map(|candidate| (candidate.server.as_str(), candidate.found.as_str()))
@@ -66,7 +66,7 @@ fn a_node_of_a_dead_server_moves_to_the_best_reachable_server() {
         found.contains(&("s-3", "refused")) && found.contains(&("s-4", "chosen: connected")),
         "{found:?}"
     );
-    assert_eq!(attempt.intent.trigger, "verdict_down");
+    assert_eq!(attempt.plan.trigger, "verdict_down");
     let kinds: Vec<&str> = world.events.iter().map(|event| event.happened.kind()).collect();
     assert_eq!(kinds, ["plan_begun", "plan_ended"]);
     world.run(Duration::from_secs(60));
@@ -213,9 +213,9 @@ fn a_move_rolls_back_early_when_the_new_container_exits() {
         world
             .body
             .managed
-            .intents
+            .plans
             .values()
-            .any(|intent| intent.step == PlanStep::Verify)
+            .any(|plan| plan.step == PlanStep::Verify)
     });
     world.run(Duration::from_secs(4));
     assert_eq!(
@@ -320,7 +320,7 @@ fn a_failed_switch_or_verification_is_rolled_back() {
     });
     assert_eq!(world.address("us-1"), "192.0.2.1:80");
     let attempt = &world.body.managed.attempts[0];
-    assert_eq!(attempt.intent.failure.as_deref(), Some("the driver failed"));
+    assert_eq!(attempt.plan.failure.as_deref(), Some("the driver failed"));
     assert_eq!(world.hand.starts[&(attempt.id, DriverAction::Undo)], 1);
 
     // The switch succeeds, but the new server does not respond.
@@ -333,7 +333,7 @@ fn a_failed_switch_or_verification_is_rolled_back() {
     let attempt = &world.body.managed.attempts[0];
     assert!(
         attempt
-            .intent
+            .plan
             .failure
             .as_ref()
             .unwrap()
@@ -392,8 +392,8 @@ fn a_graceful_move_waits_for_connections_until_the_drain_timeout() {
         OperationResponse::Planned { .. }
     ));
     world.run(Duration::from_secs(20));
-    let intent = world.body.managed.intents.values().next().unwrap();
-    assert_eq!(intent.step, PlanStep::Drain);
+    let plan = world.body.managed.plans.values().next().unwrap();
+    assert_eq!(plan.step, PlanStep::Drain);
     let catalog = world.body.resolve().unwrap().catalog;
     assert_eq!(
         catalog
@@ -456,7 +456,7 @@ fn a_node_that_recovers_while_draining_is_not_moved() {
     let mut world = start_world(&json!({ "mode": "graceful", "driver": "vpn" }));
     world.dead.insert("192.0.2.1:80".to_owned());
     world.connections.insert("us-1".to_owned(), 1);
-    world.until("the node drains", |world| !world.body.managed.intents.is_empty());
+    world.until("the node drains", |world| !world.body.managed.plans.is_empty());
     world.dead.clear();
     world.until("the plan is canceled", |world| {
         outcomes(world) == [PlanOutcome::Cancelled]
@@ -474,7 +474,7 @@ fn a_region_runs_one_plan_at_a_time() {
     let mut most_plans = 0;
     for _ in 0..400 {
         world.look();
-        most_plans = most_plans.max(world.body.managed.intents.len());
+        most_plans = most_plans.max(world.body.managed.plans.len());
     }
     assert_eq!((most_plans, outcomes(&world).len()), (1, 2));
     assert_eq!(
@@ -520,12 +520,7 @@ fn a_plan_rolls_back_without_its_servers_and_is_canceled_by_a_blacklist() {
     world.dead.insert("192.0.2.1:80".to_owned());
     world.deaf.insert("192.0.2.3:80".to_owned());
     world.until("the executor runs the plan", |world| {
-        world
-            .body
-            .managed
-            .intents
-            .values()
-            .any(|intent| intent.step == PlanStep::Act)
+        world.body.managed.plans.values().any(|plan| plan.step == PlanStep::Act)
     });
     let mut desired = world.body.desired.clone();
     desired["server"] = json!([]);
@@ -595,9 +590,9 @@ fn a_node_with_lasting_high_cpu_is_moved() {
     let mut world = start_world(&json!({ "driver": "vpn" }));
     world.cpu.insert("us-1".to_owned(), 95.0);
     world.run(Duration::from_secs(299));
-    assert!(world.body.managed.intents.is_empty() && world.body.managed.attempts.is_empty());
+    assert!(world.body.managed.plans.is_empty() && world.body.managed.attempts.is_empty());
     world.run(Duration::from_secs(5));
-    assert_eq!(world.body.managed.attempts[0].intent.trigger, "cpu");
+    assert_eq!(world.body.managed.attempts[0].plan.trigger, "cpu");
 }
 
 #[test]
@@ -607,9 +602,9 @@ fn a_leader_change_does_not_restart_the_high_cpu_timer() {
     world.run(Duration::from_secs(70));
     world.elect();
     world.run(Duration::from_secs(29));
-    assert!(world.body.managed.intents.is_empty() && world.body.managed.attempts.is_empty());
+    assert!(world.body.managed.plans.is_empty() && world.body.managed.attempts.is_empty());
     world.run(Duration::from_secs(5));
-    assert_eq!(world.body.managed.attempts[0].intent.trigger, "cpu");
+    assert_eq!(world.body.managed.attempts[0].plan.trigger, "cpu");
 }
 
 #[test]

@@ -129,9 +129,9 @@ fn a_moved_node_returns_from_a_server_that_users_put_in_another_region() {
         (world.server("us-1").unwrap().as_str(), region(&world, "us-1").as_str()),
         ("s-4", "us")
     );
-    let intent = &world.body.managed.attempts[1].intent;
+    let plan = &world.body.managed.attempts[1].plan;
     assert_eq!(
-        (intent.trigger.as_str(), intent.evidence.as_str()),
+        (plan.trigger.as_str(), plan.evidence.as_str()),
         ("server_region", MISPLACED)
     );
 }
@@ -198,10 +198,8 @@ fn a_started_node_is_replaced_if_users_put_its_server_in_another_region() {
     world.until("the node is replaced", |world| {
         outcomes(world) == [PlanOutcome::Done; 3]
     });
-    let plans = world.body.managed.attempts.iter().map(|attempt| &attempt.intent);
-    let plans: Vec<(&str, &str)> = plans
-        .map(|intent| (intent.plan.name(), intent.region.as_str()))
-        .collect();
+    let plans = world.body.managed.attempts.iter().map(|attempt| &attempt.plan);
+    let plans: Vec<(&str, &str)> = plans.map(|plan| (plan.kind.name(), plan.region.as_str())).collect();
     assert_eq!(plans, [("start", "us"), ("stop", "uk"), ("start", "us")]);
     let second = world.node_ids().remove(0);
     assert_eq!(

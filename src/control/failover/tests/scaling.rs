@@ -57,12 +57,12 @@ fn scaling_follows_the_connections_per_node() {
         world
             .body
             .managed
-            .intents
+            .plans
             .values()
-            .any(|intent| intent.step == PlanStep::Drain)
+            .any(|plan| plan.step == PlanStep::Drain)
     });
-    let intent = world.body.managed.intents.values().next().unwrap();
-    assert_eq!(intent.node.as_str(), last, "the node that was started last stops first");
+    let plan = world.body.managed.plans.values().next().unwrap();
+    assert_eq!(plan.node.as_str(), last, "the node that was started last stops first");
     world.run(Duration::from_secs(30));
     assert!(
         !world
@@ -105,9 +105,9 @@ fn scaling_in_does_not_cause_scaling_out() {
         world
             .body
             .managed
-            .intents
+            .plans
             .values()
-            .any(|intent| intent.step == PlanStep::Drain)
+            .any(|plan| plan.step == PlanStep::Drain)
     });
 }
 
@@ -131,9 +131,9 @@ fn scaling_by_memory_does_not_oscillate() {
         world
             .body
             .managed
-            .intents
+            .plans
             .values()
-            .any(|intent| intent.step == PlanStep::Drain)
+            .any(|plan| plan.step == PlanStep::Drain)
     });
 }
 
@@ -158,9 +158,9 @@ fn scaling_in_does_not_raise_an_alert_that_scales_out() {
         world
             .body
             .managed
-            .intents
+            .plans
             .values()
-            .any(|intent| intent.step == PlanStep::Drain)
+            .any(|plan| plan.step == PlanStep::Drain)
     });
 }
 
@@ -259,7 +259,7 @@ fn scaling_in_waits_until_a_failed_node_is_moved() {
         .managed
         .attempts
         .iter()
-        .map(|attempt| attempt.intent.plan.name())
+        .map(|attempt| attempt.plan.kind.name())
         .collect();
     assert_eq!(plans, ["start", "move", "stop"]);
 }
@@ -296,7 +296,7 @@ fn an_operator_can_scale_within_the_limits() {
     assert_eq!(constraint(scale(&mut world, false)), "started");
     assert!(matches!(scale(&mut world, true), OperationResponse::Planned { .. }));
     world.until("the new node runs", |world| {
-        world.node_ids().len() == 2 && world.body.managed.intents.is_empty()
+        world.node_ids().len() == 2 && world.body.managed.plans.is_empty()
     });
     assert_eq!(constraint(scale(&mut world, true)), "max_nodes");
     assert!(matches!(scale(&mut world, false), OperationResponse::Planned { .. }));
@@ -309,7 +309,7 @@ fn a_started_node_uses_tls_like_the_others() {
     catalog["pool"][0]["node"][0]["address"] = json!("https://192.0.2.1:443");
     let mut world = World::new(&catalog);
     world.until("a second node runs", |world| {
-        world.node_ids().len() == 2 && world.body.managed.intents.is_empty()
+        world.node_ids().len() == 2 && world.body.managed.plans.is_empty()
     });
     let address = world.address(&world.node_ids()[1]);
     assert!(address.starts_with("https://198.51.100."), "{address}");
@@ -358,7 +358,7 @@ fn start_scaled_world(scaling: &Value) -> World {
         world.look();
     }
     assert_eq!(world.node_ids().len(), 2);
-    assert!(world.body.managed.intents.is_empty());
+    assert!(world.body.managed.plans.is_empty());
     world
 }
 
@@ -403,7 +403,7 @@ fn only_the_peer_that_runs_a_node_stops_it() {
     (world.hand.is_silent, world.hand.has_sibling) = (true, true);
     set_connections(&mut world, 0);
     world.run(Duration::from_secs(1_000));
-    assert!(world.body.managed.intents.is_empty() && world.node_ids().len() == 2);
+    assert!(world.body.managed.plans.is_empty() && world.node_ids().len() == 2);
     assert_eq!(world.refusals().last().unwrap().0, "owner");
     let id = world.node_ids()[1].parse().unwrap();
     let move_action = OperationAction::Move {
@@ -425,7 +425,7 @@ fn only_the_peer_that_runs_a_node_stops_it() {
             .attempts
             .last()
             .unwrap()
-            .intent
+            .plan
             .executor
             .as_ref()
             .unwrap()
@@ -450,7 +450,7 @@ fn started_nodes_stop_when_their_pool_or_its_scaling_is_removed() {
         world.until("the node is stopped", |world| world.body.managed.started.is_empty());
         let attempt = world.body.managed.attempts.last().unwrap();
         assert_eq!(
-            (attempt.intent.trigger.as_str(), attempt.outcome),
+            (attempt.plan.trigger.as_str(), attempt.outcome),
             ("orphaned", PlanOutcome::Done)
         );
         assert_eq!(count_stops(&world), 1);
@@ -476,14 +476,14 @@ fn a_moved_node_of_a_removed_pool_is_stopped_where_it_runs() {
     desired["pool"] = json!([]);
     world.write(CatalogChange::Apply { desired }).unwrap();
     world.until("the node is stopped", |world| world.body.managed.started.is_empty());
-    let intent = &world.body.managed.attempts.last().unwrap().intent;
+    let plan = &world.body.managed.attempts.last().unwrap().plan;
     assert_eq!(
-        intent.executor.as_ref().unwrap().as_str(),
+        plan.executor.as_ref().unwrap().as_str(),
         "fra-1",
         "the first peer does not run the node any more"
     );
     assert_eq!(
-        (intent.from_address.as_ref(), intent.from.as_ref().unwrap().as_str()),
+        (plan.from_address.as_ref(), plan.from.as_ref().unwrap().as_str()),
         (Some(&address), "s-1")
     );
 }
@@ -496,9 +496,9 @@ fn started_nodes_stop_when_their_region_is_no_longer_scaled() {
     desired["pool"][0]["scaling"]["regions"] = json!(["uk"]);
     world.write(CatalogChange::Apply { desired }).unwrap();
     world.until("the node is stopped", |world| world.body.managed.started.is_empty());
-    let intent = &world.body.managed.attempts.last().unwrap().intent;
+    let plan = &world.body.managed.attempts.last().unwrap().plan;
     let expected = ("orphaned", "pool \"exits\" is not scaled in region \"us\"");
-    assert_eq!((intent.trigger.as_str(), intent.evidence.as_str()), expected);
+    assert_eq!((plan.trigger.as_str(), plan.evidence.as_str()), expected);
     assert_eq!((count_stops(&world), world.node_ids()), (1, vec!["us-1".to_owned()]));
 }
 
@@ -528,9 +528,9 @@ fn the_driver_that_started_a_node_stops_it_after_the_pool_got_another_one() {
     desired["pool"][0]["scaling"]["driver"] = json!("cloud");
     world.write(CatalogChange::Apply { desired }).unwrap();
     world.until("the node is stopped", |world| world.node_ids().len() == 1);
-    let intent = &world.body.managed.attempts.last().unwrap().intent;
+    let plan = &world.body.managed.attempts.last().unwrap().plan;
     assert_eq!(
-        (intent.driver.as_ref().unwrap().as_str(), count_stops(&world)),
+        (plan.driver.as_ref().unwrap().as_str(), count_stops(&world)),
         ("vpn", 1)
     );
 }
@@ -550,7 +550,7 @@ fn a_failed_stop_leaves_the_region_to_other_plans_for_an_hour() {
         assert_eq!(world.body.managed.attempts[1].outcome, PlanOutcome::Failed);
         world.run(Duration::from_secs(3_500));
         assert!(
-            world.body.managed.intents.is_empty() && ended_plans(&world).len() == 2,
+            world.body.managed.plans.is_empty() && ended_plans(&world).len() == 2,
             "orphaned: {is_orphaned}"
         );
         world.hand.failing.clear();
@@ -571,9 +571,9 @@ fn an_abandoned_start_counts_toward_the_limit_and_failed_nodes_stop_first() {
         set_connections(&mut world, 60);
         world.look();
     }
-    let intents: Vec<PlanStep> = world.body.managed.intents.values().map(|intent| intent.step).collect();
+    let steps: Vec<PlanStep> = world.body.managed.plans.values().map(|plan| plan.step).collect();
     assert_eq!(
-        intents,
+        steps,
         [PlanStep::Abandoned],
         "a replacement was started although the abandoned node may run"
     );
@@ -625,7 +625,7 @@ fn nodes_start_only_on_reachable_and_allowed_servers() {
     }
     let started = world.body.managed.started.values().next().unwrap();
     assert_eq!(started.server.as_ref().unwrap().as_str(), "s-3");
-    let candidates = &world.body.managed.attempts[0].intent.candidates;
+    let candidates = &world.body.managed.attempts[0].plan.candidates;
     assert!(
         candidates
             .iter()
@@ -665,7 +665,7 @@ fn start_world_with_dead_node() -> World {
     catalog["pool"][0].as_object_mut().unwrap().remove("failover");
     let mut world = World::new(&catalog);
     world.until("a second node runs", |world| {
-        world.node_ids().len() == 2 && world.body.managed.intents.is_empty()
+        world.node_ids().len() == 2 && world.body.managed.plans.is_empty()
     });
     let address = world.address(&world.node_ids()[1]);
     world.dead.extend([address, "192.0.2.2:80".to_owned()]);
@@ -679,7 +679,7 @@ fn ended_plans(world: &World) -> Vec<&str> {
         .managed
         .attempts
         .iter()
-        .map(|attempt| attempt.intent.plan.name())
+        .map(|attempt| attempt.plan.kind.name())
         .collect()
 }
 
@@ -864,7 +864,7 @@ fn a_dead_node_that_cannot_be_stopped_does_not_block_its_region() {
     assert_eq!(world.body.managed.attempts[1].outcome, PlanOutcome::Failed);
     world.run(Duration::from_secs(3_500));
     assert!(
-        world.body.managed.intents.is_empty() && ended_plans(&world).len() == 2,
+        world.body.managed.plans.is_empty() && ended_plans(&world).len() == 2,
         "the stop is repeated too soon"
     );
     world.hand.failing.clear();
@@ -918,7 +918,7 @@ fn a_slow_only_node_stays_until_another_one_has_started() {
     let plans = |world: &World| {
         let attempts = world.body.managed.attempts.iter();
         attempts
-            .map(|attempt| (attempt.intent.plan.name(), attempt.outcome))
+            .map(|attempt| (attempt.plan.kind.name(), attempt.outcome))
             .collect::<Vec<_>>()
     };
     let (start, stop, done) = ("start", "stop", PlanOutcome::Done);

@@ -31,7 +31,7 @@ fn a_node_does_not_return_to_a_server_that_it_left_as_a_remedy() {
                 world.server("us-1").unwrap().to_string()
             })
             .collect();
-        (servers, world.body.managed.attempts[0].intent.trigger.clone())
+        (servers, world.body.managed.attempts[0].plan.trigger.clone())
     };
     let (servers, trigger) = move_twice(Some("alert cpu:exits:us: us-1 uses 95 % of its CPU"));
     assert_eq!(
@@ -244,10 +244,7 @@ fn servers_with_failed_plans_or_probes_are_chosen_last_even_if_empty() {
     world.until("the node is moved", |world| {
         outcomes(world) == [PlanOutcome::RolledBack, PlanOutcome::Done]
     });
-    assert_eq!(
-        world.body.managed.attempts[1].intent.to.as_ref().unwrap().as_str(),
-        "s-2"
-    );
+    assert_eq!(world.body.managed.attempts[1].plan.to.as_ref().unwrap().as_str(), "s-2");
 
     // Three dead, empty servers do not prevent the probe of the fourth.
     let mut world = start_world(&json!({}));
@@ -318,7 +315,7 @@ fn a_plan_lists_a_bounded_number_of_candidates() {
             .managed
             .attempts
             .iter()
-            .all(|attempt| attempt.intent.candidates.len() <= 24)
+            .all(|attempt| attempt.plan.candidates.len() <= 24)
     );
 }
 
@@ -333,7 +330,7 @@ fn a_node_that_brings_its_load_along_tries_each_server_once() {
         .managed
         .attempts
         .iter()
-        .map(|attempt| attempt.intent.from.as_ref().unwrap().to_string())
+        .map(|attempt| attempt.plan.from.as_ref().unwrap().to_string())
         .collect();
     assert_eq!(
         (left.join(" ").as_str(), world.server("us-1").unwrap().as_str()),

@@ -256,7 +256,7 @@ fn run_pool(
         }
         let requests = world.requests.entry("exits".parse().unwrap()).or_default();
         *requests.entry("us".parse().unwrap()).or_default() += load.requests_in(STEP);
-        if world.body.managed.intents.is_empty() {
+        if world.body.managed.plans.is_empty() {
             // The driver takes some time to start a node.
             world.hand.slow = 1;
         }
@@ -269,7 +269,7 @@ fn run_pool(
         .managed
         .attempts
         .iter()
-        .filter(|attempt| attempt.intent.trigger == REMEDY);
+        .filter(|attempt| attempt.plan.trigger == REMEDY);
     PlanCounts {
         starts: count(DriverAction::Start),
         stops: count(DriverAction::Stop),

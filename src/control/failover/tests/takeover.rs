@@ -53,10 +53,10 @@ fn run_move(leader_failure: Option<(u32, bool)>, inject_fault: impl Fn(&mut Worl
 /// outcome of the last plan.
 fn assert_consistent(world: &World, leader_failure: (u32, bool), expected: PlanOutcome) {
     let managed = &world.body.managed;
-    assert!(managed.intents.is_empty(), "{leader_failure:?}: {managed:#?}");
+    assert!(managed.plans.is_empty(), "{leader_failure:?}: {managed:#?}");
     assert!(!managed.attempts.is_empty(), "{leader_failure:?}");
-    for ((intent, action), starts) in &world.hand.starts {
-        assert_eq!(*starts, 1, "{leader_failure:?}: {action} of {intent}");
+    for ((plan_id, action), starts) in &world.hand.starts {
+        assert_eq!(*starts, 1, "{leader_failure:?}: {action} of {plan_id}");
     }
     let completed: BTreeSet<(PlanId, DriverAction)> = world.hand.did.keys().copied().collect();
     for attempt in &managed.attempts {
@@ -117,7 +117,7 @@ fn a_late_action_of_an_earlier_leader_is_rejected() {
     let attempt = world.body.managed.attempts[0].clone();
     let effect = |term| Effect {
         action: DriverAction::Undo,
-        intent: attempt.id,
+        plan_id: attempt.id,
         term: Term::new(term).unwrap(),
         node: EffectNode {
             id: node("us-1"),
@@ -162,9 +162,9 @@ fn an_outage_of_all_peers_does_not_undo_a_move() {
             world
                 .body
                 .managed
-                .intents
+                .plans
                 .values()
-                .any(|intent| intent.step == PlanStep::Verify)
+                .any(|plan| plan.step == PlanStep::Verify)
         };
         world.until("the node is verified", is_verifying);
         // The outage is longer than `verify_timeout`.

@@ -414,7 +414,7 @@ impl World {
             }),
             Output::Write(FailoverWrite::Resolve {
                 ticket,
-                intent,
+                plan_id,
                 progress,
             }) => {
                 let written = self
@@ -423,13 +423,13 @@ impl World {
                     .map_err(FailoverWriteError::Refused);
                 Some(Input::Resolved {
                     ticket,
-                    intent,
+                    plan_id,
                     written,
                 })
             }
-            Output::Write(FailoverWrite::Progress { intent, progress }) => {
+            Output::Write(FailoverWrite::Progress { plan_id, progress }) => {
                 let written = self.write(CatalogChange::Plan(progress)).map(drop);
-                Some(Input::Progressed { intent, written })
+                Some(Input::Progressed { plan_id, written })
             }
             Output::Write(FailoverWrite::Shift(shifting)) => Some(Input::Shifted {
                 written: self.write(CatalogChange::Shift(shifting)).map(drop),
@@ -448,39 +448,43 @@ impl World {
                 None
             }
             Output::Ask { executor, effect, .. } => {
-                let (intent, action) = (effect.intent, effect.action);
+                let (plan_id, action) = (effect.plan_id, effect.action);
                 let answer = if executor == hand() {
                     self.ask(&effect)
                 } else {
                     self.carry_out(&effect)
                 };
-                Some(Input::Answered { intent, action, answer })
+                Some(Input::Answered {
+                    plan_id,
+                    action,
+                    answer,
+                })
             }
             Output::StopCopy { executor, effect, .. } => {
                 self.stopped_copies.push((executor, effect));
                 None
             }
-            Output::Fence { intent, action, .. } => {
+            Output::Fence { plan_id, action, .. } => {
                 self.hand.has_no_fence = false;
                 self.hand.highest = self.hand.highest.max(term);
                 Some(Input::Answered {
-                    intent,
+                    plan_id,
                     action,
                     answer: Some(ExecutorResponse::Fenced),
                 })
             }
-            Output::CountDrain { intent, node } => {
+            Output::CountDrain { plan_id, node } => {
                 let in_flight = self.connections.get(node.as_str()).copied().unwrap_or_default();
                 let left = vec![(
                     "ams-1".parse().expect("an id"),
                     Some(DrainProgress { in_flight, cut: 0 }),
                 )];
-                Some(Input::Drained { intent, left })
+                Some(Input::Drained { plan_id, left })
             }
-            Output::Verify { intent, address, .. } => {
+            Output::Verify { plan_id, address, .. } => {
                 let is_up = self.is_serving(&address.to_string());
                 Some(Input::Verified {
-                    intent,
+                    plan_id,
                     found: if is_up {
                         Ok("ok".to_owned())
                     } else {
@@ -518,11 +522,11 @@ impl World {
             hand.refused += 1;
             return Some(ExecutorResponse::Stale {
                 term: Term::new(hand.highest)?,
-                intent: None,
+                plan_id: None,
             });
         }
         hand.highest = effect.term.get();
-        let key = (effect.intent, effect.action);
+        let key = (effect.plan_id, effect.action);
         if hand.slow > 0 {
             hand.slow -= 1;
             return Some(ExecutorResponse::Running);
@@ -544,7 +548,7 @@ impl World {
             }
             let address = match effect.action {
                 DriverAction::Switch => effect.to.as_ref().map(|to| format!("{}{}", hand.scheme, to.address)),
-                DriverAction::Start => Some(format!("198.51.100.{}:80", effect.intent.revision() % 250)),
+                DriverAction::Start => Some(format!("198.51.100.{}:80", effect.plan_id.revision() % 250)),
                 DriverAction::Undo => effect
                     .node
                     .address

@@ -75,7 +75,7 @@ fn events() -> [Sample; 3] {
     };
     let refused = EventKind::OrderRefused {
         node: "web-1".parse().unwrap(),
-        intent: PlanId::of_revision(42),
+        plan_id: PlanId::of_revision(42),
         term: 7,
         highest: 8,
     };

@@ -25,7 +25,7 @@ use crate::owner::ContainerOwner;
 pub(super) fn effect(action: DriverAction, revision: u64) -> Effect {
     Effect {
         action,
-        intent: PlanId::of_revision(revision),
+        plan_id: PlanId::of_revision(revision),
         term: Term::new(3).unwrap(),
         node: EffectNode {
             id: "us-1".parse().unwrap(),
@@ -195,12 +195,12 @@ const CREATE: &str = "POST /containers/create";
 const NEW: &str = "aaaaaaaaaaaa";
 const OLD: &str = "bbbbbbbbbbbb";
 
-fn list_entry(id: &str, node: &str, intent: Option<&str>, state: &str) -> Value {
+fn list_entry(id: &str, node: &str, plan_id: Option<&str>, state: &str) -> Value {
     let mut labels = json!({"evenkeel.node": node});
-    if let Some(intent) = intent {
-        labels["evenkeel.intent"] = json!(intent);
+    if let Some(plan_id) = plan_id {
+        labels["evenkeel.intent"] = json!(plan_id);
     }
-    json!({"Id": id, "Names": [format!("/{node}.{}", intent.unwrap_or("first"))], "Labels": labels, "State": state, "Created": 1})
+    json!({"Id": id, "Names": [format!("/{node}.{}", plan_id.unwrap_or("first"))], "Labels": labels, "State": state, "Created": 1})
 }
 
 fn inspect_response(id: &str, state: &Value) -> EngineResponse {
@@ -491,7 +491,7 @@ async fn containers_belong_to_their_cluster_and_after_a_cleared_data_folder_to_t
             FakeEngine::start(move |request, _| (request == LIST).then(|| EngineResponse::Json(200, list.clone())));
         let driver = engine.await.driver();
         let containers = driver.connect().await.unwrap().list_all().await.unwrap();
-        let plan = containers.first().map(|container| container.intent);
+        let plan = containers.first().map(|container| container.plan_id);
         assert_eq!(plan, expected.map(|plan| plan.map(PlanId::of_revision)), "{entry}");
     }
 }

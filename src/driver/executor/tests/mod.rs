@@ -13,7 +13,7 @@ use tracing::subscriber::NoSubscriber;
 use super::nodes::UNDELIVERED_FOR;
 use super::*;
 use crate::fence::FenceFile;
-use crate::fence::samples::{effect, intent, node, server, term};
+use crate::fence::samples::{effect, node, plan_id, server, term};
 use crate::{DriverList, NodeUsage};
 
 mod sequences;
@@ -84,7 +84,7 @@ impl Recorder {
 fn done(effect: &Effect) -> EffectResult {
     EffectResult {
         address: Some("10.0.1.11:8000".to_owned()),
-        note: format!("{} of {}", effect.action, effect.intent),
+        note: format!("{} of {}", effect.action, effect.plan_id),
     }
 }
 
@@ -248,7 +248,7 @@ async fn requests_of_an_earlier_term_are_rejected_and_logged() {
     setup.request((5, 7), DriverAction::Switch).await;
     let stale = ExecutorResponse::Stale {
         term: term(5),
-        intent: Some(intent(7)),
+        plan_id: Some(plan_id(7)),
     };
     assert_eq!(setup.request((4, 8), DriverAction::Switch).await, stale);
     assert_eq!(
@@ -285,7 +285,7 @@ async fn a_request_rejected_for_its_plan_still_raises_the_term() {
     setup.request((5, 7), DriverAction::Switch).await;
     let stale = |of| ExecutorResponse::Stale {
         term: term(of),
-        intent: Some(intent(7)),
+        plan_id: Some(plan_id(7)),
     };
     assert_eq!(setup.request((6, 6), DriverAction::Undo).await, stale(6));
     assert_eq!(setup.saved_fence().term(), term(6));
@@ -588,7 +588,7 @@ async fn probes_are_fenced_and_each_result_is_returned_once() {
     assert!(started.iter().all(|(_, _, again)| !again), "{started:?}");
     assert!(matches!(
         setup.request((1, 7), DriverAction::Probe).await,
-        ExecutorResponse::Stale { intent: None, .. }
+        ExecutorResponse::Stale { plan_id: None, .. }
     ));
 }
 

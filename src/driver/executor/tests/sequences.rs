@@ -159,7 +159,7 @@ fn check(observations: &[Observation]) -> Result<(), TestCaseError> {
                 is_restarted.extend(started.keys());
             }
             Observation::Answered(effect, response) => {
-                let step = (effect.intent, effect.action);
+                let step = (effect.plan_id, effect.action);
                 match response {
                     // These responses promise nothing.
                     ExecutorResponse::Unable { .. } | ExecutorResponse::NoFence { .. } => continue,
@@ -190,7 +190,7 @@ fn check(observations: &[Observation]) -> Result<(), TestCaseError> {
                 probes.retain(|probe| probe != effect);
             }
             Observation::Driver(DriverEvent::Started(effect)) => {
-                let step = (effect.intent, effect.action);
+                let step = (effect.plan_id, effect.action);
                 prop_assert!(running.is_none(), "{step:?} starts while {running:?} is running");
                 prop_assert!(
                     effect.term.get() >= highest_term,
@@ -201,9 +201,9 @@ fn check(observations: &[Observation]) -> Result<(), TestCaseError> {
                     !reported_done.contains(&step),
                     "{step:?} starts after it was reported as done"
                 );
-                let later = started.keys().any(|(intent, _)| *intent > effect.intent);
+                let later = started.keys().any(|(plan_id, _)| *plan_id > effect.plan_id);
                 prop_assert!(!later, "{step:?} starts after a later plan");
-                let undone = started.contains_key(&(effect.intent, DriverAction::Undo));
+                let undone = started.contains_key(&(effect.plan_id, DriverAction::Undo));
                 let is_new = matches!(
                     effect.action,
                     DriverAction::Switch | DriverAction::Start | DriverAction::Finish
@@ -221,7 +221,7 @@ fn check(observations: &[Observation]) -> Result<(), TestCaseError> {
                 running = Some(effect.clone());
             }
             Observation::Driver(DriverEvent::Ended { effect, succeeded }) => {
-                let step = (effect.intent, effect.action);
+                let step = (effect.plan_id, effect.action);
                 let ended = running.take();
                 prop_assert_eq!(ended.as_ref(), Some(effect));
                 started.insert(step, Some(*succeeded));
