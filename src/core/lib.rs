@@ -7,7 +7,7 @@ pub mod http_client;
 pub mod keys;
 pub mod login;
 pub mod model;
-pub mod peer_path;
+pub mod peer_trunk;
 pub mod probe;
 pub mod rate_limit;
 pub mod report;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use evenkeel_cluster::carry::paths_child;
+use evenkeel_cluster::carry::trunks_child;
 use evenkeel_cluster::catalog::{CatalogFile, CatalogHandle, CatalogSetup};
 use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::drains::drain_start_times_child;
@@ -419,12 +419,12 @@ impl<'p> PartBuilder<'p> {
             .extend(saved_electors::children(self.context, &saved.folder, &saved.electors));
     }
 
-    /// Adds the paths for traffic through other peers.
-    pub(super) fn paths(&mut self) {
+    /// Adds the trunks for traffic through other peers.
+    pub(super) fn trunks(&mut self) {
         if let Some(cluster) = self.cluster
-            && let Some(paths) = &cluster.handles.paths
+            && let Some(trunks) = &cluster.handles.trunks
         {
-            self.children.push(paths_child(self.context, paths.clone()));
+            self.children.push(trunks_child(self.context, trunks.clone()));
         }
     }
 

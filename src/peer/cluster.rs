@@ -12,9 +12,9 @@ use evenkeel_core::sys::simulation::simulated;
 use tokio::runtime;
 
 use super::handles::ClusterHandles;
-use super::paths::create_paths;
 use super::settings::{ClusterSettings, PeerSettings};
 use super::start_error::PeerStartError;
+use super::trunks::create_trunks;
 
 /// The running link of a peer to its cluster.
 #[derive(Debug)]
@@ -81,7 +81,7 @@ impl ClusterLink {
             }
         };
 
-        let paths = quic.is_some().then(|| create_paths(settings, cluster, incarnation));
+        let trunks = quic.is_some().then(|| create_trunks(settings, cluster, incarnation));
         let handles = ClusterHandles {
             name,
             preset,
@@ -90,7 +90,7 @@ impl ClusterLink {
             incarnation,
             link,
             quic,
-            paths,
+            trunks,
             gossip: Arc::default(),
         };
         Ok((Some(Self { handles, incarnations }), inboxes))

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use evenkeel_cluster::carry::Paths;
+use evenkeel_cluster::carry::Trunks;
 use evenkeel_cluster::catalog::{CatalogFile, CatalogHandle};
 use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::election::ElectionStatus;
@@ -31,7 +31,7 @@ use evenkeel_control::maintenance::MaintenanceHandle;
 use evenkeel_control::speed_test::SpeedHandle;
 use evenkeel_control::users::UsersHandle;
 use evenkeel_core::model::{ClusterName, PeerId, PeerState, Preset, RegionName};
-use evenkeel_core::peer_path::PathStatus;
+use evenkeel_core::peer_trunk::TrunkStatus;
 use evenkeel_core::sys::DataFolder;
 use evenkeel_core::tls::NodeTlsCell;
 use evenkeel_core::view::ViewCell;
@@ -141,12 +141,12 @@ impl Handles {
             .collect()
     }
 
-    /// Returns the paths for traffic through other peers.
-    pub(crate) fn path_statuses(&self) -> Vec<PathStatus> {
+    /// Returns the trunks for traffic through other peers.
+    pub(crate) fn trunk_statuses(&self) -> Vec<TrunkStatus> {
         self.cluster
             .iter()
-            .flat_map(|cluster| &cluster.paths)
-            .flat_map(Paths::statuses)
+            .flat_map(|cluster| &cluster.trunks)
+            .flat_map(Trunks::statuses)
             .collect()
     }
 
@@ -189,8 +189,8 @@ pub struct ClusterHandles {
     pub link: Arc<dyn Link>,
     /// The same links, for invitations; `None` in a simulation.
     pub(crate) quic: Option<Arc<QuicLink>>,
-    /// The paths for traffic through other peers; `None` in a simulation.
-    pub(crate) paths: Option<Paths>,
+    /// The trunks for traffic through other peers; `None` in a simulation.
+    pub(crate) trunks: Option<Trunks>,
     /// Counters of gossip traffic.
     pub(crate) gossip: Arc<GossipCounters>,
 }

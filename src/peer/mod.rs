@@ -22,7 +22,6 @@ mod listener_list;
 mod missing_pools;
 mod opening;
 mod parts;
-mod paths;
 #[cfg(test)]
 mod released;
 mod released_peer;
@@ -42,6 +41,7 @@ mod simulation;
 mod start_error;
 #[cfg(test)]
 pub(crate) mod testing;
+mod trunks;
 
 pub use bound_listeners::{BoundListener, BoundListeners};
 pub(crate) use checks::CheckOrigin;

@@ -19,8 +19,8 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 const WAIT_MAX_WAN: Duration = Duration::from_secs(3);
 /// Further time for a peer that is fetching a newer catalog, or certificates.
 const FETCH_MAX: Duration = Duration::from_secs(2);
-/// Further time for a peer whose clients need paths through other peers.
-const PATHS_MAX: Duration = Duration::from_secs(4);
+/// Further time for a peer whose clients need trunks through other peers.
+const TRUNKS_MAX: Duration = Duration::from_secs(4);
 /// Interval at which a starting peer looks for the first health check results in the view. They arrive within a few
 /// intervals.
 const VIEW_PAUSE: Duration = Duration::from_millis(2);
@@ -56,18 +56,18 @@ pub(super) async fn wait_until_informed(
     }
     let _ = timeout(FETCH_MAX, certificates.prepare_listeners()).await;
 
-    let has_paths = async {
-        while needs_paths(&context.view.load(), state.report.is_restarting) {
+    let has_trunks = async {
+        while needs_trunks(&context.view.load(), state.report.is_restarting) {
             sleep(VIEW_PAUSE).await;
         }
     };
-    let _ = timeout(PATHS_MAX, has_paths).await;
+    let _ = timeout(TRUNKS_MAX, has_trunks).await;
 }
 
 /// Returns true if nodes behind other peers cannot be used yet, and are worth waiting for: their pool has no other
 /// node, or the previous process still serves the clients.
-fn needs_paths(view: &View, is_restart: bool) -> bool {
-    let is_ready = |node: &NodeView| node.is_usable() && !node.live.lacks_path();
+fn needs_trunks(view: &View, is_restart: bool) -> bool {
+    let is_ready = |node: &NodeView| node.is_usable() && !node.live.lacks_trunk();
     let is_missing = |node: &NodeView| {
         node.settings().is_carried
             && node.state.verdict != Verdict::Down

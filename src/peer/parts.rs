@@ -12,11 +12,11 @@ use super::cluster::ClusterLink;
 use super::cluster_thread::ClusterThread;
 use super::control_plane::ControlPlane;
 use super::handles::ConsensusHandles;
-use super::paths::PathsGuard;
 use super::resources::{PeerResources, PeerSockets};
 use super::running_peer::Peer;
 use super::settings::PeerSettings;
 use super::start_error::PeerStartError;
+use super::trunks::TrunksGuard;
 
 impl Peer {
     /// Starts a peer on sockets that are bound already. It accepts no connections before [`Peer::open`]: if the rest of
@@ -35,7 +35,7 @@ impl Peer {
         let (mut resources, view_queue) = PeerResources::open(&settings, sockets).await?;
         let (thread, supervisor) = ClusterThread::start(board.clone()).await?;
         let (cluster, inboxes) = ClusterLink::start(&thread.runtime, &settings, &api).await?;
-        let paths = PathsGuard(cluster.as_ref().and_then(|cluster| cluster.handles.paths.clone()));
+        let trunks = TrunksGuard(cluster.as_ref().and_then(|cluster| cluster.handles.trunks.clone()));
         resources.context.link = cluster.as_ref().map(|cluster| Arc::clone(&cluster.handles.link));
         let dns_sockets = resources.dns.take();
         let mut add = PartBuilder::new(&settings, &resources, cluster.as_ref());
@@ -55,7 +55,7 @@ impl Peer {
         let alerts = add.alerts(&failover, &certificates, &discovery);
         let (checker, suspects) = add.health(inboxes.hint);
         add.gossip(inboxes.gossip);
-        add.paths();
+        add.trunks();
         let recorder = add.history();
         let data = add.proxy(&secrets, &limits, &users, suspects);
         let dns = add.dns(dns_sockets, &speed_tests, &data);
@@ -116,7 +116,7 @@ impl Peer {
             handles,
             control,
             data,
-            paths,
+            trunks,
             dns,
             speed: resources.speed,
         })

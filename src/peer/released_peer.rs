@@ -1,5 +1,5 @@
 //! A peer whose place another process takes: it has stopped everything that uses the data folder or talks to other
-//! peers, and only its workers and its paths go on.
+//! peers, and only its workers and its trunks go on.
 
 use std::future::ready;
 
@@ -9,14 +9,14 @@ use tokio::task::JoinSet;
 
 use super::Peer;
 use super::data_plane::DataPlane;
-use super::paths::PathsGuard;
+use super::trunks::TrunksGuard;
 
 /// The workers of a released peer. They accept connections, with the last state of the nodes that the peer knew.
 /// Dropping it closes all connections immediately.
 #[derive(Debug)]
 pub(crate) struct ReleasedPeer {
     data: DataPlane,
-    paths: PathsGuard,
+    trunks: TrunksGuard,
     view: ViewCell,
     /// The task that keeps the floating addresses until the next peer does.
     addresses: JoinSet<()>,
@@ -31,7 +31,7 @@ impl Peer {
             handles,
             control,
             data,
-            paths,
+            trunks,
             dns,
             ..
         } = self;
@@ -41,8 +41,8 @@ impl Peer {
         drop((handles, dns));
 
         data.detach_workers();
-        if let Some(paths) = paths.get() {
-            paths.hand_over();
+        if let Some(trunks) = trunks.get() {
+            trunks.hand_over();
         }
 
         let stopped = async move {
@@ -54,7 +54,7 @@ impl Peer {
         };
         let released = ReleasedPeer {
             data,
-            paths,
+            trunks,
             view,
             addresses,
         };
@@ -74,8 +74,8 @@ impl ReleasedPeer {
         drop(self.addresses);
         let deadline = sys::now() + self.data.settings.drain;
         let workers_finished = self.data.finish().await;
-        let paths_finished = self.paths.finish(deadline).await;
-        workers_finished && paths_finished
+        let trunks_finished = self.trunks.finish(deadline).await;
+        workers_finished && trunks_finished
     }
 
     /// Shuts the workers down, because no process takes their place. Returns true if all requests and connections
@@ -83,13 +83,13 @@ impl ReleasedPeer {
     pub(crate) async fn stop(self) -> bool {
         // Another peer takes the addresses.
         drop(self.addresses);
-        if let Some(paths) = self.paths.get() {
-            paths.withdraw();
+        if let Some(trunks) = self.trunks.get() {
+            trunks.withdraw();
         }
 
         let deadline = sys::now() + self.data.settings.announce + self.data.settings.drain;
         let workers_finished = self.data.stop(false, ready(())).await;
-        let paths_finished = self.paths.finish(deadline).await;
-        workers_finished && paths_finished
+        let trunks_finished = self.trunks.finish(deadline).await;
+        workers_finished && trunks_finished
     }
 }

@@ -35,8 +35,8 @@ impl Peer {
         {
             link.set_trust(&settings.trust)?;
         }
-        if let Some(paths) = self.paths.get() {
-            paths.set_trust(settings.trust.clone());
+        if let Some(trunks) = self.trunks.get() {
+            trunks.set_trust(settings.trust.clone());
         }
 
         let folder = &self.handles.data_folder;

@@ -19,14 +19,14 @@ use super::control_plane::ControlPlane;
 use super::data_plane::DataPlane;
 use super::handles::Handles;
 use super::opening::wait_until_informed;
-use super::paths::PathsGuard;
+use super::trunks::TrunksGuard;
 
 /// A running peer. Dropping it ends the peer without a drain; [`Peer::stop`] drains.
 pub struct Peer {
     pub(super) handles: Handles,
     pub(super) control: ControlPlane,
     pub(super) data: DataPlane,
-    pub(super) paths: PathsGuard,
+    pub(super) trunks: TrunksGuard,
     /// The DNS server; `None`: the settings have none.
     pub(super) dns: Option<PeerDns>,
     /// The settings of speed tests, such as the addresses that they may reach.
@@ -149,8 +149,8 @@ impl Peer {
     /// `earlier_ended` completes.
     pub(crate) async fn stop_with(self, is_replaced: bool, earlier_ended: impl Future<Output = ()>) -> bool {
         self.handles.readiness.set_draining();
-        if let Some(paths) = self.paths.get() {
-            paths.withdraw();
+        if let Some(trunks) = self.trunks.get() {
+            trunks.withdraw();
         }
         let announced = self.control.announce_shutdown().await;
         let addresses = &self.handles.addresses;
@@ -158,10 +158,10 @@ impl Peer {
 
         let deadline = sys::now() + self.data.settings.announce + self.data.settings.drain;
         let others_ended = async {
-            tokio::join!(earlier_ended, self.paths.carried_ended());
+            tokio::join!(earlier_ended, self.trunks.carried_ended());
         };
         let workers_finished = self.data.stop(is_replaced, others_ended).await;
-        let paths_finished = self.paths.finish(deadline).await;
+        let trunks_finished = self.trunks.finish(deadline).await;
 
         announced.await;
         self.control.stop().await;
@@ -169,6 +169,6 @@ impl Peer {
         if !is_replaced {
             addresses.remove_held().await;
         }
-        workers_finished && paths_finished
+        workers_finished && trunks_finished
     }
 }

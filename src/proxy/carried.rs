@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::Poll;
 
-use evenkeel_core::peer_path::{CarriedStream, CarryError};
+use evenkeel_core::peer_trunk::{CarriedStream, CarryError};
 use tokio::io::AsyncWrite;
 
 use super::buffer::BufferPool;

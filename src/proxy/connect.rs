@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_core::model::{CheckKind, Host, ListenerRole, Node, Pool, Transport};
-use evenkeel_core::peer_path::{Carrier, CarryError, PATH_SILENCE_MAX};
+use evenkeel_core::peer_trunk::{Carrier, CarryError, TRUNK_SILENCE_MAX};
 use evenkeel_core::probe::ProbeError;
 use evenkeel_core::sys;
 use evenkeel_core::tls::{ClientHandshakeError, InnerProtocol, NodeTlsError};
@@ -72,7 +72,7 @@ pub(crate) enum ConnectError {
     Http2(io::Error),
     /// No other peer carries the connection. That says nothing about the node.
     #[error(transparent)]
-    Path(CarryError),
+    Trunk(CarryError),
 }
 
 impl ConnectError {
@@ -90,7 +90,7 @@ impl ConnectError {
         match error {
             CarryError::Refused => Self::Failed(io::Error::other(error)),
             CarryError::Unreachable => Self::Timeout(connect_timeout),
-            CarryError::NoPath | CarryError::Lost | CarryError::NotCarried | CarryError::Busy => Self::Path(error),
+            CarryError::NoTrunk | CarryError::Lost | CarryError::NotCarried | CarryError::Busy => Self::Trunk(error),
         }
     }
 }
@@ -344,10 +344,10 @@ pub(crate) async fn connect_or_fail_early(
     connecting.await
 }
 
-/// Returns the time after which a node is blamed for a connection that it has `limit` for. A path has failed by then.
+/// Returns the time after which a node is blamed for a connection that it has `limit` for. A trunk has failed by then.
 pub(crate) fn opening_timeout(node: &NodeView, limit: Duration) -> Duration {
     if node.settings().is_carried {
-        limit.saturating_add(PATH_SILENCE_MAX)
+        limit.saturating_add(TRUNK_SILENCE_MAX)
     } else {
         limit
     }
@@ -389,7 +389,7 @@ pub(crate) async fn begin_connection(
         && let Some(&address) = node.addresses.first()
     {
         let convert = |error| ConnectError::from_carrier(error, connect_timeout);
-        let (carrier, stream) = Carrier::open(node.live.best_path(), node.key, connect_timeout).map_err(convert)?;
+        let (carrier, stream) = Carrier::open(node.live.best_trunk(), node.key, connect_timeout).map_err(convert)?;
         let greeting = Box::pin(greet_node(Stream::Carried(stream), tls, proxy_header, scratch));
         return match timeout(opening_timeout(node, connect_timeout), greeting).await {
             Ok(Ok(stream)) => Ok(opened(stream, address, Some(carrier))),
@@ -465,7 +465,7 @@ pub(crate) fn report_connect_failure(
     error: &ConnectError,
 ) {
     match error {
-        ConnectError::Own(_) | ConnectError::Unready(_) | ConnectError::Path(_) => {
+        ConnectError::Own(_) | ConnectError::Unready(_) | ConnectError::Trunk(_) => {
             increment(&listener.failures.connects_own_fault);
         }
         ConnectError::Timeout(_) | ConnectError::Late(_) => increment(&listener.failures.timeouts_connect),
@@ -487,7 +487,7 @@ pub(crate) fn report_node_connect_failure(worker: &Worker, picked: &PickedNode, 
             return;
         }
         // The log and the health of the peer report this for as long as it lasts.
-        ConnectError::Unready(_) | ConnectError::Path(_) => return,
+        ConnectError::Unready(_) | ConnectError::Trunk(_) => return,
         // A check that only connects finds nothing wrong with this node.
         ConnectError::Http2(_) => {
             if node.live.counts.mark_error_logged(ProtocolError::NotHttp.bit(false)) {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use evenkeel_core::balance::NodeActivity;
 use evenkeel_core::model::AdminState;
-use evenkeel_core::peer_path::{Carrier, CarryError};
+use evenkeel_core::peer_trunk::{Carrier, CarryError};
 use evenkeel_core::view::{NodeView, PoolView, View};
 use rustls::ClientConfig;
 use tokio::sync::watch;
@@ -57,7 +57,7 @@ impl ConnectionSetup {
 
 impl<S> NodeConnection<S> {
     /// Returns true if the connection, which got no request since this time, is neither idle for too long nor too old,
-    /// and is not on a path that ends.
+    /// and is not on a trunk that ends.
     fn is_in_time(&self, since: Instant, now: Instant, settings: &ConnectionPoolSettings) -> bool {
         now.saturating_duration_since(since) < settings.idle_timeout
             && now.saturating_duration_since(self.setup.opened) < settings.age_max
@@ -65,7 +65,7 @@ impl<S> NodeConnection<S> {
                 .setup
                 .carrier
                 .as_ref()
-                .is_none_or(|carrier| !carrier.path.is_retired())
+                .is_none_or(|carrier| !carrier.trunk.is_retired())
     }
 
     /// Returns true if a new connection to the node could have the same address and TLS configuration.

@@ -49,7 +49,7 @@ const LAYERS: &[(u8, &[&str])] = &[
     (5, &["driver", "link"]),
     (4, &["login", "probe", "readiness", "view"]),
     (3, &["balance", "http_client", "rate_limit", "report", "route"]),
-    (2, &["geo", "keys", "peer_path", "sys", "telemetry", "tls", "wire"]),
+    (2, &["geo", "keys", "peer_trunk", "sys", "telemetry", "tls", "wire"]),
     (1, &["model"]),
     (0, &["settings"]),
 ];

@@ -135,7 +135,7 @@ impl CandidateResponse {
             latency_ms: node.latency.map(to_ms),
             in_flight: node.live.in_flight_everywhere(),
             max_connections: node.settings().max_connections.get(),
-            through: node.live.best_path().map(|path| path.peer().clone()),
+            through: node.live.best_trunk().map(|trunk| trunk.peer().clone()),
             excluded: ranked.against.into_iter().map(NodeIssue::from).collect(),
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use evenkeel_cluster::gossip::GossipCounts;
 use evenkeel_cluster::link::{Channel, ChannelCounts, LinkCounts};
 use evenkeel_cluster::wire::RejectReason;
-use evenkeel_core::peer_path::PathStatus;
+use evenkeel_core::peer_trunk::TrunkStatus;
 use evenkeel_core::telemetry::metrics;
 
 use super::cluster::PeerCounts;
@@ -15,7 +15,7 @@ use crate::peer::Handles;
 pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     write_links(handles, page)?;
     write_gossip(handles, page)?;
-    write_paths(&handles.path_statuses(), page)
+    write_trunks(&handles.trunk_statuses(), page)
 }
 
 fn write_links(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
@@ -63,19 +63,19 @@ fn write_links(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult 
     page.write_metric(metrics::LINK_DROPPED, dropped)
 }
 
-fn write_paths(paths: &[PathStatus], page: &mut MetricsWriter<'_>) -> EncodeResult {
-    let of_paths: [MetricReader<PathStatus, u64>; 4] = [
+fn write_trunks(trunks: &[TrunkStatus], page: &mut MetricsWriter<'_>) -> EncodeResult {
+    let of_trunks: [MetricReader<TrunkStatus, u64>; 4] = [
         (metrics::PATHS, |_| 1),
-        (metrics::PATH_CONNECTIONS, |path| path.streams as u64),
-        (metrics::PATH_SENT_BYTES, |path| path.bytes_sent),
-        (metrics::PATH_RECEIVED_BYTES, |path| path.bytes_received),
+        (metrics::PATH_CONNECTIONS, |trunk| trunk.streams as u64),
+        (metrics::PATH_SENT_BYTES, |trunk| trunk.bytes_sent),
+        (metrics::PATH_RECEIVED_BYTES, |trunk| trunk.bytes_received),
     ];
 
-    for (metric, read) in of_paths {
-        // During a restart, a peer has two paths.
+    for (metric, read) in of_trunks {
+        // During a restart, a peer has two trunks.
         let mut sums: BTreeMap<[&str; 2], u64> = BTreeMap::new();
-        for path in paths {
-            *sums.entry([path.peer.as_str(), path.direction()]).or_default() += read(path);
+        for trunk in trunks {
+            *sums.entry([trunk.peer.as_str(), trunk.direction()]).or_default() += read(trunk);
         }
         page.write_metric(metric, sums)?;
     }

@@ -14,7 +14,7 @@ use std::time::Instant;
 use evenkeel_cluster::gossip::PeerRow;
 use evenkeel_cluster::link::{LinkState, PeerLink, SeenRefusal};
 use evenkeel_core::model::{PeerId, PeerState, RegionName, Revision};
-use evenkeel_core::peer_path::PathStatus;
+use evenkeel_core::peer_trunk::TrunkStatus;
 use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -121,13 +121,13 @@ pub(crate) struct PathResponse {
 }
 
 impl PathResponse {
-    fn from_status(path: &PathStatus) -> Self {
+    fn from_status(trunk: &TrunkStatus) -> Self {
         Self {
-            direction: path.direction().to_owned(),
-            connections: path.streams,
-            rtt_ms: to_ms(path.round_trip),
-            bytes_sent: path.bytes_sent,
-            bytes_received: path.bytes_received,
+            direction: trunk.direction().to_owned(),
+            connections: trunk.streams,
+            rtt_ms: to_ms(trunk.round_trip),
+            bytes_sent: trunk.bytes_sent,
+            bytes_received: trunk.bytes_received,
         }
     }
 }
@@ -155,15 +155,15 @@ pub(crate) fn all_peers(handles: &Handles) -> Vec<PeerResponse> {
     let now = sys::now();
     let applied = handles.catalog.applied();
     let links = cluster.link.known();
-    let paths = handles.path_statuses();
+    let trunks = handles.trunk_statuses();
 
     let mut peers = vec![own_peer(handles, Some(cluster), doubtful(&handles.id))];
     for row in handles.state().peers.iter() {
         let link = links.peers.iter().find(|link| link.id == row.id);
         let catalog_version = row.catalog.map(|revision| applied.change_number_at(revision));
-        let paths = paths
+        let paths = trunks
             .iter()
-            .filter(|path| path.peer == row.id)
+            .filter(|trunk| trunk.peer == row.id)
             .map(PathResponse::from_status)
             .collect();
         peers.push(PeerResponse {

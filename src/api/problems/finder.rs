@@ -140,8 +140,8 @@ fn find_problems(handles: &Handles, alerts: &[ActiveAlert], now: Now) -> Vec<Pro
 
     if !handles.listeners.now().is_empty() {
         let cluster = handles.cluster.as_ref();
-        let obstacle = |peer: &_| cluster.and_then(|cluster| cluster.paths.as_ref()?.obstacle(&*cluster.link, peer));
-        found.extend(problems::path_problems(&view, &handles.path_statuses(), obstacle));
+        let obstacle = |peer: &_| cluster.and_then(|cluster| cluster.trunks.as_ref()?.obstacle(&*cluster.link, peer));
+        found.extend(problems::trunk_problems(&view, &handles.trunk_statuses(), obstacle));
     }
 
     found.extend(handles.disk_error().map(|error| problems::disk_failing(&error)));

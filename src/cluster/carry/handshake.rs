@@ -1,4 +1,4 @@
-//! The start of a path: its QUIC parameters, and the proof of who is at each end. Either end may dial.
+//! The start of a trunk: its QUIC parameters, and the proof of who is at each end. Either end may dial.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,56 +11,56 @@ use quinn::congestion::BbrConfig;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, Connection, Endpoint, Incoming, ServerConfig, TransportConfig, VarInt};
 
-use super::path::{receive, send};
 use super::stream::WINDOW_MAX;
+use super::trunk::{receive, send};
 use crate::link::{LinkTiming, PeerTlsConfig, Protocols, TrustSource};
-use crate::wire::{PathEnd, PathMessage};
+use crate::wire::{TrunkEnd, TrunkMessage};
 
-/// Time for the start of a path.
+/// Time for the start of a trunk.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The name of the protocol in TLS, so that no link ends at the port for traffic.
 const PROTOCOL: &[u8] = b"evenkeel-path/1";
-/// Time without a packet after which QUIC closes a path, in milliseconds. A path in use is closed much sooner.
+/// Time without a packet after which QUIC closes a trunk, in milliseconds. A trunk in use is closed much sooner.
 const IDLE_TIMEOUT_MS: u32 = 6_000;
 /// The assumed round-trip time to a new peer. A first packet is sent again after three times this time.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
 
-/// The certificates and parameters with which this process starts paths.
+/// The certificates and parameters with which this process starts trunks.
 #[derive(Clone, Debug)]
-pub(super) struct PathConfig {
-    own: PathEnd,
+pub(super) struct TrunkConfig {
+    own: TrunkEnd,
     trust: PeerTlsConfig,
     client: ClientConfig,
     pub(super) server: ServerConfig,
 }
 
-/// A new path: its connection, the other end, and true if this end is the entry.
-pub(super) type NewPath = (Connection, PathEnd, bool);
+/// A new trunk: its connection, the other end, and true if this end is the entry.
+pub(super) type NewTrunk = (Connection, TrunkEnd, bool);
 
-/// Returns the parameters of QUIC for a path.
+/// Returns the parameters of QUIC for a trunk.
 pub(super) fn transport_config() -> TransportConfig {
     let mut transport = TransportConfig::default();
     transport
         .max_idle_timeout(Some(VarInt::from_u32(IDLE_TIMEOUT_MS).into()))
-        .keep_alive_interval(Some(LinkTiming::PATH.keep_alive()))
+        .keep_alive_interval(Some(LinkTiming::TRUNK.keep_alive()))
         .initial_rtt(INITIAL_RTT)
         // All connections share one congestion window, which Cubic keeps small if packets are lost by chance.
         .congestion_controller_factory(Arc::new(BbrConfig::default()))
         // The carrier permits streams once it knows the entry.
         .max_concurrent_bidi_streams(VarInt::from_u32(0))
         .max_concurrent_uni_streams(VarInt::from_u32(4_096))
-        // The windows of `stream.rs` limit the memory. A limit for the whole path would let streams block each other.
+        // The windows of `stream.rs` limit the memory. A limit for the whole trunk would let streams block each other.
         .stream_receive_window(VarInt::from_u64(2 * WINDOW_MAX).unwrap_or(VarInt::MAX))
         .send_window(u64::MAX)
         .datagram_receive_buffer_size(None);
     transport
 }
 
-impl PathConfig {
+impl TrunkConfig {
     pub(super) fn new(
         source: &TrustSource,
         cluster: &ClusterName,
-        own: &PathEnd,
+        own: &TrunkEnd,
         transport: TransportConfig,
     ) -> io::Result<Self> {
         let trust = PeerTlsConfig::new(source, Protocols::OWN, cluster, &own.id).map_err(io::Error::other)?;
@@ -89,14 +89,14 @@ impl PathConfig {
         })
     }
 
-    /// Dials the other end of a path. With the same private range in several regions, another peer may respond.
+    /// Dials the other end of a trunk. With the same private range in several regions, another peer may respond.
     pub(super) async fn dial(
         &self,
         endpoint: &Endpoint,
         address: SocketAddr,
-        other: PathEnd,
+        other: TrunkEnd,
         is_outgoing: bool,
-    ) -> Option<NewPath> {
+    ) -> Option<NewTrunk> {
         let connecting = endpoint.connect_with(self.client.clone(), address, &self.trust.cluster_name.to_str());
         let connection = connecting.ok()?.await.ok()?;
         if !self.trust.is_connected_to(&connection, &other.id) {
@@ -108,7 +108,7 @@ impl PathConfig {
         } else {
             (&other, &self.own)
         };
-        let hello = PathMessage::Hello {
+        let hello = TrunkMessage::Hello {
             entry: entry.clone(),
             carrier: carrier.clone(),
         };
@@ -117,12 +117,12 @@ impl PathConfig {
         Some((connection, other, is_outgoing))
     }
 
-    /// Accepts a path that is meant for this process.
-    pub(super) async fn accept(&self, incoming: Incoming) -> Option<NewPath> {
+    /// Accepts a trunk that is meant for this process.
+    pub(super) async fn accept(&self, incoming: Incoming) -> Option<NewTrunk> {
         let connection = incoming.await.ok()?;
         let (other, is_outgoing) = match receive(&connection).await?? {
-            PathMessage::Hello { entry, carrier } if entry == self.own => (carrier, true),
-            PathMessage::Hello { entry, carrier } if carrier == self.own => (entry, false),
+            TrunkMessage::Hello { entry, carrier } if entry == self.own => (carrier, true),
+            TrunkMessage::Hello { entry, carrier } if carrier == self.own => (entry, false),
             _ => return None,
         };
 

@@ -11,7 +11,7 @@ use std::task::{Poll, ready};
 use std::time::Duration;
 
 use evenkeel_core::model::bounds::RELAY_BUFFER_BYTES;
-use evenkeel_core::peer_path::CarryError;
+use evenkeel_core::peer_trunk::CarryError;
 use evenkeel_core::probe::ProbeError;
 use evenkeel_core::sys::{self, Rng};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

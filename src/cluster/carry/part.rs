@@ -1,4 +1,4 @@
-//! The part that requests a path to each peer that reaches nodes which this one does not, gives the paths to these
+//! The part that requests a trunk to each peer that reaches nodes which this one does not, gives the trunks to these
 //! nodes, and says which nodes this peer carries connections to.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_core::model::{Member, NodeScope, PeerId};
-use evenkeel_core::peer_path::{PathObstacle, PeerPath};
+use evenkeel_core::peer_trunk::{PeerTrunk, TrunkObstacle};
 use evenkeel_core::sys;
 use evenkeel_core::view::{NodeView, View};
 use serde::{Deserialize, Serialize};
@@ -15,44 +15,44 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::handshake::HANDSHAKE_TIMEOUT;
-use super::path::Path;
-use super::paths::Paths;
 use super::targets::find_targets;
+use super::trunk::Trunk;
+use super::trunks::Trunks;
 use crate::context::PeerContext;
 use crate::link::{Link, LinkState, PeerCall, PeerLink};
 use crate::part::{Inbox, Part, Step};
 use crate::supervise::ChildSpec;
-use crate::wire::{PathEnd, Query};
+use crate::wire::{Query, TrunkEnd};
 
 /// Interval at which changes of the view and of the links are applied.
 const TICK: Duration = Duration::from_millis(200);
-/// The longest pause between two requests for a path. The first one is a [`TICK`], and each failure doubles it.
+/// The longest pause between two requests for a trunk. The first one is a [`TICK`], and each failure doubles it.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// The longest time for which a starting carrier waits for its first checks. Some nodes never get one, for example
 /// without their TLS profile.
 const CHECKS_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// The request of an entry for a path. Both peers dial, because either may be behind NAT or a firewall.
+/// The request of an entry for a trunk. Both peers dial, because either may be behind NAT or a firewall.
 #[derive(Debug, Deserialize, Serialize)]
-pub struct PathRequest {
+pub struct TrunkRequest {
     /// The port of the entry; `None`: it cannot be opened.
     port: Option<u16>,
 }
 
 /// The port of a carrier, or the reason why it cannot be opened; `None`: the peer carries no connections.
-pub type PathOutcome = Option<Result<u16, String>>;
+pub type TrunkOutcome = Option<Result<u16, String>>;
 
-impl PeerCall for PathRequest {
-    type Response = PathOutcome;
+impl PeerCall for TrunkRequest {
+    type Response = TrunkOutcome;
 
     fn query(&self) -> serde_json::Result<Query> {
         serde_json::to_vec(self).map(Query::Path)
     }
 }
 
-impl Paths {
-    /// Handles the request of a linked peer for a path.
-    pub fn handle_request(&self, link: &dyn Link, from: &PeerId, request: &PathRequest) -> PathOutcome {
+impl Trunks {
+    /// Handles the request of a linked peer for a trunk.
+    pub fn handle_request(&self, link: &dyn Link, from: &PeerId, request: &TrunkRequest) -> TrunkOutcome {
         let entry = link.known().peers.into_iter().find(|peer| peer.id == *from)?;
         if !self.has_offer() {
             return None;
@@ -65,7 +65,7 @@ impl Paths {
     }
 
     fn dial_peer(&self, peer: &PeerLink, port: u16, is_outgoing: bool) {
-        let other = PathEnd {
+        let other = TrunkEnd {
             id: peer.id.clone(),
             incarnation: peer.incarnation,
         };
@@ -75,47 +75,47 @@ impl Paths {
         }
     }
 
-    /// Asks a carrier for a path, and waits for it.
-    async fn request(&self, link: &dyn Link, carrier: &PeerLink) -> Result<(), PathObstacle> {
+    /// Asks a carrier for a trunk, and waits for it.
+    async fn request(&self, link: &dyn Link, carrier: &PeerLink) -> Result<(), TrunkObstacle> {
         let own_port = self.listen();
-        let request = PathRequest {
+        let request = TrunkRequest {
             port: own_port.clone().ok(),
         };
         let response = link.call(&carrier.id, &request, HANDSHAKE_TIMEOUT).await;
         let port = response
-            .map_err(|_| PathObstacle::NoLink)?
-            .ok_or(PathObstacle::NoOffer)?;
+            .map_err(|_| TrunkObstacle::NoLink)?
+            .ok_or(TrunkObstacle::NoOffer)?;
         if let Ok(port) = port {
             self.dial_peer(carrier, port, true);
         }
 
         let mut list = self.shared.list.subscribe();
-        let found = list.wait_for(|paths| paths.iter().any(|path| is_ready(path) && leads_to(path, carrier)));
+        let found = list.wait_for(|trunks| trunks.iter().any(|trunk| is_ready(trunk) && leads_to(trunk, carrier)));
         if timeout(HANDSHAKE_TIMEOUT, found).await.is_ok() {
             return Ok(());
         }
 
-        Err(PathObstacle::Blocked {
-            here: own_port.map_err(PathObstacle::Port)?,
-            there: port.map_err(PathObstacle::Port)?,
+        Err(TrunkObstacle::Blocked {
+            here: own_port.map_err(TrunkObstacle::Port)?,
+            there: port.map_err(TrunkObstacle::Port)?,
         })
     }
 }
 
-/// Returns the child that keeps the paths of a peer.
-pub fn paths_child(context: &PeerContext, paths: Paths) -> ChildSpec {
-    ChildSpec::part::<PathsPart>(context, paths, Inbox::default())
+/// Returns the child that keeps the trunks of a peer.
+pub fn trunks_child(context: &PeerContext, trunks: Trunks) -> ChildSpec {
+    ChildSpec::part::<TrunksPart>(context, trunks, Inbox::default())
 }
 
-struct PathsPart {
+struct TrunksPart {
     context: PeerContext,
     link: Arc<dyn Link>,
-    paths: Paths,
+    trunks: Trunks,
     started: Instant,
-    /// The last request to each carrier to which there is no path.
+    /// The last request to each carrier to which there is no trunk.
     requests: BTreeMap<PeerId, SentRequest>,
-    /// The subscription to the open paths, unless an effect waits for its next change.
-    changes: Option<watch::Receiver<Vec<Arc<Path>>>>,
+    /// The subscription to the open trunks, unless an effect waits for its next change.
+    changes: Option<watch::Receiver<Vec<Arc<Trunk>>>>,
 }
 
 struct SentRequest {
@@ -127,22 +127,22 @@ struct SentRequest {
 }
 
 enum Event {
-    Changed(watch::Receiver<Vec<Arc<Path>>>),
-    Requested(PeerId, Result<(), PathObstacle>),
+    Changed(watch::Receiver<Vec<Arc<Trunk>>>),
+    Requested(PeerId, Result<(), TrunkObstacle>),
 }
 
-impl Part for PathsPart {
+impl Part for TrunksPart {
     const NAME: &'static str = "paths";
-    type Setup = Paths;
+    type Setup = Trunks;
     type Event = Event;
 
-    async fn start(context: PeerContext, paths: Paths) -> Result<Self, String> {
+    async fn start(context: PeerContext, trunks: Trunks) -> Result<Self, String> {
         let link = context.link.clone().ok_or("the peer is in no cluster")?;
-        let changes = Some(paths.shared.list.subscribe());
+        let changes = Some(trunks.shared.list.subscribe());
         Ok(Self {
             context,
             link,
-            paths,
+            trunks,
             started: sys::now(),
             requests: BTreeMap::new(),
             changes,
@@ -157,7 +157,7 @@ impl Part for PathsPart {
                     sent.repeats_at = Some(step.now + sent.pause);
                 }
                 if let Err(obstacle) = result {
-                    sys::lock(&self.paths.shared.obstacles).insert(peer, obstacle);
+                    sys::lock(&self.trunks.shared.obstacles).insert(peer, obstacle);
                 }
             }
         }
@@ -170,9 +170,9 @@ impl Part for PathsPart {
 
         let view = self.context.view.load();
         let rules = &step.state.report.carry_policy.rules;
-        self.paths.set_rules(rules);
+        self.trunks.set_rules(rules);
         if step.state.is_checked || step.now >= self.started + CHECKS_WAIT_MAX {
-            self.paths
+            self.trunks
                 .set_targets(find_targets(&view, rules, &step.state.discovered));
         }
 
@@ -180,11 +180,11 @@ impl Part for PathsPart {
         let carried: Vec<&NodeView> = nodes().filter(|node| node.settings().is_carried).collect();
         let carriers = self.find_carriers(&view, &carried);
 
-        let chosen = self.choose_paths(&view, &carriers);
-        self.request_missing_paths(&carriers, &chosen, step);
+        let chosen = self.choose_trunks(&view, &carriers);
+        self.request_missing_trunks(&carriers, &chosen, step);
 
-        if carried.is_empty() && !self.paths.has_offer() {
-            self.paths.stop_if_unused();
+        if carried.is_empty() && !self.trunks.has_offer() {
+            self.trunks.stop_if_unused();
         }
 
         let has_private_nodes = nodes().any(|node| node.settings().scope != NodeScope::Cluster);
@@ -192,7 +192,7 @@ impl Part for PathsPart {
     }
 }
 
-impl PathsPart {
+impl TrunksPart {
     /// Returns the known peers that may carry connections to one of these nodes.
     fn find_carriers(&self, view: &View, carried: &[&NodeView]) -> Vec<PeerLink> {
         if carried.is_empty() {
@@ -212,40 +212,40 @@ impl PathsPart {
         carriers
     }
 
-    /// Gives the newest path of each carrier to the nodes that it offers, and returns these paths. Retires the others
-    /// afterwards, so that no node is without a path in between.
-    fn choose_paths(&self, view: &View, carriers: &[PeerLink]) -> Vec<Arc<Path>> {
-        let list = &self.paths.shared.list;
-        let ready: Vec<Arc<Path>> = list.borrow().iter().filter(|path| is_ready(path)).cloned().collect();
+    /// Gives the newest trunk of each carrier to the nodes that it offers, and returns these trunks. Retires the others
+    /// afterwards, so that no node is without a trunk in between.
+    fn choose_trunks(&self, view: &View, carriers: &[PeerLink]) -> Vec<Arc<Trunk>> {
+        let list = &self.trunks.shared.list;
+        let ready: Vec<Arc<Trunk>> = list.borrow().iter().filter(|trunk| is_ready(trunk)).cloned().collect();
         let newest = |carrier: &PeerLink| {
-            // Of two paths to one process, the first stays.
+            // Of two trunks to one process, the first stays.
             ready
                 .iter()
                 .rev()
-                .filter(|path| path.other.id == carrier.id)
-                .max_by_key(|path| path.other.incarnation)
+                .filter(|trunk| trunk.other.id == carrier.id)
+                .max_by_key(|trunk| trunk.other.incarnation)
         };
-        let chosen: Vec<Arc<Path>> = carriers.iter().filter_map(newest).cloned().collect();
+        let chosen: Vec<Arc<Trunk>> = carriers.iter().filter_map(newest).cloned().collect();
 
-        give_paths_to_nodes(view, &chosen);
+        give_trunks_to_nodes(view, &chosen);
 
-        for path in &ready {
-            let is_chosen = chosen.iter().any(|other| Arc::ptr_eq(other, path));
+        for trunk in &ready {
+            let is_chosen = chosen.iter().any(|other| Arc::ptr_eq(other, trunk));
             if !is_chosen {
-                path.retire();
+                trunk.retire();
             }
         }
         chosen
     }
 
-    fn request_missing_paths(&mut self, carriers: &[PeerLink], chosen: &[Arc<Path>], step: &mut Step<Event>) {
+    fn request_missing_trunks(&mut self, carriers: &[PeerLink], chosen: &[Arc<Trunk>], step: &mut Step<Event>) {
         let missing: Vec<_> = carriers
             .iter()
-            .filter(|carrier| !chosen.iter().any(|path| leads_to(path, carrier)))
+            .filter(|carrier| !chosen.iter().any(|trunk| leads_to(trunk, carrier)))
             .collect();
         let is_missing = |peer: &PeerId| missing.iter().any(|carrier| carrier.id == *peer);
         self.requests.retain(|peer, _| is_missing(peer));
-        sys::lock(&self.paths.shared.obstacles).retain(|peer, _| is_missing(peer));
+        sys::lock(&self.trunks.shared.obstacles).retain(|peer, _| is_missing(peer));
 
         for carrier in missing.into_iter().filter(|carrier| carrier.state == LinkState::Up) {
             let last = self
@@ -267,45 +267,45 @@ impl PathsPart {
                 },
             );
 
-            let paths = self.paths.clone();
+            let trunks = self.trunks.clone();
             let link = Arc::clone(&self.link);
             let carrier = carrier.clone();
-            step.spawn(async move { Event::Requested(carrier.id.clone(), paths.request(&*link, &carrier).await) });
+            step.spawn(async move { Event::Requested(carrier.id.clone(), trunks.request(&*link, &carrier).await) });
         }
     }
 }
 
-/// Gives each carried node the paths whose carriers offer it. Carriers whose checks reach the node are preferred.
-fn give_paths_to_nodes(view: &View, paths: &[Arc<Path>]) {
-    let offers: Vec<_> = paths
+/// Gives each carried node the trunks whose carriers offer it. Carriers whose checks reach the node are preferred.
+fn give_trunks_to_nodes(view: &View, trunks: &[Arc<Trunk>]) {
+    let offers: Vec<_> = trunks
         .iter()
-        .filter_map(|path| Some((path, path.offer.load_full()?)))
+        .filter_map(|trunk| Some((trunk, trunk.offer.load_full()?)))
         .collect();
 
     for pool in view.pools() {
         for node in pool.nodes.iter().filter(|node| node.settings().is_carried) {
             let best_offer = offers.iter().filter_map(|(_, offer)| offer.get(&node.key)).max();
             let is_offered = best_offer.is_some();
-            let best_paths = offers
+            let best_trunks = offers
                 .iter()
                 .filter(|(_, offer)| is_offered && offer.get(&node.key) == best_offer)
-                .map(|(path, _)| Arc::<Path>::clone(path) as Arc<dyn PeerPath>);
+                .map(|(trunk, _)| Arc::<Trunk>::clone(trunk) as Arc<dyn PeerTrunk>);
 
-            let lacked_path = node.live.lacks_path();
-            node.live.set_paths(best_paths.collect());
-            if lacked_path && is_offered {
+            let lacked_trunk = node.live.lacks_trunk();
+            node.live.set_trunks(best_trunks.collect());
+            if lacked_trunk && is_offered {
                 pool.live.wake_all();
             }
         }
     }
 }
 
-/// Returns true if this peer can send new connections on a path.
-fn is_ready(path: &Path) -> bool {
-    path.is_outgoing && !path.is_retired() && path.offer.load().is_some()
+/// Returns true if this peer can send new connections on a trunk.
+fn is_ready(trunk: &Trunk) -> bool {
+    trunk.is_outgoing && !trunk.is_retired() && trunk.offer.load().is_some()
 }
 
-/// Returns true if a path ends at the current process of a peer.
-fn leads_to(path: &Path, peer: &PeerLink) -> bool {
-    path.other.id == peer.id && path.other.incarnation == peer.incarnation
+/// Returns true if a trunk ends at the current process of a peer.
+fn leads_to(trunk: &Trunk, peer: &PeerLink) -> bool {
+    trunk.other.id == peer.id && trunk.other.incarnation == peer.incarnation
 }

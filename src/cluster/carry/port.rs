@@ -1,8 +1,9 @@
 //! The UDP port for traffic, and its handover to the next process.
 //!
-//! Each path is dialed from a socket of its own, so a process keeps these paths as long as it likes, and no two paths
-//! come from the same address. Before a restart, the process replaces its listening socket by one connected socket for
-//! each path that it has accepted. The kernel prefers these, and gives all other packets to the next process.
+//! Each trunk is dialed from a socket of its own, so a process keeps these trunks as long as it likes, and no two
+//! trunks come from the same address. Before a restart, the process replaces its listening socket by one connected
+//! socket for each trunk that it has accepted. The kernel prefers these, and gives all other packets to the next
+//! process.
 
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, SocketAddr};
@@ -29,13 +30,13 @@ fn bind(address: SocketAddr, is_shared: bool) -> io::Result<Socket> {
     })
 }
 
-/// Opens the endpoint from which one path is dialed.
+/// Opens the endpoint from which one trunk is dialed.
 pub(super) fn dialing_endpoint(ip: IpAddr) -> io::Result<Endpoint> {
     let socket = bind(SocketAddr::new(ip, 0), false)?;
     Endpoint::new(EndpointConfig::default(), None, socket.into(), Arc::new(TokioRuntime))
 }
 
-/// The port at which other peers dial paths.
+/// The port at which other peers dial trunks.
 #[derive(Debug)]
 pub(super) struct Port {
     pub(super) endpoint: Endpoint,

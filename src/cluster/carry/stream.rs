@@ -1,4 +1,4 @@
-//! One stream of a path, with its flow control.
+//! One stream of a trunk, with its flow control.
 //!
 //! The windows of QUIC have one size for all streams. A fast download over a long distance needs megabytes, which each
 //! client that reads nothing would then occupy too. So a stream starts with a small window, which grows only while its
@@ -16,14 +16,14 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use evenkeel_core::model::NodeKey;
-use evenkeel_core::peer_path::{CarriedStream, Carrier, CarryError};
+use evenkeel_core::peer_trunk::{CarriedStream, Carrier, CarryError};
 use evenkeel_core::sys;
 use quinn::{ReadError, RecvStream, SendStream, VarInt, WriteError};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::path::Path;
-use crate::wire::PathMessage;
+use super::trunk::Trunk;
+use crate::wire::TrunkMessage;
 
 /// The first and smallest window of a stream. It has room for the head and the body of a request that can be repeated.
 pub(super) const WINDOW_MIN: u64 = 128 * 1024;
@@ -99,10 +99,10 @@ impl StreamSignals {
     }
 }
 
-/// The entry of a stream in its path, which lasts as long as one of its halves.
+/// The entry of a stream in its trunk, which lasts as long as one of its halves.
 #[derive(Debug)]
 struct StreamRegistration {
-    path: Arc<Path>,
+    trunk: Arc<Trunk>,
     index: u64,
     signals: Arc<Mutex<StreamSignals>>,
 }
@@ -115,16 +115,16 @@ impl StreamRegistration {
 
 impl Drop for StreamRegistration {
     fn drop(&mut self) {
-        self.path.remove_stream(self.index);
+        self.trunk.remove_stream(self.index);
     }
 }
 
-/// Adds a stream to its path, and returns its halves.
-pub(super) fn register(path: Arc<Path>, send: SendStream, recv: RecvStream) -> (StreamReader, StreamWriter) {
+/// Adds a stream to its trunk, and returns its halves.
+pub(super) fn register(trunk: Arc<Trunk>, send: SendStream, recv: RecvStream) -> (StreamReader, StreamWriter) {
     let index = send.id().index();
     let stream = Arc::new(StreamRegistration {
-        signals: path.add_stream(index),
-        path,
+        signals: trunk.add_stream(index),
+        trunk,
         index,
     });
 
@@ -169,7 +169,7 @@ impl StreamReader {
     /// Takes no more data. The writer gets an error, also if it waits for credit.
     pub(super) fn stop(&mut self) {
         let _ = self.recv.stop(ABORTED);
-        self.stream.path.send_soon(PathMessage::Credit {
+        self.stream.trunk.send_soon(TrunkMessage::Credit {
             stream: self.stream.index,
             read: u64::MAX,
             limit: u64::MAX,
@@ -209,7 +209,7 @@ impl StreamReader {
         self.credited_at = self.read;
         self.has_waited = false;
 
-        self.stream.path.send_soon(PathMessage::Credit {
+        self.stream.trunk.send_soon(TrunkMessage::Credit {
             stream: self.stream.index,
             read: self.read,
             limit: self.read + self.window,
@@ -249,7 +249,7 @@ impl StreamWriter {
 
     /// Makes the stream fail when the other side has read what was written.
     pub(super) fn break_off(&self) {
-        self.stream.path.send_soon(PathMessage::Broken {
+        self.stream.trunk.send_soon(TrunkMessage::Broken {
             stream: self.stream.index,
             after: self.written,
         });
@@ -263,7 +263,7 @@ impl StreamWriter {
 
     fn poll_bytes(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize, WriteError>> {
         let mut signals = self.stream.signals();
-        let end = signals.reserve(self.written + bytes.len() as u64, &self.stream.path.window_budget);
+        let end = signals.reserve(self.written + bytes.len() as u64, &self.stream.trunk.window_budget);
         let room = usize::try_from(end.saturating_sub(self.written)).unwrap_or(0);
         if room == 0 && !bytes.is_empty() {
             signals.writer = Some(cx.waker().clone());
@@ -320,7 +320,7 @@ impl EntryStream {
                 carrier,
                 aborts: false.into(),
             }),
-            _ => Err(CarryError::NoPath),
+            _ => Err(CarryError::NoTrunk),
         }
     }
 

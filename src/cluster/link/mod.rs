@@ -388,8 +388,8 @@ impl LinkTiming {
         idle: Duration::from_secs(5),
         keep_alive: Duration::from_millis(500),
     };
-    /// Timeouts for a path that carries traffic, whose requests wait meanwhile.
-    pub(crate) const PATH: Self = Self {
+    /// Timeouts for a trunk that carries traffic, whose requests wait meanwhile.
+    pub(crate) const TRUNK: Self = Self {
         idle: Duration::from_millis(1_250),
         keep_alive: Duration::from_millis(300),
     };

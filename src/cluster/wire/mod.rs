@@ -14,11 +14,11 @@ mod frame;
 pub(crate) mod fuzzing;
 mod hello;
 mod hint;
-mod path;
 mod query;
 #[cfg(test)]
 mod released;
 mod speed;
+mod trunk;
 
 pub use codec::WireError;
 /// Encoding for records on disk, which follow the same rules as messages.
@@ -27,6 +27,6 @@ pub use election::{BallotMemory, ElectionMessage, ElectorStatus, Message, VotePh
 pub use frame::Kind;
 pub use hello::{AdvertisedAddress, Hello, HelloResponse, RejectReason, SoftwareVersion};
 pub use hint::{FailureHint, SilenceHint};
-pub use path::{Offer, PathEnd, PathMessage};
 pub use query::{ElectorsChange, Query, QueryResponse};
 pub use speed::SpeedMessage;
+pub use trunk::{Offer, TrunkEnd, TrunkMessage};

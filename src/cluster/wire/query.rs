@@ -67,7 +67,7 @@ pub enum Query {
         /// The encoded query.
         query: Vec<u8>,
     },
-    /// Asks the peer for a path on which it carries connections to nodes; the request is JSON.
+    /// Asks the peer for a trunk on which it carries connections to nodes; the request is JSON.
     Path(Vec<u8>),
     /// Returns the latest failed and slow requests of the peer; the filter is JSON.
     Requests(Vec<u8>),

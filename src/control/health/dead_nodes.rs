@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use evenkeel_cluster::rebalance::finish_closing;
 use evenkeel_cluster::supervise::ChildSpec;
 use evenkeel_core::model::{NodeKey, Verdict};
-use evenkeel_core::peer_path::{Carrier, CarryError};
+use evenkeel_core::peer_trunk::{Carrier, CarryError};
 use evenkeel_core::probe::ProbeError;
 use evenkeel_core::sys;
 use evenkeel_core::view::{NodeView, ViewCell};
@@ -99,8 +99,8 @@ async fn watch(view: ViewCell, node: Arc<NodeView>) -> NodeKey {
 /// Returns true if the machine of a node responds to a connection, even if it refuses it.
 async fn responds(node: &NodeView) -> bool {
     if node.settings().is_carried {
-        // Without a path, its connections have failed already.
-        let Ok((_, mut stream)) = Carrier::open(node.live.best_path(), node.key, CONNECT_TIMEOUT) else {
+        // Without a trunk, its connections have failed already.
+        let Ok((_, mut stream)) = Carrier::open(node.live.best_trunk(), node.key, CONNECT_TIMEOUT) else {
             return true;
         };
         return poll_fn(|cx| stream.poll_connected(cx)).await != Err(CarryError::Unreachable);

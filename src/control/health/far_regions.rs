@@ -39,7 +39,7 @@ pub fn far_regions_child(view: ViewCell, backend: CheckBackend) -> ChildSpec {
 
                 for node in view.pools().flat_map(|pool| pool.instances.iter()) {
                     if !tested.contains(&node.key) && !node.settings().is_carried {
-                        node.live.set_lacks_path(false);
+                        node.live.set_lacks_trunk(false);
                     }
                 }
 
@@ -47,7 +47,7 @@ pub fn far_regions_child(view: ViewCell, backend: CheckBackend) -> ChildSpec {
                 // A region that is new or back is tested at once.
                 let is_due = |nodes: &Vec<Arc<NodeView>>| {
                     round == 0
-                        || nodes.iter().any(|node| node.live.lacks_path())
+                        || nodes.iter().any(|node| node.live.lacks_trunk())
                         || !nodes.iter().any(|node| known.contains(&node.key))
                 };
                 for nodes in groups.into_iter().filter(is_due) {
@@ -106,6 +106,6 @@ async fn test_nodes(checker: ManualChecker, view: Arc<View>, nodes: Vec<Arc<Node
     }
 
     for node in &nodes {
-        node.live.set_lacks_path(!is_reached);
+        node.live.set_lacks_trunk(!is_reached);
     }
 }

@@ -16,7 +16,7 @@ use arc_swap::ArcSwapOption;
 use super::cache_padded::CachePadded;
 use super::node_counts::{AtomicInstant, NodeCounts};
 use super::silence::SilenceHistory;
-use crate::peer_path::PeerPath;
+use crate::peer_trunk::PeerTrunk;
 use crate::sys;
 
 /// Weight of a new sample in the moving averages, as a shift: 1/8, like the smoothed round-trip time of TCP (RFC 6298
@@ -42,8 +42,8 @@ pub struct NodeActivity {
     unresponsive_at: AtomicInstant,
     /// Number of open connections by server, if the node has a host name and the connections are not HTTP.
     connected_servers: Mutex<BTreeMap<SocketAddr, usize>>,
-    /// The paths to the peers that carry connections to the node, if this peer does not connect to it by itself.
-    paths: ArcSwapOption<Vec<Arc<dyn PeerPath>>>,
+    /// The trunks to the peers that carry connections to the node, if this peer does not connect to it by itself.
+    trunks: ArcSwapOption<Vec<Arc<dyn PeerTrunk>>>,
 }
 
 /// Counters of a node that pickers read.
@@ -72,7 +72,7 @@ struct PickCounters {
     is_excluded: AtomicBool,
     /// True if nothing leads from this peer to the node: no other peer carries connections to it, or its region cannot
     /// be reached.
-    lacks_path: AtomicBool,
+    lacks_trunk: AtomicBool,
     /// True if another process may respond at the address of the node.
     is_gone: AtomicBool,
     /// True if the node is gone only because no driver has confirmed its address.
@@ -328,7 +328,7 @@ impl NodeActivity {
     /// responds to no request and has failed a check too, or if it hangs. Other nodes may not know these sessions, so a
     /// short pause is no reason to leave.
     pub fn must_move_sessions(&self) -> bool {
-        self.is_not_responding() || self.lacks_path() || self.is_suspect() && !self.picking.is_silent.load(Relaxed)
+        self.is_not_responding() || self.lacks_trunk() || self.is_suspect() && !self.picking.is_silent.load(Relaxed)
     }
 
     /// Clears the suspicion after a successful health check. Returns true if the node was suspect; queued requests may
@@ -404,36 +404,36 @@ impl NodeActivity {
 
     /// Returns true if new requests go to the node only if no other node can take them.
     pub fn is_avoided(&self) -> bool {
-        self.is_suspect() || self.is_excluded() || self.is_hanging() || self.lacks_path()
+        self.is_suspect() || self.is_excluded() || self.is_hanging() || self.lacks_trunk()
     }
 
     /// Returns true if nothing leads from this peer to the node, which says nothing about its health.
-    pub fn lacks_path(&self) -> bool {
-        self.picking.lacks_path.load(Relaxed)
+    pub fn lacks_trunk(&self) -> bool {
+        self.picking.lacks_trunk.load(Relaxed)
     }
 
     /// Records whether nothing leads from this peer to the node.
-    pub fn set_lacks_path(&self, is_lacking: bool) {
-        if self.lacks_path() != is_lacking {
-            self.picking.lacks_path.store(is_lacking, Relaxed);
+    pub fn set_lacks_trunk(&self, is_lacking: bool) {
+        if self.lacks_trunk() != is_lacking {
+            self.picking.lacks_trunk.store(is_lacking, Relaxed);
         }
     }
 
-    /// Replaces the paths to the peers that carry connections to the node.
-    pub fn set_paths(&self, paths: Vec<Arc<dyn PeerPath>>) {
-        let is_lacking = paths.is_empty();
-        self.paths.store(Some(Arc::new(paths)));
-        self.set_lacks_path(is_lacking);
+    /// Replaces the trunks to the peers that carry connections to the node.
+    pub fn set_trunks(&self, trunks: Vec<Arc<dyn PeerTrunk>>) {
+        let is_lacking = trunks.is_empty();
+        self.trunks.store(Some(Arc::new(trunks)));
+        self.set_lacks_trunk(is_lacking);
     }
 
-    /// Returns the path for the next connection to the node: of those that take any, the one with the fewest streams.
-    pub fn best_path(&self) -> Option<Arc<dyn PeerPath>> {
-        let paths = self.paths.load();
-        paths
+    /// Returns the trunk for the next connection to the node: of those that take any, the one with the fewest streams.
+    pub fn best_trunk(&self) -> Option<Arc<dyn PeerTrunk>> {
+        let trunks = self.trunks.load();
+        trunks
             .as_ref()?
             .iter()
-            .filter(|path| !path.is_retired())
-            .min_by_key(|path| path.streams())
+            .filter(|trunk| !trunk.is_retired())
+            .min_by_key(|trunk| trunk.streams())
             .cloned()
     }
 

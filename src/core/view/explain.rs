@@ -215,7 +215,7 @@ impl View {
         if node.is_usable() && node.is_out_of_reach() {
             add("out_of_reach", own());
         }
-        if node.live.lacks_path() {
+        if node.live.lacks_trunk() {
             add("no_path", own());
         }
         if node.live.is_silent() || node.live.is_hanging() {

@@ -186,7 +186,7 @@ impl NodeView {
     }
 
     /// Returns whether this peer's own checks fail, whatever the cluster's verdict is: the cause may be the network
-    /// path from here. Such a node is used only when no other is left.
+    /// trunk from here. Such a node is used only when no other is left.
     pub fn is_out_of_reach(&self) -> bool {
         self.observation.vote == Some(Health::Down)
     }
@@ -205,7 +205,7 @@ impl NodeView {
 
     /// Returns the report on this node that this peer sends to the others, from its own health checks and requests.
     pub fn own_report(&self) -> NodeHealthReport {
-        let ejected = self.local() == LocalStatus::Ejected && !self.live.lacks_path();
+        let ejected = self.local() == LocalStatus::Ejected && !self.live.lacks_trunk();
         NodeHealthReport {
             ejected,
             ..self.observation.to_report()
@@ -251,8 +251,8 @@ impl NodeView {
             self.latency
         };
         self.live
-            .best_path()
-            .map(|path| path.round_trip() + time.unwrap_or_default())
+            .best_trunk()
+            .map(|trunk| trunk.round_trip() + time.unwrap_or_default())
             .or(time)
     }
 

@@ -1,6 +1,6 @@
 //! Compares the JSON of requests between peers, and of the peer's own files, with that of released versions.
 
-use evenkeel_cluster::carry::{PathOutcome, PathRequest};
+use evenkeel_cluster::carry::{TrunkOutcome, TrunkRequest};
 use evenkeel_control::failover::AddressCheck;
 use evenkeel_core::telemetry::failed_requests::FailedRequest;
 use evenkeel_testing::{Rewrite, check, rewrite};
@@ -12,8 +12,8 @@ use super::saved_electors::SavedElectors;
 fn released_requests_and_files_keep_their_keys() {
     let json: [(&str, Rewrite); 8] = [
         ("address_check", rewrite::<AddressCheck>),
-        ("path_request", rewrite::<PathRequest>),
-        ("path_outcome", rewrite::<PathOutcome>),
+        ("path_request", rewrite::<TrunkRequest>),
+        ("path_outcome", rewrite::<TrunkOutcome>),
         ("request_filter", rewrite::<RequestFilter>),
         ("failed_request", rewrite::<FailedRequest>),
         ("counter_selection", rewrite::<CounterSelection>),

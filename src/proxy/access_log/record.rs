@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use evenkeel_core::model::{GrpcStatus, NodeId, PeerId, PoolName};
-use evenkeel_core::peer_path::Carrier;
+use evenkeel_core::peer_trunk::Carrier;
 use evenkeel_core::sys;
 use evenkeel_core::view::PickedNode;
 
@@ -123,9 +123,9 @@ impl ExchangeNote {
 
     /// Records the peer through which the last attempt leads.
     pub(crate) fn record_carrier(&mut self, carrier: &Carrier) {
-        self.through = Some(carrier.path.peer().clone());
+        self.through = Some(carrier.trunk.peer().clone());
         if let Some(trace) = &mut self.trace {
-            trace.record_carrier(carrier.path.peer());
+            trace.record_carrier(carrier.trunk.peer());
         }
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use evenkeel_core::model::ConnectionInfo;
-use evenkeel_core::peer_path::Carrier;
+use evenkeel_core::peer_trunk::Carrier;
 use evenkeel_core::sys;
 use evenkeel_core::tls::{ClientHandshakeError, InnerProtocol};
 use evenkeel_core::view::{NodeView, PickedNode};
@@ -65,7 +65,7 @@ impl ProgramCaller {
     pub(super) fn report_connect_failure(&self, node: &NodeView, error: ConnectError) -> CallError {
         if !matches!(
             error,
-            ConnectError::Own(_) | ConnectError::Unready(_) | ConnectError::Path(_)
+            ConnectError::Own(_) | ConnectError::Unready(_) | ConnectError::Trunk(_)
         ) {
             increment(&node.live.counts.connect_failures);
             self.report_failed_node(node);
@@ -85,7 +85,7 @@ async fn open(picked: &PickedNode) -> Result<(Opened, Option<ConnectionInfo>), C
 
     if node.settings().is_carried {
         let convert = |error| ConnectError::from_carrier(error, within);
-        let (carrier, mut stream) = Carrier::open(node.live.best_path(), node.key, within).map_err(convert)?;
+        let (carrier, mut stream) = Carrier::open(node.live.best_trunk(), node.key, within).map_err(convert)?;
         std::future::poll_fn(|cx| stream.poll_connected(cx))
             .await
             .map_err(convert)?;

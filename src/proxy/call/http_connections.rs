@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use evenkeel_core::model::{AdminState, NodeKey};
-use evenkeel_core::peer_path::Carrier;
+use evenkeel_core::peer_trunk::Carrier;
 use evenkeel_core::sys;
 use evenkeel_core::tls::InnerProtocol;
 use evenkeel_core::view::{NodeView, PickedNode, ViewCell};
@@ -164,7 +164,7 @@ impl HttpConnections {
         !is_closed
             && now < used_at.unwrap_or(setup.opened) + self.settings.idle_timeout
             && now < setup.opened + self.settings.age_max
-            && setup.carrier.as_ref().is_none_or(|carrier| !carrier.path.is_retired())
+            && setup.carrier.as_ref().is_none_or(|carrier| !carrier.trunk.is_retired())
     }
 
     fn with_node<T>(&self, node: &NodeView, work: impl FnOnce(&mut OpenConnections) -> T) -> Option<T> {

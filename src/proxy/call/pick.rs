@@ -162,8 +162,8 @@ fn wait_for_better_node(picked: &PickedNode, ask: &PickContext) -> Duration {
     let node = picked.node();
     if !has_failed(node, ask) {
         Duration::ZERO
-    } else if node.settings().is_carried && node.live.best_path().is_none() {
-        // An attempt would fail for certain. A program that has just started gets its paths within seconds.
+    } else if node.settings().is_carried && node.live.best_trunk().is_none() {
+        // An attempt would fail for certain. A program that has just started gets its trunks within seconds.
         picked.pool().settings().queue_timeout.max(LAST_RESORT_AFTER)
     } else {
         LAST_RESORT_AFTER

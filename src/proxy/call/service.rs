@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use evenkeel_core::balance::SUSPECTED_MIN;
 use evenkeel_core::model::{HostHeaderSource, TrafficFailure, Transport};
-use evenkeel_core::peer_path::CarryError;
+use evenkeel_core::peer_trunk::CarryError;
 use evenkeel_core::sys;
 use evenkeel_core::view::{PickRequest, PickedNode};
 use http::header::{HOST, HeaderValue};
@@ -27,7 +27,7 @@ use super::{CallError, CallTarget};
 use crate::attempts::{Attempts, RetryDecision};
 use crate::connect::ConnectError;
 use crate::http::message::Method;
-use crate::http::retry::{AttemptError, LOST_PATHS_MAX, REFUSALS_MAX, RetryTarget, retry_pause};
+use crate::http::retry::{AttemptError, LOST_TRUNKS_MAX, REFUSALS_MAX, RetryTarget, retry_pause};
 use crate::http::silent_nodes::{SilenceAction, SilenceMonitor};
 use crate::listener_counters::increment;
 use crate::pick_source::PickSource;
@@ -164,13 +164,13 @@ impl PendingCall<'_> {
     fn may_repeat_at(&self, picked: &PickedNode, failure: AttemptError, repeats: u32) -> bool {
         let caller = &self.service.target.caller;
         let node = picked.node();
-        let has_path = !node.settings().is_carried || node.live.best_path().is_some();
-        let repeats_max = if failure == AttemptError::Path {
-            LOST_PATHS_MAX
+        let has_trunk = !node.settings().is_carried || node.live.best_trunk().is_some();
+        let repeats_max = if failure == AttemptError::Trunk {
+            LOST_TRUNKS_MAX
         } else {
             REFUSALS_MAX
         };
-        has_path && repeats <= u32::from(repeats_max) && caller.may_still_use(node, &self.pick.ask)
+        has_trunk && repeats <= u32::from(repeats_max) && caller.may_still_use(node, &self.pick.ask)
     }
 
     /// Returns true if the method, the body and the setting `retries` allow another attempt after this failure.
@@ -400,7 +400,7 @@ fn classify(error: &hyper::Error, connection: &CallConnection) -> AttemptError {
     if h2_error(error).is_some_and(is_refusal) {
         AttemptError::Unprocessed
     } else if matches!(carrier_error, Some(CarryError::Lost)) {
-        AttemptError::Path
+        AttemptError::Trunk
     } else if error.is_parse() {
         AttemptError::Malformed
     } else if is_reused && !h2_error(error).is_some_and(h2::Error::is_reset) {

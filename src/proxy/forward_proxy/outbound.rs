@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use evenkeel_core::http_client::tunnel::{authenticate_socks5, connect_socks5, open_http_tunnel, socks};
 use evenkeel_core::model::{ExitProtocol, ExitSettings};
-use evenkeel_core::peer_path::Carrier;
+use evenkeel_core::peer_trunk::Carrier;
 use evenkeel_core::view::PickedNode;
 
 use super::error::ProxyError;

@@ -19,8 +19,8 @@ const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(25), Duration::
 /// Number of times that a request is sent to the same node again because it was not processed. Some servers end each
 /// connection after a number of requests, so a request may meet several ends in a row.
 pub(crate) const REFUSALS_MAX: u8 = 32;
-/// Number of times that a request is sent to the same node through another peer, because its path was lost.
-pub(crate) const LOST_PATHS_MAX: u8 = 2;
+/// Number of times that a request is sent to the same node through another peer, because its trunk was lost.
+pub(crate) const LOST_TRUNKS_MAX: u8 = 2;
 
 /// The reason why an attempt to get a response from a node failed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -36,7 +36,7 @@ pub(crate) enum AttemptError {
     Unprocessed,
     /// The connection led through another peer, and has failed there. The node is not the cause, and may have received
     /// the request.
-    Path,
+    Trunk,
     /// The connection was lost before the head of the response was complete.
     Broken,
     /// The head of the response did not arrive in time.
@@ -60,7 +60,7 @@ impl AttemptError {
             Self::Connect | Self::LocalConnect => RetryTarget::OtherNode,
             Self::Loop => RetryTarget::No,
             _ if !is_replayable || !(method.is_idempotent() || self == Self::Unprocessed) => RetryTarget::No,
-            Self::StaleConnection | Self::Unprocessed | Self::Path => RetryTarget::SameNode,
+            Self::StaleConnection | Self::Unprocessed | Self::Trunk => RetryTarget::SameNode,
             Self::Broken | Self::Timeout | Self::Malformed | Self::Drained | Self::Unavailable => {
                 RetryTarget::OtherNode
             }
@@ -86,7 +86,7 @@ impl AttemptError {
     /// for long enough to be closed for that. `idle_time`: how long it was idle; `None`: it was new.
     pub(crate) fn is_node_failure(self, method: &Method, is_replayable: bool, idle_time: Option<Duration>) -> bool {
         match self {
-            Self::Drained | Self::Unprocessed | Self::Path => false,
+            Self::Drained | Self::Unprocessed | Self::Trunk => false,
             Self::StaleConnection => {
                 self.permitted_retry(method, is_replayable) == RetryTarget::No
                     || idle_time.is_some_and(|idle| KEPT_OPEN.contains(&idle))
@@ -106,7 +106,7 @@ impl From<&ConnectError> for AttemptError {
             | ConnectError::NoAddress
             | ConnectError::Tls(_)
             | ConnectError::Http2(_)
-            | ConnectError::Path(_) => Self::Connect,
+            | ConnectError::Trunk(_) => Self::Connect,
         }
     }
 }

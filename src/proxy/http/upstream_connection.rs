@@ -91,7 +91,7 @@ impl UpstreamConnection {
     /// Returns the failure that the loss of the connection is, before the head of a response was complete.
     pub(super) fn report_loss(&self, picked: &PickedNode) -> AttemptError {
         if self.setup.carry_error().is_some() {
-            return AttemptError::Path;
+            return AttemptError::Trunk;
         }
         if self.idle_time.is_some() && !self.has_received {
             return AttemptError::StaleConnection;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Instant;
 
 use evenkeel_core::model::NodeAddress;
-use evenkeel_core::peer_path::Carrier;
+use evenkeel_core::peer_trunk::Carrier;
 use evenkeel_core::sys;
 use evenkeel_core::view::PickedNode;
 

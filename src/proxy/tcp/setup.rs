@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use evenkeel_core::model::ConnectionInfo;
-use evenkeel_core::peer_path::Carrier;
+use evenkeel_core::peer_trunk::Carrier;
 use evenkeel_core::rate_limit::ConcurrencyPermit;
 use evenkeel_core::route::RouteDecision;
 use evenkeel_core::sys;

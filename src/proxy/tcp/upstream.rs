@@ -3,7 +3,7 @@
 use std::pin::{Pin, pin};
 
 use evenkeel_core::model::{ConnectionInfo, PoolName};
-use evenkeel_core::peer_path::CarryError;
+use evenkeel_core::peer_trunk::CarryError;
 use evenkeel_core::sys;
 use evenkeel_core::view::{PickRequest, PickedNode};
 
@@ -143,8 +143,8 @@ async fn connect_to_pool(
             Err(error) => error,
         };
 
-        // A lost path does not count as an attempt. Each one is retired, so this ends.
-        if matches!(error, ConnectError::Path(CarryError::Lost)) && picked.node().live.best_path().is_some() {
+        // A lost trunk does not count as an attempt. Each one is retired, so this ends.
+        if matches!(error, ConnectError::Trunk(CarryError::Lost)) && picked.node().live.best_trunk().is_some() {
             last_failure = None;
             continue;
         }

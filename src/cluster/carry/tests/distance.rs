@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::{Duration, Instant};
 
-use evenkeel_core::peer_path::PeerPath;
+use evenkeel_core::peer_trunk::PeerTrunk;
 use evenkeel_core::sys::{self, Rng};
 use quinn::congestion::CubicConfig;
 use quinn::udp::{RecvMeta, Transmit};
@@ -17,10 +17,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio::time::{Sleep, sleep};
 
-use super::super::handshake::{PathConfig, transport_config};
-use super::super::path::Path;
-use super::super::paths::WINDOW_BUDGET_BYTES;
+use super::super::handshake::{TrunkConfig, transport_config};
 use super::super::stream::{StreamReader, StreamWriter, WINDOW_MIN, register};
+use super::super::trunk::Trunk;
+use super::super::trunks::WINDOW_BUDGET_BYTES;
 use super::{end, trust};
 
 const ROUND_TRIP: Duration = Duration::from_millis(150);
@@ -117,8 +117,8 @@ impl AsyncUdpSocket for LineSocket {
     }
 }
 
-/// Returns the entry of a path over a line. Its carrier sends as many bytes as each stream asks for.
-async fn connect(line: Line, transport: fn() -> TransportConfig) -> Arc<Path> {
+/// Returns the entry of a trunk over a line. Its carrier sends as many bytes as each stream asks for.
+async fn connect(line: Line, transport: fn() -> TransportConfig) -> Arc<Trunk> {
     let direction = |seed| Direction {
         packets: VecDeque::new(),
         busy_until: sys::now(),
@@ -128,7 +128,7 @@ async fn connect(line: Line, transport: fn() -> TransportConfig) -> Arc<Path> {
     let directions = [1, 2].map(|seed| Arc::new(Mutex::new(direction(seed))));
     let addresses = [1, 2].map(|host| SocketAddr::from(([192, 0, 2, host], 7_941)));
     let [(near, dialing), (far, accepting)] = [("eu", [0, 1]), ("ap", [1, 0])].map(|(id, order)| {
-        let config = PathConfig::new(&trust("prod"), &"prod".parse().unwrap(), &end(id, 1), transport()).unwrap();
+        let config = TrunkConfig::new(&trust("prod"), &"prod".parse().unwrap(), &end(id, 1), transport()).unwrap();
         let (addresses, directions) = (
             order.map(|at| addresses[at]),
             order.map(|at| Arc::clone(&directions[at])),
@@ -152,10 +152,10 @@ async fn connect(line: Line, transport: fn() -> TransportConfig) -> Arc<Path> {
     let [entry, carrier] = ends.map(|new| {
         let (connection, other, is_outgoing) = new.unwrap();
         connection.set_max_concurrent_bi_streams(1_000_u32.into());
-        let path = Arc::new(Path::new(connection, other, is_outgoing, Arc::clone(&budget)));
-        let running = Arc::clone(&path);
+        let trunk = Arc::new(Trunk::new(connection, other, is_outgoing, Arc::clone(&budget)));
+        let running = Arc::clone(&trunk);
         tokio::spawn(async move { running.run_as_entry(|| ()).await });
-        path
+        trunk
     });
     tokio::spawn(async move {
         while let Ok((send, recv)) = carrier.connection.accept_bi().await {
@@ -174,16 +174,16 @@ async fn connect(line: Line, transport: fn() -> TransportConfig) -> Arc<Path> {
     entry
 }
 
-async fn request(path: &Arc<Path>, bytes: u64) -> (StreamReader, StreamWriter) {
-    let (send, recv) = path.connection.open_bi().await.unwrap();
-    let (from, mut to) = register(Arc::clone(path), send, recv);
+async fn request(trunk: &Arc<Trunk>, bytes: u64) -> (StreamReader, StreamWriter) {
+    let (send, recv) = trunk.connection.open_bi().await.unwrap();
+    let (from, mut to) = register(Arc::clone(trunk), send, recv);
     to.write_u64(bytes).await.unwrap();
     (from, to)
 }
 
 /// Returns the time for a download.
-async fn download(path: &Arc<Path>, bytes: u64) -> Duration {
-    let (began, (mut from, _to)) = (sys::now(), request(path, bytes).await);
+async fn download(trunk: &Arc<Trunk>, bytes: u64) -> Duration {
+    let (began, (mut from, _to)) = (sys::now(), request(trunk, bytes).await);
     let (mut buffer, mut received) = (vec![0; 64 * 1024], 0);
     while let count @ 1.. = from.read(&mut buffer).await.unwrap() {
         received += count as u64;
@@ -192,8 +192,8 @@ async fn download(path: &Arc<Path>, bytes: u64) -> Duration {
     sys::now() - began
 }
 
-async fn mbit_per_s(path: &Arc<Path>, bytes: u64) -> f64 {
-    (8 * bytes) as f64 / download(path, bytes).await.as_secs_f64() / 1e6
+async fn mbit_per_s(trunk: &Arc<Trunk>, bytes: u64) -> f64 {
+    (8 * bytes) as f64 / download(trunk, bytes).await.as_secs_f64() / 1e6
 }
 
 fn with_cubic() -> TransportConfig {
@@ -204,51 +204,51 @@ fn with_cubic() -> TransportConfig {
 
 #[tokio::test(start_paused = true)]
 async fn a_request_takes_one_round_trip_and_a_stream_carries_100_mbit() {
-    let path = connect(CLEAN, transport_config).await;
-    let first = download(&path, 10_000).await;
+    let trunk = connect(CLEAN, transport_config).await;
+    let first = download(&trunk, 10_000).await;
     assert!(first < ROUND_TRIP + Duration::from_millis(20), "{first:?}");
-    let speed = mbit_per_s(&path, 64 * MIB).await;
+    let speed = mbit_per_s(&trunk, 64 * MIB).await;
     assert!(speed > 100.0, "{speed} Mbit/s");
-    assert_eq!(path.streams(), 0);
+    assert_eq!(trunk.streams(), 0);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_hundred_clients_that_read_nothing_delay_no_other_stream() {
-    let path = connect(CLEAN, transport_config).await;
+    let trunk = connect(CLEAN, transport_config).await;
     let mut stalled = Vec::new();
     for _ in 0..100 {
-        stalled.push(request(&path, 1_024 * MIB).await);
+        stalled.push(request(&trunk, 1_024 * MIB).await);
     }
     sleep(Duration::from_secs(5)).await;
-    let received = path.status().bytes_received;
+    let received = trunk.status().bytes_received;
     assert!(
         (100 * WINDOW_MIN..110 * WINDOW_MIN).contains(&received),
         "{received} bytes"
     );
-    let small = download(&path, 1_000).await;
+    let small = download(&trunk, 1_000).await;
     assert!(small < ROUND_TRIP + Duration::from_millis(20), "{small:?}");
-    assert!(download(&path, 8 * MIB).await < Duration::from_secs(2));
+    assert!(download(&trunk, 8 * MIB).await < Duration::from_secs(2));
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_unread_bytes_use_the_budget() {
-    let path = connect(CLEAN, transport_config).await;
-    let used = || (WINDOW_BUDGET_BYTES - path.window_budget.available_permits()) as u64;
-    let ((mut from, _to), mut buffer) = (request(&path, 16 * MIB).await, vec![0; 8 << 20]);
+    let trunk = connect(CLEAN, transport_config).await;
+    let used = || (WINDOW_BUDGET_BYTES - trunk.window_budget.available_permits()) as u64;
+    let ((mut from, _to), mut buffer) = (request(&trunk, 16 * MIB).await, vec![0; 8 << 20]);
     from.read_exact(&mut buffer).await.unwrap();
     sleep(Duration::from_secs(2)).await;
     assert!((2 * MIB..=4 * MIB).contains(&used()), "{}", used());
 
     // Without a budget, another stream keeps the smallest window.
-    let rest = u32::try_from(path.window_budget.available_permits()).unwrap();
-    let rest = path.window_budget.try_acquire_many(rest).unwrap();
-    let round_trips = download(&path, 10 * WINDOW_MIN).await.div_duration_f64(ROUND_TRIP);
+    let rest = u32::try_from(trunk.window_budget.available_permits()).unwrap();
+    let rest = trunk.window_budget.try_acquire_many(rest).unwrap();
+    let round_trips = download(&trunk, 10 * WINDOW_MIN).await.div_duration_f64(ROUND_TRIP);
     assert!((9.0..15.0).contains(&round_trips), "{round_trips}");
     drop(rest);
 
     from.read_exact(&mut buffer).await.unwrap();
     sleep(ROUND_TRIP).await;
-    assert_eq!((path.streams(), used()), (1, 0));
+    assert_eq!((trunk.streams(), used()), (1, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -259,17 +259,17 @@ async fn soak_figures_of_long_distances() {
     assert!(speed > 100.0);
     for (name, transport) in [("BBR", transport_config as fn() -> _), ("Cubic", with_cubic)] {
         for (line, mib) in [(CLEAN, 128), (LOSSY, 32), (Line { mbit: 20, loss: 0.0 }, 32)] {
-            let path = connect(line, transport).await;
-            let page = download(&path, 100_000).await;
+            let trunk = connect(line, transport).await;
+            let page = download(&trunk, 100_000).await;
             let beside = async {
                 sleep(Duration::from_secs(2)).await;
-                download(&path, 1_000).await
+                download(&trunk, 1_000).await
             };
-            let (speed, beside) = tokio::join!(mbit_per_s(&path, mib * MIB), beside);
-            let (before, idle) = (path.status().bytes_received, 600);
+            let (speed, beside) = tokio::join!(mbit_per_s(&trunk, mib * MIB), beside);
+            let (before, idle) = (trunk.status().bytes_received, 600);
             sleep(Duration::from_secs(idle)).await;
-            let idle = (path.status().bytes_received - before) / idle;
-            let later = download(&path, 100_000).await;
+            let idle = (trunk.status().bytes_received - before) / idle;
+            let later = download(&trunk, 100_000).await;
             println!(
                 "{name} {line:?}: {speed:.1} Mbit/s, a request beside it {beside:.0?}; 100 kB at first {page:.0?}, after \
                  idling {later:.0?}; idle {idle} B/s"

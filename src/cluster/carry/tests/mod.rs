@@ -1,4 +1,4 @@
-//! Paths between processes on loopback, with real nodes. `distance.rs` has those over long distances.
+//! Trunks between processes on loopback, with real nodes. `distance.rs` has those over long distances.
 
 mod distance;
 
@@ -11,25 +11,25 @@ use evenkeel_core::keys::KeyRing;
 use evenkeel_core::model::{
     Catalog, CatalogParts, Host, Member, Members, Node, NodeAddress, NodeKey, NodeScope, Pool, Region,
 };
-use evenkeel_core::peer_path::{CarriedStream, Carrier, CarryError, PeerPath};
+use evenkeel_core::peer_trunk::{CarriedStream, Carrier, CarryError, PeerTrunk};
 use evenkeel_core::sys;
 use evenkeel_core::view::first_view;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
 
-use super::path::Path;
 use super::targets::{Target, Targets, find_targets};
+use super::trunk::Trunk;
 use super::*;
 use crate::catalog::Discovered;
 use crate::guard::CarryRule;
 use crate::link::TrustSource;
-use crate::wire::PathEnd;
+use crate::wire::TrunkEnd;
 
 const LIMIT: Duration = Duration::from_secs(20);
 
-fn end(id: &str, incarnation: u64) -> PathEnd {
-    PathEnd {
+fn end(id: &str, incarnation: u64) -> TrunkEnd {
+    TrunkEnd {
         id: id.parse().unwrap(),
         incarnation,
     }
@@ -39,10 +39,10 @@ fn trust(cluster: &str) -> TrustSource {
     TrustSource::Keys(KeyRing::of_loopback(&cluster.parse().unwrap()))
 }
 
-fn process(own: PathEnd, port: u16, trust: TrustSource) -> Paths {
+fn process(own: TrunkEnd, port: u16, trust: TrustSource) -> Trunks {
     let listen = (Ipv4Addr::LOCALHOST, port).into();
-    Paths::new(
-        PathSettings {
+    Trunks::new(
+        TrunkSettings {
             cluster: "prod".parse().unwrap(),
             own,
             listen,
@@ -71,11 +71,11 @@ fn targets(address: SocketAddr) -> Targets {
     )])
 }
 
-/// Waits for a path on which the entry has an offer of this incarnation of its carrier.
-async fn path_of(entry: &Paths, incarnation: u64) -> Arc<Path> {
-    let is_it = |path: &&Arc<Path>| path.other.incarnation == incarnation && path.offer.load().is_some();
+/// Waits for a trunk on which the entry has an offer of this incarnation of its carrier.
+async fn trunk_of(entry: &Trunks, incarnation: u64) -> Arc<Trunk> {
+    let is_it = |trunk: &&Arc<Trunk>| trunk.other.incarnation == incarnation && trunk.offer.load().is_some();
     let mut list = entry.shared.list.subscribe();
-    let found = timeout(LIMIT, list.wait_for(|paths| paths.iter().any(|path| is_it(&path))))
+    let found = timeout(LIMIT, list.wait_for(|trunks| trunks.iter().any(|trunk| is_it(&trunk))))
         .await
         .unwrap()
         .unwrap();
@@ -83,7 +83,7 @@ async fn path_of(entry: &Paths, incarnation: u64) -> Arc<Path> {
 }
 
 /// Starts an entry, and a carrier for this node.
-async fn connect(node: SocketAddr) -> (Paths, Paths, Arc<Path>) {
+async fn connect(node: SocketAddr) -> (Trunks, Trunks, Arc<Trunk>) {
     let (entry, carrier) = (
         process(end("eu", 1), 0, trust("prod")),
         process(end("ap", 1), 0, trust("prod")),
@@ -94,12 +94,12 @@ async fn connect(node: SocketAddr) -> (Paths, Paths, Arc<Path>) {
         end("ap", 1),
         true,
     );
-    let path = path_of(&entry, 1).await;
-    (entry, carrier, path)
+    let trunk = trunk_of(&entry, 1).await;
+    (entry, carrier, trunk)
 }
 
-fn open(path: &Arc<Path>, node: NodeKey) -> (Arc<Carrier>, Box<dyn CarriedStream>) {
-    Carrier::open(Some(Arc::<Path>::clone(path)), node, LIMIT).unwrap()
+fn open(trunk: &Arc<Trunk>, node: NodeKey) -> (Arc<Carrier>, Box<dyn CarriedStream>) {
+    Carrier::open(Some(Arc::<Trunk>::clone(trunk)), node, LIMIT).unwrap()
 }
 
 /// Starts a node that returns all bytes.
@@ -127,12 +127,12 @@ async fn assert_echo(stream: &mut Box<dyn CarriedStream>) {
 #[tokio::test]
 async fn a_connection_outlives_its_node_in_the_catalog_but_not_its_permission() {
     let node = echo_node().await;
-    let (_entry, carrier, path) = connect(node).await;
+    let (_entry, carrier, trunk) = connect(node).await;
     let mut by_rule = targets(node);
     by_rule.get_mut(&key()).unwrap().is_own = false;
     carrier.set_rules(&[CarryRule::Range(node.ip().into())]);
     carrier.set_targets(by_rule);
-    let (status, mut stream) = open(&path, key());
+    let (status, mut stream) = open(&trunk, key());
     assert_echo(&mut stream).await;
 
     carrier.set_targets(Targets::new());
@@ -151,10 +151,10 @@ async fn a_connection_outlives_its_node_in_the_catalog_but_not_its_permission() 
 #[tokio::test]
 async fn each_direction_ends_by_itself() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (_entry, _carrier, path) = connect(listener.local_addr().unwrap()).await;
+    let (_entry, _carrier, trunk) = connect(listener.local_addr().unwrap()).await;
     let long: Vec<u8> = (0..=250).cycle().take(3_000_000).collect();
     for is_client_first in [true, false] {
-        let (_, mut client) = open(&path, key());
+        let (_, mut client) = open(&trunk, key());
         let (mut node, _) = listener.accept().await.unwrap();
         let (mut at_node, mut at_client) = (Vec::new(), Vec::new());
         for is_up in [is_client_first, !is_client_first] {
@@ -173,8 +173,8 @@ async fn each_direction_ends_by_itself() {
 #[tokio::test]
 async fn a_reset_reaches_the_other_side_after_the_response_of_the_node() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (_entry, _carrier, path) = connect(listener.local_addr().unwrap()).await;
-    let (carrier, mut client) = open(&path, key());
+    let (_entry, _carrier, trunk) = connect(listener.local_addr().unwrap()).await;
+    let (carrier, mut client) = open(&trunk, key());
     let (mut node, _) = listener.accept().await.unwrap();
     poll_fn(|cx| client.poll_connected(cx)).await.unwrap();
     node.write_all(b"too large").await.unwrap();
@@ -195,7 +195,7 @@ async fn a_reset_reaches_the_other_side_after_the_response_of_the_node() {
             .is_err()
     );
 
-    let (_, mut client) = open(&path, key());
+    let (_, mut client) = open(&trunk, key());
     let (mut node, _) = listener.accept().await.unwrap();
     poll_fn(|cx| client.poll_connected(cx)).await.unwrap();
     client.abort_on_close();
@@ -209,8 +209,8 @@ async fn a_reset_reaches_the_other_side_after_the_response_of_the_node() {
 #[tokio::test]
 async fn a_reset_is_no_normal_end_if_a_write_to_the_node_notices_it() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (_entry, _carrier, path) = connect(listener.local_addr().unwrap()).await;
-    let (_, mut client) = open(&path, key());
+    let (_entry, _carrier, trunk) = connect(listener.local_addr().unwrap()).await;
+    let (_, mut client) = open(&trunk, key());
     let (mut node, _) = listener.accept().await.unwrap();
     // The carrier stops reading, because the client does.
     let _ = timeout(Duration::from_millis(500), node.write_all(&vec![0; 50_000_000]))
@@ -230,16 +230,16 @@ async fn a_reset_is_no_normal_end_if_a_write_to_the_node_notices_it() {
 async fn only_a_refusal_says_that_nothing_was_sent() {
     let closed = tokio::net::TcpSocket::new_v4().unwrap();
     closed.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-    let (_entry, far, path) = connect(closed.local_addr().unwrap()).await;
+    let (_entry, far, trunk) = connect(closed.local_addr().unwrap()).await;
     let unknown = NodeKey::of_name(&"other".parse().unwrap());
     for (node, expected) in [(key(), CarryError::Refused), (unknown, CarryError::NotCarried)] {
-        let (carrier, mut stream) = open(&path, node);
+        let (carrier, mut stream) = open(&trunk, node);
         let _ = stream.write_all(b"POST").await;
         assert!(stream.read_u8().await.is_err());
         assert_eq!(carrier.error(), Some(expected));
     }
     far.set_targets(targets(echo_node().await));
-    let (carrier, mut stream) = open(&path, key());
+    let (carrier, mut stream) = open(&trunk, key());
     assert_echo(&mut stream).await;
     far.close();
     assert!(timeout(LIMIT, stream.read_u8()).await.unwrap().is_err());
@@ -247,7 +247,7 @@ async fn only_a_refusal_says_that_nothing_was_sent() {
 }
 
 #[tokio::test]
-async fn a_path_ends_only_at_the_process_that_was_meant() {
+async fn a_trunk_ends_only_at_the_process_that_was_meant() {
     let carrier = process(end("ap", 2), 0, trust("prod"));
     carrier.set_targets(targets(echo_node().await));
     let address = (Ipv4Addr::LOCALHOST, carrier.listen().unwrap()).into();
@@ -261,12 +261,12 @@ async fn a_path_ends_only_at_the_process_that_was_meant() {
     sleep(Duration::from_millis(500)).await;
     assert!(carrier.statuses().is_empty());
     entry.dial(address, end("ap", 2), true);
-    path_of(&entry, 2).await;
+    trunk_of(&entry, 2).await;
     assert_eq!((carrier.statuses().len(), stranger.statuses().len()), (1, 0));
 }
 
 #[tokio::test]
-async fn three_processes_keep_their_paths_at_one_port() {
+async fn three_processes_keep_their_trunks_at_one_port() {
     let port = UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
     let (node, entry) = (echo_node().await, process(end("eu", 1), 0, trust("prod")));
     let (mut carriers, mut streams) = (Vec::new(), Vec::new());
@@ -286,21 +286,21 @@ async fn three_processes_keep_their_paths_at_one_port() {
                 .contains("in use")
         );
         entry.dial((Ipv4Addr::LOCALHOST, port).into(), end("ap", incarnation), true);
-        let path = path_of(&entry, incarnation).await;
-        streams.push((open(&path, key()).1, path));
-        for (stream, path) in &mut streams {
+        let trunk = trunk_of(&entry, incarnation).await;
+        streams.push((open(&trunk, key()).1, trunk));
+        for (stream, trunk) in &mut streams {
             assert_echo(stream).await;
-            assert_echo(&mut open(path, key()).1).await;
+            assert_echo(&mut open(trunk, key()).1).await;
         }
         carrier.hand_over();
         carriers.push(carrier);
     }
-    // A retired path ends with its last stream, and so lets its process end.
-    let (mut stream, path) = streams.remove(0);
-    path.retire();
+    // A retired trunk ends with its last stream, and so lets its process end.
+    let (mut stream, trunk) = streams.remove(0);
+    trunk.retire();
     assert_echo(&mut stream).await;
     drop(stream);
-    assert!(carriers[0].finish(sys::now() + LIMIT).await && path.is_lost());
+    assert!(carriers[0].finish(sys::now() + LIMIT).await && trunk.is_lost());
     assert!(!carriers[1].finish(sys::now()).await, "a connection was cut");
 }
 

@@ -10,7 +10,7 @@ use evenkeel_testing::{Sample, check};
 
 use crate::wire::{
     AdvertisedAddress, BallotMemory, ElectionMessage, ElectorStatus, ElectorsChange, FailureHint, Hello, HelloResponse,
-    Message, PathEnd, PathMessage, Query, QueryResponse, RejectReason, SilenceHint, SpeedMessage, VotePhase,
+    Message, Query, QueryResponse, RejectReason, SilenceHint, SpeedMessage, TrunkEnd, TrunkMessage, VotePhase,
     VoteResult,
 };
 
@@ -287,12 +287,12 @@ fn queries() -> Vec<Sample> {
         .collect()
 }
 
-fn path_messages() -> Vec<Sample> {
-    let entry = PathEnd {
+fn trunk_messages() -> Vec<Sample> {
+    let entry = TrunkEnd {
         id: peer("ams-1"),
         incarnation: 0x11,
     };
-    let carrier = PathEnd {
+    let carrier = TrunkEnd {
         id: peer("fra-2"),
         incarnation: 0x22,
     };
@@ -301,11 +301,11 @@ fn path_messages() -> Vec<Sample> {
         (NodeKey::from_bytes([7; 6]), false),
     ];
     let messages = [
-        ("path/hello", PathMessage::Hello { entry, carrier }),
-        ("path/offer", PathMessage::Offer(offer.into())),
+        ("path/hello", TrunkMessage::Hello { entry, carrier }),
+        ("path/offer", TrunkMessage::Offer(offer.into())),
         (
             "path/credit",
-            PathMessage::Credit {
+            TrunkMessage::Credit {
                 stream: 0x11,
                 read: 0x22,
                 limit: 0x3344,
@@ -313,16 +313,16 @@ fn path_messages() -> Vec<Sample> {
         ),
         (
             "path/broken",
-            PathMessage::Broken {
+            TrunkMessage::Broken {
                 stream: 0x11,
                 after: 0x22,
             },
         ),
-        ("path/unused", PathMessage::Unused),
+        ("path/unused", TrunkMessage::Unused),
     ];
 
     messages
-        .map(|(name, message)| Sample::bytes(name, message, PathMessage::encode, PathMessage::decode))
+        .map(|(name, message)| Sample::bytes(name, message, TrunkMessage::encode, TrunkMessage::decode))
         .into()
 }
 
@@ -361,7 +361,7 @@ fn others() -> Vec<Sample> {
 
 #[test]
 fn messages_are_encoded_like_in_released_versions() {
-    let samples: Vec<Sample> = [hellos(), elections(), queries(), path_messages(), others()]
+    let samples: Vec<Sample> = [hellos(), elections(), queries(), trunk_messages(), others()]
         .into_iter()
         .flatten()
         .collect();

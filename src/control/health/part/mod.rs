@@ -347,14 +347,14 @@ async fn check_at_carrier(context: &PeerContext, node: &NodeView, check: &Check)
     let began = sys::now();
     let mut rows: Vec<ManualCheckResult> = Vec::new();
     // The peers of its region check a node that is down often, and report when it returns.
-    if let Some(path) = node.live.best_path()
+    if let Some(trunk) = node.live.best_trunk()
         && node.state.verdict != Verdict::Down
     {
         let filter = NodeFilter {
             node: Some(node.settings().id.clone()),
             ..NodeFilter::default()
         };
-        if let Some(report) = context.call(path.peer(), filter, check.timeout + CALL_TIME).await {
+        if let Some(report) = context.call(trunk.peer(), filter, check.timeout + CALL_TIME).await {
             rows = report.items;
         }
     }

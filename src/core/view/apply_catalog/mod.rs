@@ -122,7 +122,7 @@ pub(super) fn new_node(node: &Node, pool: &Pool, now: Instant) -> NodeView {
     let live = Arc::new(NodeActivity::default());
     // Each peer has one place until the peers have divided the others.
     live.set_places(node.max_connections_total.is_some().into());
-    live.set_lacks_path(node.is_carried);
+    live.set_lacks_trunk(node.is_carried);
 
     NodeView {
         node: node.clone(),

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use evenkeel_core::balance::RetryPermit;
 use evenkeel_core::model::bounds::{INTERIM_ANSWERS_MAX, REPLAY_BYTES_MAX};
-use evenkeel_core::peer_path::PATH_SILENCE_MAX;
+use evenkeel_core::peer_trunk::TRUNK_SILENCE_MAX;
 use evenkeel_core::sys;
 use evenkeel_core::view::PickedNode;
 
@@ -35,7 +35,7 @@ const CONTINUE_WAIT: Duration = Duration::from_secs(1);
 /// The same time while a check finds out whether the node is frozen. The request can leave it only before its body.
 const CONTINUE_WAIT_AT_SILENT_NODE: Duration = Duration::from_secs(3);
 /// Interval at which a request that has reached a timeout looks for a sign of life of the peer in between.
-const PATH_LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const TRUNK_LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The result of sending a request.
 pub(crate) enum SendResult {
@@ -80,7 +80,7 @@ pub(super) async fn send_request(
         clock: BodyDeadlines::new(started, continue_by),
         upload: UploadState::Running,
         silence: None,
-        path_seen: None,
+        trunk_seen: None,
         elsewhere,
         hedged,
         first: None,
@@ -110,8 +110,8 @@ enum UploadState {
 
 struct RequestSender<'s, 'a> {
     silence: Option<SilenceMonitor>,
-    /// The number of packets that the path through another peer had received at the last look, and its time.
-    path_seen: Option<(u64, Instant)>,
+    /// The number of packets that the trunk through another peer had received at the last look, and its time.
+    trunk_seen: Option<(u64, Instant)>,
     elsewhere: &'s AlternativeFinder<'s>,
     hedged: &'s mut HedgedRequests,
     /// The request at a silent node that has responded before this one.
@@ -355,28 +355,29 @@ impl RequestSender<'_, '_> {
         }
     }
 
-    /// Returns the time until which a wait that began at `since` may be due to the path through another peer, and not
+    /// Returns the time until which a wait that began at `since` may be due to the trunk through another peer, and not
     /// to the node; `None`: it is over, or the connection is direct.
-    fn path_doubted_until(&self, since: Instant, now: Instant) -> Option<Instant> {
+    fn trunk_doubted_until(&self, since: Instant, now: Instant) -> Option<Instant> {
         let is_carried = self.upstream.connection.setup.carrier.is_some();
-        let until = since + PATH_SILENCE_MAX;
+        let until = since + TRUNK_SILENCE_MAX;
         (is_carried && now < until).then_some(until)
     }
 
-    /// Postpones a timeout until the peer in between shows that it lives, or its path is lost. Returns true if it does.
-    fn waits_for_path(&mut self) -> bool {
+    /// Postpones a timeout until the peer in between shows that it lives, or its trunk is lost. Returns true if it
+    /// does.
+    fn waits_for_trunk(&mut self) -> bool {
         let Some(carrier) = &self.upstream.connection.setup.carrier else {
             return false;
         };
 
-        let packets = carrier.path.packets_received();
+        let packets = carrier.trunk.packets_received();
         let now = sys::now();
-        let before = self.path_seen.replace((packets, now));
+        let before = self.trunk_seen.replace((packets, now));
         let is_alive =
-            before.is_some_and(|(count, seen_at)| count != packets && now < seen_at + 4 * PATH_LOOK_INTERVAL);
-        let waits = !is_alive && !carrier.path.is_lost();
+            before.is_some_and(|(count, seen_at)| count != packets && now < seen_at + 4 * TRUNK_LOOK_INTERVAL);
+        let waits = !is_alive && !carrier.trunk.is_lost();
         if waits {
-            self.connection.timer.set_deadline(now + PATH_LOOK_INTERVAL);
+            self.connection.timer.set_deadline(now + TRUNK_LOOK_INTERVAL);
         }
         waits
     }
@@ -409,7 +410,7 @@ impl RequestSender<'_, '_> {
             return Some(SendResult::ClientGone);
         }
 
-        if self.waits_for_path() {
+        if self.waits_for_trunk() {
             return None;
         }
         if let ControlFlow::Break(sent) = self.check_silence() {
@@ -538,7 +539,7 @@ impl RequestSender<'_, '_> {
         if now >= timeout {
             return ControlFlow::Continue(());
         }
-        let doubted_until = self.path_doubted_until(sent.unwrap_or(self.started), now);
+        let doubted_until = self.trunk_doubted_until(sent.unwrap_or(self.started), now);
         let Some(silence) = &mut self.silence else {
             return ControlFlow::Continue(());
         };

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use evenkeel_core::peer_path::CarryError;
+use evenkeel_core::peer_trunk::CarryError;
 use evenkeel_core::sys;
 use evenkeel_core::view::{PickRequest, PickedNode};
 use tokio::task::spawn_local;

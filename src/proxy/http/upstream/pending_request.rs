@@ -4,7 +4,7 @@
 use std::ops::ControlFlow::{Break, Continue};
 use std::pin::pin;
 
-use evenkeel_core::peer_path::CarryError;
+use evenkeel_core::peer_trunk::CarryError;
 use evenkeel_core::sys;
 use evenkeel_core::view::{AttemptedNodes, PickRequest, PickedNode, UnavailableError};
 
@@ -20,7 +20,7 @@ use crate::http::local_reply::LocalReply;
 use crate::http::pick_inputs::PickInputs;
 use crate::http::reply::Reply;
 use crate::http::retry::{AttemptError, RetryTarget};
-use crate::http::retry::{LOST_PATHS_MAX, REFUSALS_MAX, retry_pause};
+use crate::http::retry::{LOST_TRUNKS_MAX, REFUSALS_MAX, retry_pause};
 use crate::http::status_reply::StatusReply;
 use crate::listener_counters::increment;
 use crate::pick::{NoNodeError, pick_next_now, pick_now, pick_or_wait};
@@ -37,8 +37,8 @@ pub(super) struct PendingRequest<'w> {
     pub(super) fresh_only: bool,
     /// Number of times that nodes have not processed the HTTP/2 stream of the request.
     refusals: u8,
-    /// Number of paths through other peers that were lost under the request.
-    lost_paths: u8,
+    /// Number of trunks through other peers that were lost under the request.
+    lost_trunks: u8,
 }
 
 /// The decision about the response of a node.
@@ -63,7 +63,7 @@ impl<'w> PendingRequest<'w> {
             attempts: Attempts::default(),
             fresh_only: false,
             refusals: 0,
-            lost_paths: 0,
+            lost_trunks: 0,
         }
     }
 
@@ -198,13 +198,13 @@ impl<'w> PendingRequest<'w> {
         connection.exchange.timeline.record_failure(&picked, error.to_string());
 
         // Nothing of the request was sent, and another peer may reach the node.
-        if matches!(error, ConnectError::Path(CarryError::Lost)) && self.take_other_path(&picked) {
+        if matches!(error, ConnectError::Trunk(CarryError::Lost)) && self.take_other_trunk(&picked) {
             return Continue(picked);
         }
 
         let reply = match error {
             ConnectError::Timeout(_) | ConnectError::Late(_) => StatusReply::CONNECT_TIMEOUT,
-            ConnectError::Own(_) | ConnectError::Unready(_) | ConnectError::Path(_) => StatusReply::NO_NODE,
+            ConnectError::Own(_) | ConnectError::Unready(_) | ConnectError::Trunk(_) => StatusReply::NO_NODE,
             _ => StatusReply::NOT_REACHED,
         };
         self.decide_after_failure(connection, picked, AttemptError::from(&error), reply)
@@ -233,7 +233,7 @@ impl<'w> PendingRequest<'w> {
         let failed = Break(PoolOutcome::Failed(failure, reply));
         match failure.permitted_retry(&exchange.request.method, exchange.replay.is_replayable()) {
             RetryTarget::No => return failed,
-            RetryTarget::SameNode if failure == AttemptError::Path && !self.take_other_path(&picked) => {
+            RetryTarget::SameNode if failure == AttemptError::Trunk && !self.take_other_trunk(&picked) => {
                 // The node is not to blame, so its pool needs no protection from this retry.
                 failure = AttemptError::Connect;
                 self.fresh_only = false;
@@ -272,10 +272,10 @@ impl<'w> PendingRequest<'w> {
         Continue(next)
     }
 
-    /// Returns true if the request may go to the same node again after its path was lost, and counts that.
-    fn take_other_path(&mut self, picked: &PickedNode) -> bool {
-        self.lost_paths = self.lost_paths.saturating_add(1);
-        self.lost_paths <= LOST_PATHS_MAX && picked.node().live.best_path().is_some()
+    /// Returns true if the request may go to the same node again after its trunk was lost, and counts that.
+    fn take_other_trunk(&mut self, picked: &PickedNode) -> bool {
+        self.lost_trunks = self.lost_trunks.saturating_add(1);
+        self.lost_trunks <= LOST_TRUNKS_MAX && picked.node().live.best_trunk().is_some()
     }
 
     /// Returns the node for another attempt over a new connection: the same one, or another one if it was taken out of

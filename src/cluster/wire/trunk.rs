@@ -1,4 +1,4 @@
-//! Messages on a path for traffic. Each is the content of one unidirectional stream.
+//! Messages on a trunk for traffic. Each is the content of one unidirectional stream.
 
 use std::collections::BTreeMap;
 
@@ -11,24 +11,24 @@ use super::codec::{WireError, decode, encode};
 /// The nodes to which a carrier connects, each with whether its own checks reach it.
 pub type Offer = BTreeMap<NodeKey, bool>;
 
-/// The process at one end of a path.
+/// The process at one end of a trunk.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct PathEnd {
+pub struct TrunkEnd {
     /// Id of the peer.
     pub id: PeerId,
-    /// Incarnation of the peer. During a restart, two of its processes have paths.
+    /// Incarnation of the peer. During a restart, two of its processes have trunks.
     pub incarnation: u64,
 }
 
-/// A message on a path.
+/// A message on a trunk.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub enum PathMessage {
+pub enum TrunkMessage {
     /// The first message of the side that has dialed.
     Hello {
         /// The side that has the clients, and opens the streams.
-        entry: PathEnd,
+        entry: TrunkEnd,
         /// The side that connects to the nodes.
-        carrier: PathEnd,
+        carrier: TrunkEnd,
     },
     /// The carrier replaces its offer.
     Offer(Offer),
@@ -52,7 +52,7 @@ pub enum PathMessage {
     Unused,
 }
 
-impl PathMessage {
+impl TrunkMessage {
     /// Maximum length of a message: an offer of all nodes, with room to spare.
     pub const BYTES_MAX: usize = 16 * NODES_MAX;
 

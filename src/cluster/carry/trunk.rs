@@ -1,7 +1,7 @@
-//! One path, at its entry or at its carrier.
+//! One trunk, at its entry or at its carrier.
 //!
-//! The entry ends a path: it retires it, and says when its last stream has ended. So no request that is on its way
-//! meets a closed path.
+//! The entry ends a trunk: it retires it, and says when its last stream has ended. So no request that is on its way
+//! meets a closed trunk.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use evenkeel_core::model::{NodeKey, PeerId};
-use evenkeel_core::peer_path::{CarriedStream, Carrier, CarryError, PathStatus, PeerPath};
+use evenkeel_core::peer_trunk::{CarriedStream, Carrier, CarryError, PeerTrunk, TrunkStatus};
 use evenkeel_core::sys;
 use quinn::{Connection, VarInt};
 use tokio::runtime::Handle;
@@ -25,16 +25,16 @@ use super::stream::{EntryStream, StreamSignals, register};
 use super::targets::Targets;
 use crate::guard::CarryRule;
 use crate::link::{LinkTiming, SilenceTimer};
-use crate::wire::{Offer, PathEnd, PathMessage};
+use crate::wire::{Offer, TrunkEnd, TrunkMessage};
 
-/// Maximum number of connections on one path.
+/// Maximum number of connections on one trunk.
 const STREAMS_MAX: u32 = 16_384;
 
 /// The QUIC connection between an entry and a carrier.
 #[derive(Debug)]
-pub(super) struct Path {
+pub(super) struct Trunk {
     pub(super) connection: Connection,
-    pub(super) other: PathEnd,
+    pub(super) other: TrunkEnd,
     /// True at the entry.
     pub(super) is_outgoing: bool,
     /// The last offer of the carrier; `None` before the first one.
@@ -46,15 +46,15 @@ pub(super) struct Path {
     /// The length of `streams`, which each new connection reads.
     stream_count: AtomicUsize,
     is_retired: AtomicBool,
-    /// Notified when a retired path may have no stream left.
+    /// Notified when a retired trunk may have no stream left.
     may_be_unused: Notify,
 }
 
-impl Path {
-    /// Creates a path. Its tasks run on the current runtime.
+impl Trunk {
+    /// Creates a trunk. Its tasks run on the current runtime.
     pub(super) fn new(
         connection: Connection,
-        other: PathEnd,
+        other: TrunkEnd,
         is_outgoing: bool,
         window_budget: Arc<Semaphore>,
     ) -> Self {
@@ -72,11 +72,11 @@ impl Path {
         }
     }
 
-    /// Runs the path at its entry until it ends. Calls the function `on_offer` after each offer.
+    /// Runs the trunk at its entry until it ends. Calls the function `on_offer` after each offer.
     pub(super) async fn run_as_entry(&self, on_offer: impl Fn()) {
         let end_when_unused = async {
             self.wait_unused().await;
-            send(&self.connection, &PathMessage::Unused).await;
+            send(&self.connection, &TrunkMessage::Unused).await;
             self.connection.closed().await;
         };
         tokio::select! {
@@ -89,7 +89,7 @@ impl Path {
         self.close();
     }
 
-    /// Runs the path at its carrier until it ends.
+    /// Runs the trunk at its carrier until it ends.
     pub(super) async fn run_as_carrier(
         self: &Arc<Self>,
         targets: watch::Receiver<Arc<Targets>>,
@@ -102,7 +102,7 @@ impl Path {
         let send_offers = async {
             offers.mark_changed();
             while offers.changed().await.is_ok() {
-                let offer = PathMessage::Offer(offers.borrow_and_update().clone());
+                let offer = TrunkMessage::Offer(offers.borrow_and_update().clone());
                 send(&self.connection, &offer).await;
             }
         };
@@ -130,13 +130,13 @@ impl Path {
         self.close();
     }
 
-    /// Opens no more streams on the path, and ends it after the last one.
+    /// Opens no more streams on the trunk, and ends it after the last one.
     pub(super) fn retire(&self) {
         self.is_retired.store(true, SeqCst);
         self.may_be_unused.notify_one();
     }
 
-    /// Closes the path at once, and lets its streams fail.
+    /// Closes the trunk at once, and lets its streams fail.
     pub(super) fn close(&self) {
         self.retire();
         self.connection.close(VarInt::from_u32(0), b"");
@@ -147,9 +147,9 @@ impl Path {
         }
     }
 
-    pub(super) fn status(&self) -> PathStatus {
+    pub(super) fn status(&self) -> TrunkStatus {
         let stats = self.connection.stats();
-        PathStatus {
+        TrunkStatus {
             peer: self.other.id.clone(),
             is_outgoing: self.is_outgoing,
             round_trip: stats.path.rtt,
@@ -172,7 +172,7 @@ impl Path {
     }
 
     /// Sends a message without waiting. The windows of the streams limit the number of those that wait.
-    pub(super) fn send_soon(&self, message: PathMessage) {
+    pub(super) fn send_soon(&self, message: TrunkMessage) {
         let connection = self.connection.clone();
         self.runtime.spawn(async move { send(&connection, &message).await });
     }
@@ -188,7 +188,7 @@ impl Path {
     }
 
     async fn wait_for_silence(&self) {
-        let mut timer = SilenceTimer::new(LinkTiming::PATH, sys::now());
+        let mut timer = SilenceTimer::new(LinkTiming::TRUNK, sys::now());
         while let Some(next) = timer.look(self.packets_received(), sys::now()) {
             sleep_until(next.into()).await;
         }
@@ -201,31 +201,31 @@ impl Path {
         }
     }
 
-    /// Handles the messages of the other side, until the path is closed or unused.
+    /// Handles the messages of the other side, until the trunk is closed or unused.
     async fn receive_messages(&self, on_offer: impl Fn()) {
         while let Some(message) = receive(&self.connection).await {
             match message {
-                Some(PathMessage::Credit { stream, read, limit }) => {
+                Some(TrunkMessage::Credit { stream, read, limit }) => {
                     self.signal_stream(stream, |signals| signals.credit(read, limit));
                 }
-                Some(PathMessage::Broken { stream, after }) => {
+                Some(TrunkMessage::Broken { stream, after }) => {
                     self.signal_stream(stream, |signals| signals.break_after(after));
                 }
-                Some(PathMessage::Offer(offer)) => {
+                Some(TrunkMessage::Offer(offer)) => {
                     if offer.is_empty() {
                         self.retire();
                     }
                     self.offer.store(Some(Arc::new(offer)));
                     on_offer();
                 }
-                Some(PathMessage::Unused) => return,
-                Some(PathMessage::Hello { .. }) | None => {}
+                Some(TrunkMessage::Unused) => return,
+                Some(TrunkMessage::Hello { .. }) | None => {}
             }
         }
     }
 }
 
-impl PeerPath for Path {
+impl PeerTrunk for Trunk {
     fn peer(&self) -> &PeerId {
         &self.other.id
     }
@@ -258,20 +258,20 @@ impl PeerPath for Path {
     ) -> Result<Box<dyn CarriedStream>, CarryError> {
         let (reader, writer) = match pin!(self.connection.open_bi()).poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(Ok((send, recv))) => register(Arc::clone(&self), send, recv),
-            Poll::Ready(Err(_)) => return Err(CarryError::NoPath),
+            Poll::Ready(Err(_)) => return Err(CarryError::NoTrunk),
             Poll::Pending => return Err(CarryError::Busy),
         };
 
-        // The stream counts by now, so a path that is retired later waits for it.
+        // The stream counts by now, so a trunk that is retired later waits for it.
         if self.is_retired.load(SeqCst) {
-            return Err(CarryError::NoPath);
+            return Err(CarryError::NoTrunk);
         }
         Ok(Box::new(EntryStream::request(reader, writer, node, timeout, carrier)?))
     }
 }
 
-/// Sends a message before the data of all streams. A failure means that the path has ended.
-pub(super) async fn send(connection: &Connection, message: &PathMessage) {
+/// Sends a message before the data of all streams. A failure means that the trunk has ended.
+pub(super) async fn send(connection: &Connection, message: &TrunkMessage) {
     let encoded = message.encode();
     if let Ok(mut stream) = connection.open_uni().await
         && let Ok(bytes) = encoded
@@ -281,13 +281,13 @@ pub(super) async fn send(connection: &Connection, message: &PathMessage) {
     }
 }
 
-/// Returns the next message, or `None` in it for one of a later version; `None`: the path has ended.
-pub(super) async fn receive(connection: &Connection) -> Option<Option<PathMessage>> {
+/// Returns the next message, or `None` in it for one of a later version; `None`: the trunk has ended.
+pub(super) async fn receive(connection: &Connection) -> Option<Option<TrunkMessage>> {
     let bytes = connection
         .accept_uni()
         .await
         .ok()?
-        .read_to_end(PathMessage::BYTES_MAX)
+        .read_to_end(TrunkMessage::BYTES_MAX)
         .await;
-    Some(bytes.ok().and_then(|bytes| PathMessage::decode(&bytes).ok()))
+    Some(bytes.ok().and_then(|bytes| TrunkMessage::decode(&bytes).ok()))
 }

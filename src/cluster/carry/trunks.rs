@@ -1,4 +1,4 @@
-//! All paths of a process, with their threads and their port. They outlive the control plane, as the workers do.
+//! All trunks of a process, with their threads and their port. They outlive the control plane, as the workers do.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,70 +8,70 @@ use std::time::{Duration, Instant};
 
 use evenkeel_core::model::bounds::{HANDSHAKES_MAX, PEERS_MAX};
 use evenkeel_core::model::{ClusterName, PeerId};
-use evenkeel_core::peer_path::{PathObstacle, PathStatus, PeerPath};
+use evenkeel_core::peer_trunk::{PeerTrunk, TrunkObstacle, TrunkStatus};
 use evenkeel_core::sys;
 use quinn::{Endpoint, Side};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout, timeout_at};
 
-use super::handshake::{HANDSHAKE_TIMEOUT, NewPath, PathConfig, transport_config};
-use super::path::Path;
+use super::handshake::{HANDSHAKE_TIMEOUT, NewTrunk, TrunkConfig, transport_config};
 use super::port::{Port, dialing_endpoint};
 use super::targets::Targets;
+use super::trunk::Trunk;
 use crate::guard::CarryRule;
 use crate::link::{Link, LinkState, PeerLink, TrustSource};
-use crate::wire::{Offer, PathEnd};
+use crate::wire::{Offer, TrunkEnd};
 
 /// The unread bytes that all streams together may have sent beyond their smallest windows.
 pub(super) const WINDOW_BUDGET_BYTES: usize = 512 * 1024 * 1024;
-/// Maximum number of paths: in both directions to each peer, and as many that end.
-const PATHS_MAX: usize = 4 * PEERS_MAX;
-/// Time in which the last packets of closed paths leave.
+/// Maximum number of trunks: in both directions to each peer, and as many that end.
+const TRUNKS_MAX: usize = 4 * PEERS_MAX;
+/// Time in which the last packets of closed trunks leave.
 const CLOSE_PAUSE: Duration = Duration::from_millis(20);
 
-/// The settings of the paths of a peer.
+/// The settings of the trunks of a peer.
 #[derive(Clone, Debug)]
-pub struct PathSettings {
+pub struct TrunkSettings {
     /// Name of the cluster.
     pub cluster: ClusterName,
     /// This process.
-    pub own: PathEnd,
-    /// UDP address at which other peers dial paths.
+    pub own: TrunkEnd,
+    /// UDP address at which other peers dial trunks.
     pub listen: SocketAddr,
-    /// Number of threads for the paths.
+    /// Number of threads for the trunks.
     pub threads: usize,
 }
 
-/// The handle to the paths of a process. Threads and a port exist only while there is a use for them.
+/// The handle to the trunks of a process. Threads and a port exist only while there is a use for them.
 #[derive(Clone, Debug)]
-pub struct Paths {
-    pub(super) shared: Arc<SharedPaths>,
+pub struct Trunks {
+    pub(super) shared: Arc<SharedTrunks>,
     threads: Arc<Mutex<Option<Threads>>>,
 }
 
-/// The state that the tasks of the paths share.
+/// The state that the tasks of the trunks share.
 #[derive(Debug)]
-pub(super) struct SharedPaths {
-    settings: PathSettings,
-    trust: Mutex<(TrustSource, Option<Arc<PathConfig>>)>,
+pub(super) struct SharedTrunks {
+    settings: TrunkSettings,
+    trust: Mutex<(TrustSource, Option<Arc<TrunkConfig>>)>,
     /// The rules that open connections still have to meet.
     rules: watch::Sender<Vec<CarryRule>>,
-    /// The open paths. A new offer counts as a change.
-    pub(super) list: watch::Sender<Vec<Arc<Path>>>,
+    /// The open trunks. A new offer counts as a change.
+    pub(super) list: watch::Sender<Vec<Arc<Trunk>>>,
     targets: watch::Sender<Arc<Targets>>,
     offer: watch::Sender<Offer>,
-    pub(super) obstacles: Mutex<BTreeMap<PeerId, PathObstacle>>,
-    phase: Mutex<PathsPhase>,
+    pub(super) obstacles: Mutex<BTreeMap<PeerId, TrunkObstacle>>,
+    phase: Mutex<TrunksPhase>,
     window_budget: Arc<Semaphore>,
 }
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-enum PathsPhase {
+enum TrunksPhase {
     Serving,
     /// The process shuts down, and offers no node.
     Withdrawn,
-    /// The process starts no more paths.
+    /// The process starts no more trunks.
     Ending,
 }
 
@@ -105,10 +105,10 @@ impl Drop for Threads {
     }
 }
 
-impl Paths {
-    /// Creates the handle of a process without paths.
-    pub fn new(settings: PathSettings, trust: TrustSource) -> Self {
-        let shared = SharedPaths {
+impl Trunks {
+    /// Creates the handle of a process without trunks.
+    pub fn new(settings: TrunkSettings, trust: TrustSource) -> Self {
+        let shared = SharedTrunks {
             settings,
             trust: Mutex::new((trust, None)),
             rules: watch::Sender::default(),
@@ -116,7 +116,7 @@ impl Paths {
             targets: watch::Sender::default(),
             offer: watch::Sender::default(),
             obstacles: Mutex::default(),
-            phase: Mutex::new(PathsPhase::Serving),
+            phase: Mutex::new(TrunksPhase::Serving),
             window_budget: Arc::new(Semaphore::new(WINDOW_BUDGET_BYTES)),
         };
         Self {
@@ -125,25 +125,25 @@ impl Paths {
         }
     }
 
-    /// Returns the paths that take new connections, and those that still have some.
-    pub fn statuses(&self) -> Vec<PathStatus> {
-        let is_shown = |path: &&Arc<Path>| path.streams() > 0 || !path.is_retired();
+    /// Returns the trunks that take new connections, and those that still have some.
+    pub fn statuses(&self) -> Vec<TrunkStatus> {
+        let is_shown = |trunk: &&Arc<Trunk>| trunk.streams() > 0 || !trunk.is_retired();
         self.shared
             .list
             .borrow()
             .iter()
             .filter(is_shown)
-            .map(|path| path.status())
+            .map(|trunk| trunk.status())
             .collect()
     }
 
-    /// Returns the reason why there is no path to a carrier; `None`: there is one, or the first request is on its way.
-    pub fn obstacle(&self, link: &dyn Link, carrier: &PeerId) -> Option<PathObstacle> {
-        let leads_to_carrier = |path: &Arc<Path>| path.is_outgoing && path.other.id == *carrier;
-        let has_path = self.shared.list.borrow().iter().any(leads_to_carrier);
+    /// Returns the reason why there is no trunk to a carrier; `None`: there is one, or the first request is on its way.
+    pub fn obstacle(&self, link: &dyn Link, carrier: &PeerId) -> Option<TrunkObstacle> {
+        let leads_to_carrier = |trunk: &Arc<Trunk>| trunk.is_outgoing && trunk.other.id == *carrier;
+        let has_trunk = self.shared.list.borrow().iter().any(leads_to_carrier);
         let is_linked_carrier = |peer: &PeerLink| peer.id == *carrier && peer.state == LinkState::Up;
-        if !has_path && !link.known().peers.iter().any(is_linked_carrier) {
-            return Some(PathObstacle::NoLink);
+        if !has_trunk && !link.known().peers.iter().any(is_linked_carrier) {
+            return Some(TrunkObstacle::NoLink);
         }
 
         sys::lock(&self.shared.obstacles).get(carrier).cloned()
@@ -157,7 +157,7 @@ impl Paths {
         }
     }
 
-    /// Uses new keys or certificates for new paths.
+    /// Uses new keys or certificates for new trunks.
     pub fn set_trust(&self, trust: TrustSource) {
         *sys::lock(&self.shared.trust) = (trust, None);
         if let Some(port) = sys::lock(&self.threads)
@@ -172,16 +172,16 @@ impl Paths {
     /// Tells the other peers to send no new connections, because this one shuts down.
     pub fn withdraw(&self) {
         let mut phase = sys::lock(&self.shared.phase);
-        *phase = PathsPhase::Withdrawn.max(*phase);
+        *phase = TrunksPhase::Withdrawn.max(*phase);
         self.shared.offer.send_replace(Offer::new());
     }
 
-    /// Leaves the port to the next process. The paths go on until the other peers have new ones.
+    /// Leaves the port to the next process. The trunks go on until the other peers have new ones.
     pub fn hand_over(&self) {
-        *sys::lock(&self.shared.phase) = PathsPhase::Ending;
+        *sys::lock(&self.shared.phase) = TrunksPhase::Ending;
 
         let list = &self.shared.list;
-        let mut accepted: Vec<_> = list.borrow().iter().map(|path| path.connection.clone()).collect();
+        let mut accepted: Vec<_> = list.borrow().iter().map(|trunk| trunk.connection.clone()).collect();
         accepted.retain(|connection| connection.side() == Side::Server);
 
         if let Some(Threads {
@@ -201,22 +201,26 @@ impl Paths {
     /// Waits until this peer carries no connections for others any more.
     pub fn carried_ended(&self) -> impl Future<Output = ()> + use<> {
         let mut list = self.shared.list.subscribe();
-        async move { _ = list.wait_for(|paths| paths.iter().all(|path| path.is_outgoing)).await }
+        async move {
+            _ = list
+                .wait_for(|trunks| trunks.iter().all(|trunk| trunk.is_outgoing))
+                .await
+        }
     }
 
-    /// Lets all paths end until `deadline`, after the workers have. Returns false if that cuts connections.
+    /// Lets all trunks end until `deadline`, after the workers have. Returns false if that cuts connections.
     pub async fn finish(&self, deadline: Instant) -> bool {
-        *sys::lock(&self.shared.phase) = PathsPhase::Ending;
+        *sys::lock(&self.shared.phase) = TrunksPhase::Ending;
         let mut list = self.shared.list.subscribe();
-        for path in list.borrow().iter().filter(|path| path.is_outgoing) {
-            path.retire();
+        for trunk in list.borrow().iter().filter(|trunk| trunk.is_outgoing) {
+            trunk.retire();
         }
 
         let _ = timeout_at(deadline.into(), list.wait_for(Vec::is_empty)).await;
         let left = list.borrow().clone();
-        let is_complete = left.iter().all(|path| path.streams() == 0);
-        for path in &left {
-            path.close();
+        let is_complete = left.iter().all(|trunk| trunk.streams() == 0);
+        for trunk in &left {
+            trunk.close();
         }
 
         if sys::lock(&self.threads).is_some() {
@@ -226,16 +230,16 @@ impl Paths {
         is_complete
     }
 
-    /// Ends all paths at once, with their threads and their port.
+    /// Ends all trunks at once, with their threads and their port.
     pub fn close(&self) {
-        *sys::lock(&self.shared.phase) = PathsPhase::Ending;
-        for path in &self.shared.list.send_replace(Vec::new()) {
-            path.close();
+        *sys::lock(&self.shared.phase) = TrunksPhase::Ending;
+        for trunk in &self.shared.list.send_replace(Vec::new()) {
+            trunk.close();
         }
         sys::lock(&self.threads).take();
     }
 
-    /// Ends the threads and closes the port if there is no path.
+    /// Ends the threads and closes the port if there is no trunk.
     pub(super) fn stop_if_unused(&self) {
         if self.shared.list.borrow().is_empty() {
             sys::lock(&self.threads).take();
@@ -247,7 +251,7 @@ impl Paths {
         let new: Offer = targets.iter().map(|(node, target)| (*node, target.works)).collect();
         self.shared.targets.send_replace(Arc::new(targets));
         let phase = sys::lock(&self.shared.phase);
-        if *phase == PathsPhase::Serving && *self.shared.offer.borrow() != new {
+        if *phase == TrunksPhase::Serving && *self.shared.offer.borrow() != new {
             self.shared.offer.send_replace(new);
         }
     }
@@ -258,12 +262,12 @@ impl Paths {
 
     /// Opens the port unless it is open, and returns its number. The error is a text for users.
     pub(super) fn listen(&self) -> Result<u16, String> {
-        let PathSettings { own, listen, .. } = &self.shared.settings;
+        let TrunkSettings { own, listen, .. } = &self.shared.settings;
         let opened = self.with_threads(|port| {
             if port.is_none() {
                 let new = Port::open(*listen, self.shared.config()?.server.clone())?;
                 tracing::info!(address = %new.address, "Listening for traffic through other peers (UDP)");
-                tokio::spawn(Arc::clone(&self.shared).accept_paths(new.endpoint.clone()));
+                tokio::spawn(Arc::clone(&self.shared).accept_trunks(new.endpoint.clone()));
                 *port = Some(new);
             }
             Ok(port.as_ref().map_or(0, |port| port.address.port()))
@@ -271,16 +275,16 @@ impl Paths {
         opened.map_err(|error| format!("peer {} cannot listen on {listen} (UDP): {error}", own.id))
     }
 
-    /// Dials a path to `other` in the background. `is_outgoing` is true if this end is the entry.
-    pub(super) fn dial(&self, address: SocketAddr, other: PathEnd, is_outgoing: bool) {
+    /// Dials a trunk to `other` in the background. `is_outgoing` is true if this end is the entry.
+    pub(super) fn dial(&self, address: SocketAddr, other: TrunkEnd, is_outgoing: bool) {
         let shared = Arc::clone(&self.shared);
         let started = self.with_threads(|_| {
             let config = shared.config()?;
             let endpoint = dialing_endpoint(shared.settings.listen.ip())?;
             tokio::spawn(async move {
                 let dialing = config.dial(&endpoint, address, other, is_outgoing);
-                if let Ok(Some(path)) = timeout(HANDSHAKE_TIMEOUT, dialing).await {
-                    shared.run_path(path).await;
+                if let Ok(Some(trunk)) = timeout(HANDSHAKE_TIMEOUT, dialing).await {
+                    shared.run_trunk(trunk).await;
                 }
             });
             Ok(())
@@ -290,10 +294,10 @@ impl Paths {
         }
     }
 
-    /// Calls the function `work` in the runtime of the paths, which is started if necessary.
+    /// Calls the function `work` in the runtime of the trunks, which is started if necessary.
     fn with_threads<T>(&self, work: impl FnOnce(&mut Option<Port>) -> io::Result<T>) -> io::Result<T> {
         let mut threads = sys::lock(&self.threads);
-        if *sys::lock(&self.shared.phase) == PathsPhase::Ending {
+        if *sys::lock(&self.shared.phase) == TrunksPhase::Ending {
             return Err(io::Error::other("it restarts or shuts down"));
         }
 
@@ -307,22 +311,22 @@ impl Paths {
     }
 }
 
-impl SharedPaths {
-    fn config(&self) -> io::Result<Arc<PathConfig>> {
+impl SharedTrunks {
+    fn config(&self) -> io::Result<Arc<TrunkConfig>> {
         let mut trust = sys::lock(&self.trust);
         let (source, cached) = &mut *trust;
         if let Some(config) = cached {
             return Ok(Arc::clone(config));
         }
 
-        let PathSettings { cluster, own, .. } = &self.settings;
-        let config = Arc::new(PathConfig::new(source, cluster, own, transport_config())?);
+        let TrunkSettings { cluster, own, .. } = &self.settings;
+        let config = Arc::new(TrunkConfig::new(source, cluster, own, transport_config())?);
         *cached = Some(Arc::clone(&config));
         Ok(config)
     }
 
-    /// Accepts paths until the endpoint is closed.
-    async fn accept_paths(self: Arc<Self>, endpoint: Endpoint) {
+    /// Accepts trunks until the endpoint is closed.
+    async fn accept_trunks(self: Arc<Self>, endpoint: Endpoint) {
         let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
         while let Some(incoming) = endpoint.accept().await {
             if !incoming.remote_address_validated() {
@@ -337,37 +341,38 @@ impl SharedPaths {
             {
                 let shared = Arc::clone(&self);
                 tokio::spawn(async move {
-                    if let Ok(Some(path)) = timeout(HANDSHAKE_TIMEOUT, config.accept(incoming)).await {
+                    if let Ok(Some(trunk)) = timeout(HANDSHAKE_TIMEOUT, config.accept(incoming)).await {
                         drop(permit);
-                        shared.run_path(path).await;
+                        shared.run_trunk(trunk).await;
                     }
                 });
             }
         }
     }
 
-    /// Runs a path until it ends.
-    async fn run_path(&self, (connection, other, is_outgoing): NewPath) {
-        if self.list.borrow().len() >= PATHS_MAX || *sys::lock(&self.phase) == PathsPhase::Ending {
+    /// Runs a trunk until it ends.
+    async fn run_trunk(&self, (connection, other, is_outgoing): NewTrunk) {
+        if self.list.borrow().len() >= TRUNKS_MAX || *sys::lock(&self.phase) == TrunksPhase::Ending {
             return;
         }
 
-        let path = Arc::new(Path::new(
+        let trunk = Arc::new(Trunk::new(
             connection,
             other,
             is_outgoing,
             Arc::clone(&self.window_budget),
         ));
-        self.list.send_modify(|list| list.push(Arc::clone(&path)));
+        self.list.send_modify(|list| list.push(Arc::clone(&trunk)));
 
         if is_outgoing {
-            path.run_as_entry(|| self.list.send_modify(|_| ())).await;
+            trunk.run_as_entry(|| self.list.send_modify(|_| ())).await;
         } else {
-            path.run_as_carrier(self.targets.subscribe(), self.rules.subscribe(), self.offer.subscribe())
+            trunk
+                .run_as_carrier(self.targets.subscribe(), self.rules.subscribe(), self.offer.subscribe())
                 .await;
         }
 
         self.list
-            .send_modify(|list| list.retain(|other| !Arc::ptr_eq(other, &path)));
+            .send_modify(|list| list.retain(|other| !Arc::ptr_eq(other, &trunk)));
     }
 }

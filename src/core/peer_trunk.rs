@@ -10,18 +10,18 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::model::{NodeKey, PeerId};
 
-/// The longest time for which a path is silent before it counts as lost. Before that, no node is blamed for a delay.
-pub const PATH_SILENCE_MAX: Duration = Duration::from_millis(1_500);
+/// The longest time for which a trunk is silent before it counts as lost. Before that, no node is blamed for a delay.
+pub const TRUNK_SILENCE_MAX: Duration = Duration::from_millis(1_500);
 
-/// The path from this peer to a carrier.
-pub trait PeerPath: Debug + Send + Sync {
+/// The trunk from this peer to a carrier.
+pub trait PeerTrunk: Debug + Send + Sync {
     /// Returns the id of the carrier.
     fn peer(&self) -> &PeerId;
 
-    /// Returns true if the path gets no new requests: it is lost, or ends with its last stream.
+    /// Returns true if the trunk gets no new requests: it is lost, or ends with its last stream.
     fn is_retired(&self) -> bool;
 
-    /// Returns true if the streams of the path have failed with it.
+    /// Returns true if the streams of the trunk have failed with it.
     fn is_lost(&self) -> bool;
 
     /// Returns the round-trip time to the carrier.
@@ -55,16 +55,16 @@ pub trait CarriedStream: AsyncRead + AsyncWrite + Debug + Send + Unpin {
 /// The reason why a carrier does not connect a stream to its node, or no longer does.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum CarryError {
-    /// This peer has no path to a carrier of the node.
+    /// This peer has no trunk to a carrier of the node.
     #[error("there is no path to a peer that reaches the node")]
-    NoPath,
-    /// The path was lost. Unlike with all other errors, the node may have received data.
+    NoTrunk,
+    /// The trunk was lost. Unlike with all other errors, the node may have received data.
     #[error("the path to the peer in between was lost")]
     Lost,
     /// The carrier does not know the node, or may not connect to it.
     #[error("the peer in between does not carry connections to the node")]
     NotCarried,
-    /// The path has its maximum number of streams, or the carrier has no free file descriptors, ports or memory.
+    /// The trunk has its maximum number of streams, or the carrier has no free file descriptors, ports or memory.
     #[error("the peer in between has too many connections")]
     Busy,
     /// The node has refused the connection.
@@ -78,24 +78,24 @@ pub enum CarryError {
 /// The carrier of one stream.
 #[derive(Debug)]
 pub struct Carrier {
-    /// The path on which the stream is.
-    pub path: Arc<dyn PeerPath>,
+    /// The trunk on which the stream is.
+    pub trunk: Arc<dyn PeerTrunk>,
     /// The reason why the carrier has not connected the stream.
     pub refusal: OnceLock<CarryError>,
 }
 
 impl Carrier {
-    /// Opens a stream to a node on a path. See [`PeerPath::open`].
+    /// Opens a stream to a node on a trunk. See [`PeerTrunk::open`].
     pub fn open(
-        path: Option<Arc<dyn PeerPath>>,
+        trunk: Option<Arc<dyn PeerTrunk>>,
         node: NodeKey,
         timeout: Duration,
     ) -> Result<(Arc<Self>, Box<dyn CarriedStream>), CarryError> {
         let carrier = Arc::new(Self {
-            path: path.ok_or(CarryError::NoPath)?,
+            trunk: trunk.ok_or(CarryError::NoTrunk)?,
             refusal: OnceLock::new(),
         });
-        let stream = Arc::clone(&carrier.path).open(node, timeout, Arc::clone(&carrier))?;
+        let stream = Arc::clone(&carrier.trunk).open(node, timeout, Arc::clone(&carrier))?;
         Ok((carrier, stream))
     }
 
@@ -104,38 +104,38 @@ impl Carrier {
         self.refusal
             .get()
             .copied()
-            .or_else(|| self.path.is_lost().then_some(CarryError::Lost))
+            .or_else(|| self.trunk.is_lost().then_some(CarryError::Lost))
     }
 }
 
-/// The state of a path, for people.
+/// The state of a trunk, for people.
 #[derive(Clone, Debug)]
-pub struct PathStatus {
+pub struct TrunkStatus {
     /// The peer at the other end.
     pub peer: PeerId,
     /// True if that peer carries the connections of this one, and false if this one carries its connections.
     pub is_outgoing: bool,
-    /// Round-trip time of the path.
+    /// Round-trip time of the trunk.
     pub round_trip: Duration,
     /// Number of open connections.
     pub streams: usize,
-    /// Bytes sent on the path, including overhead.
+    /// Bytes sent on the trunk, including overhead.
     pub bytes_sent: u64,
-    /// Bytes received on the path, including overhead.
+    /// Bytes received on the trunk, including overhead.
     pub bytes_received: u64,
 }
 
-impl PathStatus {
+impl TrunkStatus {
     /// Returns the name of the direction in the API and in metrics.
     pub fn direction(&self) -> &'static str {
         if self.is_outgoing { "out" } else { "in" }
     }
 }
 
-/// The reason why this peer has no path to a carrier.
+/// The reason why this peer has no trunk to a carrier.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum PathObstacle {
-    /// The two peers have no link, over which they could agree on a path.
+pub enum TrunkObstacle {
+    /// The two peers have no link, over which they could agree on a trunk.
     NoLink,
     /// The other peer carries no connections.
     NoOffer,

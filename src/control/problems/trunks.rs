@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use evenkeel_core::model::{Member, NodeScope, PeerId, RegionName, Verdict};
-use evenkeel_core::peer_path::{PathObstacle, PathStatus};
+use evenkeel_core::peer_trunk::{TrunkObstacle, TrunkStatus};
 use evenkeel_core::view::{NodeView, View};
 
 use super::names::join_names;
@@ -11,17 +11,17 @@ use super::nodes::is_enabled;
 use super::problem::{Problem, ProblemCode};
 
 /// Finds the nodes that the clients of this peer cannot use, although they may work. `obstacle` returns why there is no
-/// path to a peer.
-pub fn path_problems(
+/// trunk to a peer.
+pub fn trunk_problems(
     view: &View,
-    paths: &[PathStatus],
-    obstacle: impl Fn(&PeerId) -> Option<PathObstacle>,
+    trunks: &[TrunkStatus],
+    obstacle: impl Fn(&PeerId) -> Option<TrunkObstacle>,
 ) -> Vec<Problem> {
     let mut groups: BTreeMap<_, Vec<&NodeView>> = BTreeMap::new();
     let lacking = view
         .pools()
         .flat_map(|pool| pool.instances.iter())
-        .filter(|node| node.live.lacks_path());
+        .filter(|node| node.live.lacks_trunk());
     for node in lacking.filter(|node| is_enabled(node) && node.state.verdict != Verdict::Down) {
         let owner = if let NodeScope::Peer(peer) = &node.settings().scope {
             Some(peer)
@@ -36,18 +36,18 @@ pub fn path_problems(
 
     groups
         .into_iter()
-        .filter_map(|((region, owner), nodes)| describe_missing_path(view, region, owner, &nodes, paths, &obstacle))
+        .filter_map(|((region, owner), nodes)| describe_missing_trunk(view, region, owner, &nodes, trunks, &obstacle))
         .collect()
 }
 
-/// Describes nodes of one region to which this peer has no path. `owner`: the peer in their scope, if it names one.
-fn describe_missing_path(
+/// Describes nodes of one region to which this peer has no trunk. `owner`: the peer in their scope, if it names one.
+fn describe_missing_trunk(
     view: &View,
     region: &RegionName,
     owner: Option<&PeerId>,
     nodes: &[&NodeView],
-    paths: &[PathStatus],
-    obstacle: &impl Fn(&PeerId) -> Option<PathObstacle>,
+    trunks: &[TrunkStatus],
+    obstacle: &impl Fn(&PeerId) -> Option<TrunkObstacle>,
 ) -> Option<Problem> {
     let first = nodes.first()?.settings();
     let members = view.members();
@@ -71,8 +71,8 @@ fn describe_missing_path(
         }
         Some(Member { id, .. }) => match obstacle(id) {
             // The first attempt has not ended yet.
-            None if !paths.iter().any(|path| path.is_outgoing && path.peer == *id) => return None,
-            found => describe_obstacle(id, found.unwrap_or(PathObstacle::NoOffer), nodes[0]),
+            None if !trunks.iter().any(|trunk| trunk.is_outgoing && trunk.peer == *id) => return None,
+            found => describe_obstacle(id, found.unwrap_or(TrunkObstacle::NoOffer), nodes[0]),
         },
     };
 
@@ -96,21 +96,21 @@ fn describe_missing_path(
 }
 
 /// Returns the reason why a peer does not carry connections to a node, and the advice.
-fn describe_obstacle(peer: &PeerId, obstacle: PathObstacle, node: &NodeView) -> (String, String) {
+fn describe_obstacle(peer: &PeerId, obstacle: TrunkObstacle, node: &NodeView) -> (String, String) {
     match obstacle {
-        PathObstacle::NoOffer => (
+        TrunkObstacle::NoOffer => (
             format!("peer {peer} carries no connections to {}", node.settings().address),
             "Add the addresses of the nodes to `carry_to` in [peer] of that peer.".to_owned(),
         ),
-        PathObstacle::NoLink => (
+        TrunkObstacle::NoLink => (
             format!("there is no link to peer {peer}"),
             "One of the two peers needs an address at which the other one reaches it.".to_owned(),
         ),
-        PathObstacle::Blocked { here, there } => (
+        TrunkObstacle::Blocked { here, there } => (
             format!("no packets for traffic pass between this peer and {peer}"),
             format!("Open UDP port {here} at this peer, or {there} at {peer} if that one is not behind NAT."),
         ),
-        PathObstacle::Port(error) => (
+        TrunkObstacle::Port(error) => (
             error,
             "Set another `traffic_port` in [cluster] of that peer.".to_owned(),
         ),
