@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use super::regex::error_if_regex;
+use super::mistaken_regex::error_if_regex;
 use super::share::{ShareBasis, TrafficShare};
 use super::text_matchers::{NamedMatcher, PLAIN_NAME, USER_AGENT};
 use crate::model::bounds::{CONDITIONS_DEPTH_MAX, ROUTE_VALUES_MAX};

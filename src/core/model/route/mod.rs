@@ -8,8 +8,8 @@ mod field_changes;
 mod limit;
 mod local_response;
 mod login;
+mod mistaken_regex;
 mod pattern;
-mod regex;
 mod share;
 mod subrequest;
 mod template;
@@ -65,7 +65,7 @@ impl Route {
             self.then.end,
             None | Some(FinalAction::Answer(_) | FinalAction::Refuse(_))
         );
-        for message in regex::explain_regexes(&self.when, is_refused) {
+        for message in mistaken_regex::explain_regexes(&self.when, is_refused) {
             s.warn("when", message);
         }
         if self.then.is_passthrough() {
