@@ -1,6 +1,6 @@
 //! `evenkeel backup` and `evenkeel restore`.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 
@@ -170,11 +170,7 @@ fn write_file(path: &Path, text: &str, force: bool) -> io::Result<()> {
     if path.symlink_metadata().is_ok_and(|existing| !existing.is_file()) {
         return Err(io::Error::other("it is not a regular file"));
     }
-
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(format!(".{}.new", std::process::id()));
-    secret_file::create(temporary.as_ref(), text)?;
-    fs::rename(&temporary, path).inspect_err(|_| drop(fs::remove_file(&temporary)))
+    secret_file::replace(path, text)
 }
 
 fn describe_files(heading: &str, files: &[String]) -> String {

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use evenkeel_core::sys::decode_text;
+use evenkeel_core::sys::{self, ReplaceOptions, decode_text};
 use serde::{Deserialize, Serialize};
 
 use super::address::ApiAddress;
@@ -145,9 +145,10 @@ impl SavedContexts {
         }
         let text = toml::to_string(self).map_err(io::Error::other)?;
         // The rename replaces the file atomically, because another command may read it at the same time.
-        let new = file.with_extension("new");
-        std::fs::write(&new, text)?;
-        std::fs::rename(&new, file)
+        let temporary = file.with_extension("new");
+        sys::replace_file(file, &temporary, ReplaceOptions::default(), |new| {
+            new.write_all(text.as_bytes())
+        })
     }
 }
 

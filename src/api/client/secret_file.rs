@@ -1,19 +1,36 @@
-//! Files with secrets. Only their owner can read them, and existing ones are never overwritten.
+//! Files with secrets. Only their owner can read them, and existing ones are overwritten only by `replace`.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use evenkeel_core::sys::{self, ReplaceOptions};
+
 /// Permissions of a file with a secret: read and write for the owner only.
 const MODE: u32 = 0o600;
 
 /// Creates a file with `secret` as its only line. If that fails, no file is left.
 pub(crate) fn create(path: &Path, secret: &str) -> io::Result<()> {
-    create_with(path, |file| {
-        file.write_all(secret.as_bytes())?;
-        file.write_all(b"\n")
-    })
+    create_with(path, |file| write_line(file, secret))
+}
+
+/// Like [`create`], but replaces an existing file once the new one is complete.
+pub(crate) fn replace(path: &Path, secret: &str) -> io::Result<()> {
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(format!(".{}.new", std::process::id()));
+    let options = ReplaceOptions {
+        mode: MODE,
+        must_be_new: true,
+        syncs: true,
+        removes_on_error: true,
+    };
+    sys::replace_file(path, Path::new(&temporary), options, |file| write_line(file, secret))
+}
+
+fn write_line(file: &mut File, secret: &str) -> io::Result<()> {
+    file.write_all(secret.as_bytes())?;
+    file.write_all(b"\n")
 }
 
 fn create_with(path: &Path, fill: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {

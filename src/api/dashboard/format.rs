@@ -45,11 +45,11 @@ pub(crate) fn time_element(at_ms: u64, style: TimeStyle) -> Markup {
 
 /// Shows the time since an event, and its date and time: `12 min (2026-11-21 12:07 UTC)`.
 pub(crate) fn elapsed_time(at_ms: u64, now_ms: u64) -> Markup {
-    html! { (format_duration(now_ms.saturating_sub(at_ms))) " (" (time_element(at_ms, TimeStyle::Full)) ")" }
+    html! { (format_rough_duration(now_ms.saturating_sub(at_ms))) " (" (time_element(at_ms, TimeStyle::Full)) ")" }
 }
 
 /// Formats a duration in its largest unit, in milliseconds: `40 s`, `12 min`, `5 h`, `3 days`.
-pub(crate) fn format_duration(ms: u64) -> String {
+pub(crate) fn format_rough_duration(ms: u64) -> String {
     match ms {
         0..MINUTE_MS => format!("{} s", ms / 1_000),
         MINUTE_MS..HOUR_MS => format!("{} min", ms / MINUTE_MS),
@@ -146,7 +146,7 @@ mod tests {
             (DAY_MS, "1 day"),
             (9 * DAY_MS + HOUR_MS, "9 days"),
         ] {
-            assert_eq!(format_duration(ms), text);
+            assert_eq!(format_rough_duration(ms), text);
         }
     }
 

@@ -54,7 +54,7 @@ use crate::peer::Handles;
 
 pub(crate) use self::actions::{Action, ActionField, ActionInput, FieldKind, SubjectKind};
 pub(crate) use self::format::{
-    Column, TimeStyle, capitalized, elapsed_time, format_duration, format_measurement, format_number,
+    Column, TimeStyle, capitalized, elapsed_time, format_measurement, format_number, format_rough_duration,
     replace_underscores, table_head, time_element, with_code,
 };
 pub(crate) use self::layout::{PageError, ShownHealth, pending_notice};

@@ -1,11 +1,11 @@
 //! Changes to the settings file and to the key file beside it. Comments stay, and each file is replaced atomically.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use evenkeel_core::sys::{self, decode_text};
+use evenkeel_core::sys::{self, ReplaceOptions, decode_text};
 use toml_edit::{DocumentMut, Item, Table, TableLike, Value};
 use zeroize::Zeroizing;
 
@@ -130,7 +130,7 @@ impl SettingsFile {
                 user: old.uid(),
                 group: old.gid(),
             };
-            replace_file(&path, text.as_bytes(), old.mode(), owner)
+            replace_for_owner(&path, text.as_bytes(), old.mode(), owner)
         };
         write().map_err(|error| file_error("write", &self.path, &error))
     }
@@ -151,7 +151,7 @@ impl SettingsFile {
     pub(super) fn write_keys(&mut self, keys: &str, service: Owner) -> Result<(), CliError> {
         let path = self.key_path();
         let write = |path: &Path, keys: &[u8]| {
-            replace_file(path, keys, KEY_MODE, service).map_err(|error| file_error("write", path, &error))
+            replace_for_owner(path, keys, KEY_MODE, service).map_err(|error| file_error("write", path, &error))
         };
 
         // A link in this place must not make root copy another file for the service.
@@ -170,18 +170,22 @@ impl SettingsFile {
 }
 
 /// Replaces a file in one step. It is on disk when this returns.
-fn replace_file(path: &Path, content: &[u8], mode: u32, owner: Owner) -> io::Result<()> {
+fn replace_for_owner(path: &Path, content: &[u8], mode: u32, owner: Owner) -> io::Result<()> {
     let new = path.with_extension("being-written");
     // A command that was killed may have left it.
     let _ = fs::remove_file(&new);
 
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
-    file.write_all(content)?;
-    fchown(&file, Some(owner.user), Some(owner.group))?;
-    file.set_permissions(Permissions::from_mode(mode))?;
-    file.sync_all()?;
-
-    fs::rename(&new, path)?;
+    let options = ReplaceOptions {
+        mode: 0o600,
+        must_be_new: true,
+        syncs: true,
+        removes_on_error: false,
+    };
+    sys::replace_file(path, &new, options, |file| {
+        file.write_all(content)?;
+        fchown(&*file, Some(owner.user), Some(owner.group))?;
+        file.set_permissions(Permissions::from_mode(mode))
+    })?;
     File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 

@@ -8,7 +8,7 @@ use maud::{Markup, html};
 
 use super::{PeerResponse, RefusalResponse, all_peers};
 use crate::api::dashboard::{
-    Column, PageContext, TimeRange, dashboard_address, elapsed_time, format_duration, format_measurement,
+    Column, PageContext, TimeRange, dashboard_address, elapsed_time, format_measurement, format_rough_duration,
     replace_underscores, table_head,
 };
 use crate::api::election::LeaderResponse;
@@ -187,7 +187,7 @@ fn peer_section(list: &PeerList<'_>, peer: &PeerResponse, now_ms: u64) -> Markup
                 (row("Region", &peer.region.as_ref().map_or("\u{2013}", RegionName::as_str)))
                 (row("Address", &join_values(&peer.addresses)))
                 @if let Some(link) = &peer.link {
-                    (row("Connection", &format!("{} for {}", link.state, format_duration(link.since_ms))))
+                    (row("Connection", &format!("{} for {}", link.state, format_rough_duration(link.since_ms))))
                     (row("Round trip", &format_measurement(link.rtt_ms, "ms")))
                 }
                 @if let Some(revision) = peer.catalog_version { (row("Catalog revision", &revision)) }

@@ -95,7 +95,7 @@ impl Notice {
             .zip(ended)
             .map(|(began, ended)| ended.duration_since(began).as_secs());
         match seconds {
-            Some(seconds @ 1..) => format!("Resolved after {}", format_duration(seconds)),
+            Some(seconds @ 1..) => format!("Resolved after {}", format_duration_to_minutes(seconds)),
             _ => "Resolved".to_owned(),
         }
     }
@@ -127,7 +127,7 @@ impl Notice {
 }
 
 /// Formats a length of time in its one or two largest units: `40 s`, `5 min`, `2 h 55 min`, `3 d`.
-fn format_duration(seconds: i64) -> String {
+fn format_duration_to_minutes(seconds: i64) -> String {
     let minutes = seconds / 60;
     let hours = seconds / 3_600;
     let days = seconds / 86_400;
@@ -161,7 +161,7 @@ mod tests {
             (86_400, "1 d"),
             (270_000, "3 d 3 h"),
         ] {
-            assert_eq!(format_duration(seconds), expected);
+            assert_eq!(format_duration_to_minutes(seconds), expected);
         }
     }
 

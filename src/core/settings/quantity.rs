@@ -76,7 +76,7 @@ pub fn parse_duration(text: &str, least: Duration, most: Duration) -> Result<Dur
 
 /// Formats a duration as a user would write it, in the largest unit that needs no fraction. Days are not used: "24h"
 /// reads better than "1d" beside "12h".
-fn format_duration(duration: Duration) -> String {
+fn format_exact_duration(duration: Duration) -> String {
     let ms = duration.as_millis();
     let fitting = TIME_UNITS[..4]
         .iter()
@@ -88,7 +88,7 @@ fn format_duration(duration: Duration) -> String {
 /// Formats the limit of a range. A limit of several days also has their number: `168h (7 days)`.
 fn format_bound(limit: Duration) -> String {
     const DAY_SECONDS: u64 = 24 * 60 * 60;
-    let shown = format_duration(limit);
+    let shown = format_exact_duration(limit);
     let days = limit.as_secs() / DAY_SECONDS;
     if days > 1 && limit == Duration::from_secs(days * DAY_SECONDS) {
         format!("{shown} ({days} days)")
@@ -145,6 +145,6 @@ impl SettingType for DurationRange {
     }
 
     fn format_value(&self, value: &Duration) -> String {
-        format!("\"{}\"", format_duration(*value))
+        format!("\"{}\"", format_exact_duration(*value))
     }
 }

@@ -4,12 +4,12 @@
 //! after a crash, the file has either the old or the new content. The disk or a person may still have damaged it, so
 //! callers should add a checksum.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::file_replacement::{ReplaceOptions, replace_file};
 use super::simulation::{SimulatedMachine, simulated};
 
 /// Number of files from which the whole file system is synced in place of each, with all that other programs write.
@@ -148,22 +148,19 @@ fn replace_files(files: &[(&DurableFile, &[u8])]) -> io::Result<()> {
 
 /// Writes temporary files in `folder`, and gives them their final names once all are on disk.
 fn write_and_rename(files: &[(&DurableFile, &[u8])], folder: &File) -> io::Result<()> {
-    let is_single = files.len() == 1;
+    let options = ReplaceOptions {
+        mode: 0o600,
+        syncs: true,
+        ..ReplaceOptions::default()
+    };
+    if let [(file, bytes)] = files {
+        return replace_file(&file.path, &file.temporary(), options, |new| new.write_all(bytes));
+    }
+
     for (file, bytes) in files {
-        let mut temporary = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(file.temporary())?;
-        temporary.write_all(bytes)?;
-        if is_single {
-            temporary.sync_all()?;
-        }
+        options.open(&file.temporary())?.write_all(bytes)?;
     }
-    if !is_single {
-        rustix::fs::syncfs(folder)?;
-    }
+    rustix::fs::syncfs(folder)?;
 
     for (file, _) in files {
         fs::rename(file.temporary(), &file.path)?;

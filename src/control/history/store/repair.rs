@@ -1,12 +1,14 @@
 //! Recovery of damaged windows: they are moved aside, and their readable records are copied.
 
 use std::fs;
+use std::io::Write;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use evenkeel_core::model::bounds::HISTORY_DAMAGED_MAX;
 use evenkeel_core::report::format_count;
+use evenkeel_core::sys::{self, ReplaceOptions};
 
 use super::windows::{Window, WindowId, WindowIndex, describe_window, folder_name, format_time};
 use super::{HistoryStore, disk_usage, read_key};
@@ -137,9 +139,12 @@ impl HistoryStore {
 
     /// Stores the last key that is known to be synced.
     pub(super) fn write_last_key(&self, id: WindowId, last: &[u8]) {
-        let path = self.window_path(id);
-        let new = path.join(format!("{LAST_SYNCED_FILE}.new"));
-        let _ = fs::write(&new, last).and_then(|()| fs::rename(&new, path.join(LAST_SYNCED_FILE)));
+        let folder = self.window_path(id);
+        let path = folder.join(LAST_SYNCED_FILE);
+        let temporary = folder.join(format!("{LAST_SYNCED_FILE}.new"));
+        let _ = sys::replace_file(&path, &temporary, ReplaceOptions::default(), |file| {
+            file.write_all(last)
+        });
     }
 
     /// Returns the time of the last record in a window.
