@@ -19,7 +19,7 @@ pub mod part;
 pub mod readiness;
 pub mod rebalance;
 pub mod saved;
-pub mod secrets;
+pub mod shared_entries;
 pub mod state;
 pub mod supervise;
 pub mod view_part;

@@ -11,7 +11,7 @@ use evenkeel_cluster::drains::drain_start_times_child;
 use evenkeel_cluster::election::{ElectionRequest, ElectionTiming, Founders, election_child, founding_child};
 use evenkeel_cluster::gossip::{self, GossipSettings, GossipSetup, GossipTiming, gossip_child};
 use evenkeel_cluster::link::{PeerRequest, ReceivedMessage};
-use evenkeel_cluster::secrets::Secrets;
+use evenkeel_cluster::shared_entries::SharedEntries;
 use evenkeel_cluster::supervise::ChildSpec;
 use evenkeel_cluster::view_part::view_child;
 use evenkeel_control::addresses::FloatingAddress;
@@ -166,30 +166,35 @@ impl<'p> PartBuilder<'p> {
     }
 
     /// Adds the table for what peers share without a leader.
-    pub(super) fn secrets(&mut self) -> Secrets {
+    pub(super) fn shared_entries(&mut self) -> SharedEntries {
         // A DNS server needs the answers to challenges.
         let has_dns = self.settings.dns.is_some();
         let listeners = self.resources.listeners.clone();
         let is_needed = Arc::new(move || has_dns || !listeners.open_and_pending().is_empty());
 
-        let secrets = Secrets::new(self.context, self.resources.saved.secrets.clone(), is_needed);
-        self.children.extend(secrets.children());
-        secrets
+        let shared_entries = SharedEntries::new(self.context, self.resources.saved.shared_entries.clone(), is_needed);
+        self.children.extend(shared_entries.children());
+        shared_entries
     }
 
-    pub(super) fn certificates(&mut self, secrets: &Secrets) -> CertificateHandle {
+    pub(super) fn certificates(&mut self, shared_entries: &SharedEntries) -> CertificateHandle {
         let listeners = self.resources.listeners.clone();
         let facts = Arc::new(move || describe_listeners(&listeners.open_and_pending()));
-        let handle = CertificateHandle::new(secrets.clone(), self.resources.tls.clone(), self.commands(), facts);
+        let handle = CertificateHandle::new(
+            shared_entries.clone(),
+            self.resources.tls.clone(),
+            self.commands(),
+            facts,
+        );
         self.children.extend(certificate_children(&handle));
         handle
     }
 
-    pub(super) fn discovery(&mut self, secrets: &Secrets) -> DiscoveryHandle {
+    pub(super) fn discovery(&mut self, shared_entries: &SharedEntries) -> DiscoveryHandle {
         let sources = &self.settings.sources;
         let saved = &self.resources.saved;
         let (handle, children) = DiscoveryHandle::new(
-            secrets,
+            shared_entries,
             self.advertised_ip(),
             (sources, &self.commands()),
             (&saved.folder, saved.discovered.clone()),
@@ -199,7 +204,7 @@ impl<'p> PartBuilder<'p> {
     }
 
     /// Adds the limits of all peers together, the bans, and the lists of clients.
-    pub(super) fn limits(&mut self, secrets: &Secrets) -> LimitsHandle {
+    pub(super) fn limits(&mut self, shared_entries: &SharedEntries) -> LimitsHandle {
         let PeerResources {
             saved, listeners, tls, ..
         } = self.resources;
@@ -219,7 +224,7 @@ impl<'p> PartBuilder<'p> {
         });
 
         let (handle, children) = LimitsHandle::new(
-            secrets,
+            shared_entries,
             protected,
             (&self.settings.lists, tls),
             (&saved.folder, saved.clients.clone()),
@@ -229,16 +234,16 @@ impl<'p> PartBuilder<'p> {
     }
 
     /// Adds the users and the providers for logins at sites and proxies.
-    pub(super) fn users(&mut self, secrets: &Secrets, limits: &LimitsHandle) -> UsersHandle {
+    pub(super) fn users(&mut self, shared_entries: &SharedEntries, limits: &LimitsHandle) -> UsersHandle {
         let logins = Logins::new(&limits.limiter, self.resources.tls.clone());
         logins.set_providers(&self.settings.providers);
-        let (handle, child) = UsersHandle::new(secrets.clone(), Arc::new(logins));
+        let (handle, child) = UsersHandle::new(shared_entries.clone(), Arc::new(logins));
         self.children.push(child);
         handle
     }
 
-    pub(super) fn maintenance(&mut self, secrets: &Secrets) -> MaintenanceHandle {
-        let (handle, child) = MaintenanceHandle::new(secrets.clone());
+    pub(super) fn maintenance(&mut self, shared_entries: &SharedEntries) -> MaintenanceHandle {
+        let (handle, child) = MaintenanceHandle::new(shared_entries.clone());
         self.children.push(child);
         handle
     }
@@ -441,7 +446,7 @@ impl<'p> PartBuilder<'p> {
     /// Adds the workers that serve clients, and what they need from the control plane.
     pub(super) fn proxy(
         &mut self,
-        secrets: &Secrets,
+        shared_entries: &SharedEntries,
         limits: &LimitsHandle,
         users: &UsersHandle,
         suspects: mpsc::Sender<TrafficFailure>,
@@ -459,7 +464,7 @@ impl<'p> PartBuilder<'p> {
             .push(missing_pools_child(listeners.subscribe_display(), context.view.clone()));
         if self.cluster.is_some() {
             self.children.push(cookie_key_child(
-                secrets.clone(),
+                shared_entries.clone(),
                 data.own_cookie_key.subscribe(),
                 data.cookie_keys.clone(),
             ));

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use evenkeel_cluster::catalog::CatalogHandle;
 use evenkeel_cluster::gossip::GossipTiming;
-use evenkeel_cluster::secrets::Secrets;
+use evenkeel_cluster::shared_entries::SharedEntries;
 use evenkeel_cluster::supervise::Supervisor;
 use evenkeel_control::history::{ClusterEventRecorder, History};
 use evenkeel_control::limits::LimitsHandle;
@@ -18,7 +18,7 @@ use super::cluster_thread::ClusterThread;
 pub(super) struct ControlPlane {
     pub(super) catalog: CatalogHandle,
     pub(super) limits: LimitsHandle,
-    pub(super) secrets: Secrets,
+    pub(super) shared_entries: SharedEntries,
     pub(super) history: History,
     pub(super) recorder: ClusterEventRecorder,
     pub(super) supervisor: Supervisor,
@@ -53,7 +53,7 @@ impl ControlPlane {
         self.history.end().await;
         self.supervisor.stop().await;
         // The children have logged a disk that fails.
-        let _ = tokio::join!(self.limits.save(), self.secrets.save());
+        let _ = tokio::join!(self.limits.save(), self.shared_entries.save());
 
         let ClusterThread { alive, runtime, thread } = self.thread;
         if let Some(ClusterLink { handles, .. }) = self.cluster {

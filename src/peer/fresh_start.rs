@@ -7,7 +7,7 @@ use std::path::Path;
 
 use evenkeel_cluster::catalog::CatalogBody;
 use evenkeel_cluster::election::{ElectionStore, Founders, StoredState};
-use evenkeel_cluster::secrets::load_secrets;
+use evenkeel_cluster::shared_entries::load_entries;
 use evenkeel_control::limits::SavedClients;
 use evenkeel_core::sys::{self, DataFolder, DurableFile, spawn_blocking};
 use schemars::JsonSchema;
@@ -145,7 +145,7 @@ fn is_unused(folder: &DataFolder) -> bool {
     damage.is_empty()
         && entries.peek().is_some()
         && entries.all(|entry| entry.electors.len() == 1 && is_untouched(entry.hash))
-        && load_secrets(folder).is_empty()
+        && load_entries(folder).is_empty()
         && !SavedClients::load(folder).has_bans()
 }
 

@@ -15,7 +15,7 @@ use evenkeel_cluster::gossip::GossipCounters;
 use evenkeel_cluster::link::Link;
 use evenkeel_cluster::link::QuicLink;
 use evenkeel_cluster::readiness::{NotReadyError, Readiness};
-use evenkeel_cluster::secrets::Secrets;
+use evenkeel_cluster::shared_entries::SharedEntries;
 use evenkeel_cluster::state::{State, StateCell};
 use evenkeel_cluster::supervise::ChildStatusBoard;
 use evenkeel_control::addresses::AddressHandle;
@@ -68,7 +68,7 @@ pub struct Handles {
     pub catalog: CatalogHandle,
     /// The catalog from this peer's settings file.
     pub(crate) catalog_file: CatalogFile,
-    pub(crate) secrets: Secrets,
+    pub(crate) shared_entries: SharedEntries,
     pub(crate) certificates: CertificateHandle,
     pub(crate) discovery: DiscoveryHandle,
     pub(crate) limits: LimitsHandle,

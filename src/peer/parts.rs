@@ -44,12 +44,12 @@ impl Peer {
         add.view(view_queue);
         let elector = add.election(inboxes.election);
         let (catalog, catalog_file) = add.catalog(elector);
-        let secrets = add.secrets();
-        let certificates = add.certificates(&secrets);
-        let discovery = add.discovery(&secrets);
-        let limits = add.limits(&secrets);
-        let users = add.users(&secrets, &limits);
-        let maintenance = add.maintenance(&secrets);
+        let shared_entries = add.shared_entries();
+        let certificates = add.certificates(&shared_entries);
+        let discovery = add.discovery(&shared_entries);
+        let limits = add.limits(&shared_entries);
+        let users = add.users(&shared_entries, &limits);
+        let maintenance = add.maintenance(&shared_entries);
         let speed_tests = add.speed_tests(&catalog, &api, inboxes.speed);
         let failover = add.failover(&catalog);
         let alerts = add.alerts(&failover, &certificates, &discovery);
@@ -57,7 +57,7 @@ impl Peer {
         add.gossip(inboxes.gossip);
         add.trunks();
         let recorder = add.history();
-        let data = add.proxy(&secrets, &limits, &users, suspects);
+        let data = add.proxy(&shared_entries, &limits, &users, suspects);
         let dns = add.dns(dns_sockets, &speed_tests, &data);
 
         let context = resources.context.clone();
@@ -73,7 +73,7 @@ impl Peer {
             agreed: ConsensusHandles(context.state.clone()),
             catalog: catalog.clone(),
             catalog_file,
-            secrets: secrets.clone(),
+            shared_entries: shared_entries.clone(),
             certificates,
             discovery,
             limits: limits.clone(),
@@ -105,7 +105,7 @@ impl Peer {
         let control = ControlPlane {
             catalog,
             limits,
-            secrets,
+            shared_entries,
             history,
             recorder,
             supervisor,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use evenkeel_cluster::catalog::{self, AppliedCatalog, CatalogBody, ManagedAlerts, NodeContainer, VersionStore};
 use evenkeel_cluster::election::{CommittedValue, ElectionStore};
-use evenkeel_cluster::secrets::{SavedSecrets, load_secrets};
+use evenkeel_cluster::shared_entries::{SavedEntries, load_entries};
 use evenkeel_control::alert::OWN_ALERTS;
 use evenkeel_control::discovery::{DISCOVERED, Reports};
 use evenkeel_control::health::{HOST_ADDRESSES, SavedHostAddresses};
@@ -36,7 +36,7 @@ pub(super) struct SavedState {
     pub(super) names: Arc<SavedHostAddresses>,
     /// The alerts that this peer has raised itself.
     pub(super) alerts: Arc<ManagedAlerts>,
-    pub(super) secrets: SavedSecrets,
+    pub(super) shared_entries: SavedEntries,
     /// The last instances that the sources of all peers have found.
     pub(super) discovered: Reports,
     /// The bans and lists of clients.
@@ -85,7 +85,7 @@ impl SavedState {
             own_cookie_key,
             names: Arc::new(HOST_ADDRESSES.load(&folder)),
             alerts: Arc::new(OWN_ALERTS.load(&folder)),
-            secrets: load_secrets(&folder),
+            shared_entries: load_entries(&folder),
             discovered: DISCOVERED.load(&folder),
             clients: SavedClients::load(&folder),
             electors: Arc::new(ELECTORS.load(&folder)),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use evenkeel_cluster::election::Founders;
 use evenkeel_cluster::link::TrustSource;
-use evenkeel_cluster::secrets::{SecretChange, SecretScope, Secrets};
+use evenkeel_cluster::shared_entries::{EntryChange, EntryScope, SharedEntries};
 use evenkeel_cluster::supervise::{ChildSpec, next_change};
 use evenkeel_core::keys::{ClusterKey, KeyRing};
 use evenkeel_core::model::bounds::KEY_FILE_BYTES_MAX;
@@ -92,23 +92,24 @@ pub(super) fn cookie_keys_after_reload(
 /// shared key offers its own, and the oldest offer wins. Cookies that were signed with any other offer stay valid, and
 /// so do those of this peer's own key, here.
 pub(super) fn cookie_key_child(
-    secrets: Secrets,
+    shared_entries: SharedEntries,
     own_key: watch::Receiver<Option<KeyRing>>,
     keys: CookieKeysCell,
 ) -> ChildSpec {
     ChildSpec::task(
         "cookie-key",
-        (secrets, own_key, keys),
-        |(secrets, mut own_key, keys)| async move {
-            let mut tables = secrets.subscribe();
+        (shared_entries, own_key, keys),
+        |(shared_entries, mut own_key, keys)| async move {
+            let mut tables = shared_entries.subscribe();
             loop {
                 let own = own_key.borrow_and_update().clone();
-                let has_offer = own.is_some() && secrets.is_kept_here() && secrets.table().get(SECRET).is_none();
+                let has_offer =
+                    own.is_some() && shared_entries.is_kept_here() && shared_entries.table().get(SECRET).is_none();
                 if has_offer
-                    && has_asked_other_peers(&secrets)
+                    && has_asked_other_peers(&shared_entries)
                     && let Some(own) = &own
                 {
-                    secrets.share(vec![key_offer(own)]).await;
+                    shared_entries.share(vec![key_offer(own)]).await;
                 }
 
                 let table = Arc::clone(&tables.borrow_and_update());
@@ -134,24 +135,24 @@ pub(super) fn cookie_key_child(
 }
 
 /// Returns the change that offers this peer's key to the cluster. An older offer has a higher precedence.
-fn key_offer(own: &KeyRing) -> SecretChange {
-    SecretChange {
+fn key_offer(own: &KeyRing) -> EntryChange {
+    EntryChange {
         name: SECRET.to_owned(),
         value: own.issuing().to_text(),
-        scope: SecretScope::Saved,
+        scope: EntryScope::Saved,
         expires_ms: u64::MAX,
         precedence: u64::MAX - sys::wall_now_ms(),
     }
 }
 
 /// Returns true if this peer would have the key of its cluster by now.
-fn has_asked_other_peers(secrets: &Secrets) -> bool {
-    let state = secrets.context().state.load();
+fn has_asked_other_peers(shared_entries: &SharedEntries) -> bool {
+    let state = shared_entries.context().state.load();
     let knows_cluster = match state.leader() {
         Some(leader) => state.members.contains(leader),
         None => state.election.is_leaderless(&state.members.own().id, sys::now()),
     };
-    knows_cluster && secrets.keepers().is_some()
+    knows_cluster && shared_entries.keepers().is_some()
 }
 
 /// Returns the key for session cookies that only this peer has, and creates it on first use. If it cannot be saved,

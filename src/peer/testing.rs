@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use evenkeel_cluster::catalog::{CatalogFile, CatalogHandle, CatalogSetup};
 use evenkeel_cluster::context::PeerContext;
-use evenkeel_cluster::secrets::{SavedSecrets, Secrets};
+use evenkeel_cluster::shared_entries::{SavedEntries, SharedEntries};
 use evenkeel_cluster::supervise::{ChildSpec, ChildStatusBoard};
 use evenkeel_control::addresses::AddressHandle;
 use evenkeel_control::alert::{AlertHandle, Notifier, Receivers};
@@ -46,8 +46,13 @@ pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, Ch
     let (speed, _) = speed_test_child(&catalog, setup, mpsc::channel(1).1);
     let (failover, _) = failover_child(&catalog, executor, tls.clone());
 
-    let secrets = Secrets::new(context, SavedSecrets::default(), Arc::new(|| true));
-    let certificates = CertificateHandle::new(secrets, tls.clone(), Default::default(), Arc::new(Default::default));
+    let shared_entries = SharedEntries::new(context, SavedEntries::default(), Arc::new(|| true));
+    let certificates = CertificateHandle::new(
+        shared_entries,
+        tls.clone(),
+        Default::default(),
+        Arc::new(Default::default),
+    );
     let alerts = AlertHandle {
         failover: failover.clone(),
         own: watch::Sender::default(),
@@ -63,20 +68,20 @@ pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, Ch
     let data_folder = DataFolder::open_and_lock(folder).unwrap();
     let addresses = AddressHandle::new(context.own.id.clone(), &[], Default::default());
     let (discovery, _) = evenkeel_control::discovery::DiscoveryHandle::new(
-        &certificates.secrets,
+        &certificates.shared_entries,
         None,
         (&[], &Default::default()),
         (&data_folder, Default::default()),
     );
     let (limits, _) = evenkeel_control::limits::LimitsHandle::new(
-        &certificates.secrets,
+        &certificates.shared_entries,
         Arc::new(Vec::new),
         (&[], &tls),
         (&data_folder, Default::default()),
     );
 
     let logins = Arc::new(evenkeel_core::login::Logins::new(&limits.limiter, tls.clone()));
-    let (users, _) = evenkeel_control::users::UsersHandle::new(certificates.secrets.clone(), logins);
+    let (users, _) = evenkeel_control::users::UsersHandle::new(certificates.shared_entries.clone(), logins);
     let cookie_keys = CookieKeys::from_key_ring(&KeyRing::of_loopback(&"evenkeel".parse().unwrap())).into();
     let beside = ExplainContext {
         cookie_keys,
@@ -84,7 +89,7 @@ pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, Ch
         limiter: Arc::clone(&limits.limiter),
         maintenance: context.maintenance.clone(),
     };
-    let (maintenance, _) = evenkeel_control::maintenance::MaintenanceHandle::new(certificates.secrets.clone());
+    let (maintenance, _) = evenkeel_control::maintenance::MaintenanceHandle::new(certificates.shared_entries.clone());
 
     let handles = Handles {
         id: context.own.id.clone(),
@@ -98,7 +103,7 @@ pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, Ch
         agreed: ConsensusHandles(context.state.clone()),
         catalog,
         catalog_file: file,
-        secrets: certificates.secrets.clone(),
+        shared_entries: certificates.shared_entries.clone(),
         certificates,
         discovery,
         limits,

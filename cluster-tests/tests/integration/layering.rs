@@ -29,7 +29,7 @@ const LAYERS: &[(u8, &[&str])] = &[
             "problems",
             "rebalance",
             "saved",
-            "secrets",
+            "shared_entries",
             "view_part",
         ],
     ),

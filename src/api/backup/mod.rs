@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use evenkeel_cluster::catalog::JsonObject;
-use evenkeel_cluster::secrets::{SecretChange, SecretScope, USER_PREFIX};
+use evenkeel_cluster::shared_entries::{EntryChange, EntryScope, USER_PREFIX};
 use evenkeel_control::certificates::is_lasting_entry;
 use evenkeel_core::model::{Cidr, PeerId};
 use evenkeel_core::sys;
@@ -73,7 +73,7 @@ fn require_secrets(handles: &Handles) -> Result<(), ApiError> {
             "Use a machine that has listeners.",
         )
     };
-    handles.secrets.is_kept_here().then_some(()).ok_or_else(error)
+    handles.shared_entries.is_kept_here().then_some(()).ok_or_else(error)
 }
 
 #[derive(Deserialize, JsonSchema, Serialize)]
@@ -96,17 +96,17 @@ impl Operation for GetBackup {
         require_secrets(handles)?;
 
         // A peer that has just started may lack some.
-        handles.secrets.exchange_with_all().await;
-        let table = handles.secrets.table();
+        handles.shared_entries.exchange_with_all().await;
+        let table = handles.shared_entries.table();
         let state = handles.state();
 
         let secrets = table
             .with_prefix("")
-            .filter(|(name, secret)| belongs_in_backup(name) && secret.scope != SecretScope::Memory);
+            .filter(|(name, secret)| belongs_in_backup(name) && secret.scope != EntryScope::Memory);
         let secrets = secrets.map(|(name, secret)| BackupSecret {
             name: name.to_owned(),
             value: secret.value.to_string(),
-            is_public: secret.scope == SecretScope::Public,
+            is_public: secret.scope == EntryScope::Public,
             expires_ms: secret.expires_ms,
             precedence: secret.precedence(),
         });
@@ -133,7 +133,7 @@ impl Operation for GetBackup {
         };
 
         let lacks_secrets =
-            !handles.users.missing_passwords().is_empty() || !handles.secrets.unreadable_files().is_empty();
+            !handles.users.missing_passwords().is_empty() || !handles.shared_entries.unreadable_files().is_empty();
         let mut warnings = Vec::new();
         if state.leader().is_none() {
             warnings.push("There is no leader, so the catalog of this peer may be outdated.".to_owned());
@@ -175,8 +175,8 @@ impl Operation for RestoreEntries {
         }
 
         let names: Vec<String> = self.secrets.iter().map(|secret| secret.name.clone()).collect();
-        let changes = self.secrets.into_iter().map(to_secret_change);
-        let mut delivery = handles.secrets.share(changes.collect()).await;
+        let changes = self.secrets.into_iter().map(to_entry_change);
+        let mut delivery = handles.shared_entries.share(changes.collect()).await;
 
         let mut warnings = Vec::new();
         for ban in self.bans {
@@ -193,7 +193,10 @@ impl Operation for RestoreEntries {
 
         let incomplete =
             |message: String, hint: &str| ApiError::new(StatusCode::CONFLICT, "restore_incomplete", message, hint);
-        if names.iter().any(|name| handles.secrets.table().get(name).is_none()) {
+        if names
+            .iter()
+            .any(|name| handles.shared_entries.table().get(name).is_none())
+        {
             let message = "The cluster has no room for all users and certificates".to_owned();
             return Err(incomplete(message, "Restore into an empty cluster."));
         }
@@ -206,18 +209,18 @@ impl Operation for RestoreEntries {
     }
 }
 
-fn to_secret_change(secret: BackupSecret) -> SecretChange {
+fn to_entry_change(secret: BackupSecret) -> EntryChange {
     let scope = if secret.is_public {
-        SecretScope::Public
+        EntryScope::Public
     } else {
-        SecretScope::Saved
+        EntryScope::Saved
     };
     // A password must not win over a removal that has not seen it.
     let is_password = secret.name.starts_with(USER_PREFIX);
     let precedence = if is_password { 0 } else { secret.precedence };
 
-    SecretChange {
+    EntryChange {
         precedence,
-        ..SecretChange::new(secret.name, secret.value, (scope, secret.expires_ms))
+        ..EntryChange::new(secret.name, secret.value, (scope, secret.expires_ms))
     }
 }

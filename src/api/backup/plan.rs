@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use evenkeel_cluster::secrets::USER_PREFIX;
+use evenkeel_cluster::shared_entries::USER_PREFIX;
 use evenkeel_control::certificates::CERTIFICATE_PREFIX;
 use evenkeel_core::model::sanitize_line;
 use serde::Serialize;

@@ -50,7 +50,7 @@ impl Operation for ImportCertificate {
         let import = NewImport::parse(&self.chain, key, sys::wall_now()).map_err(|error| to_api_error(&error))?;
         let ordered_before = handles.certificates.list();
         let delivery = import
-            .share(&handles.secrets)
+            .share(&handles.shared_entries)
             .await
             .map_err(|error| to_api_error(&error))?;
         tracing::info!(
@@ -131,7 +131,7 @@ impl Operation for DeleteImport {
         };
         require_keys(handles)?;
 
-        let delivery = remove_import(&handles.secrets, imported).await;
+        let delivery = remove_import(&handles.shared_entries, imported).await;
         tracing::info!(
             names = join_values(&imported.names),
             "An imported certificate was removed"

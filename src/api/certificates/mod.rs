@@ -12,7 +12,7 @@ use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use evenkeel_cluster::catalog::{JsonObject, WriteReceipt};
-use evenkeel_cluster::secrets::Delivery;
+use evenkeel_cluster::shared_entries::Delivery;
 use evenkeel_control::certificates::{
     AccountBinding, CheckFinding, ImportedCertificate, NextStep, OrderedCertificate, check_name,
 };
@@ -458,7 +458,7 @@ fn find_name(handles: &Handles, text: &str) -> Result<SiteName, ApiError> {
 
 /// Rejects a request that needs private keys at a peer that keeps none.
 fn require_keys(handles: &Handles) -> Result<(), ApiError> {
-    if handles.secrets.is_kept_here() {
+    if handles.shared_entries.is_kept_here() {
         return Ok(());
     }
 

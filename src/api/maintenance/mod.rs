@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use evenkeel_cluster::secrets::Delivery;
+use evenkeel_cluster::shared_entries::Delivery;
 use evenkeel_core::model::{Catalog, Cidr, HostPattern, PeerState, Route};
 use evenkeel_core::route::{Maintenance, matches_pattern};
 use evenkeel_core::settings::CatalogLevel;

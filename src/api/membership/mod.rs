@@ -106,10 +106,10 @@ impl Operation for GetMachine {
         let founds_alone =
             cluster.is_none_or(|cluster| cluster.founders == Founders::Seeds && cluster.seeds.iter().all(is_own));
 
-        let has_secrets = handles.secrets.table().has_saved_entries();
+        let has_secrets = handles.shared_entries.table().has_saved_entries();
         // A transient peer has no copy of anything.
         let is_ordinary = |id: &&PeerId| state.peers.iter().all(|row| row.id != **id || !row.is_transient);
-        let keepers = handles.secrets.keepers().unwrap_or_default();
+        let keepers = handles.shared_entries.keepers().unwrap_or_default();
 
         Ok(MachineResponse {
             id: handles.id.clone(),

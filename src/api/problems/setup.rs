@@ -120,7 +120,7 @@ fn missing_passwords(handles: &Handles) -> Option<Problem> {
 
 /// Describes the changes that this peer cannot save, unless the election has found its disk failing too.
 fn unsaved_secrets(handles: &Handles) -> Option<Problem> {
-    let error = handles.secrets.disk_error()?;
+    let error = handles.shared_entries.disk_error()?;
     if handles.disk_error().is_some() {
         return None;
     }
@@ -135,7 +135,7 @@ fn unsaved_secrets(handles: &Handles) -> Option<Problem> {
 
 /// Describes the saved secrets that this peer could not read, and has not got from another peer.
 fn unreadable_secrets(handles: &Handles) -> Option<Problem> {
-    let files = handles.secrets.unreadable_files();
+    let files = handles.shared_entries.unreadable_files();
     let names = join_names(files.iter().map(|file| file.display()), files.len());
     let message = format!("This peer could not read {names} when it started, so users or certificates may be missing.");
     let advice = "Correct the owner or restore the files, and restart the peer. If they are lost, delete them.";

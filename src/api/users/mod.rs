@@ -4,7 +4,7 @@
 pub(crate) mod command;
 
 use axum::http::StatusCode;
-use evenkeel_cluster::secrets::Delivery;
+use evenkeel_cluster::shared_entries::Delivery;
 use evenkeel_control::users::UsersError;
 use evenkeel_core::login::{ProxyUserName, UserKind, UserLine};
 use evenkeel_core::model::PeerId;

@@ -48,7 +48,7 @@ pub enum Query {
     Rebalance(Vec<u8>),
     /// Forwards another query, which is encoded, to the leader. The leader does not forward it again.
     Forward(Vec<u8>),
-    /// Compares, sends or fetches shared secrets; the request is JSON.
+    /// Compares, sends or fetches shared entries; the request is JSON.
     Secrets(Vec<u8>),
     /// Reports, reads or moves floating addresses; the request is JSON.
     Addresses(Vec<u8>),

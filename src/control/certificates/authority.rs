@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use evenkeel_cluster::secrets::SecretScope;
+use evenkeel_cluster::shared_entries::EntryScope;
 use evenkeel_core::http_client::{self, BoxError};
 use evenkeel_core::model::{AcmeAuthority, NodeAddress, Transport};
 use evenkeel_core::sys::{self, NameResolver};
@@ -69,10 +69,10 @@ impl AuthorityClient {
 
     /// Returns the account of the cluster, and creates it if there is none.
     pub(super) async fn account(&self, handle: &CertificateHandle) -> Result<Account, Error> {
-        let secrets = &handle.secrets;
+        let shared_entries = &handle.shared_entries;
         let creation = handle.account_lock.lock().await;
 
-        let table = secrets.table();
+        let table = shared_entries.table();
         let name = store::account_name(&self.acme.directory);
         let builder = Account::builder_with_http(Box::new(self.clone()));
         if let Some(credentials) = store::read::<AccountCredentials>(&table, &name) {
@@ -100,7 +100,7 @@ impl AuthorityClient {
         let (account, credentials) = builder
             .create(&new, self.acme.directory.to_string(), binding.as_ref())
             .await?;
-        store::write(secrets, &name, &credentials, (SecretScope::Saved, u64::MAX)).await;
+        store::write(shared_entries, &name, &credentials, (EntryScope::Saved, u64::MAX)).await;
         Ok(account)
     }
 
@@ -110,9 +110,9 @@ impl AuthorityClient {
         let name = store::account_name(&self.acme.directory);
 
         // Another order may have created the next account already.
-        let stored = store::read::<AccountId>(&handle.secrets.table(), &name);
+        let stored = store::read::<AccountId>(&handle.shared_entries.table(), &name);
         if stored.is_some_and(|stored| stored.id == account.id()) {
-            store::write(&handle.secrets, &name, &(), (SecretScope::Saved, u64::MAX)).await;
+            store::write(&handle.shared_entries, &name, &(), (EntryScope::Saved, u64::MAX)).await;
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evenkeel_cluster::secrets::SecretScope;
+use evenkeel_cluster::shared_entries::EntryScope;
 use evenkeel_core::model::{ChallengeKind, CommandName};
 use evenkeel_core::sys;
 use evenkeel_core::tls::Challenge;
@@ -24,7 +24,7 @@ const CONFIRMED_WITHIN: Duration = Duration::from_secs(10);
 pub(super) struct PublishedAnswers<'h> {
     handle: &'h CertificateHandle,
     dns_command: Option<&'h CommandName>,
-    /// Name of the entry in the shared secrets.
+    /// Name of the entry in the shared table.
     name: String,
     challenges: Vec<Challenge>,
     /// The hosts whose records the command could not add.
@@ -34,7 +34,10 @@ pub(super) struct PublishedAnswers<'h> {
 impl<'h> PublishedAnswers<'h> {
     /// Begins without answers. `purpose` tells them from those of other work of this peer.
     pub(super) fn new(handle: &'h CertificateHandle, dns_command: Option<&'h CommandName>, purpose: &str) -> Self {
-        let name = format!("{CHALLENGES_PREFIX}{purpose}-{}", handle.secrets.context().own.id);
+        let name = format!(
+            "{CHALLENGES_PREFIX}{purpose}-{}",
+            handle.shared_entries.context().own.id
+        );
         Self {
             handle,
             dns_command,
@@ -49,15 +52,15 @@ impl<'h> PublishedAnswers<'h> {
         self.challenges = challenges;
         self.add_dns_records().await?;
 
-        let until = (SecretScope::Memory, sys::wall_now_ms() + ANSWERED_FOR_MS);
+        let until = (EntryScope::Memory, sys::wall_now_ms() + ANSWERED_FOR_MS);
         let end = sys::now() + CONFIRMED_WITHIN;
         loop {
-            let silent = store::write(&self.handle.secrets, &self.name, &self.challenges, until)
+            let silent = store::write(&self.handle.shared_entries, &self.name, &self.challenges, until)
                 .await
                 .silent;
             sleep(INSTALLED_WITHIN).await;
 
-            let state = self.handle.secrets.context().state.load();
+            let state = self.handle.shared_entries.context().state.load();
             match silent.into_iter().find(|peer| state.members.contains(peer)) {
                 Some(peer) if sys::now() >= end => return Err(OrderError::SilentPeer(peer)),
                 Some(_) => {}
@@ -71,8 +74,8 @@ impl<'h> PublishedAnswers<'h> {
         if self.challenges.is_empty() {
             return;
         }
-        let until = (SecretScope::Memory, sys::wall_now_ms() + ANSWERED_FOR_MS);
-        store::write(&self.handle.secrets, &self.name, &[(); 0], until).await;
+        let until = (EntryScope::Memory, sys::wall_now_ms() + ANSWERED_FOR_MS);
+        store::write(&self.handle.shared_entries, &self.name, &[(); 0], until).await;
         for challenge in &self.challenges {
             if let Err(error) = self.run_dns_command("remove", challenge).await {
                 tracing::warn!(%error, host = challenge.host, "Cannot remove the TXT record of a challenge");

@@ -43,7 +43,7 @@ fn failed(message: String) -> CheckFinding {
 
 /// Checks a name, which need not be in the catalog. The authority is only asked for its name in CAA records.
 pub async fn check_name(handle: &CertificateHandle, name: &SiteName) -> Vec<CheckFinding> {
-    let state = handle.secrets.context().state.load();
+    let state = handle.shared_entries.context().state.load();
     let resolver = NameResolver::from_system_files();
     let acme = state.applied.catalog.acme();
     let certificates = state.applied.catalog.certificates();

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use evenkeel_cluster::secrets::{Delivery, SecretChange, SecretScope, SecretTable};
+use evenkeel_cluster::shared_entries::{Delivery, EntryChange, EntryScope, EntryTable};
 use evenkeel_core::model::{AcmeAuthority, PeerId};
 use evenkeel_core::sys;
 use instant_acme::AccountCredentials;
@@ -74,14 +74,14 @@ pub struct RevocationProgress {
 
 /// Closes the account and makes all orders due. The first order creates the next account.
 pub async fn replace_account(handle: &CertificateHandle) -> Result<AccountReplacement, CompromiseError> {
-    let secrets = &handle.secrets;
+    let shared_entries = &handle.shared_entries;
     let acme = current_authority(handle)?;
     let account = store::account_name(&acme.directory);
     let mut warnings = Vec::new();
-    secrets.exchange_with_all().await;
+    shared_entries.exchange_with_all().await;
 
     // An open account would let the thief order certificates for the names that it has proved.
-    if let Some(credentials) = store::read::<AccountCredentials>(&secrets.table(), &account) {
+    if let Some(credentials) = store::read::<AccountCredentials>(&shared_entries.table(), &account) {
         let closed = AuthorityClient::new(handle, &acme).deactivate(credentials).await;
         match closed.map_err(OrderError::from) {
             Ok(()) => {}
@@ -92,15 +92,15 @@ pub async fn replace_account(handle: &CertificateHandle) -> Result<AccountReplac
         }
     }
 
-    let mut changes = retire_certificates(&secrets.table(), &acme.directory, sys::wall_now_ms());
-    changes.push(SecretChange::new(
+    let mut changes = retire_certificates(&shared_entries.table(), &acme.directory, sys::wall_now_ms());
+    changes.push(EntryChange::new(
         account,
         "null".to_owned(),
-        (SecretScope::Saved, u64::MAX),
+        (EntryScope::Saved, u64::MAX),
     ));
-    let delivery = secrets.share(changes).await;
+    let delivery = shared_entries.share(changes).await;
 
-    if !secrets.table().has_room() {
+    if !shared_entries.table().has_room() {
         warnings.push("The peers keep too many certificates, so some of the old ones may not be revoked.".to_owned());
     }
     if !handle.imports().all().is_empty() || !(handle.listeners)().certificates.is_empty() {
@@ -111,7 +111,7 @@ pub async fn replace_account(handle: &CertificateHandle) -> Result<AccountReplac
 
 /// Returns the changes that make all ordered certificates due, and that keep copies of those of this authority. That
 /// includes certificates that have left the catalog: the thief has their keys too.
-fn retire_certificates(table: &SecretTable, directory: &str, now_ms: u64) -> Vec<SecretChange> {
+fn retire_certificates(table: &EntryTable, directory: &str, now_ms: u64) -> Vec<EntryChange> {
     let mut changes = Vec::new();
 
     for (entry, secret) in table.with_prefix(CERTIFICATE_PREFIX) {
@@ -136,19 +136,19 @@ fn retire_certificates(table: &SecretTable, directory: &str, now_ms: u64) -> Vec
             pem,
         };
         let value = serde_json::to_string(&copy).unwrap_or_default();
-        changes.push(SecretChange::new(name, value, (SecretScope::Saved, issued.expires_ms)));
+        changes.push(EntryChange::new(name, value, (EntryScope::Saved, issued.expires_ms)));
     }
     changes
 }
 
 /// Revokes some of the certificates that [`replace_account`] has replaced, if no peer needs any of them.
 pub async fn revoke_replaced(handle: &CertificateHandle) -> Result<RevocationProgress, CompromiseError> {
-    let secrets = &handle.secrets;
+    let shared_entries = &handle.shared_entries;
     let client = AuthorityClient::new(handle, &current_authority(handle)?);
     let deadline = sys::now() + BATCH_TIME;
-    secrets.exchange_with_all().await;
+    shared_entries.exchange_with_all().await;
 
-    let table = secrets.table();
+    let table = shared_entries.table();
     let waiting = waiting_certificates(&table);
     if waiting.is_empty() {
         return Err(CompromiseError::NothingToRevoke);
@@ -160,7 +160,9 @@ pub async fn revoke_replaced(handle: &CertificateHandle) -> Result<RevocationPro
     for certificate in &waiting {
         match revoke(&client, &certificate.directory, &certificate.pem).await {
             Ok(()) => {
-                secrets.share(removals(&secrets.table(), certificate)).await;
+                shared_entries
+                    .share(removals(&shared_entries.table(), certificate))
+                    .await;
                 revoked += 1;
             }
             // One certificate that the authority does not know must not keep the others valid.
@@ -182,7 +184,7 @@ pub async fn revoke_replaced(handle: &CertificateHandle) -> Result<RevocationPro
     }
 }
 
-fn waiting_certificates(table: &SecretTable) -> Vec<CompromisedCertificate> {
+fn waiting_certificates(table: &EntryTable) -> Vec<CompromisedCertificate> {
     table
         .with_prefix(COMPROMISED_PREFIX)
         .filter_map(|(name, _)| store::read(table, name))
@@ -190,10 +192,12 @@ fn waiting_certificates(table: &SecretTable) -> Vec<CompromisedCertificate> {
 }
 
 /// Checks that no compromised certificate serves a name, and that all peers have saved the certificates that do.
-async fn confirm_replacements(handle: &CertificateHandle, table: &SecretTable) -> Result<(), CompromiseError> {
-    let secrets = &handle.secrets;
-    let Some(in_use) = handle.installer.install(secrets).await else {
-        return Err(CompromiseError::NotConfirmed([secrets.context().own.id.clone()].into()));
+async fn confirm_replacements(handle: &CertificateHandle, table: &EntryTable) -> Result<(), CompromiseError> {
+    let shared_entries = &handle.shared_entries;
+    let Some(in_use) = handle.installer.install(shared_entries).await else {
+        return Err(CompromiseError::NotConfirmed(
+            [shared_entries.context().own.id.clone()].into(),
+        ));
     };
 
     let mut entries = Vec::new();
@@ -213,7 +217,7 @@ async fn confirm_replacements(handle: &CertificateHandle, table: &SecretTable) -
 
     // An imported certificate may be the replacement.
     entries.extend(table.with_prefix(IMPORT_PREFIX).map(|(entry, _)| entry.to_owned()));
-    let delivery = secrets.confirm(entries).await;
+    let delivery = shared_entries.confirm(entries).await;
 
     let mut unconfirmed = delivery.unreached;
     unconfirmed.extend(delivery.unsaved.into_keys());
@@ -225,7 +229,7 @@ async fn confirm_replacements(handle: &CertificateHandle, table: &SecretTable) -
 }
 
 /// Returns the changes that remove a revoked certificate.
-fn removals(table: &SecretTable, revoked: &CompromisedCertificate) -> Vec<SecretChange> {
+fn removals(table: &EntryTable, revoked: &CompromisedCertificate) -> Vec<EntryChange> {
     let mut changes = Vec::new();
 
     let name = compromised_name(&revoked.pem);
@@ -247,7 +251,7 @@ fn compromised_name(pem: &str) -> String {
 }
 
 fn current_authority(handle: &CertificateHandle) -> Result<AcmeAuthority, CompromiseError> {
-    let state = handle.secrets.context().state.load();
+    let state = handle.shared_entries.context().state.load();
     state
         .applied
         .catalog

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use evenkeel_cluster::secrets::{Delivery, SecretScope, Secrets};
+use evenkeel_cluster::shared_entries::{Delivery, EntryScope, SharedEntries};
 use evenkeel_core::sys;
 use evenkeel_core::sys::command::Commands;
 use evenkeel_core::tls::{Certificate, NodeTlsCell};
@@ -29,8 +29,8 @@ pub struct ListenerFacts {
 /// Access to the certificates that the cluster orders or has imported.
 #[derive(Clone)]
 pub struct CertificateHandle {
-    /// The shared secrets, which have the certificates.
-    pub secrets: Secrets,
+    /// The shared entries, which have the certificates.
+    pub shared_entries: SharedEntries,
     /// TLS for connections to the authority.
     pub(super) tls: NodeTlsCell,
     /// The commands of this peer, one of which may write DNS records.
@@ -44,7 +44,7 @@ pub struct CertificateHandle {
 impl std::fmt::Debug for CertificateHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("CertificateHandle")
-            .field("secrets", &self.secrets)
+            .field("shared_entries", &self.shared_entries)
             .finish_non_exhaustive()
     }
 }
@@ -52,13 +52,13 @@ impl std::fmt::Debug for CertificateHandle {
 impl CertificateHandle {
     /// Creates the handle. The function `listeners` describes the current listeners of this peer.
     pub fn new(
-        secrets: Secrets,
+        shared_entries: SharedEntries,
         tls: NodeTlsCell,
         commands: Commands,
         listeners: Arc<dyn Fn() -> ListenerFacts + Send + Sync>,
     ) -> Self {
         Self {
-            secrets,
+            shared_entries,
             tls,
             commands,
             listeners,
@@ -69,13 +69,13 @@ impl CertificateHandle {
 
     /// Lists the certificates of the catalog, except those that imported ones replace.
     pub fn list(&self) -> Vec<OrderedCertificate> {
-        let state = self.secrets.context().state.load();
-        ordered::list(&state.applied.catalog, &self.secrets.table(), &self.imports())
+        let state = self.shared_entries.context().state.load();
+        ordered::list(&state.applied.catalog, &self.shared_entries.table(), &self.imports())
     }
 
     /// Returns the imported certificates.
     pub fn imports(&self) -> Imports {
-        Imports::read(&self.secrets.table(), self.secrets.is_kept_here())
+        Imports::read(&self.shared_entries.table(), self.shared_entries.is_kept_here())
     }
 
     /// Describes the certificates that are late or have expired.
@@ -85,7 +85,7 @@ impl CertificateHandle {
             problems.extend(ordered.problems(now_ms));
         }
 
-        if !self.secrets.table().has_room() {
+        if !self.shared_entries.table().has_room() {
             let message = "No certificates for new names are ordered, because the peers keep too many earlier ones.";
             let advice =
                 "Use earlier lists of names again, or wait: certificates are removed 30 days after they expire.";
@@ -108,7 +108,7 @@ impl CertificateHandle {
         let expired = files.iter().filter(|file| has_expired(file));
 
         // Clients get the first certificate with a name, and those of the cluster come before the files.
-        let of_cluster = self.secrets.context().tls.certificates();
+        let of_cluster = self.shared_entries.context().tls.certificates();
         let mut names = BTreeSet::new();
         for name in expired.flat_map(Certificate::names) {
             let served = of_cluster
@@ -137,7 +137,7 @@ impl CertificateHandle {
         let mut next = Some(certificate);
         while let Some(certificate) = next {
             certificate.status.hurry(sys::wall_now_ms());
-            store::write_status(&self.secrets, &certificate.wanted, &certificate.status).await;
+            store::write_status(&self.shared_entries, &certificate.wanted, &certificate.status).await;
 
             // Another attempt for a refused name must not issue the other names again.
             next = certificate
@@ -149,7 +149,13 @@ impl CertificateHandle {
 
     /// Shares the key for new accounts, and repeats the orders that have failed.
     pub async fn bind_account(&self, binding: &AccountBinding) -> Delivery {
-        let delivery = store::write(&self.secrets, store::BINDING, binding, (SecretScope::Saved, u64::MAX)).await;
+        let delivery = store::write(
+            &self.shared_entries,
+            store::BINDING,
+            binding,
+            (EntryScope::Saved, u64::MAX),
+        )
+        .await;
         for mut certificate in self.list() {
             if certificate.failure().is_some() {
                 self.hurry(&mut certificate).await;
@@ -169,18 +175,18 @@ impl CertificateHandle {
 
     /// Gives the listeners of a starting peer their certificates: the saved ones, and the newer ones of other peers.
     pub async fn prepare_listeners(&self) {
-        let context = self.secrets.context();
+        let context = self.shared_entries.context();
         // The catalog does not tell whether there are imported certificates.
         if context.state.load().applied.catalog.certificates().is_empty() && !(self.listeners)().has_tls {
             return;
         }
-        self.installer.install(&self.secrets).await;
+        self.installer.install(&self.shared_entries).await;
         // The leader can be known before gossip has made it a member.
         context
             .state
             .wait_for(|state| state.leader().is_none_or(|leader| state.members.contains(leader)))
             .await;
-        self.secrets.exchange_with_all().await;
-        self.installer.install(&self.secrets).await;
+        self.shared_entries.exchange_with_all().await;
+        self.installer.install(&self.shared_entries).await;
     }
 }

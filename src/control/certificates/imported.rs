@@ -1,13 +1,13 @@
 //! Certificates that users give to the cluster, in place of orders.
 //!
-//! Each has two entries in the shared secrets. One has a line with its description, followed by the chain and the key.
+//! Each has two entries in the shared table. One has a line with its description, followed by the chain and the key.
 //! The other is public and has only that line, so that a peer without listeners can list it and raise its alert.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
-use evenkeel_cluster::secrets::{Delivery, SecretChange, SecretScope, SecretTable, Secrets};
+use evenkeel_cluster::shared_entries::{Delivery, EntryChange, EntryScope, EntryTable, SharedEntries};
 use evenkeel_core::model::SiteName;
 use evenkeel_core::sys;
 use evenkeel_core::tls::{Certificate, CertificateError, CertificateUse, ValidityPeriod, read_certificates};
@@ -18,7 +18,7 @@ use super::store::{self, IMPORT_PREFIX, IMPORT_STATUS_PREFIX, KEPT_FOR_MS};
 use crate::problems::{Problem, ProblemCode};
 
 const IMPORTS_MAX: usize = 250;
-/// Maximum size of a chain with its key. With its description, it fits into an entry of the shared secrets.
+/// Maximum size of a chain with its key. With its description, it fits into an entry of the shared table.
 const PEM_BYTES_MAX: usize = 32 * 1024;
 
 /// The description of an imported certificate. Times are milliseconds since 1970.
@@ -55,7 +55,7 @@ impl ImportedCertificate {
         format!("{IMPORT_STATUS_PREFIX}{}", self.id())
     }
 
-    fn removals(&self, table: &SecretTable) -> Vec<SecretChange> {
+    fn removals(&self, table: &EntryTable) -> Vec<EntryChange> {
         let entries = [self.entry(), self.status_entry()];
         entries
             .iter()
@@ -75,7 +75,7 @@ pub struct Imports {
 
 impl Imports {
     /// Reads the descriptions. `keeps_secrets` is false at a peer that gets no keys.
-    pub(super) fn read(table: &SecretTable, keeps_secrets: bool) -> Self {
+    pub(super) fn read(table: &EntryTable, keeps_secrets: bool) -> Self {
         // A witness may pass on the description of a certificate whose key is lost. That must not prevent an order, or
         // hide the expiry of the certificate before it.
         let prefix = if keeps_secrets {
@@ -192,7 +192,7 @@ pub enum ImportError {
     /// There is more than one certificate with a key.
     #[error("the files have several certificates with keys")]
     Several,
-    /// The text does not fit into the shared secrets.
+    /// The text does not fit into the shared entries.
     #[error("the chain and the key have more than {PEM_BYTES_MAX} bytes")]
     TooLarge,
     /// The cluster has too many certificates.
@@ -261,8 +261,8 @@ impl NewImport {
     }
 
     /// Gives the certificate to all peers, and removes the imported ones that it replaces.
-    pub async fn share(&self, secrets: &Secrets) -> Result<Delivery, ImportError> {
-        let table = secrets.table();
+    pub async fn share(&self, shared_entries: &SharedEntries) -> Result<Delivery, ImportError> {
+        let table = shared_entries.table();
         let imports = Imports::read(&table, true);
         let replaced = imports.replaced_by(&self.certificate);
 
@@ -283,23 +283,25 @@ impl NewImport {
 
         // If the entries ended before those that they replace, a returning peer could bring those back.
         let until_ms = (certificate.expires_ms + KEPT_FOR_MS).max(known.map_or(0, |secret| secret.expires_ms));
-        let change = |name, value, scope| SecretChange {
+        let change = |name, value, scope| EntryChange {
             precedence: imported_ms,
-            ..SecretChange::new(name, value, (scope, until_ms))
+            ..EntryChange::new(name, value, (scope, until_ms))
         };
 
-        let mut changes: Vec<SecretChange> = replaced.iter().flat_map(|earlier| earlier.removals(&table)).collect();
+        let mut changes: Vec<EntryChange> = replaced.iter().flat_map(|earlier| earlier.removals(&table)).collect();
         changes.push(change(
             certificate.entry(),
             [&description, "\n", &self.pem].concat(),
-            SecretScope::Saved,
+            EntryScope::Saved,
         ));
-        changes.push(change(certificate.status_entry(), description, SecretScope::Public));
-        Ok(secrets.share(changes).await)
+        changes.push(change(certificate.status_entry(), description, EntryScope::Public));
+        Ok(shared_entries.share(changes).await)
     }
 }
 
 /// Removes an imported certificate and its key from all peers.
-pub async fn remove_import(secrets: &Secrets, certificate: &ImportedCertificate) -> Delivery {
-    secrets.share(certificate.removals(&secrets.table())).await
+pub async fn remove_import(shared_entries: &SharedEntries, certificate: &ImportedCertificate) -> Delivery {
+    shared_entries
+        .share(certificate.removals(&shared_entries.table()))
+        .await
 }

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use std::sync::{Arc, Mutex};
 
 use evenkeel_cluster::part::follow;
-use evenkeel_cluster::secrets::{Secret, SecretTable, Secrets};
+use evenkeel_cluster::shared_entries::{EntryTable, SharedEntries, SharedEntry};
 use evenkeel_cluster::supervise::next_change;
 use evenkeel_core::model::{Catalog, SiteName};
 use evenkeel_core::sys::{self, spawn_blocking};
@@ -24,20 +24,20 @@ pub(super) struct Installer(Arc<Mutex<ParsedCertificates>>);
 impl Installer {
     /// Installs the current certificates and answers. Returns the ordered certificates in use, each with the name of
     /// its secret; `None` after a panic, which is logged.
-    pub(super) async fn install(&self, secrets: &Secrets) -> Option<Vec<(String, Certificate)>> {
+    pub(super) async fn install(&self, shared_entries: &SharedEntries) -> Option<Vec<(String, Certificate)>> {
         let parsed = Arc::clone(&self.0);
-        let secrets = secrets.clone();
+        let shared_entries = shared_entries.clone();
         let installing = spawn_blocking(move || {
             // With the lock, an earlier call cannot replace the result of a later one.
             let mut parsed = sys::lock(&parsed);
-            let context = secrets.context();
-            let table = secrets.table();
+            let context = shared_entries.context();
+            let table = shared_entries.table();
             let catalog = Arc::clone(&context.state.load().applied.catalog);
             context.tls.set_challenges(answers(&table, &catalog));
 
             *parsed = parse_certificates(&table, std::mem::take(&mut parsed));
 
-            let imports = Imports::read(&table, secrets.is_kept_here());
+            let imports = Imports::read(&table, shared_entries.is_kept_here());
             context.tls.imported.set(imports.uses());
 
             let ordered = select_ordered(&parsed, &ordered::list(&catalog, &table, &imports), sys::wall_now_ms());
@@ -51,12 +51,18 @@ impl Installer {
 }
 
 /// Installs certificates and answers whenever the secrets or the catalog change.
-pub(super) async fn keep_installing(CertificateHandle { secrets, installer, .. }: CertificateHandle) {
-    let mut tables = secrets.subscribe();
-    let mut states = secrets.context().state.subscribe();
+pub(super) async fn keep_installing(
+    CertificateHandle {
+        shared_entries,
+        installer,
+        ..
+    }: CertificateHandle,
+) {
+    let mut tables = shared_entries.subscribe();
+    let mut states = shared_entries.context().state.subscribe();
     let mut catalog = Arc::clone(&states.borrow().applied.catalog);
     loop {
-        installer.install(&secrets).await;
+        installer.install(&shared_entries).await;
         tokio::select! {
             () = next_change(&mut tables) => {}
             _ = states.wait_for(|state| follow(&mut catalog, &state.applied.catalog)) => {}
@@ -64,9 +70,9 @@ pub(super) async fn keep_installing(CertificateHandle { secrets, installer, .. }
     }
 }
 
-fn answers(table: &SecretTable, catalog: &Catalog) -> ChallengeAnswers {
+fn answers(table: &EntryTable, catalog: &Catalog) -> ChallengeAnswers {
     // A host has one answer in TLS, and an earlier one may be left from a peer that has stopped.
-    let mut entries: Vec<(&str, &Secret)> = table.with_prefix(CHALLENGES_PREFIX).collect();
+    let mut entries: Vec<(&str, &SharedEntry)> = table.with_prefix(CHALLENGES_PREFIX).collect();
     entries.sort_by_key(|(_, secret)| Reverse(secret.version));
     let lists = entries
         .into_iter()
@@ -78,7 +84,7 @@ fn answers(table: &SecretTable, catalog: &Catalog) -> ChallengeAnswers {
     ChallengeAnswers::new(lists.flatten().collect(), names.map(SiteName::host))
 }
 
-fn parse_certificates(table: &SecretTable, mut known: ParsedCertificates) -> ParsedCertificates {
+fn parse_certificates(table: &EntryTable, mut known: ParsedCertificates) -> ParsedCertificates {
     let entries = table.with_prefix(CERTIFICATE_PREFIX).filter_map(|(name, secret)| {
         let unchanged = known.remove(name).filter(|(before, _)| before == secret);
         let parse = || Some((secret.clone(), parse_certificate(&secret.value).ok()?));

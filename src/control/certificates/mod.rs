@@ -1,6 +1,6 @@
 //! Certificates that the cluster orders and renews by itself (ACME, RFC 8555), and those that users import.
 //!
-//! One peer orders at a time. Everything that it learns goes into the shared secrets: the account, the answers to
+//! One peer orders at a time. Everything that it learns goes into the shared entries: the account, the answers to
 //! challenges, certificates, and the time of the next attempt. So any peer answers the authority, and the next one that
 //! orders begins a new order with the same account and the same waiting times.
 //!
@@ -13,7 +13,7 @@
 //! | `compromise.rs`, `revocation.rs` | replace the account and the certificates after a theft; revoke a certificate |
 //! | `order.rs`, `authority.rs`, `challenges.rs` | an order; connections to the authority; publishing of answers |
 //! | `authorization.rs` | proves the names of an order, and finds those that fail |
-//! | `store.rs` | names and formats in the shared secrets |
+//! | `store.rs` | names and formats in the shared entries |
 //! | `selection.rs` | decides which certificate serves a name; pure |
 //! | `install.rs`, `ticket_keys.rs` | give the listeners certificates, answers and keys for session tickets |
 //! | `failure.rs`, `check.rs` | the likely cause of a failed order, after it and before it |
@@ -56,7 +56,7 @@ use evenkeel_cluster::supervise::ChildSpec;
 pub fn certificate_children(handle: &CertificateHandle) -> [ChildSpec; 3] {
     [
         ChildSpec::task("certificate-use", handle.clone(), install::keep_installing),
-        ChildSpec::task("ticket-keys", handle.secrets.clone(), ticket_keys::keep_rotating),
-        ChildSpec::part::<part::Orders>(handle.secrets.context(), handle.clone(), Inbox::default()),
+        ChildSpec::task("ticket-keys", handle.shared_entries.clone(), ticket_keys::keep_rotating),
+        ChildSpec::part::<part::Orders>(handle.shared_entries.context(), handle.clone(), Inbox::default()),
     ]
 }

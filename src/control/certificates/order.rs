@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use evenkeel_cluster::secrets::{SecretTable, Secrets};
+use evenkeel_cluster::shared_entries::{EntryTable, SharedEntries};
 use evenkeel_core::model::{AcmeAuthority, WantedCertificate};
 use evenkeel_core::sys::{self, Rng};
 use evenkeel_core::tls::Certificate;
@@ -31,7 +31,7 @@ const FILE_LIFETIME_MAX_MS: u64 = 100 * 24 * 3_600 * 1_000;
 /// Returns a certificate from the files of the listeners that can serve for `wanted` until its renewal is due: in place
 /// of a first order, or of an older certificate whose renewal has failed.
 pub(super) fn find_file<'f>(
-    table: &SecretTable,
+    table: &EntryTable,
     wanted: &WantedCertificate,
     files: &'f [Certificate],
     now_ms: u64,
@@ -57,7 +57,7 @@ pub(super) fn find_file<'f>(
 }
 
 /// Shares the certificate of a file as if it had been ordered.
-pub(super) async fn adopt_file(secrets: &Secrets, wanted: &WantedCertificate, file: &Certificate) {
+pub(super) async fn adopt_file(shared_entries: &SharedEntries, wanted: &WantedCertificate, file: &Certificate) {
     let period = file.validity().begin_ms()..file.validity().end_ms();
     let issued = Some(IssuedCertificate::new(
         None,
@@ -66,7 +66,13 @@ pub(super) async fn adopt_file(secrets: &Secrets, wanted: &WantedCertificate, fi
         &mut Rng::new(),
     ));
     let status = CertificateStatus { issued, failure: None };
-    store::write_certificate(secrets, wanted, file.to_secret_pem().unwrap_or_default(), &status).await;
+    store::write_certificate(
+        shared_entries,
+        wanted,
+        file.to_secret_pem().unwrap_or_default(),
+        &status,
+    )
+    .await;
     tracing::info!(
         certificate = wanted.name(),
         "The certificate in the file of a listener is used until its renewal"
@@ -81,9 +87,9 @@ pub(super) async fn perform_step(
     wanted: &WantedCertificate,
     slot: usize,
 ) {
-    let secrets = &handle.secrets;
-    secrets.exchange_with_all().await;
-    let table = secrets.table();
+    let shared_entries = &handle.shared_entries;
+    shared_entries.exchange_with_all().await;
+    let table = shared_entries.table();
     let status = store::current_status(&table, wanted);
     let (step, at_ms) = status.next_step(&acme.directory);
     if at_ms > sys::wall_now_ms() {
@@ -129,13 +135,13 @@ impl CertificateTask<'_> {
     async fn ask_for_renewal_time(self) {
         let suggestion = self.fetch_suggestion().await;
         // A user may have asked for a renewal meanwhile.
-        let mut status = store::current_status(&self.handle.secrets.table(), self.wanted);
+        let mut status = store::current_status(&self.handle.shared_entries.table(), self.wanted);
         let now_ms = sys::wall_now_ms();
         if let Some(issued) = &mut status.issued {
             let suggestion = if issued.renew_ms > now_ms { suggestion } else { None };
             issued.follow_suggestion(suggestion, now_ms, &mut Rng::new());
         }
-        store::write_status(&self.handle.secrets, self.wanted, &status).await;
+        store::write_status(&self.handle.shared_entries, self.wanted, &status).await;
     }
 
     async fn fetch_suggestion(&self) -> Option<(Range<u64>, u64)> {
@@ -182,7 +188,7 @@ impl CertificateTask<'_> {
             failure: None,
         };
 
-        store::write_certificate(&self.handle.secrets, self.wanted, pem, &status).await;
+        store::write_certificate(&self.handle.shared_entries, self.wanted, pem, &status).await;
         tracing::info!(
             certificate = self.wanted.name(),
             "The authority has issued a certificate"
@@ -190,7 +196,7 @@ impl CertificateTask<'_> {
     }
 
     async fn record_failure(&self, error: OrderError, authorizer: &Authorizer<'_>) {
-        let secrets = &self.handle.secrets;
+        let shared_entries = &self.handle.shared_entries;
         let now_ms = sys::wall_now_ms();
         let mut rng = Rng::new();
 
@@ -210,12 +216,12 @@ impl CertificateTask<'_> {
         let advice = &failure.advice;
         tracing::warn!(certificate = self.wanted.name(), %error, "The order of a certificate failed. {advice}");
 
-        let mut status = store::current_status(&secrets.table(), self.wanted);
+        let mut status = store::current_status(&shared_entries.table(), self.wanted);
         // Another peer may have got the certificate meanwhile.
         let issued_at_ms = |status: &CertificateStatus| status.issued.as_ref().map(|issued| issued.at_ms);
         if issued_at_ms(&status) == issued_at_ms(&self.status) {
             status.fail(failure, now_ms, &mut rng);
-            store::write_status(secrets, self.wanted, &status).await;
+            store::write_status(shared_entries, self.wanted, &status).await;
         }
     }
 

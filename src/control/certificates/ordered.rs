@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use evenkeel_cluster::secrets::SecretTable;
+use evenkeel_cluster::shared_entries::EntryTable;
 use evenkeel_core::model::{Catalog, WantedCertificate};
 
 use super::imported::Imports;
@@ -28,7 +28,7 @@ pub struct OrderedCertificate {
 }
 
 /// Lists the certificates of the catalog that have to be ordered.
-pub(super) fn list(catalog: &Catalog, table: &SecretTable, imports: &Imports) -> Vec<OrderedCertificate> {
+pub(super) fn list(catalog: &Catalog, table: &EntryTable, imports: &Imports) -> Vec<OrderedCertificate> {
     let Some(acme) = catalog.acme() else { return Vec::new() };
 
     let not_imported = catalog
@@ -41,7 +41,7 @@ pub(super) fn list(catalog: &Catalog, table: &SecretTable, imports: &Imports) ->
 }
 
 impl OrderedCertificate {
-    fn read(wanted: WantedCertificate, table: &SecretTable, directory: &Arc<str>) -> Self {
+    fn read(wanted: WantedCertificate, table: &EntryTable, directory: &Arc<str>) -> Self {
         // A witness has only the status.
         let entry = store::certificate_name(&wanted);
         let status = match table.get(&entry) {

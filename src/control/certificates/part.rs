@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::gossip::leader_known_elsewhere;
 use evenkeel_cluster::part::{Part, Step, follow};
-use evenkeel_cluster::secrets::SecretTable;
+use evenkeel_cluster::shared_entries::EntryTable;
 use evenkeel_core::model::{AcmeAuthority, Catalog, WantedCertificate};
 use evenkeel_core::sys;
 
@@ -27,7 +27,7 @@ pub(super) struct Orders {
     slots: Slots,
     /// The catalog and the secrets at the last look.
     seen_catalog: Arc<Catalog>,
-    seen_secrets: Arc<SecretTable>,
+    seen_secrets: Arc<EntryTable>,
     look_at: Instant,
 }
 
@@ -66,7 +66,7 @@ impl Part for Orders {
 
         let acme = catalog.acme()?;
 
-        let table = self.handle.secrets.table();
+        let table = self.handle.shared_entries.table();
         let has_new_catalog = follow(&mut self.seen_catalog, &catalog);
         let has_new_secrets = follow(&mut self.seen_secrets, &table);
         if !has_new_catalog && !has_new_secrets && step.now < self.look_at {
@@ -90,15 +90,18 @@ impl Part for Orders {
 impl Orders {
     /// Returns whether this peer orders; `None` while it does not know enough of the cluster to do anything.
     fn is_orderer(&self, step: &Step<TaskDone>) -> Option<bool> {
-        let secrets = &self.handle.secrets;
+        let shared_entries = &self.handle.shared_entries;
         let state = &step.state;
         let is_electing = step.now.saturating_duration_since(state.election.since) < ORDER_WITHOUT_LEADER_AFTER;
         // An authority may ask this peer at once, so its listeners have to be open.
-        if secrets.context().readiness.check().is_err() || state.lags() || (state.leader().is_none() && is_electing) {
+        if shared_entries.context().readiness.check().is_err()
+            || state.lags()
+            || (state.leader().is_none() && is_electing)
+        {
             return None;
         }
 
-        let keepers = secrets.keepers()?;
+        let keepers = shared_entries.keepers()?;
         let leader = state.leader().or(leader_known_elsewhere(&state.peers));
         // A new leader may not be a member here yet.
         let is_unknown = leader.is_some_and(|leader| !state.members.contains(leader)) && is_electing;
@@ -107,7 +110,7 @@ impl Orders {
 
     /// Shares the files of this peer that can serve in place of an order.
     fn adopt_files(&mut self, certificates: &[OrderedCertificate], acme: &AcmeAuthority, step: &mut Step<TaskDone>) {
-        let table = self.handle.secrets.table();
+        let table = self.handle.shared_entries.table();
         let files = (self.handle.listeners)().certificates;
         let now_ms = sys::wall_now_ms();
 
@@ -116,10 +119,10 @@ impl Orders {
                 && has_room(&table, wanted)
                 && let Some(slot) = self.slots.acquire(wanted, acme)
             {
-                let secrets = self.handle.secrets.clone();
+                let shared_entries = self.handle.shared_entries.clone();
                 let wanted = wanted.clone();
                 step.spawn(async move {
-                    adopt_file(&secrets, &wanted, &file).await;
+                    adopt_file(&shared_entries, &wanted, &file).await;
                     TaskDone {
                         slot,
                         retry_after: Duration::ZERO,
@@ -137,7 +140,7 @@ impl Orders {
         acme: &AcmeAuthority,
         step: &mut Step<TaskDone>,
     ) {
-        let table = self.handle.secrets.table();
+        let table = self.handle.shared_entries.table();
         let now_ms = sys::wall_now_ms();
 
         let mut due = Vec::new();
@@ -166,14 +169,14 @@ impl Orders {
     }
 }
 
-fn has_room(table: &SecretTable, wanted: &WantedCertificate) -> bool {
+fn has_room(table: &EntryTable, wanted: &WantedCertificate) -> bool {
     table.has_room() || store::certificate_end_ms(table, wanted).is_some()
 }
 
 async fn run_step(handle: CertificateHandle, acme: AcmeAuthority, wanted: WantedCertificate, slot: usize) -> TaskDone {
     perform_step(&handle, &acme, &wanted, slot).await;
 
-    let failure = store::current_status(&handle.secrets.table(), &wanted).failure;
+    let failure = store::current_status(&handle.shared_entries.table(), &wanted).failure;
     let not_before_ms = failure.map_or(0, |failure| failure.not_before_ms);
     TaskDone {
         slot,

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use evenkeel_cluster::secrets::Secret;
+use evenkeel_cluster::shared_entries::SharedEntry;
 use evenkeel_core::model::{Catalog, SiteName};
 use evenkeel_core::tls::{Certificate, CertificateName};
 
@@ -12,7 +12,7 @@ use super::ordered::OrderedCertificate;
 use super::store::{self, IMPORT_PREFIX};
 
 /// The parsed certificates by the names of their secrets.
-pub(super) type ParsedCertificates = BTreeMap<String, (Secret, Certificate)>;
+pub(super) type ParsedCertificates = BTreeMap<String, (SharedEntry, Certificate)>;
 
 /// Returns the imported certificates, the latest first.
 pub(super) fn select_imported(parsed: &ParsedCertificates, imports: &Imports, catalog: &Catalog) -> Vec<Certificate> {

@@ -1,6 +1,6 @@
-//! The entries of the shared secrets that belong to certificates, with their names and formats.
+//! The entries of the shared table that belong to certificates, with their names and formats.
 
-use evenkeel_cluster::secrets::{Delivery, Secret, SecretChange, SecretScope, SecretTable, Secrets};
+use evenkeel_cluster::shared_entries::{Delivery, EntryChange, EntryScope, EntryTable, SharedEntries, SharedEntry};
 use evenkeel_core::model::{SiteName, ValueHash, WantedCertificate};
 use evenkeel_core::sys;
 use evenkeel_core::tls::Certificate;
@@ -85,61 +85,61 @@ pub(super) fn parse_certificate(pem: &str) -> Result<Certificate, String> {
 }
 
 /// Returns an entry, unless it was removed.
-pub(super) fn get<'t>(table: &'t SecretTable, name: &str) -> Option<&'t Secret> {
+pub(super) fn get<'t>(table: &'t EntryTable, name: &str) -> Option<&'t SharedEntry> {
     table.get(name).filter(|secret| !secret.value.is_empty())
 }
 
 /// Returns the change that removes an entry. An empty value takes its place, so that neither a returning peer nor a
 /// backup brings it back.
-pub(super) fn removal(name: &str, secret: &Secret) -> SecretChange {
-    let change = SecretChange::new(name.to_owned(), String::new(), (secret.scope, secret.expires_ms));
-    SecretChange {
+pub(super) fn removal(name: &str, secret: &SharedEntry) -> EntryChange {
+    let change = EntryChange::new(name.to_owned(), String::new(), (secret.scope, secret.expires_ms));
+    EntryChange {
         precedence: secret.precedence(),
         ..change
     }
 }
 
 /// Reads an entry that is JSON.
-pub(super) fn read<T: DeserializeOwned>(table: &SecretTable, name: &str) -> Option<T> {
+pub(super) fn read<T: DeserializeOwned>(table: &EntryTable, name: &str) -> Option<T> {
     serde_json::from_str(&table.get(name)?.value).ok()
 }
 
-pub(super) fn read_status(table: &SecretTable, certificate_name: &str) -> CertificateStatus {
+pub(super) fn read_status(table: &EntryTable, certificate_name: &str) -> CertificateStatus {
     let mut status: CertificateStatus = read(table, &status_name(certificate_name)).unwrap_or_default();
     status.distrust_future_failure(sys::wall_now_ms());
     status
 }
 
 /// Returns the end of the validity of the certificate that this peer has.
-pub(super) fn certificate_end_ms(table: &SecretTable, wanted: &WantedCertificate) -> Option<u64> {
+pub(super) fn certificate_end_ms(table: &EntryTable, wanted: &WantedCertificate) -> Option<u64> {
     get(table, &certificate_name(wanted)).map(end_ms)
 }
 
-fn end_ms(certificate: &Secret) -> u64 {
+fn end_ms(certificate: &SharedEntry) -> u64 {
     certificate.expires_ms.saturating_sub(KEPT_FOR_MS)
 }
 
 /// Returns the status for a peer that keeps secrets. The shared one may describe another certificate than this peer
 /// has: the only peer that had it may be gone, and a witness may have passed on its status.
-pub(super) fn current_status(table: &SecretTable, wanted: &WantedCertificate) -> CertificateStatus {
+pub(super) fn current_status(table: &EntryTable, wanted: &WantedCertificate) -> CertificateStatus {
     status_of_entry(table, &certificate_name(wanted))
 }
 
 /// Returns [`current_status`] for the name of an entry, whose certificate need not be in the catalog.
-pub(super) fn status_of_entry(table: &SecretTable, certificate_name: &str) -> CertificateStatus {
+pub(super) fn status_of_entry(table: &EntryTable, certificate_name: &str) -> CertificateStatus {
     let period = get(table, certificate_name).map(|secret| secret.changed_ms()..end_ms(secret));
     read_status(table, certificate_name).for_certificate(period)
 }
 
 /// Replaces an entry by a value in JSON, with this scope and expiry.
 pub(super) async fn write(
-    secrets: &Secrets,
+    shared_entries: &SharedEntries,
     name: &str,
     value: &impl Serialize,
-    until: (SecretScope, u64),
+    until: (EntryScope, u64),
 ) -> Delivery {
-    secrets
-        .share(vec![SecretChange::new(
+    shared_entries
+        .share(vec![EntryChange::new(
             name.to_owned(),
             serde_json::to_string(value).unwrap_or_default(),
             until,
@@ -149,44 +149,48 @@ pub(super) async fn write(
 
 /// Returns the change of a certificate or of its status. Of changes that did not see each other, the one for the
 /// certificate that lasts longest wins. So a failure on one side of a partition never hides a success on the other.
-fn change_for(status: &CertificateStatus, name: String, text: String, scope: SecretScope) -> SecretChange {
+fn change_for(status: &CertificateStatus, name: String, text: String, scope: EntryScope) -> EntryChange {
     let precedence = status.issued.as_ref().map_or(0, |issued| issued.expires_ms);
     // The end of a certificate is read from that of its entry.
-    let last_ms = if scope == SecretScope::Public {
+    let last_ms = if scope == EntryScope::Public {
         precedence.max(sys::wall_now_ms())
     } else {
         precedence
     };
-    SecretChange {
+    EntryChange {
         precedence,
-        ..SecretChange::new(name, text, (scope, last_ms + KEPT_FOR_MS))
+        ..EntryChange::new(name, text, (scope, last_ms + KEPT_FOR_MS))
     }
 }
 
-pub(super) fn status_change(certificate_name: &str, status: &CertificateStatus) -> SecretChange {
+pub(super) fn status_change(certificate_name: &str, status: &CertificateStatus) -> EntryChange {
     change_for(
         status,
         status_name(certificate_name),
         serde_json::to_string(status).unwrap_or_default(),
-        SecretScope::Public,
+        EntryScope::Public,
     )
 }
 
-pub(super) async fn write_status(secrets: &Secrets, wanted: &WantedCertificate, status: &CertificateStatus) {
-    secrets
+pub(super) async fn write_status(
+    shared_entries: &SharedEntries,
+    wanted: &WantedCertificate,
+    status: &CertificateStatus,
+) {
+    shared_entries
         .share(vec![status_change(&certificate_name(wanted), status)])
         .await;
 }
 
 /// Shares a certificate with its key and its status in one step. A peer that had only one of them would order again.
 pub(super) async fn write_certificate(
-    secrets: &Secrets,
+    shared_entries: &SharedEntries,
     wanted: &WantedCertificate,
     pem: &str,
     status: &CertificateStatus,
 ) {
-    let certificate = change_for(status, certificate_name(wanted), pem.to_owned(), SecretScope::Saved);
-    secrets
+    let certificate = change_for(status, certificate_name(wanted), pem.to_owned(), EntryScope::Saved);
+    shared_entries
         .share(vec![certificate, status_change(&certificate_name(wanted), status)])
         .await;
 }
@@ -198,7 +202,7 @@ mod tests {
 
     use evenkeel_cluster::catalog::AppliedCatalog;
     use evenkeel_cluster::context::PeerContext;
-    use evenkeel_cluster::secrets::load_secrets;
+    use evenkeel_cluster::shared_entries::load_entries;
     use evenkeel_core::model::{Member, RegionName};
 
     use super::super::schedule::IssuedCertificate;
@@ -212,8 +216,8 @@ mod tests {
         };
         let (context, _) = PeerContext::new(own, AppliedCatalog::default());
         let folder = tempfile::tempdir().unwrap();
-        let saved = load_secrets(&sys::DataFolder::open_and_lock(folder.path()).unwrap());
-        let secrets = Secrets::new(&context, saved, Arc::new(|| true));
+        let saved = load_entries(&sys::DataFolder::open_and_lock(folder.path()).unwrap());
+        let shared_entries = SharedEntries::new(&context, saved, Arc::new(|| true));
         let wanted = WantedCertificate {
             names: vec!["shop.example.com".parse().unwrap()],
             challenge: None,
@@ -225,8 +229,8 @@ mod tests {
         });
         let status = CertificateStatus { issued, failure: None };
         // The write runs only until it has to wait for the disk.
-        let mut write = Box::pin(write_certificate(&secrets, &wanted, "chain and key", &status));
+        let mut write = Box::pin(write_certificate(&shared_entries, &wanted, "chain and key", &status));
         let _ = write.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-        assert_eq!(current_status(&secrets.table(), &wanted), status);
+        assert_eq!(current_status(&shared_entries.table(), &wanted), status);
     }
 }

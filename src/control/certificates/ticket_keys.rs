@@ -6,7 +6,7 @@ use std::sync::Arc;
 use aws_lc_rs::rand;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use evenkeel_cluster::secrets::{SecretChange, SecretScope, Secrets};
+use evenkeel_cluster::shared_entries::{EntryChange, EntryScope, SharedEntries};
 use evenkeel_cluster::supervise::next_change;
 use evenkeel_core::sys;
 use evenkeel_core::tls::{TICKET_KEY_LIFETIME, TicketKey};
@@ -16,8 +16,8 @@ use zeroize::Zeroizing;
 const PREFIX: &str = "tickets-";
 
 /// Replaces the key of this peer at regular intervals. Each peer has two entries, which it overwrites in turn.
-pub(super) async fn keep_rotating(secrets: Secrets) {
-    let mut tables = secrets.subscribe();
+pub(super) async fn keep_rotating(shared_entries: SharedEntries) {
+    let mut tables = shared_entries.subscribe();
     for turn in [0, 1].into_iter().cycle() {
         let mut bytes = Zeroizing::new([0; 32]);
         if rand::fill(bytes.as_mut_slice()).is_err() {
@@ -26,9 +26,9 @@ pub(super) async fn keep_rotating(secrets: Secrets) {
         }
 
         let expires_ms = sys::wall_now_ms() + 2 * u64::try_from(TICKET_KEY_LIFETIME.as_millis()).unwrap_or_default();
-        let name = format!("{PREFIX}{turn}-{}", secrets.context().own.id);
+        let name = format!("{PREFIX}{turn}-{}", shared_entries.context().own.id);
         let encoded = STANDARD.encode(bytes.as_slice());
-        let change = SecretChange::new(name, encoded, (SecretScope::Memory, expires_ms));
+        let change = EntryChange::new(name, encoded, (EntryScope::Memory, expires_ms));
         let own = change.value.clone();
 
         let installing = async {
@@ -40,7 +40,7 @@ pub(super) async fn keep_rotating(secrets: Secrets) {
                     .flat_map(|(_, secret)| secret.changes())
                     .map(|secret| &*secret.value);
                 let texts = [&own].into_iter().chain(others);
-                secrets
+                shared_entries
                     .context()
                     .tls
                     .tickets
@@ -49,7 +49,7 @@ pub(super) async fn keep_rotating(secrets: Secrets) {
             }
         };
         let sharing = async {
-            secrets.share(vec![change]).await;
+            shared_entries.share(vec![change]).await;
             sleep(TICKET_KEY_LIFETIME).await;
         };
         tokio::select! {

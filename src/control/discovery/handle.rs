@@ -9,7 +9,7 @@ use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::link::PeerCall;
 use evenkeel_cluster::part::Inbox;
 use evenkeel_cluster::saved::SavedFile;
-use evenkeel_cluster::secrets::Secrets;
+use evenkeel_cluster::shared_entries::SharedEntries;
 use evenkeel_cluster::supervise::ChildSpec;
 use evenkeel_cluster::wire::Query;
 use evenkeel_core::model::{NodeId, NodeOrigin, PeerId, RegionName};
@@ -60,7 +60,7 @@ impl PeerCall for DiscoveryRequest {
 #[derive(Clone, Debug)]
 pub struct DiscoveryHandle {
     pub(super) context: PeerContext,
-    pub(super) secrets: Secrets,
+    pub(super) shared_entries: SharedEntries,
     pub(super) own: OwnPeer,
     pub(super) saved: watch::Sender<Arc<Reports>>,
     table: Arc<Mutex<LeaseTable>>,
@@ -73,12 +73,12 @@ impl DiscoveryHandle {
     /// Adds the saved instances to the catalog, and returns the handle with the children for the sources. `address` is
     /// the one at which other peers reach this one.
     pub fn new(
-        secrets: &Secrets,
+        shared_entries: &SharedEntries,
         address: Option<IpAddr>,
         (sources, commands): (&[SourceSettings], &Commands),
         (folder, mut saved): (&DataFolder, Reports),
     ) -> (Self, Vec<ChildSpec>) {
-        let context = secrets.context();
+        let context = shared_entries.context();
         let own = context.own.id.clone();
         let now = sys::now();
 
@@ -92,7 +92,7 @@ impl DiscoveryHandle {
             .retain(|listing| exists(&listing.source) && listing.service().is_none());
 
         let mut table = LeaseTable::new(own.clone(), saved, now);
-        table.set_ended(read_ended(&secrets.table()));
+        table.set_ended(read_ended(&shared_entries.table()));
         context
             .state
             .update_and_wake_if(|state| state.set_discovered(merge(&own, &table.leases(now))));
@@ -101,7 +101,7 @@ impl DiscoveryHandle {
         let region = Some(context.own.region.clone()).filter(|region| *region != RegionName::default());
         let handle = Self {
             context: context.clone(),
-            secrets: secrets.clone(),
+            shared_entries: shared_entries.clone(),
             own: OwnPeer {
                 peer: own,
                 region,

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use evenkeel_cluster::secrets::{DEREGISTERED_PREFIX, Secret, SecretChange, SecretScope, SecretTable};
+use evenkeel_cluster::shared_entries::{DEREGISTERED_PREFIX, EntryChange, EntryScope, EntryTable, SharedEntry};
 use evenkeel_core::model::bounds::{DISCOVERED_MAX, NODES_MAX, PEERS_MAX};
 use evenkeel_core::model::{NodeId, PeerId};
 
@@ -62,18 +62,18 @@ pub(super) struct Lease<'a> {
 }
 
 /// Returns the change of the shared table that voids the renewals of a registration up to `ended_ms`.
-pub(super) fn end_of(id: &NodeId, ended_ms: u64, now_ms: u64) -> SecretChange {
-    let until = (SecretScope::Public, now_ms + END_KEPT_MS);
-    let end = SecretChange::new(format!("{DEREGISTERED_PREFIX}{id}"), ended_ms.to_string(), until);
-    SecretChange {
+pub(super) fn end_of(id: &NodeId, ended_ms: u64, now_ms: u64) -> EntryChange {
+    let until = (EntryScope::Public, now_ms + END_KEPT_MS);
+    let end = EntryChange::new(format!("{DEREGISTERED_PREFIX}{id}"), ended_ms.to_string(), until);
+    EntryChange {
         precedence: ended_ms,
         ..end
     }
 }
 
 /// Returns the registrations that were ended, each with the time of its end.
-pub(super) fn read_ended(table: &SecretTable) -> BTreeMap<Source, u64> {
-    let read = |(name, end): (&str, &Secret)| {
+pub(super) fn read_ended(table: &EntryTable) -> BTreeMap<Source, u64> {
+    let read = |(name, end): (&str, &SharedEntry)| {
         Some((
             Source::Registered(name.strip_prefix(DEREGISTERED_PREFIX)?.parse().ok()?),
             end.value.parse().ok()?,

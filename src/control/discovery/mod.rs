@@ -10,7 +10,7 @@
 //!
 //! A source replaces its whole [`Listing`]. Each peer reports its listings to all others, so no leader is needed and no
 //! revision is made. `lease.rs` decides how long an instance counts, and `merge.rs` what becomes of it in the catalog.
-//! The end of a registration is an entry of the shared secrets, so that it outlives the peers that know of it.
+//! The end of a registration is an entry of the shared table, so that it outlives the peers that know of it.
 
 #[cfg(feature = "docker")]
 mod docker;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use evenkeel_cluster::catalog::Discovered;
 use evenkeel_cluster::context::{PeerContext, living_peers};
 use evenkeel_cluster::part::{Part, Step, follow};
-use evenkeel_cluster::secrets::SecretTable;
+use evenkeel_cluster::shared_entries::EntryTable;
 use evenkeel_core::model::{NodeId, PeerId, PeerState};
 
 use super::handle::{DiscoveryHandle, DiscoveryRequest};
@@ -34,8 +34,8 @@ pub(super) struct DiscoveryPart {
     merged_changes: Option<u64>,
     merged_at: Instant,
     expires_at: Instant,
-    /// The shared secrets whose ends of registrations the table has.
-    secrets: Arc<SecretTable>,
+    /// The shared entries whose ends of registrations the table has.
+    shared_entries: Arc<EntryTable>,
     /// The time at which living peers that have stopped reporting are asked next.
     asks_at: Instant,
     /// The last report to each peer.
@@ -63,7 +63,7 @@ impl Part for DiscoveryPart {
             merged_changes: None,
             merged_at: now,
             expires_at: now,
-            secrets: Arc::default(),
+            shared_entries: Arc::default(),
             asks_at: now,
             sent: BTreeMap::new(),
         })
@@ -86,8 +86,8 @@ impl Part for DiscoveryPart {
         let mut table = handle.lock_table();
 
         self.end_revived_registrations(&mut table, step);
-        if follow(&mut self.secrets, &handle.secrets.table()) {
-            table.set_ended(read_ended(&self.secrets));
+        if follow(&mut self.shared_entries, &handle.shared_entries.table()) {
+            table.set_ended(read_ended(&self.shared_entries));
         }
 
         let is_tick = self.expires_at <= now;
@@ -149,8 +149,8 @@ impl DiscoveryPart {
         let ends = revived
             .map(|(id, renewed_ms)| end_of(&id, renewed_ms, now_ms))
             .collect();
-        let secrets = self.handle.secrets.clone();
-        step.perform(async move { drop(secrets.share(ends).await) });
+        let shared_entries = self.handle.shared_entries.clone();
+        step.perform(async move { drop(shared_entries.share(ends).await) });
     }
 
     /// Asks silent peers that live for their reports, and passes on the working instances of dead ones.

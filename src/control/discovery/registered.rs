@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use evenkeel_cluster::gossip::PeerRow;
 use evenkeel_cluster::link::LinkState;
-use evenkeel_cluster::secrets::{DEREGISTERED_PREFIX, Delivery};
+use evenkeel_cluster::shared_entries::{DEREGISTERED_PREFIX, Delivery};
 use evenkeel_core::model::PeerState;
 use evenkeel_core::model::{NodeId, PoolName, RegionName, Weight};
 use evenkeel_core::sys;
@@ -93,7 +93,7 @@ impl DiscoveryHandle {
         let ((responses, _), delivery) = tokio::join!(
             self.context
                 .call_all(&request, |_| true, CALL_TIMEOUT, async { Some(own) }),
-            self.secrets.share(vec![end])
+            self.shared_entries.share(vec![end])
         );
         Ok((id, responses.iter().any(|(_, has_existed)| *has_existed), delivery))
     }
@@ -101,7 +101,7 @@ impl DiscoveryHandle {
     /// Returns the time for a renewal or an end. It is after all that this peer has seen, whatever the clocks say.
     pub(super) fn next_time_ms(&self, id: &NodeId) -> u64 {
         let ended_ms = self
-            .secrets
+            .shared_entries
             .table()
             .get(&format!("{DEREGISTERED_PREFIX}{id}"))
             .and_then(|end| end.value.parse().ok());

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use evenkeel_cluster::secrets::Secrets;
+use evenkeel_cluster::shared_entries::SharedEntries;
 use evenkeel_core::http_client::{SecretUrl, download};
 use evenkeel_core::model::bounds::LISTS_MAX;
 use evenkeel_core::model::{ListName, PeerId, TlsName};
@@ -71,11 +71,11 @@ impl ListSource {
     }
 
     /// Reads the list at its interval while this peer reads for all, or has no copy of it.
-    pub(super) async fn run(self, handle: LimitsHandle, secrets: Secrets, tls: NodeTlsCell) {
+    pub(super) async fn run(self, handle: LimitsHandle, shared_entries: SharedEntries, tls: NodeTlsCell) {
         let mut reads_at = sys::now();
         loop {
             let has_copy = handle.lock_table().list(&self.name).is_some();
-            if has_copy && !reads_for_all(&secrets) {
+            if has_copy && !reads_for_all(&shared_entries) {
                 sys::lock(&handle.failures).remove(&self.name);
                 reads_at = sys::now();
             } else if reads_at <= sys::now() {
@@ -86,7 +86,7 @@ impl ListSource {
                     self.interval.min(RETRY_MAX)
                 };
                 reads_at = sys::now() + pause;
-                self.publish(&handle, result, reads_for_all(&secrets));
+                self.publish(&handle, result, reads_for_all(&shared_entries));
             }
             sleep(TICK).await;
         }
@@ -180,10 +180,10 @@ impl ListSource {
 
 /// Returns true if this peer is the leader, or else the first one with listeners while there is no leader. A witness
 /// may have no lists, so it does not count as one.
-fn reads_for_all(secrets: &Secrets) -> bool {
-    let state = secrets.context().state.load();
-    let own = &secrets.context().own.id;
-    let keepers = secrets.keepers().unwrap_or_default();
+fn reads_for_all(shared_entries: &SharedEntries) -> bool {
+    let state = shared_entries.context().state.load();
+    let own = &shared_entries.context().own.id;
+    let keepers = shared_entries.keepers().unwrap_or_default();
     let is_witness = |leader: &PeerId| state.members.contains(leader) && !keepers.contains(leader);
     let lacks_leader = state.election.is_leaderless(own, sys::now()) || state.leader().is_some_and(is_witness);
     state.election.leads().is_some() || lacks_leader && keepers.first() == Some(own)

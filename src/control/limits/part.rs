@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use evenkeel_cluster::context::{PeerContext, living_peers};
 use evenkeel_cluster::link::{CallError, PeerRequestError};
 use evenkeel_cluster::part::{Inbox, Part, Step, follow};
-use evenkeel_cluster::secrets::Secrets;
+use evenkeel_cluster::shared_entries::SharedEntries;
 use evenkeel_cluster::state::State;
 use evenkeel_cluster::supervise::ChildSpec;
 use evenkeel_core::model::{Actions, Catalog, PeerId};
@@ -35,12 +35,12 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
 impl LimitsHandle {
     /// Gives the saved bans and lists to the view, and returns the handle with its children.
     pub fn new(
-        secrets: &Secrets,
+        shared_entries: &SharedEntries,
         protected: ProtectedRanges,
         (lists, tls): (&[ListSource], &NodeTlsCell),
         (folder, saved): (&DataFolder, SavedClients),
     ) -> (Self, Vec<ChildSpec>) {
-        let context = secrets.context();
+        let context = shared_entries.context();
         let inbox = Inbox::default();
         let wake = inbox.add_queue(1, |()| Event::Changed);
         let handle = Self::with_wake(context, protected, folder, saved, wake);
@@ -52,10 +52,10 @@ impl LimitsHandle {
             ChildSpec::part::<LimitsPart>(context, handle.clone(), inbox),
         ];
         for list in lists {
-            let setup = (list.clone(), handle.clone(), secrets.clone(), tls.clone());
+            let setup = (list.clone(), handle.clone(), shared_entries.clone(), tls.clone());
             let name = format!("list-{}", list.name);
-            children.push(ChildSpec::task(&name, setup, |(list, handle, secrets, tls)| {
-                list.run(handle, secrets, tls)
+            children.push(ChildSpec::task(&name, setup, |(list, handle, shared_entries, tls)| {
+                list.run(handle, shared_entries, tls)
             }));
         }
         (handle, children)

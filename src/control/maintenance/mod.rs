@@ -1,7 +1,7 @@
-//! The maintenance of hosts. Each period is a public entry of the shared secrets, so that it needs no leader, outlasts
+//! The maintenance of hosts. Each period is a public entry of the shared table, so that it needs no leader, outlasts
 //! `apply` and restarts, and ends by itself.
 
-use evenkeel_cluster::secrets::{Delivery, SecretChange, SecretScope, Secrets};
+use evenkeel_cluster::shared_entries::{Delivery, EntryChange, EntryScope, SharedEntries};
 use evenkeel_cluster::supervise::{ChildSpec, next_change};
 use evenkeel_core::login::TokenHash;
 use evenkeel_core::route::Maintenance;
@@ -21,12 +21,12 @@ pub struct TooManyHostsError;
 
 /// The periods of maintenance of a cluster. All clones share them.
 #[derive(Clone, Debug)]
-pub struct MaintenanceHandle(Secrets);
+pub struct MaintenanceHandle(SharedEntries);
 
 impl MaintenanceHandle {
     /// Gives the saved periods to the workers, and returns the handle with the child that keeps them current.
-    pub fn new(secrets: Secrets) -> (Self, ChildSpec) {
-        let handle = Self(secrets);
+    pub fn new(shared_entries: SharedEntries) -> (Self, ChildSpec) {
+        let handle = Self(shared_entries);
         handle.publish();
         let child = ChildSpec::task("maintenance", handle.clone(), |handle| async move {
             let mut tables = handle.0.subscribe();
@@ -96,7 +96,7 @@ impl MaintenanceHandle {
         let known_expires_ms = self.0.table().get(&name).map_or(0, |known| known.expires_ms);
         let expires_ms = known_expires_ms.max(until_ms);
 
-        let change = SecretChange::new(name, value, (SecretScope::Public, expires_ms));
+        let change = EntryChange::new(name, value, (EntryScope::Public, expires_ms));
         let delivery = self.0.share(vec![change]).await;
         self.publish();
         delivery

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use evenkeel_cluster::secrets::{
-    Delivery, Secret, SecretChange, SecretOrigin, SecretScope, SecretTable, Secrets, USER_PREFIX,
+use evenkeel_cluster::shared_entries::{
+    Delivery, EntryChange, EntryOrigin, EntryScope, EntryTable, SharedEntries, SharedEntry, USER_PREFIX,
 };
 use evenkeel_cluster::supervise::{ChildSpec, next_change};
 use evenkeel_core::login::{Logins, TokenHash, UserKind, UserLine, UserTable};
@@ -31,21 +31,21 @@ pub enum UsersError {
 pub struct UsersHandle {
     /// The users and providers, as the workers read them.
     pub logins: Arc<Logins>,
-    secrets: Secrets,
+    shared_entries: SharedEntries,
 }
 
 impl UsersHandle {
     /// Gives the saved users to `logins`, and returns the handle with the child that keeps them current.
-    pub fn new(secrets: Secrets, logins: Arc<Logins>) -> (Self, ChildSpec) {
-        let handle = Self { logins, secrets };
+    pub fn new(shared_entries: SharedEntries, logins: Arc<Logins>) -> (Self, ChildSpec) {
+        let handle = Self { logins, shared_entries };
         handle.publish();
 
         let child = ChildSpec::task("users", handle.clone(), |handle| async move {
-            let mut tables = handle.secrets.subscribe();
-            let mut before = handle.secrets.table();
+            let mut tables = handle.shared_entries.subscribe();
+            let mut before = handle.shared_entries.table();
             loop {
                 handle.publish();
-                let table = handle.secrets.table();
+                let table = handle.shared_entries.table();
                 handle.record_losers(&before, &table);
                 before = table;
                 next_change(&mut tables).await;
@@ -65,17 +65,17 @@ impl UsersHandle {
     /// Returns true if the user exists, also if this peer has heard of the password only from a witness, or may not
     /// have saved its removal.
     pub fn can_remove(&self, kind: UserKind, name: &str) -> bool {
-        let is_unsaved = self.secrets.disk_error().is_some();
-        self.secrets
+        let is_unsaved = self.shared_entries.disk_error().is_some();
+        self.shared_entries
             .table()
             .get(&secret_name(kind, name))
             .is_some_and(|user| user.expires_ms == u64::MAX || is_unsaved)
     }
 
     /// Returns the origins of the passwords of which this peer has only heard from a witness. Their users are refused.
-    pub fn missing_passwords(&self) -> Vec<SecretOrigin> {
+    pub fn missing_passwords(&self) -> Vec<EntryOrigin> {
         let Ok(table) = self.table() else { return Vec::new() };
-        let is_missing = |user: &&Secret| user.expires_ms == u64::MAX && user.value.is_empty();
+        let is_missing = |user: &&SharedEntry| user.expires_ms == u64::MAX && user.value.is_empty();
         let missing = table.with_prefix(USER_PREFIX).map(|(_, user)| user).filter(is_missing);
         missing.filter_map(|user| user.origin.clone()).collect()
     }
@@ -84,9 +84,9 @@ impl UsersHandle {
     /// peers may have another one. Its sessions go on.
     pub async fn set(&self, kind: UserKind, users: &[UserLine]) -> Result<Delivery, UsersError> {
         let table = self.table()?;
-        let forever = (SecretScope::Saved, u64::MAX);
-        let change = |user: &UserLine| SecretChange::new(secret_name(kind, &user.name), user.to_string(), forever);
-        let changes: Vec<SecretChange> = users.iter().map(change).collect();
+        let forever = (EntryScope::Saved, u64::MAX);
+        let change = |user: &UserLine| EntryChange::new(secret_name(kind, &user.name), user.to_string(), forever);
+        let changes: Vec<EntryChange> = users.iter().map(change).collect();
 
         let new = changes
             .iter()
@@ -96,15 +96,15 @@ impl UsersHandle {
             return Err(UsersError::TooMany);
         }
 
-        Ok(self.secrets.share(changes).await)
+        Ok(self.shared_entries.share(changes).await)
     }
 
     /// Removes a user. That wins over all changes that have not seen it.
     pub async fn remove(&self, kind: UserKind, name: &str) -> Delivery {
-        let until = (SecretScope::Saved, sys::wall_now_ms() + REMOVAL_KEPT_MS);
-        let removal = SecretChange::new(secret_name(kind, name), String::new(), until);
-        self.secrets
-            .share(vec![SecretChange {
+        let until = (EntryScope::Saved, sys::wall_now_ms() + REMOVAL_KEPT_MS);
+        let removal = EntryChange::new(secret_name(kind, name), String::new(), until);
+        self.shared_entries
+            .share(vec![EntryChange {
                 precedence: 1,
                 ..removal
             }])
@@ -112,10 +112,10 @@ impl UsersHandle {
     }
 
     /// Records an event for each password that has lost against another change since the table `before`.
-    fn record_losers(&self, before: &SecretTable, table: &SecretTable) {
-        let context = self.secrets.context();
+    fn record_losers(&self, before: &EntryTable, table: &EntryTable) {
+        let context = self.shared_entries.context();
         for (name, winner) in table.with_prefix(USER_PREFIX) {
-            let is_new = |loser: &&Secret| before.get(name).is_none_or(|known| !known.losers.contains(loser));
+            let is_new = |loser: &&SharedEntry| before.get(name).is_none_or(|known| !known.losers.contains(loser));
             for loser in winner
                 .losers
                 .iter()
@@ -145,15 +145,15 @@ impl UsersHandle {
         }
     }
 
-    fn table(&self) -> Result<Arc<SecretTable>, UsersError> {
-        if !self.secrets.is_kept_here() {
+    fn table(&self) -> Result<Arc<EntryTable>, UsersError> {
+        if !self.shared_entries.is_kept_here() {
             return Err(UsersError::NotKeptHere);
         }
-        Ok(self.secrets.table())
+        Ok(self.shared_entries.table())
     }
 
     fn publish(&self) {
-        let table = self.secrets.table();
+        let table = self.shared_entries.table();
         let mut users = UserTable::default();
         for kind in [UserKind::Site, UserKind::Proxy] {
             for (user, _) in read_users(&table, kind) {
@@ -163,7 +163,7 @@ impl UsersHandle {
 
         self.logins.set_users(users);
         // Failed logins are reported to other peers while there are users.
-        self.secrets.context().state.wake_parts();
+        self.shared_entries.context().state.wake_parts();
     }
 }
 
@@ -174,7 +174,7 @@ fn secret_name(kind: UserKind, name: &str) -> String {
 
 /// Returns the users of a list with the times of their passwords. The value of a removed user is empty, and so is
 /// one that only a witness has told of.
-fn read_users(table: &SecretTable, kind: UserKind) -> Vec<(UserLine, u64)> {
+fn read_users(table: &EntryTable, kind: UserKind) -> Vec<(UserLine, u64)> {
     let prefix = format!("{USER_PREFIX}{}.", kind.as_str());
     table
         .with_prefix(&prefix)
@@ -188,7 +188,7 @@ mod tests {
 
     use evenkeel_cluster::catalog::AppliedCatalog;
     use evenkeel_cluster::context::PeerContext;
-    use evenkeel_cluster::secrets::SavedSecrets;
+    use evenkeel_cluster::shared_entries::SavedEntries;
     use evenkeel_core::model::{Member, RegionName};
     use evenkeel_core::rate_limit::Limiter;
     use evenkeel_core::tls::ClientConfigs;
@@ -205,7 +205,7 @@ mod tests {
         let limiter = Arc::new(Limiter::new(RandomState::new(), sys::now()));
         let logins = Logins::new(&limiter, ClientConfigs::trusting([]).unwrap().into());
         UsersHandle::new(
-            Secrets::new(&context, SavedSecrets::default(), Arc::new(|| true)),
+            SharedEntries::new(&context, SavedEntries::default(), Arc::new(|| true)),
             Arc::new(logins),
         )
         .0
@@ -219,10 +219,10 @@ mod tests {
         let wanted = json!({ "knows_origins": true, "wanted": [secret_name(UserKind::Site, "ada")] });
         let witness = "witness".parse().unwrap();
         let response = there
-            .secrets
+            .shared_entries
             .handle_request(&witness, serde_json::from_value(wanted).unwrap())
             .await;
-        here.secrets
+        here.shared_entries
             .handle_request(&witness, serde_json::from_value(json!(response)).unwrap())
             .await;
         assert_eq!(
@@ -240,15 +240,15 @@ mod tests {
         here.set(UserKind::Site, &[format!("ada:$apr1$salt${:022}", 1).parse().unwrap()])
             .await
             .unwrap();
-        let (before, theirs) = (here.secrets.table(), there.secrets.table());
+        let (before, theirs) = (here.shared_entries.table(), there.shared_entries.table());
         let request = json!({ "entries": theirs.with_prefix("").collect::<Vec<_>>() });
-        here.secrets
+        here.shared_entries
             .handle_request(&"lb-2".parse().unwrap(), serde_json::from_value(request).unwrap())
             .await;
         assert_eq!(here.list(UserKind::Site), Ok(Vec::new()));
-        here.record_losers(&before, &here.secrets.table());
+        here.record_losers(&before, &here.shared_entries.table());
         let events: Vec<String> = here
-            .secrets
+            .shared_entries
             .context()
             .events
             .all()

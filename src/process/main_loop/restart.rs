@@ -29,14 +29,14 @@ type AfterRestart = ControlFlow<Result<(), CliError>, Peer>;
 
 /// Saves the shared state, unless the new process can get it from another peer.
 async fn save_only_copies(handles: &Handles) -> Result<(), String> {
-    let secrets = &handles.secrets;
-    if secrets
+    let shared_entries = &handles.shared_entries;
+    if shared_entries
         .keepers()
         .is_some_and(|keepers| keepers.iter().any(|peer| *peer != handles.id))
     {
         return Ok(());
     }
-    secrets.save().await?;
+    shared_entries.save().await?;
     handles.limits.save().await
 }
 

@@ -15,7 +15,7 @@ pub(super) struct Certificates {
 
 /// Returns the end of the certificate whose key a peer has, as the time at which it forgets the key.
 fn read_certificate(process: &Process) -> Option<u64> {
-    let table = process.parts.certificates.secrets.table();
+    let table = process.parts.certificates.shared_entries.table();
     let (_, ordered) = table
         .with_prefix("certificate-")
         .find(|(name, _)| !name.contains("import"))?;

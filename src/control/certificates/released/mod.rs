@@ -1,4 +1,4 @@
-//! Compares the shared secrets of certificates with those of released versions.
+//! Compares the shared entries of certificates with those of released versions.
 
 use evenkeel_core::tls::Challenge;
 use evenkeel_testing::{Rewrite, check, rewrite};

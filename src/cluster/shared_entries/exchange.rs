@@ -1,5 +1,5 @@
-//! The exchange of secrets between peers. A peer sends what it writes to all others at once. It also compares its
-//! secrets with each peer that appears, and every second with the next one, for messages that were lost.
+//! The exchange of entries between peers. A peer sends what it writes to all others at once. It also compares its
+//! entries with each peer that appears, and every second with the next one, for messages that were lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,16 +10,16 @@ use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
-use super::secret::{Secret, SecretChange, SecretScope};
-use super::table::{Reader, SecretRank};
-use super::{Secrets, read_clocks};
+use super::entry::{EntryChange, EntryScope, SharedEntry};
+use super::table::{EntryRank, Reader};
+use super::{SharedEntries, read_clocks};
 use crate::link::PeerCall;
 use crate::supervise::next_change;
 use crate::wire::Query;
 
 /// Time that a peer has to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Interval at which a peer compares its secrets with those of the next peer.
+/// Interval at which a peer compares its entries with those of the next peer.
 const EXCHANGE_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of entries in one message, which stays below the limit of the link even if all have the largest size.
 const ENTRIES_PER_MESSAGE: usize = 24;
@@ -33,7 +33,7 @@ struct Parcel {
     /// Missing in the messages of earlier releases.
     knows_origins: bool,
     /// Entries for the receiver.
-    entries: Vec<(String, Secret)>,
+    entries: Vec<(String, SharedEntry)>,
     /// The time that each of the entries has left, because the clocks of the peers may differ.
     times_left: Vec<Duration>,
 }
@@ -47,10 +47,10 @@ impl Parcel {
     }
 }
 
-/// A request to another peer about the shared secrets.
+/// A request to another peer about the shared entries.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-pub struct SecretsRequest {
+pub struct EntriesRequest {
     #[serde(flatten)]
     parcel: Parcel,
     /// Hash of the ranks of the sender's entries. If the receiver has other ones, it responds with their ranks.
@@ -61,19 +61,19 @@ pub struct SecretsRequest {
     saves: bool,
 }
 
-/// The response to a [`SecretsRequest`].
+/// The response to a [`EntriesRequest`].
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-pub struct SecretsResponse {
+pub struct EntriesResponse {
     #[serde(flatten)]
     parcel: Parcel,
-    ranks: Option<BTreeMap<String, SecretRank>>,
+    ranks: Option<BTreeMap<String, EntryRank>>,
     /// The reason why the entries are not saved.
     disk_error: Option<String>,
 }
 
-impl PeerCall for SecretsRequest {
-    type Response = SecretsResponse;
+impl PeerCall for EntriesRequest {
+    type Response = EntriesResponse;
 
     fn query(&self) -> serde_json::Result<Query> {
         serde_json::to_vec(self).map(Query::Secrets)
@@ -91,10 +91,10 @@ pub struct Delivery {
     pub unsaved: BTreeMap<PeerId, String>,
 }
 
-impl Secrets {
+impl SharedEntries {
     /// Makes changes, sends them to the living peers, and waits until this peer and those have saved them.
-    pub async fn share(&self, changes: Vec<SecretChange>) -> Delivery {
-        let saves = changes.iter().any(|change| change.scope != SecretScope::Memory);
+    pub async fn share(&self, changes: Vec<EntryChange>) -> Delivery {
+        let saves = changes.iter().any(|change| change.scope != EntryScope::Memory);
         self.deliver(self.write(changes), saves).await
     }
 
@@ -107,10 +107,10 @@ impl Secrets {
         let state = self.context.state.load();
         let mut calls = JoinSet::new();
         for peer in self.other_peers() {
-            let secrets = self.clone();
+            let shared_entries = self.clone();
             let names = names.clone();
             calls.spawn(async move {
-                let result = secrets.send(&peer, &names, saves).await;
+                let result = shared_entries.send(&peer, &names, saves).await;
                 (peer, result)
             });
         }
@@ -149,7 +149,7 @@ impl Secrets {
     }
 
     /// Handles a request of another peer.
-    pub async fn handle_request(&self, from: &PeerId, request: SecretsRequest) -> SecretsResponse {
+    pub async fn handle_request(&self, from: &PeerId, request: EntriesRequest) -> EntriesResponse {
         let sender = request.parcel.sender();
         // A peer may restart with or without listeners so fast that it never leaves the members.
         if self.met.borrow().contains_key(from) {
@@ -160,7 +160,7 @@ impl Secrets {
         let table = self.table();
         let common = self.in_common_with(sender);
         let tables_differ = request.summary.is_some_and(|summary| summary != table.summary(common));
-        SecretsResponse {
+        EntriesResponse {
             ranks: tables_differ.then(|| table.ranks(common)),
             parcel: self.pack(&request.wanted, sender),
             disk_error: if request.saves { self.save().await.err() } else { None },
@@ -210,8 +210,8 @@ impl Secrets {
     async fn exchange_with_each(&self, peers: Vec<PeerId>) {
         let mut exchanges = JoinSet::new();
         for peer in peers {
-            let secrets = self.clone();
-            exchanges.spawn(async move { secrets.exchange_with(&peer).await });
+            let shared_entries = self.clone();
+            exchanges.spawn(async move { shared_entries.exchange_with(&peer).await });
         }
         exchanges.join_all().await;
     }
@@ -248,7 +248,7 @@ impl Secrets {
     async fn try_exchange_with(&self, peer: &PeerId) -> Option<Reader> {
         let assumed_reader = self.kind_of(peer).unwrap_or(self.own_kind());
         let summary = self.table().summary(self.in_common_with(assumed_reader));
-        let request = SecretsRequest {
+        let request = EntriesRequest {
             summary: Some(summary),
             ..self.request()
         };
@@ -262,7 +262,7 @@ impl Secrets {
         let own_ranks = || self.table().ranks(self.in_common_with(reader));
         let to_fetch = differing_names(&their_ranks, &own_ranks());
         for names in to_fetch.chunks(ENTRIES_PER_MESSAGE) {
-            let request = SecretsRequest {
+            let request = EntriesRequest {
                 wanted: names.to_vec(),
                 ..self.request()
             };
@@ -273,7 +273,7 @@ impl Secrets {
         // The fetched entries may have changed the ranks of this peer.
         let to_send = differing_names(&own_ranks(), &their_ranks);
         for names in to_send.chunks(ENTRIES_PER_MESSAGE) {
-            let request = SecretsRequest {
+            let request = EntriesRequest {
                 parcel: self.pack(names, reader),
                 ..self.request()
             };
@@ -298,7 +298,7 @@ impl Secrets {
                 continue;
             }
             let is_last = messages.peek().is_none();
-            let request = SecretsRequest {
+            let request = EntriesRequest {
                 parcel,
                 saves: saves && is_last,
                 ..self.request()
@@ -341,20 +341,20 @@ impl Secrets {
     }
 
     /// Returns a request that says only what kind of peer this one is.
-    fn request(&self) -> SecretsRequest {
-        SecretsRequest {
+    fn request(&self) -> EntriesRequest {
+        EntriesRequest {
             parcel: self.pack(&[], self.own_kind()),
-            ..SecretsRequest::default()
+            ..EntriesRequest::default()
         }
     }
 
-    async fn call(&self, peer: &PeerId, request: SecretsRequest) -> Option<SecretsResponse> {
+    async fn call(&self, peer: &PeerId, request: EntriesRequest) -> Option<EntriesResponse> {
         self.context.call(peer, request, RESPONSE_TIMEOUT).await
     }
 }
 
 /// Returns the names in `ranks` that have another rank in `other`, or none.
-fn differing_names(ranks: &BTreeMap<String, SecretRank>, other: &BTreeMap<String, SecretRank>) -> Vec<String> {
+fn differing_names(ranks: &BTreeMap<String, EntryRank>, other: &BTreeMap<String, EntryRank>) -> Vec<String> {
     ranks
         .iter()
         .filter(|(name, rank)| other.get(*name) != Some(rank))
@@ -371,7 +371,7 @@ mod tests {
     use super::*;
     use crate::catalog::AppliedCatalog;
     use crate::context::PeerContext;
-    use crate::secrets::SavedSecrets;
+    use crate::shared_entries::SavedEntries;
 
     #[tokio::test]
     async fn a_request_shows_that_a_peer_has_lost_or_gained_its_listeners() {
@@ -380,16 +380,20 @@ mod tests {
             region: RegionName::default(),
         };
         let (context, _) = PeerContext::new(own, AppliedCatalog::default());
-        let secrets = Secrets::new(&context, SavedSecrets::default(), Arc::new(|| true));
+        let shared_entries = SharedEntries::new(&context, SavedEntries::default(), Arc::new(|| true));
         let other: PeerId = "other".parse().unwrap();
         let request =
             |keeps_secrets: bool| serde_json::from_str(&format!(r#"{{"keeps_secrets":{keeps_secrets}}}"#)).unwrap();
-        secrets.handle_request(&other, request(true)).await;
-        assert_eq!(secrets.is_kept_by(&other), None, "the first exchange is still due");
-        secrets.record_peer(&other, Some(secrets.own_kind()));
+        shared_entries.handle_request(&other, request(true)).await;
+        assert_eq!(
+            shared_entries.is_kept_by(&other),
+            None,
+            "the first exchange is still due"
+        );
+        shared_entries.record_peer(&other, Some(shared_entries.own_kind()));
         for keeps_secrets in [false, true] {
-            secrets.handle_request(&other, request(keeps_secrets)).await;
-            assert_eq!(secrets.is_kept_by(&other), Some(keeps_secrets));
+            shared_entries.handle_request(&other, request(keeps_secrets)).await;
+            assert_eq!(shared_entries.is_kept_by(&other), Some(keeps_secrets));
         }
     }
 }

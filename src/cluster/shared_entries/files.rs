@@ -1,4 +1,4 @@
-//! The files of the shared secrets: one for each entry, as JSON, which only the peer's user can read.
+//! The files of the shared entries: one for each entry, as JSON, which only the peer's user can read.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -10,9 +10,9 @@ use evenkeel_core::sys::{DataFolder, DurableError, DurableFile, WRITE_AGAIN_AFTE
 use tokio::time::sleep;
 use zeroize::Zeroizing;
 
-use super::secret::{Secret, SecretScope, VALUE_BYTES_MAX};
-use super::table::SecretTable;
-use super::{Secrets, read_clocks};
+use super::entry::{EntryScope, SharedEntry, VALUE_BYTES_MAX};
+use super::table::EntryTable;
+use super::{SharedEntries, read_clocks};
 use crate::supervise::next_change;
 
 /// Name of the folder, inside the peer's data folder.
@@ -23,27 +23,27 @@ const FILE_BYTES_MAX: usize = 3 * VALUE_BYTES_MAX;
 /// Time after the start in which no saved entry expires, because the clock may not be set yet.
 const KEPT_AFTER_START: Duration = Duration::from_secs(600);
 
-/// The secrets that a peer has saved.
+/// The entries that a peer has saved.
 #[derive(Clone, Debug, Default)]
-pub struct SavedSecrets {
-    pub(super) table: Arc<SecretTable>,
+pub struct SavedEntries {
+    pub(super) table: Arc<EntryTable>,
     /// The data folder; `None`: nothing is saved.
     pub(super) folder: Option<DataFolder>,
     /// The files that could not be read, or their folder.
     pub(super) unreadable: Vec<PathBuf>,
 }
 
-impl SavedSecrets {
-    /// Returns true if no secret was saved.
+impl SavedEntries {
+    /// Returns true if no entry was saved.
     pub fn is_empty(&self) -> bool {
         self.unreadable.is_empty() && !self.table.has_saved_entries()
     }
 }
 
-/// Reads the secrets that this peer has saved. It gets those that it cannot read from other peers. Blocks.
-pub fn load_secrets(data_folder: &DataFolder) -> SavedSecrets {
+/// Reads the entries that this peer has saved. It gets those that it cannot read from other peers. Blocks.
+pub fn load_entries(data_folder: &DataFolder) -> SavedEntries {
     if data_folder.is_none() {
-        return SavedSecrets::default();
+        return SavedEntries::default();
     }
 
     let folder = data_folder.path().join(FOLDER);
@@ -57,7 +57,7 @@ pub fn load_secrets(data_folder: &DataFolder) -> SavedSecrets {
         let file = file(&folder, &name);
         let bytes = file.read().ok().flatten().map(Zeroizing::new);
         // The error of the parser could quote the secret.
-        let secret = bytes.and_then(|bytes| serde_json::from_slice::<Secret>(&bytes).ok());
+        let secret = bytes.and_then(|bytes| serde_json::from_slice::<SharedEntry>(&bytes).ok());
         if let Some(secret) = secret {
             entries.push((name, secret, KEPT_AFTER_START));
         } else {
@@ -66,26 +66,24 @@ pub fn load_secrets(data_folder: &DataFolder) -> SavedSecrets {
         }
     }
 
-    let table = SecretTable::default()
-        .merged(entries, read_clocks())
-        .unwrap_or_default();
-    SavedSecrets {
+    let table = EntryTable::default().merged(entries, read_clocks()).unwrap_or_default();
+    SavedEntries {
         table: Arc::new(table),
         folder: Some(data_folder.clone()),
         unreadable,
     }
 }
 
-impl Secrets {
+impl SharedEntries {
     /// Saves the current entries. Callers that wait for another one share the next write.
     pub async fn save(&self) -> Result<(), String> {
         let Some(folder) = self.folder.clone() else {
             return Ok(());
         };
 
-        let secrets = self.clone();
-        let write_current = move |saved: &mut Arc<SecretTable>| -> Result<(), DurableError> {
-            let table = secrets.table();
+        let shared_entries = self.clone();
+        let write_current = move |saved: &mut Arc<EntryTable>| -> Result<(), DurableError> {
+            let table = shared_entries.table();
             write(&folder, saved, &table)?;
             *saved = table;
             Ok(())
@@ -122,7 +120,7 @@ impl Secrets {
 }
 
 /// Writes the entries that differ from those in `saved`, and deletes those that have ended. Blocks.
-fn write(folder: &DataFolder, saved: &SecretTable, table: &SecretTable) -> Result<(), DurableError> {
+fn write(folder: &DataFolder, saved: &EntryTable, table: &EntryTable) -> Result<(), DurableError> {
     for (name, _) in saved.with_prefix("").filter(|(name, _)| table.get(name).is_none()) {
         // A file that stays is deleted after the next start.
         let _ = fs::remove_file(file(&folder.path().join(FOLDER), name).path());
@@ -130,7 +128,7 @@ fn write(folder: &DataFolder, saved: &SecretTable, table: &SecretTable) -> Resul
 
     let mut files = Vec::new();
     for (name, secret) in table.with_prefix("") {
-        if secret.scope != SecretScope::Memory && saved.get(name) != Some(secret) {
+        if secret.scope != EntryScope::Memory && saved.get(name) != Some(secret) {
             files.push((file(&folder.create_subfolder(FOLDER), name), encode(secret)));
         }
     }
@@ -138,7 +136,7 @@ fn write(folder: &DataFolder, saved: &SecretTable, table: &SecretTable) -> Resul
 }
 
 /// Returns the content of a file. It lacks a withheld value, which an earlier release would take for a removal.
-fn encode(secret: &Secret) -> Zeroizing<Vec<u8>> {
+fn encode(secret: &SharedEntry) -> Zeroizing<Vec<u8>> {
     let text = Zeroizing::new(serde_json::to_string(secret).unwrap_or_default());
     let values_to_remove = usize::from(secret.withheld.is_some());
     Zeroizing::new(text.replacen(r#""value":"","#, "", values_to_remove).into_bytes())
@@ -163,9 +161,9 @@ mod tests {
     fn only_the_file_of_a_withheld_value_lacks_the_key_that_earlier_releases_need() {
         let entry = |value: &str| json!({"version": 1, "expires_ms": 2, "scope": "saved", "value": value});
         for (value, saved) in [("hash", Value::Null), ("", json!(""))] {
-            let secret = from_value::<Secret>(entry(value)).unwrap().withhold();
+            let secret = from_value::<SharedEntry>(entry(value)).unwrap().withhold();
             assert_eq!(from_slice::<Value>(&encode(&secret)).unwrap()["value"], saved);
-            assert_eq!(from_slice::<Secret>(&encode(&secret)).unwrap(), secret);
+            assert_eq!(from_slice::<SharedEntry>(&encode(&secret)).unwrap(), secret);
         }
     }
 }

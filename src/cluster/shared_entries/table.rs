@@ -1,4 +1,4 @@
-//! The shared secrets of a peer by name: their limits, their lifetimes, and the part that each peer may have. Pure.
+//! The shared entries of a peer by name: their limits, their lifetimes, and the part that each peer may have. Pure.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -8,7 +8,7 @@ use evenkeel_core::model::ValueHash;
 use evenkeel_core::model::bounds::{DISCOVERED_MAX, ORDERED_CERTIFICATES_MAX, USERS_MAX};
 use zeroize::Zeroizing;
 
-use super::secret::{Secret, SecretScope, VALUE_BYTES_MAX};
+use super::entry::{EntryScope, SharedEntry, VALUE_BYTES_MAX};
 
 /// The beginning of the names of users. A witness keeps these entries without their values.
 pub const USER_PREFIX: &str = "user.";
@@ -21,7 +21,7 @@ const ENTRIES_MAX: usize = 4 * ORDERED_CERTIFICATES_MAX + USERS_MAX + 1_024;
 const NAME_BYTES_MAX: usize = 128;
 
 /// The version of an entry, and a hash that differs whenever a peer has to get it.
-pub(super) type SecretRank = (u64, ValueHash);
+pub(super) type EntryRank = (u64, ValueHash);
 
 /// The current time by two clocks.
 #[derive(Clone, Copy, Debug)]
@@ -41,10 +41,10 @@ pub(super) struct Reader {
 
 impl Reader {
     /// Returns the entry as this reader may have it.
-    pub(super) fn read(self, name: &str, secret: &Secret) -> Option<Secret> {
+    pub(super) fn read(self, name: &str, secret: &SharedEntry) -> Option<SharedEntry> {
         if !self.knows_origins && (secret.withheld.is_some() || name.starts_with(DEREGISTERED_PREFIX)) {
             None
-        } else if self.keeps_secrets || secret.scope == SecretScope::Public {
+        } else if self.keeps_secrets || secret.scope == EntryScope::Public {
             Some(secret.clone())
         } else {
             (self.knows_origins && name.starts_with(USER_PREFIX)).then(|| secret.withhold())
@@ -57,16 +57,16 @@ impl Reader {
 }
 
 #[derive(Debug)]
-struct Entry {
-    secret: Secret,
+struct StoredEntry {
+    secret: SharedEntry,
     arrived_at: Instant,
     /// The time that the entry had left when it arrived.
     lifetime: Duration,
     /// Its rank for each kind of reader.
-    ranks: [OnceLock<Option<SecretRank>>; 4],
+    ranks: [OnceLock<Option<EntryRank>>; 4],
 }
 
-impl Entry {
+impl StoredEntry {
     /// Returns the time that the entry has left by the clock that gives it more, so that no wrong clock ends it.
     fn time_left(&self, now: Clocks) -> Duration {
         let by_wall_clock = Duration::from_millis(self.secret.expires_ms.saturating_sub(now.wall_ms));
@@ -95,22 +95,22 @@ impl Entry {
     }
 }
 
-/// The shared secrets by name.
+/// The shared entries by name.
 #[derive(Debug, Default)]
-pub struct SecretTable {
-    entries: BTreeMap<String, Arc<Entry>>,
+pub struct EntryTable {
+    entries: BTreeMap<String, Arc<StoredEntry>>,
     /// The hash of all ranks for each kind of reader.
     summaries: [OnceLock<ValueHash>; 4],
 }
 
-impl SecretTable {
+impl EntryTable {
     /// Returns the entry with this name.
-    pub fn get(&self, name: &str) -> Option<&Secret> {
+    pub fn get(&self, name: &str) -> Option<&SharedEntry> {
         self.entries.get(name).map(|entry| &entry.secret)
     }
 
     /// Returns the entries whose names begin with `prefix`.
-    pub fn with_prefix<'t>(&'t self, prefix: &'t str) -> impl Iterator<Item = (&'t str, &'t Secret)> {
+    pub fn with_prefix<'t>(&'t self, prefix: &'t str) -> impl Iterator<Item = (&'t str, &'t SharedEntry)> {
         let entries = self
             .entries
             .range(prefix.to_owned()..)
@@ -128,8 +128,8 @@ impl SecretTable {
     }
 
     /// Returns the rank of each entry that a reader may have.
-    pub(super) fn ranks(&self, reader: Reader) -> BTreeMap<String, SecretRank> {
-        let rank = |secret: Secret| {
+    pub(super) fn ranks(&self, reader: Reader) -> BTreeMap<String, EntryRank> {
+        let rank = |secret: SharedEntry| {
             if !reader.knows_origins {
                 return secret.rank();
             }
@@ -151,14 +151,14 @@ impl SecretTable {
     }
 
     /// Returns an entry as a reader may have it, with the time that it has left.
-    pub(super) fn read(&self, name: &str, reader: Reader, now: Clocks) -> Option<(Secret, Duration)> {
+    pub(super) fn read(&self, name: &str, reader: Reader, now: Clocks) -> Option<(SharedEntry, Duration)> {
         let entry = self.entries.get(name)?;
         Some((reader.read(name, &entry.secret)?, entry.time_left(now)))
     }
 
     /// Returns the table with the changes in these entries, and without expired ones; `None` if it is the same. Each
     /// entry comes with the time that it has left at least.
-    pub(super) fn merged(&self, entries: Vec<(String, Secret, Duration)>, now: Clocks) -> Option<Self> {
+    pub(super) fn merged(&self, entries: Vec<(String, SharedEntry, Duration)>, now: Clocks) -> Option<Self> {
         let mut is_changed = self.entries.values().any(|entry| entry.time_left(now).is_zero());
         if entries.is_empty() && !is_changed {
             return None;
@@ -172,7 +172,7 @@ impl SecretTable {
 
         let mut room = table.room();
         for (name, secret, lifetime) in entries {
-            let new = Entry {
+            let new = StoredEntry {
                 secret,
                 arrived_at: now.monotonic,
                 lifetime,
@@ -222,11 +222,11 @@ fn is_valid_name(name: &str) -> bool {
             .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_'))
 }
 
-impl SecretTable {
+impl EntryTable {
     /// Returns true if the table has an entry that outlasts a restart, such as a user or a certificate.
     pub fn has_saved_entries(&self) -> bool {
         self.with_prefix("")
-            .any(|(_, secret)| secret.scope != SecretScope::Memory)
+            .any(|(_, secret)| secret.scope != EntryScope::Memory)
     }
 }
 
@@ -241,9 +241,9 @@ mod tests {
     }
 
     /// Returns an entry of an earlier release.
-    fn entry(name: &str, version: u64, expires_ms: u64, value: &str) -> (String, Secret, Duration) {
-        let (value, scope) = (Arc::new(value.to_owned().into()), SecretScope::Saved);
-        let secret = Secret {
+    fn entry(name: &str, version: u64, expires_ms: u64, value: &str) -> (String, SharedEntry, Duration) {
+        let (value, scope) = (Arc::new(value.to_owned().into()), EntryScope::Saved);
+        let secret = SharedEntry {
             version,
             expires_ms,
             scope,
@@ -258,7 +258,7 @@ mod tests {
     #[test]
     fn old_expired_and_invalid_entries_change_nothing() {
         let (now, long) = (sys::now(), "x".repeat(VALUE_BYTES_MAX + 1));
-        let table = SecretTable::default()
+        let table = EntryTable::default()
             .merged(vec![entry("a", 2, 9, "key")], clocks(now, 0))
             .unwrap();
         for refused in [
@@ -279,7 +279,7 @@ mod tests {
     fn an_entry_ends_only_when_both_clocks_say_so() {
         let (start, (name, secret, _)) = (sys::now(), entry("a", 1, 9_000, "key"));
         // The clock of this peer is ahead of that of the sender.
-        let table = SecretTable::default()
+        let table = EntryTable::default()
             .merged(vec![(name, secret, Duration::from_secs(5))], clocks(start, 50_000))
             .unwrap();
         for (seconds, now_ms, has_ended) in [(4, 1_000_000, false), (60, 8_999, false), (5, 9_000, true)] {
@@ -299,7 +299,7 @@ mod tests {
             .clone()
             .map(|at| entry(&format!("{DEREGISTERED_PREFIX}{at}"), 1, at, ""))
             .collect();
-        let table = SecretTable::default().merged(ended, now).unwrap();
+        let table = EntryTable::default().merged(ended, now).unwrap();
         let table = table
             .merged(numbers.map(|at| entry(&format!("user.{at}"), 1, 9, "")).collect(), now)
             .unwrap();
@@ -315,14 +315,14 @@ mod tests {
     fn a_witness_gets_no_value_and_an_earlier_release_nothing_that_it_would_misread() {
         let now = clocks(sys::now(), 0);
         let (name, mut public, left) = entry("deregistered.a", 1, 9, "1");
-        public.scope = SecretScope::Public;
+        public.scope = EntryScope::Public;
         let entries = vec![
             entry("certificate-a", 1, 9, "key"),
             (name, public, left),
             entry("user.a", 1, 9, "hash"),
         ];
-        let table = SecretTable::default().merged(entries, now).unwrap();
-        let read = |table: &SecretTable, keeps_secrets: bool, knows_origins: bool| {
+        let table = EntryTable::default().merged(entries, now).unwrap();
+        let read = |table: &EntryTable, keeps_secrets: bool, knows_origins: bool| {
             let read = |name: &String| {
                 let (secret, left) = table.read(
                     name,
@@ -336,7 +336,7 @@ mod tests {
             };
             table.entries.keys().filter_map(read).collect::<Vec<_>>()
         };
-        let values = |entries: Vec<(String, Secret, Duration)>| {
+        let values = |entries: Vec<(String, SharedEntry, Duration)>| {
             entries
                 .iter()
                 .map(|(name, secret, _)| format!("{name}={}", **secret.value))
@@ -344,7 +344,7 @@ mod tests {
         };
         assert_eq!(values(read(&table, false, true)), ["deregistered.a=1", "user.a="]);
         assert_eq!(values(read(&table, true, false)), ["certificate-a=key", "user.a=hash"]);
-        let witness = SecretTable::default().merged(read(&table, false, true), now).unwrap();
+        let witness = EntryTable::default().merged(read(&table, false, true), now).unwrap();
         assert!(read(&witness, true, false).is_empty() && read(&table, false, false).is_empty());
         let both = Reader {
             keeps_secrets: false,

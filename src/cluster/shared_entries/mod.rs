@@ -1,18 +1,18 @@
 //! The table for what must change without a leader: users, certificates, keys, maintenance, and the ends of
 //! registrations. Its secrets travel only over the encrypted link, and are never in the catalog or in gossip. The API
-//! has them only for a backup, at the command socket.
+//! has them only for a backup, at the command socket. The data folder and the protocol call all entries "secrets".
 //!
 //! Any peer may change an entry. An entry is not deleted: it expires. Peers without listeners get the public entries,
 //! and learn of each change of a user without its password.
 //!
-//! `secret.rs` has an entry and the rule for merging it, `table.rs` the limits and lifetimes, `exchange.rs` the
+//! `entry.rs` has an entry and the rule for merging it, `table.rs` the limits and lifetimes, `exchange.rs` the
 //! requests between peers, and `files.rs` the files in the data folder.
 
+mod entry;
 mod exchange;
 mod files;
 #[cfg(test)]
 mod released;
-mod secret;
 mod table;
 
 use std::collections::BTreeMap;
@@ -23,10 +23,10 @@ use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 
 use self::table::{Clocks, Reader};
-pub use exchange::{Delivery, SecretsRequest};
-pub use files::{SavedSecrets, load_secrets};
-pub use secret::{Secret, SecretChange, SecretOrigin, SecretScope};
-pub use table::{DEREGISTERED_PREFIX, SecretTable, USER_PREFIX};
+pub use entry::{EntryChange, EntryOrigin, EntryScope, SharedEntry};
+pub use exchange::{Delivery, EntriesRequest};
+pub use files::{SavedEntries, load_entries};
+pub use table::{DEREGISTERED_PREFIX, EntryTable, USER_PREFIX};
 
 use evenkeel_core::model::PeerId;
 use evenkeel_core::sys::{self, DataFolder, Rng};
@@ -34,35 +34,35 @@ use evenkeel_core::sys::{self, DataFolder, Rng};
 use crate::context::PeerContext;
 use crate::supervise::ChildSpec;
 
-/// Access to the shared secrets. All clones share them.
+/// Access to the shared entries. All clones share them.
 #[derive(Clone)]
-pub struct Secrets {
+pub struct SharedEntries {
     context: PeerContext,
     /// The random id of this process in the changes that it makes.
     writer: u64,
-    table: watch::Sender<Arc<SecretTable>>,
+    table: watch::Sender<Arc<EntryTable>>,
     /// The living peers with which an exchange was tried, each with its kind if it has responded.
     met: watch::Sender<BTreeMap<PeerId, Option<Reader>>>,
     has_listeners: Arc<dyn Fn() -> bool + Send + Sync>,
     folder: Option<DataFolder>,
     /// The table on the disk. It is locked during a write.
-    saved: Arc<Mutex<Arc<SecretTable>>>,
+    saved: Arc<Mutex<Arc<EntryTable>>>,
     disk_error: watch::Sender<Option<String>>,
     /// The files that could not be read at the start.
     unreadable: Arc<[PathBuf]>,
 }
 
-impl std::fmt::Debug for Secrets {
+impl std::fmt::Debug for SharedEntries {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Secrets")
+        f.debug_struct("SharedEntries")
             .field("table", &self.table)
             .finish_non_exhaustive()
     }
 }
 
-impl Secrets {
-    /// Creates the secrets of a peer from those that it has saved.
-    pub fn new(context: &PeerContext, saved: SavedSecrets, has_listeners: Arc<dyn Fn() -> bool + Send + Sync>) -> Self {
+impl SharedEntries {
+    /// Creates the entries of a peer from those that it has saved.
+    pub fn new(context: &PeerContext, saved: SavedEntries, has_listeners: Arc<dyn Fn() -> bool + Send + Sync>) -> Self {
         Self {
             context: context.clone(),
             writer: Rng::new().bits(),
@@ -76,7 +76,7 @@ impl Secrets {
         }
     }
 
-    /// Returns the files that could not be read at the start, unless they were deleted or their secrets replaced.
+    /// Returns the files that could not be read at the start, unless they were deleted or their entries replaced.
     pub fn unreadable_files(&self) -> Vec<&PathBuf> {
         let table = self.table();
         let is_replaced = |file: &PathBuf| file.file_stem().and_then(|name| table.get(name.to_str()?)).is_some();
@@ -86,7 +86,7 @@ impl Secrets {
             .collect()
     }
 
-    /// Returns the children that save the secrets and exchange them with other peers.
+    /// Returns the children that save the entries and exchange them with other peers.
     pub fn children(&self) -> [ChildSpec; 2] {
         let saving = ChildSpec::task("secret-files", self.clone(), Self::keep_saving);
         [saving, ChildSpec::task("secrets", self.clone(), Self::keep_exchanging)]
@@ -97,13 +97,13 @@ impl Secrets {
         &self.context
     }
 
-    /// Returns the current secrets.
-    pub fn table(&self) -> Arc<SecretTable> {
+    /// Returns the current entries.
+    pub fn table(&self) -> Arc<EntryTable> {
         Arc::clone(&self.table.borrow())
     }
 
-    /// Returns a channel that always has the current secrets. A change also wakes all parts.
-    pub fn subscribe(&self) -> watch::Receiver<Arc<SecretTable>> {
+    /// Returns a channel that always has the current entries. A change also wakes all parts.
+    pub fn subscribe(&self) -> watch::Receiver<Arc<EntryTable>> {
         self.table.subscribe()
     }
 
@@ -142,13 +142,14 @@ impl Secrets {
     }
 
     /// Makes changes at this peer, and returns their names. Of several with the same name, the last one counts.
-    fn write(&self, changes: Vec<SecretChange>) -> Vec<String> {
+    fn write(&self, changes: Vec<EntryChange>) -> Vec<String> {
         let changes = BTreeMap::from_iter(changes.into_iter().map(|change| (change.name.clone(), change)));
         let names = changes.keys().cloned().collect();
 
         self.merge(|table, now_ms| {
-            let to_entry = |(name, change): (String, SecretChange)| {
-                let secret = Secret::from_change(change, table.get(&name), &self.context.own.id, self.writer, now_ms);
+            let to_entry = |(name, change): (String, EntryChange)| {
+                let secret =
+                    SharedEntry::from_change(change, table.get(&name), &self.context.own.id, self.writer, now_ms);
                 (name, secret, Duration::ZERO)
             };
             changes.into_iter().map(to_entry).collect()
@@ -157,7 +158,7 @@ impl Secrets {
     }
 
     /// Adds the entries that a function returns for the current table and time.
-    fn merge(&self, entries: impl FnOnce(&SecretTable, u64) -> Vec<(String, Secret, Duration)>) {
+    fn merge(&self, entries: impl FnOnce(&EntryTable, u64) -> Vec<(String, SharedEntry, Duration)>) {
         let own = self.own_kind();
         let is_changed = self.table.send_if_modified(|current| {
             let now = read_clocks();

@@ -1,4 +1,4 @@
-//! One entry of the shared secrets, and the rule by which all peers arrive at the same one. Pure.
+//! One entry of the shared table, and the rule by which all peers arrive at the same one. Pure.
 //!
 //! A change replaces those that its peer had seen. Changes that did not see each other are all kept, because a further
 //! one may replace only some of them. One of them wins, and has the others as its losers.
@@ -23,7 +23,7 @@ const EARLIER_RELEASE: u64 = u64::MAX;
 /// The places to which an entry goes.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum SecretScope {
+pub enum EntryScope {
     /// The disks of the peers with listeners.
     Saved,
     /// The disks of all peers. The value is no secret.
@@ -34,22 +34,22 @@ pub enum SecretScope {
 }
 
 /// A new value for an entry.
-pub struct SecretChange {
+pub struct EntryChange {
     /// The name of the entry.
     pub name: String,
     /// The value, as text.
     pub value: Zeroizing<String>,
     /// The places to which the entry goes.
-    pub scope: SecretScope,
+    pub scope: EntryScope,
     /// The end of the entry, in milliseconds since 1970.
     pub expires_ms: u64,
     /// Of changes that did not see each other, the highest precedence wins, and then the later time.
     pub precedence: u64,
 }
 
-impl SecretChange {
+impl EntryChange {
     /// Creates a change without precedence.
-    pub fn new(name: String, value: String, (scope, expires_ms): (SecretScope, u64)) -> Self {
+    pub fn new(name: String, value: String, (scope, expires_ms): (EntryScope, u64)) -> Self {
         Self {
             name,
             value: value.into(),
@@ -60,15 +60,15 @@ impl SecretChange {
     }
 }
 
-/// An entry of the shared secrets. Its `Debug` output does not show the value.
+/// An entry of the shared table. Its `Debug` output does not show the value.
 #[derive(Clone, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Secret {
+pub struct SharedEntry {
     /// The version. It is above those of all changes that have lost, because earlier releases compare nothing else.
     pub version: u64,
     /// The end of the entry, in milliseconds since 1970.
     pub expires_ms: u64,
     /// The places to which the entry goes.
-    pub scope: SecretScope,
+    pub scope: EntryScope,
     /// The value, as text. It is empty if it is withheld.
     #[serde(default)]
     pub value: Arc<Zeroizing<String>>,
@@ -77,15 +77,15 @@ pub struct Secret {
     pub(super) withheld: Option<ValueHash>,
     /// `None`: the entry comes from an earlier release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub origin: Option<SecretOrigin>,
+    pub origin: Option<EntryOrigin>,
     /// The changes that have lost against this one, and that no change has seen and replaced.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub losers: Vec<Secret>,
+    pub losers: Vec<SharedEntry>,
 }
 
 /// The place of a change in the history of its entry.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct SecretOrigin {
+pub struct EntryOrigin {
     /// The peer that made the change.
     pub peer: PeerId,
     /// The time of the change by the clock of that peer, in milliseconds since 1970.
@@ -97,22 +97,22 @@ pub struct SecretOrigin {
     seen: Vec<(u64, u64)>,
 }
 
-impl fmt::Debug for Secret {
+impl fmt::Debug for SharedEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?} secret, version {}", self.scope, self.version)
     }
 }
 
-impl Secret {
+impl SharedEntry {
     /// Creates the entry for a change at this peer, which replaces `known`.
     pub(super) fn from_change(
-        change: SecretChange,
+        change: EntryChange,
         known: Option<&Self>,
         peer: &PeerId,
         writer: u64,
         at_ms: u64,
     ) -> Self {
-        let SecretChange {
+        let EntryChange {
             value,
             scope,
             expires_ms,
@@ -122,7 +122,7 @@ impl Secret {
         let version_min = known.map_or(0, |known| known.version.saturating_add(1));
         let version = at_ms.max(precedence).max(version_min);
 
-        let origin = Some(SecretOrigin {
+        let origin = Some(EntryOrigin {
             peer: peer.clone(),
             at_ms,
             precedence,
@@ -194,7 +194,7 @@ impl Secret {
     /// Returns the changes of both entries that no other change has seen, as many as fit in an entry. The winner comes
     /// first.
     fn concurrent_changes(&self, other: &Self) -> Vec<Self> {
-        let mut all: Vec<(&SecretOrigin, &Self)> = self
+        let mut all: Vec<(&EntryOrigin, &Self)> = self
             .changes()
             .chain(other.changes())
             .filter_map(|change| Some((change.origin.as_ref()?, change)))
@@ -202,7 +202,7 @@ impl Secret {
         all.sort_by_key(|(origin, _)| Reverse((origin.precedence, origin.at_ms, origin.id())));
         all.dedup_by_key(|(origin, _)| origin.id());
 
-        let is_replaced = |origin: &SecretOrigin| all.iter().any(|(later, _)| later.has_seen(origin));
+        let is_replaced = |origin: &EntryOrigin| all.iter().any(|(later, _)| later.has_seen(origin));
         let latest = all.iter().filter(|(origin, _)| !is_replaced(origin));
 
         let mut changes = Vec::new();
@@ -260,10 +260,10 @@ impl Secret {
 }
 
 /// Returns the latest version of each writer that a new change has seen. The change replaces `known`.
-fn seen_versions(known: Option<&Secret>, own_writer: u64, own_version: u64) -> Vec<(u64, u64)> {
-    let replaced: Vec<&SecretOrigin> = known
+fn seen_versions(known: Option<&SharedEntry>, own_writer: u64, own_version: u64) -> Vec<(u64, u64)> {
+    let replaced: Vec<&EntryOrigin> = known
         .into_iter()
-        .flat_map(Secret::changes)
+        .flat_map(SharedEntry::changes)
         .filter_map(|change| change.origin.as_ref())
         .collect();
 
@@ -288,7 +288,7 @@ fn seen_versions(known: Option<&Secret>, own_writer: u64, own_version: u64) -> V
     seen
 }
 
-impl SecretOrigin {
+impl EntryOrigin {
     /// Returns the writer of the change, and the version that it gave to it.
     fn id(&self) -> (u64, u64) {
         (self.writer, self.latest_of(self.writer).unwrap_or_default())
@@ -315,16 +315,16 @@ mod tests {
     use super::*;
 
     /// Returns a change by this writer at this time. An empty value has precedence, like the removal of a user.
-    fn change(known: Option<&Secret>, writer: u64, at_ms: u64, value: &str) -> Secret {
-        let change = SecretChange::new(String::new(), value.to_owned(), (SecretScope::Saved, u64::MAX));
-        let change = SecretChange {
+    fn change(known: Option<&SharedEntry>, writer: u64, at_ms: u64, value: &str) -> SharedEntry {
+        let change = EntryChange::new(String::new(), value.to_owned(), (EntryScope::Saved, u64::MAX));
+        let change = EntryChange {
             precedence: value.is_empty().into(),
             ..change
         };
-        Secret::from_change(change, known, &"peer".parse().unwrap(), writer, at_ms)
+        SharedEntry::from_change(change, known, &"peer".parse().unwrap(), writer, at_ms)
     }
 
-    fn values(secret: &Secret) -> Vec<&str> {
+    fn values(secret: &SharedEntry) -> Vec<&str> {
         secret.changes().map(|change| change.value.as_str()).collect()
     }
 
@@ -343,7 +343,7 @@ mod tests {
         let (removal, ahead) = (change(None, 1, 10, ""), change(None, 2, 9_000, "ahead"));
         let both = ahead.merge(&removal);
         assert_eq!((values(&both), both.version), (vec!["", "ahead"], 9_001));
-        let echo = Secret {
+        let echo = SharedEntry {
             origin: None,
             losers: Vec::new(),
             ..both.clone()
@@ -376,7 +376,7 @@ mod tests {
     #[test]
     fn a_change_by_an_earlier_release_does_not_hide_what_it_has_replaced() {
         let removal = change(None, 1, 10, "");
-        let added = Secret {
+        let added = SharedEntry {
             origin: None,
             ..change(Some(&removal), 2, 20, "added")
         };
