@@ -196,8 +196,10 @@ impl<'p> PartBuilder<'p> {
         let (handle, children) = DiscoveryHandle::new(
             shared_entries,
             self.advertised_ip(),
-            (sources, &self.commands()),
-            (&saved.folder, saved.discovered.clone()),
+            sources,
+            &self.commands(),
+            &saved.folder,
+            saved.discovered.clone(),
         );
         self.children.extend(children);
         handle
@@ -226,8 +228,10 @@ impl<'p> PartBuilder<'p> {
         let (handle, children) = LimitsHandle::new(
             shared_entries,
             protected,
-            (&self.settings.lists, tls),
-            (&saved.folder, saved.clients.clone()),
+            &self.settings.lists,
+            tls,
+            &saved.folder,
+            saved.clients.clone(),
         );
         self.children.extend(children);
         handle

@@ -70,14 +70,18 @@ pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, Ch
     let (discovery, _) = evenkeel_control::discovery::DiscoveryHandle::new(
         &certificates.shared_entries,
         None,
-        (&[], &Default::default()),
-        (&data_folder, Default::default()),
+        &[],
+        &Default::default(),
+        &data_folder,
+        Default::default(),
     );
     let (limits, _) = evenkeel_control::limits::LimitsHandle::new(
         &certificates.shared_entries,
         Arc::new(Vec::new),
-        (&[], &tls),
-        (&data_folder, Default::default()),
+        &[],
+        &tls,
+        &data_folder,
+        Default::default(),
     );
 
     let logins = Arc::new(evenkeel_core::login::Logins::new(&limits.limiter, tls.clone()));

@@ -210,7 +210,7 @@ pub(crate) async fn reuse_or_connect(
         }
         (HttpVersion::Http1, false) => {
             let mut idle = worker.idle.borrow_mut();
-            idle.take_reusable(node, (config, header), sys::now(), is_replayable, settings)
+            idle.take_reusable(node, config, header, sys::now(), is_replayable, settings)
         }
         _ => None,
     };
@@ -230,7 +230,7 @@ pub(crate) async fn reuse_or_connect(
         }
 
         increment(&node.live.counts.connections);
-        let connection = begin_connection(node, connect_timeout, (tls.as_ref(), header), &worker.scratch).await?;
+        let connection = begin_connection(node, connect_timeout, tls.as_ref(), header, &worker.scratch).await?;
         if may_go_ahead {
             Ok(connection)
         } else {
@@ -239,12 +239,13 @@ pub(crate) async fn reuse_or_connect(
     });
 
     let connection = match alternatives {
-        Some(alternatives) => {
+        Some((pick_request, attempts)) => {
             Box::pin(connect_or_fail_early(
                 worker,
                 picked,
                 is_replayable,
-                alternatives,
+                pick_request,
+                attempts,
                 connecting.as_mut(),
             ))
             .await
@@ -286,7 +287,7 @@ async fn open_http2_connection(
 
     increment(&node.live.counts.connections);
     let NodeConnection { stream, setup } =
-        begin_connection(node, connect_timeout, (tls, proxy_header), &worker.scratch).await?;
+        begin_connection(node, connect_timeout, tls, proxy_header, &worker.scratch).await?;
     let handshake = SharedConnection::handshake(worker, stream).await;
     let stream = handshake.map_err(|error| match setup.carry_error() {
         Some(carry_error) => ConnectError::from_carrier(carry_error, connect_timeout),
@@ -313,7 +314,8 @@ pub(crate) async fn connect_or_fail_early(
     worker: &Worker,
     picked: &PickedNode,
     is_replayable: bool,
-    (pick_request, attempts): (&PickRequest<'_>, &Attempts),
+    pick_request: &PickRequest<'_>,
+    attempts: &Attempts,
     mut connecting: Pin<&mut impl Future<Output = Result<NodeConnection, ConnectError>>>,
 ) -> Result<NodeConnection, ConnectError> {
     let node = picked.node();
@@ -371,7 +373,8 @@ pub(crate) async fn confirm(
 pub(crate) async fn begin_connection(
     node: &NodeView,
     connect_timeout: Duration,
-    (tls, proxy_header): (Option<&UpstreamTls>, Option<&[u8]>),
+    tls: Option<&UpstreamTls>,
+    proxy_header: Option<&[u8]>,
     scratch: &ScratchBuffer,
 ) -> Result<NodeConnection, ConnectError> {
     let opened = |stream, address, carrier| NodeConnection {

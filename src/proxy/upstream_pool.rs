@@ -135,7 +135,8 @@ impl ConnectionPool {
     pub(crate) fn take_reusable(
         &mut self,
         node: &NodeView,
-        (tls, proxy_header): (Option<&Arc<ClientConfig>>, Option<&[u8]>),
+        tls: Option<&Arc<ClientConfig>>,
+        proxy_header: Option<&[u8]>,
         now: Instant,
         is_replayable: bool,
         settings: &ConnectionPoolSettings,

@@ -282,7 +282,7 @@ impl Authenticator {
         let checked = self
             .0
             .passwords
-            .check(client.limit_key(), (name, hash), password, log_failure)
+            .check(client.limit_key(), name, hash, password, log_failure)
             .await;
         checked.and(user.ok_or(PasswordError::Wrong)).map_err(to_api_error)
     }

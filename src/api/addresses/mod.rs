@@ -183,7 +183,7 @@ impl Operation for MoveAddress {
         };
         let from = holder.ok_or_else(|| rejected(MoveError::NotHeld))?;
         let to = addresses
-            .begin_move(context, (&from, address), to)
+            .begin_move(context, &from, address, to)
             .await
             .map_err(rejected)?;
 

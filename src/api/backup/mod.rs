@@ -221,6 +221,6 @@ fn to_entry_change(secret: BackupSecret) -> EntryChange {
 
     EntryChange {
         precedence,
-        ..EntryChange::new(secret.name, secret.value, (scope, secret.expires_ms))
+        ..EntryChange::new(secret.name, secret.value, scope, secret.expires_ms)
     }
 }

@@ -95,7 +95,7 @@ pub(crate) async fn show(page: PageContext) -> Response {
     let load = |known| summarize_revisions(dashboard.handles.clone(), known);
     let summaries = dashboard
         .revisions
-        .get("", (Duration::from_secs(1), Dashboard::PATIENCE), load)
+        .get("", Duration::from_secs(1), Dashboard::PATIENCE, load)
         .await;
 
     let content = html! {

@@ -66,7 +66,8 @@ impl<V: Send + Sync + 'static> QueryCache<V> {
     pub(crate) async fn get<F: Future<Output = V> + Send + 'static>(
         &self,
         key: &str,
-        (max_age, wait): (Duration, Duration),
+        max_age: Duration,
+        wait: Duration,
         load: impl FnOnce(Option<Arc<V>>) -> F,
     ) -> Option<Arc<V>> {
         let now = sys::now();
@@ -153,7 +154,8 @@ mod tests {
 
     use super::*;
 
-    const TIMES: (Duration, Duration) = (Duration::from_secs(10), Duration::from_millis(100));
+    const MAX_AGE: Duration = Duration::from_secs(10);
+    const WAIT: Duration = Duration::from_millis(100);
 
     /// Returns the result of a query that takes this time and counts its runs.
     async fn run(cache: &QueryCache<u32>, key: &str, took: Duration, runs: &Arc<AtomicU32>) -> Option<u32> {
@@ -162,7 +164,7 @@ mod tests {
             sleep(took).await;
             runs.fetch_add(1, Relaxed) + 1
         };
-        cache.get(key, TIMES, load).await.map(|result| *result)
+        cache.get(key, MAX_AGE, WAIT, load).await.map(|result| *result)
     }
 
     #[tokio::test(start_paused = true)]
@@ -171,10 +173,10 @@ mod tests {
         let quick = Duration::from_millis(10);
         let both = tokio::join!(run(&cache, "a", quick, &runs), run(&cache, "a", quick, &runs));
         assert_eq!(both, (Some(1), Some(1)));
-        sleep(TIMES.0 / 2).await;
+        sleep(MAX_AGE / 2).await;
         assert_eq!(run(&cache, "a", quick, &runs).await, Some(1));
         assert_eq!(run(&cache, "b", quick, &runs).await, Some(2), "another query");
-        sleep(TIMES.0).await;
+        sleep(MAX_AGE).await;
         assert_eq!(run(&cache, "a", quick, &runs).await, Some(3));
     }
 
@@ -184,10 +186,10 @@ mod tests {
         let slow = Duration::from_secs(1);
         let began = sys::now();
         assert_eq!(run(&cache, "a", slow, &runs).await, None);
-        assert_eq!(sys::now() - began, TIMES.1);
+        assert_eq!(sys::now() - began, WAIT);
         sleep(slow).await;
         assert_eq!(run(&cache, "a", slow, &runs).await, Some(1));
-        sleep(TIMES.0).await;
+        sleep(MAX_AGE).await;
         assert_eq!(
             run(&cache, "a", slow, &runs).await,
             Some(1),

@@ -109,7 +109,7 @@ impl Dashboard {
     pub(crate) async fn live_traffic_if_loaded(&self) -> Option<Arc<LiveTraffic>> {
         let load = |previous| live_traffic::load(self.handles.clone(), previous);
         self.live_traffic
-            .get("", (live_traffic::MAX_AGE, Self::PATIENCE), load)
+            .get("", live_traffic::MAX_AGE, Self::PATIENCE, load)
             .await
     }
 

@@ -35,7 +35,7 @@ impl Dashboard {
     pub(crate) async fn events_if_loaded(&self, only: HistoryFilter, range: TimeRange) -> Option<Arc<EventList>> {
         let key = format!("{range:?} {only:?}");
         let load = |_| load_events(self.handles.clone(), only, event_period(range, sys::wall_now_ms()));
-        self.events.get(&key, (MAX_AGE, Self::PATIENCE), load).await
+        self.events.get(&key, MAX_AGE, Self::PATIENCE, load).await
     }
 }
 

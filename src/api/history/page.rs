@@ -30,7 +30,7 @@ impl Dashboard {
         let key = format!("{range:?} {only:?}");
         let load = |previous| load_traffic(self.handles.clone(), only, range.bounds(sys::wall_now_ms()), previous);
         self.traffic
-            .get(&key, (range.length.max_age(), Self::PATIENCE), load)
+            .get(&key, range.length.max_age(), Self::PATIENCE, load)
             .await
     }
 }

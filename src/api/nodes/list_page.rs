@@ -120,7 +120,7 @@ impl Dashboard {
         };
         let load = |_| load_node_traffic(self.handles.clone(), only, sys::wall_now_ms());
         self.node_traffic
-            .get(pool.unwrap_or_default(), (MAX_AGE, Self::PATIENCE), load)
+            .get(pool.unwrap_or_default(), MAX_AGE, Self::PATIENCE, load)
             .await
     }
 }

@@ -64,7 +64,7 @@ pub(crate) async fn request_table(page: &PageContext, filter: ListRequests) -> M
     let Some(list) = page
         .dashboard
         .requests
-        .get(&key, (MAX_AGE, Dashboard::PATIENCE), load)
+        .get(&key, MAX_AGE, Dashboard::PATIENCE, load)
         .await
     else {
         return pending_notice("requests");

@@ -30,7 +30,7 @@ impl Dashboard {
         let id = node.clone();
         let load = |_| async move { handles.speed_tests.all_results(Some(id)).await.0 };
         self.speed_tests
-            .get(node.as_str(), (SPEED_TESTS_AGE, Self::PATIENCE), load)
+            .get(node.as_str(), SPEED_TESTS_AGE, Self::PATIENCE, load)
             .await
     }
 }

@@ -49,7 +49,7 @@ pub struct EntryChange {
 
 impl EntryChange {
     /// Creates a change without precedence.
-    pub fn new(name: String, value: String, (scope, expires_ms): (EntryScope, u64)) -> Self {
+    pub fn new(name: String, value: String, scope: EntryScope, expires_ms: u64) -> Self {
         Self {
             name,
             value: value.into(),
@@ -316,7 +316,7 @@ mod tests {
 
     /// Returns a change by this writer at this time. An empty value has precedence, like the removal of a user.
     fn change(known: Option<&SharedEntry>, writer: u64, at_ms: u64, value: &str) -> SharedEntry {
-        let change = EntryChange::new(String::new(), value.to_owned(), (EntryScope::Saved, u64::MAX));
+        let change = EntryChange::new(String::new(), value.to_owned(), EntryScope::Saved, u64::MAX);
         let change = EntryChange {
             precedence: value.is_empty().into(),
             ..change

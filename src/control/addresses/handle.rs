@@ -188,7 +188,8 @@ impl AddressHandle {
     pub async fn begin_move(
         &self,
         context: &PeerContext,
-        (holder, address): (&PeerId, IpAddr),
+        holder: &PeerId,
+        address: IpAddr,
         to: Option<PeerId>,
     ) -> Result<PeerId, MoveError> {
         let request = AddressRequest::Move { address, to };

@@ -100,7 +100,7 @@ impl AuthorityClient {
         let (account, credentials) = builder
             .create(&new, self.acme.directory.to_string(), binding.as_ref())
             .await?;
-        store::write(shared_entries, &name, &credentials, (EntryScope::Saved, u64::MAX)).await;
+        store::write(shared_entries, &name, &credentials, EntryScope::Saved, u64::MAX).await;
         Ok(account)
     }
 
@@ -112,7 +112,7 @@ impl AuthorityClient {
         // Another order may have created the next account already.
         let stored = store::read::<AccountId>(&handle.shared_entries.table(), &name);
         if stored.is_some_and(|stored| stored.id == account.id()) {
-            store::write(&handle.shared_entries, &name, &(), (EntryScope::Saved, u64::MAX)).await;
+            store::write(&handle.shared_entries, &name, &(), EntryScope::Saved, u64::MAX).await;
         }
     }
 

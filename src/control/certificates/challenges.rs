@@ -52,12 +52,18 @@ impl<'h> PublishedAnswers<'h> {
         self.challenges = challenges;
         self.add_dns_records().await?;
 
-        let until = (EntryScope::Memory, sys::wall_now_ms() + ANSWERED_FOR_MS);
+        let expires_ms = sys::wall_now_ms() + ANSWERED_FOR_MS;
         let end = sys::now() + CONFIRMED_WITHIN;
         loop {
-            let silent = store::write(&self.handle.shared_entries, &self.name, &self.challenges, until)
-                .await
-                .silent;
+            let silent = store::write(
+                &self.handle.shared_entries,
+                &self.name,
+                &self.challenges,
+                EntryScope::Memory,
+                expires_ms,
+            )
+            .await
+            .silent;
             sleep(INSTALLED_WITHIN).await;
 
             let state = self.handle.shared_entries.context().state.load();
@@ -74,8 +80,15 @@ impl<'h> PublishedAnswers<'h> {
         if self.challenges.is_empty() {
             return;
         }
-        let until = (EntryScope::Memory, sys::wall_now_ms() + ANSWERED_FOR_MS);
-        store::write(&self.handle.shared_entries, &self.name, &[(); 0], until).await;
+        let expires_ms = sys::wall_now_ms() + ANSWERED_FOR_MS;
+        store::write(
+            &self.handle.shared_entries,
+            &self.name,
+            &[(); 0],
+            EntryScope::Memory,
+            expires_ms,
+        )
+        .await;
         for challenge in &self.challenges {
             if let Err(error) = self.run_dns_command("remove", challenge).await {
                 tracing::warn!(%error, host = challenge.host, "Cannot remove the TXT record of a challenge");

@@ -96,7 +96,8 @@ pub async fn replace_account(handle: &CertificateHandle) -> Result<AccountReplac
     changes.push(EntryChange::new(
         account,
         "null".to_owned(),
-        (EntryScope::Saved, u64::MAX),
+        EntryScope::Saved,
+        u64::MAX,
     ));
     let delivery = shared_entries.share(changes).await;
 
@@ -136,7 +137,7 @@ fn retire_certificates(table: &EntryTable, directory: &str, now_ms: u64) -> Vec<
             pem,
         };
         let value = serde_json::to_string(&copy).unwrap_or_default();
-        changes.push(EntryChange::new(name, value, (EntryScope::Saved, issued.expires_ms)));
+        changes.push(EntryChange::new(name, value, EntryScope::Saved, issued.expires_ms));
     }
     changes
 }

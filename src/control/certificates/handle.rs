@@ -153,7 +153,8 @@ impl CertificateHandle {
             &self.shared_entries,
             store::BINDING,
             binding,
-            (EntryScope::Saved, u64::MAX),
+            EntryScope::Saved,
+            u64::MAX,
         )
         .await;
         for mut certificate in self.list() {

@@ -285,7 +285,7 @@ impl NewImport {
         let until_ms = (certificate.expires_ms + KEPT_FOR_MS).max(known.map_or(0, |secret| secret.expires_ms));
         let change = |name, value, scope| EntryChange {
             precedence: imported_ms,
-            ..EntryChange::new(name, value, (scope, until_ms))
+            ..EntryChange::new(name, value, scope, until_ms)
         };
 
         let mut changes: Vec<EntryChange> = replaced.iter().flat_map(|earlier| earlier.removals(&table)).collect();

@@ -92,7 +92,7 @@ pub(super) fn get<'t>(table: &'t EntryTable, name: &str) -> Option<&'t SharedEnt
 /// Returns the change that removes an entry. An empty value takes its place, so that neither a returning peer nor a
 /// backup brings it back.
 pub(super) fn removal(name: &str, secret: &SharedEntry) -> EntryChange {
-    let change = EntryChange::new(name.to_owned(), String::new(), (secret.scope, secret.expires_ms));
+    let change = EntryChange::new(name.to_owned(), String::new(), secret.scope, secret.expires_ms);
     EntryChange {
         precedence: secret.precedence(),
         ..change
@@ -136,13 +136,15 @@ pub(super) async fn write(
     shared_entries: &SharedEntries,
     name: &str,
     value: &impl Serialize,
-    until: (EntryScope, u64),
+    scope: EntryScope,
+    expires_ms: u64,
 ) -> Delivery {
     shared_entries
         .share(vec![EntryChange::new(
             name.to_owned(),
             serde_json::to_string(value).unwrap_or_default(),
-            until,
+            scope,
+            expires_ms,
         )])
         .await
 }
@@ -159,7 +161,7 @@ fn change_for(status: &CertificateStatus, name: String, text: String, scope: Ent
     };
     EntryChange {
         precedence,
-        ..EntryChange::new(name, text, (scope, last_ms + KEPT_FOR_MS))
+        ..EntryChange::new(name, text, scope, last_ms + KEPT_FOR_MS)
     }
 }
 

@@ -28,7 +28,7 @@ pub(super) async fn keep_rotating(shared_entries: SharedEntries) {
         let expires_ms = sys::wall_now_ms() + 2 * u64::try_from(TICKET_KEY_LIFETIME.as_millis()).unwrap_or_default();
         let name = format!("{PREFIX}{turn}-{}", shared_entries.context().own.id);
         let encoded = STANDARD.encode(bytes.as_slice());
-        let change = EntryChange::new(name, encoded, (EntryScope::Memory, expires_ms));
+        let change = EntryChange::new(name, encoded, EntryScope::Memory, expires_ms);
         let own = change.value.clone();
 
         let installing = async {

@@ -75,8 +75,10 @@ impl DiscoveryHandle {
     pub fn new(
         shared_entries: &SharedEntries,
         address: Option<IpAddr>,
-        (sources, commands): (&[SourceSettings], &Commands),
-        (folder, mut saved): (&DataFolder, Reports),
+        sources: &[SourceSettings],
+        commands: &Commands,
+        folder: &DataFolder,
+        mut saved: Reports,
     ) -> (Self, Vec<ChildSpec>) {
         let context = shared_entries.context();
         let own = context.own.id.clone();

@@ -63,8 +63,13 @@ pub(super) struct Lease<'a> {
 
 /// Returns the change of the shared table that voids the renewals of a registration up to `ended_ms`.
 pub(super) fn end_of(id: &NodeId, ended_ms: u64, now_ms: u64) -> EntryChange {
-    let until = (EntryScope::Public, now_ms + END_KEPT_MS);
-    let end = EntryChange::new(format!("{DEREGISTERED_PREFIX}{id}"), ended_ms.to_string(), until);
+    let expires_ms = now_ms + END_KEPT_MS;
+    let end = EntryChange::new(
+        format!("{DEREGISTERED_PREFIX}{id}"),
+        ended_ms.to_string(),
+        EntryScope::Public,
+        expires_ms,
+    );
     EntryChange {
         precedence: ended_ms,
         ..end

@@ -37,8 +37,10 @@ impl LimitsHandle {
     pub fn new(
         shared_entries: &SharedEntries,
         protected: ProtectedRanges,
-        (lists, tls): (&[ListSource], &NodeTlsCell),
-        (folder, saved): (&DataFolder, SavedClients),
+        lists: &[ListSource],
+        tls: &NodeTlsCell,
+        folder: &DataFolder,
+        saved: SavedClients,
     ) -> (Self, Vec<ChildSpec>) {
         let context = shared_entries.context();
         let inbox = Inbox::default();

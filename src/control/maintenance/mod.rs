@@ -96,7 +96,7 @@ impl MaintenanceHandle {
         let known_expires_ms = self.0.table().get(&name).map_or(0, |known| known.expires_ms);
         let expires_ms = known_expires_ms.max(until_ms);
 
-        let change = EntryChange::new(name, value, (EntryScope::Public, expires_ms));
+        let change = EntryChange::new(name, value, EntryScope::Public, expires_ms);
         let delivery = self.0.share(vec![change]).await;
         self.publish();
         delivery

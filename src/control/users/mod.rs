@@ -84,8 +84,15 @@ impl UsersHandle {
     /// peers may have another one. Its sessions go on.
     pub async fn set(&self, kind: UserKind, users: &[UserLine]) -> Result<Delivery, UsersError> {
         let table = self.table()?;
-        let forever = (EntryScope::Saved, u64::MAX);
-        let change = |user: &UserLine| EntryChange::new(secret_name(kind, &user.name), user.to_string(), forever);
+        let forever = u64::MAX;
+        let change = |user: &UserLine| {
+            EntryChange::new(
+                secret_name(kind, &user.name),
+                user.to_string(),
+                EntryScope::Saved,
+                forever,
+            )
+        };
         let changes: Vec<EntryChange> = users.iter().map(change).collect();
 
         let new = changes
@@ -101,8 +108,8 @@ impl UsersHandle {
 
     /// Removes a user. That wins over all changes that have not seen it.
     pub async fn remove(&self, kind: UserKind, name: &str) -> Delivery {
-        let until = (EntryScope::Saved, sys::wall_now_ms() + REMOVAL_KEPT_MS);
-        let removal = EntryChange::new(secret_name(kind, name), String::new(), until);
+        let expires_ms = sys::wall_now_ms() + REMOVAL_KEPT_MS;
+        let removal = EntryChange::new(secret_name(kind, name), String::new(), EntryScope::Saved, expires_ms);
         self.shared_entries
             .share(vec![EntryChange {
                 precedence: 1,

@@ -73,12 +73,12 @@ fn check_redirect(first: &NodeAddress, before: &NodeAddress, to: &NodeAddress, i
 pub async fn request_url(
     url: &SecretUrl,
     tls: Trust<'_>,
-    request: (Builder, Bytes),
+    head: Builder,
+    body: Bytes,
     bytes_max: usize,
 ) -> Result<(StatusCode, Bytes), String> {
     let exchange = async {
         let ips = resolve(&url.address.host, &NameResolver::from_system_files()).await?;
-        let (head, body) = request;
         let response = send(url, ips, tls, head, body).await?;
         Ok((response.status(), response.into_body().read_to_end(bytes_max).await?))
     };

@@ -109,7 +109,7 @@ impl Logins {
         let log = move || tracing::info!(from = %client, user, kind = kind.as_str(), "Login failed: wrong password");
 
         let key = LimitKey::client(client, Ipv6Prefix::DEFAULT);
-        self.passwords.check(key, (name, hash), password, log).await
+        self.passwords.check(key, name, hash, password, log).await
     }
 
     /// Logs that a route has refused a user, at most once in ten seconds for each user.

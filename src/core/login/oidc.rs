@@ -142,7 +142,8 @@ impl OidcProvider {
     /// 9207). The error is for the log.
     pub async fn finish_login(
         &self,
-        (code, issuer): (&str, Option<&str>),
+        code: &str,
+        issuer: Option<&str>,
         redirect_uri: &str,
         verifier: &CodeVerifier,
     ) -> Result<Identity, String> {
@@ -155,8 +156,8 @@ impl OidcProvider {
             return Err("the answer is from another provider".to_owned());
         }
 
-        let request = self.token_request(&metadata, code, redirect_uri, verifier);
-        let exchanged = self.exchange_code(&metadata, request).await;
+        let (head, body) = self.token_request(&metadata, code, redirect_uri, verifier);
+        let exchanged = self.exchange_code(&metadata, head, body).await;
         match &exchanged {
             Err(error) if is_code_rejected(error) => {}
             Err(error) => self
@@ -209,7 +210,7 @@ impl OidcProvider {
     async fn add_userinfo(&self, claims: Claims, endpoint: &str, access_token: &str) -> Result<Claims, String> {
         let head = Request::builder().header("authorization", format!("Bearer {access_token}"));
         let response = self
-            .request::<Claims>("userinfo endpoint", endpoint, (head, Bytes::new()))
+            .request::<Claims>("userinfo endpoint", endpoint, head, Bytes::new())
             .await;
         let mut userinfo = match response {
             Ok(userinfo) => userinfo,
@@ -240,10 +241,11 @@ impl OidcProvider {
     async fn exchange_code(
         &self,
         metadata: &ProviderMetadata,
-        request: (Builder, Bytes),
+        head: Builder,
+        body: Bytes,
     ) -> Result<(TokenResponse, KeySet), String> {
         let tokens = self
-            .request("token endpoint", &metadata.token_endpoint, request)
+            .request("token endpoint", &metadata.token_endpoint, head, body)
             .await?;
         let keys_url = parse_safe_url(&metadata.jwks_uri).map_err(|error| format!("jwks_uri: {}", error.why))?;
         let keys = KeySet::read(&keys_url, &self.tls, &self.settings.shared).await;
@@ -283,10 +285,11 @@ impl OidcProvider {
         &self,
         what: &str,
         url: &str,
-        request: (Builder, Bytes),
+        head: Builder,
+        body: Bytes,
     ) -> Result<T, String> {
         let url = parse_safe_url(url).map_err(|error| format!("{what}: {}", error.why))?;
-        request_json(&url, &self.tls, request, &self.settings.shared)
+        request_json(&url, &self.tls, head, body, &self.settings.shared)
             .await
             .map_err(|why| format!("{what}: {why}"))
     }
@@ -328,7 +331,7 @@ async fn read_metadata(settings: OidcSettings, tls: NodeTlsCell) -> Result<Provi
     let issuer = settings.issuer.trim_end_matches('/');
     let url = parse_safe_url(&format!("{issuer}/.well-known/openid-configuration")).map_err(|error| error.why)?;
     let metadata: ProviderMetadata =
-        request_json(&url, &tls, (Request::builder(), Bytes::new()), &settings.shared).await?;
+        request_json(&url, &tls, Request::builder(), Bytes::new(), &settings.shared).await?;
     if metadata.issuer.trim_end_matches('/') != issuer {
         return Err(format!(
             "it has the issuer {}; write that as `issuer`",

@@ -131,7 +131,8 @@ impl PasswordChecker {
     pub async fn check(
         &self,
         client: LimitKey<'static>,
-        (name, hash): (&str, Option<PasswordHash>),
+        name: &str,
+        hash: Option<PasswordHash>,
         password: Zeroizing<String>,
         log_failure: impl FnOnce() + Send + 'static,
     ) -> Result<PasswordHash, PasswordError> {

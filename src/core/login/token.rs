@@ -46,7 +46,7 @@ pub(super) struct KeySet(Vec<(Value, DecodingKey)>);
 impl KeySet {
     /// Reads the key set at a URL. Keys that are not for signatures, or of an unknown type, are ignored.
     pub(super) async fn read(url: &SecretUrl, tls: &NodeTlsCell, shared: &SharedProviderKeys) -> Result<Self, String> {
-        let document: Value = request_json(url, tls, (Request::builder(), Bytes::new()), shared).await?;
+        let document: Value = request_json(url, tls, Request::builder(), Bytes::new(), shared).await?;
         let signing = document["keys"]
             .as_array()
             .into_iter()
@@ -141,14 +141,14 @@ pub(super) fn read_header(token: &[u8], algorithms: &[Algorithm]) -> Result<Head
 pub(super) async fn request_json<T: DeserializeOwned>(
     url: &SecretUrl,
     tls: &NodeTlsCell,
-    request: (Builder, Bytes),
+    head: Builder,
+    body: Bytes,
     shared: &SharedProviderKeys,
 ) -> Result<T, String> {
-    let (head, body) = request;
     let head = head.header("accept", "application/json");
     let tls = tls.load();
     let time_max = shared.timeout;
-    let request = request_url(url, (&*tls, shared.tls.as_ref()), (head, body), DOCUMENT_BYTES_MAX);
+    let request = request_url(url, (&*tls, shared.tls.as_ref()), head, body, DOCUMENT_BYTES_MAX);
     let response = timeout(time_max, request).await;
     let (status, body) = response.map_err(|_| format!("no response within {time_max:?}"))??;
 

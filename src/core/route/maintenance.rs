@@ -47,7 +47,8 @@ impl MaintenanceCell {
     /// is read only for a host in maintenance.
     pub fn time_left_ms(
         &self,
-        (authority, client): (&[u8], IpAddr),
+        authority: &[u8],
+        client: IpAddr,
         decision: &RouteDecision,
         now_ms: impl Fn() -> u64,
     ) -> Option<u64> {

@@ -222,8 +222,7 @@ impl Explainer {
         let is_trusted = settings.proxy_protocol && settings.trusts(question.proxy.unwrap_or(question.from));
         let client = question.from.to_canonical();
         let server_name = question.server_name.as_deref().map(str::as_bytes);
-        let is_passed_through =
-            find_passthrough(&view, listener, (client, server_name), &self.beside.geo, rng).is_some();
+        let is_passed_through = find_passthrough(&view, listener, client, server_name, &self.beside.geo, rng).is_some();
 
         let end = match (&settings.protocol, &question.head) {
             _ if is_trusted && question.proxy.is_none() => ExplainedAction::Close(ProxyHeaderError::Missing),
@@ -413,8 +412,8 @@ fn explain_connection(
     };
 
     let decision = match &destination {
-        Some(destination) => match_proxy_routes(&view, listener, (client, destination), geo, rng),
-        None => match_routes(&view, (listener, is_decrypted), (client, server_name), geo, rng),
+        Some(destination) => match_proxy_routes(&view, listener, client, destination, geo, rng),
+        None => match_routes(&view, listener, is_decrypted, client, server_name, geo, rng),
     };
     let end = decision.end.as_ref().and_then(|entry| entry.route.then.end.as_ref());
     let action = match RouteAction::from_route_end(end, &listener.settings().pool, &view) {

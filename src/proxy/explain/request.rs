@@ -108,7 +108,7 @@ impl RoutedRequest<'_> {
         let decision = &routed.decision;
 
         let maintenance = &self.context.maintenance;
-        let time_left = maintenance.time_left_ms((&request.authority, routed.client), decision, sys::wall_now_ms);
+        let time_left = maintenance.time_left_ms(&request.authority, routed.client, decision, sys::wall_now_ms);
         if time_left.is_some() {
             return ExplainedAction::Maintenance;
         }
@@ -145,7 +145,7 @@ impl RoutedRequest<'_> {
             let keys = self.context.cookie_keys.load();
             let now_s = sys::wall_now_ms() / 1_000;
             let (affinity, _) =
-                sticky::session_affinity(request, routed.client, (pool, upstream.regions), view, &keys, now_s);
+                sticky::session_affinity(request, routed.client, pool, upstream.regions, view, &keys, now_s);
             ask.stick = affinity;
             ask.hash = sticky::strategy_hash(request, pool.settings());
             no_retry = find_no_retry_reason(request, pool.settings());

@@ -180,14 +180,12 @@ impl Arrival {
     }
 
     fn is_passed_through(&self, worker: &Worker, listener: &OpenListener) -> bool {
-        let client = (
-            self.info.client.ip(),
-            self.info.server_name.as_deref().map(str::as_bytes),
-        );
+        let client = self.info.client.ip();
+        let server_name = self.info.server_name.as_deref().map(str::as_bytes);
         let geo = &worker.shared.geo;
         let rng = &mut worker.rng.borrow_mut();
         worker
-            .with_view(|view| find_passthrough(view, listener, client, geo, rng))
+            .with_view(|view| find_passthrough(view, listener, client, server_name, geo, rng))
             .is_some()
     }
 }

@@ -188,7 +188,7 @@ async fn reach_destination(
     let now = sys::now();
     let decision = worker.with_view(|view| {
         let rng = &mut worker.rng.borrow_mut();
-        match_proxy_routes(view, listener, (client, &request.destination), &worker.shared.geo, rng)
+        match_proxy_routes(view, listener, client, &request.destination, &worker.shared.geo, rng)
     });
     let permits = check_limits(&worker.shared.limiter, &decision, client, |_| None, now)
         .map_err(|limit| ProxyError::forbidden(limit.status, "too many requests"))?;

@@ -141,7 +141,7 @@ fn reject_during_maintenance(context: &ConnectionContext<'_>, exchange: &Exchang
     let Exchange { request, routed, .. } = exchange;
     let periods = &context.worker.shared.maintenance;
 
-    match periods.time_left_ms((&request.authority, routed.client), &routed.decision, sys::wall_now_ms) {
+    match periods.time_left_ms(&request.authority, routed.client, &routed.decision, sys::wall_now_ms) {
         Some(left_ms) => reject(context, StatusReply::for_maintenance(left_ms)),
         None => Continue(()),
     }

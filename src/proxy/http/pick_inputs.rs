@@ -65,7 +65,7 @@ impl PickInputs {
             let (stick, cookie) = if pool.settings().sticky.is_some() {
                 let keys = worker.shared.cookie_keys.load();
                 let now_s = sys::wall_now_ms() / 1_000;
-                sticky::session_affinity(request, client, (pool, target.regions), view, &keys, now_s)
+                sticky::session_affinity(request, client, pool, target.regions, view, &keys, now_s)
             } else {
                 (Affinity::Free, None)
             };
@@ -111,7 +111,6 @@ impl PickInputs {
         let now_s = sys::wall_now_ms() / 1_000;
         let keys = worker.shared.cookie_keys.load();
         let cookie = self.cookie.as_ref();
-        worker
-            .with_view(|view| sticky::new_session_cookie(pool, picked.node(), cookie, view, &keys, (now_s, is_secure)))
+        worker.with_view(|view| sticky::new_session_cookie(pool, picked.node(), cookie, view, &keys, now_s, is_secure))
     }
 }

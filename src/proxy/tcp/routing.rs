@@ -28,8 +28,10 @@ struct ConnectionFacts<'a> {
 /// if the listener has TLS.
 pub(crate) fn match_routes(
     view: &View,
-    (listener, is_decrypted): (&OpenListener, bool),
-    (client, server_name): (IpAddr, Option<&[u8]>),
+    listener: &OpenListener,
+    is_decrypted: bool,
+    client: IpAddr,
+    server_name: Option<&[u8]>,
     geo: &GeoCell,
     rng: &mut Rng,
 ) -> RouteDecision {
@@ -50,7 +52,8 @@ pub(crate) fn match_routes(
 pub(crate) fn match_proxy_routes(
     view: &View,
     listener: &OpenListener,
-    (client, destination): (IpAddr, &Destination),
+    client: IpAddr,
+    destination: &Destination,
     geo: &GeoCell,
     rng: &mut Rng,
 ) -> RouteDecision {
@@ -66,7 +69,8 @@ pub(crate) fn match_proxy_routes(
 pub(crate) fn find_passthrough(
     view: &View,
     listener: &OpenListener,
-    (client, server_name): (IpAddr, Option<&[u8]>),
+    client: IpAddr,
+    server_name: Option<&[u8]>,
     geo: &GeoCell,
     rng: &mut Rng,
 ) -> Option<RouteDecision> {
@@ -74,7 +78,7 @@ pub(crate) fn find_passthrough(
         return None;
     }
 
-    let decision = match_routes(view, (listener, false), (client, server_name), geo, rng);
+    let decision = match_routes(view, listener, false, client, server_name, geo, rng);
     let is_passthrough = decision.end.as_ref()?.route.then.is_passthrough();
     is_passthrough.then_some(decision)
 }

@@ -68,13 +68,7 @@ pub(super) async fn route_and_connect(
     let decision = loop {
         let decision = worker.with_view(|view| {
             let rng = &mut worker.rng.borrow_mut();
-            match_routes(
-                view,
-                (listener, is_decrypted),
-                (ip, server_name),
-                &worker.shared.geo,
-                rng,
-            )
+            match_routes(view, listener, is_decrypted, ip, server_name, &worker.shared.geo, rng)
         });
 
         let admitted = match earlier_permits.take() {

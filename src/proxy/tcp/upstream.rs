@@ -184,15 +184,15 @@ pub(crate) async fn connect_to_node(
         Ok(tls) => {
             let connecting = pin!(async {
                 let limit = pool.connect_timeout;
-                let greeting = (tls.as_ref(), header.as_deref());
-                let connection = begin_connection(node, limit, greeting, &worker.scratch).await?;
+                let connection =
+                    begin_connection(node, limit, tls.as_ref(), header.as_deref(), &worker.scratch).await?;
                 if mode == ConnectMode::Confirmed {
                     confirm(connection, limit).await
                 } else {
                     Ok(connection)
                 }
             });
-            connect_or_fail_early(worker, picked, false, (pick_request, attempts), connecting).await
+            connect_or_fail_early(worker, picked, false, pick_request, attempts, connecting).await
         }
         Err(error) => Err(error),
     };

@@ -50,12 +50,13 @@ impl Kind {
                 bans.into_iter().find(|ban| ban.client.to_string() == key)?.reason
             }
             Self::Maintenance => {
-                let (request, routes) = ((key.as_bytes(), [192, 0, 2, 1].into()), RouteDecision::default());
+                let client = [192, 0, 2, 1].into();
+                let routes = RouteDecision::default();
                 process.enter(|parts| {
                     parts
                         .context
                         .maintenance
-                        .time_left_ms(request, &routes, sys::wall_now_ms)
+                        .time_left_ms(key.as_bytes(), client, &routes, sys::wall_now_ms)
                 })?;
                 let (_, list) = process
                     .call("GET", "/api/v1/maintenance", &Value::Null)

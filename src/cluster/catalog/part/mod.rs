@@ -298,8 +298,9 @@ impl CatalogPart {
             return;
         };
         self.progress = WriteProgress::Making;
-        let others = (Arc::clone(&step.state.discovered), Readers::from_state(&step.state));
-        let proposing = propose_write(newest, write, others, elector);
+        let discovered = Arc::clone(&step.state.discovered);
+        let readers = Readers::from_state(&step.state);
+        let proposing = propose_write(newest, write, discovered, readers, elector);
         step.spawn(async move {
             CatalogEvent::Made {
                 term,

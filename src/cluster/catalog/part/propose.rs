@@ -64,7 +64,8 @@ pub(in crate::catalog) enum ProposalOutcome {
 pub(super) async fn propose_write(
     newest: CommittedCatalog,
     write: Arc<KeyedWrite>,
-    (discovered, readers): (Arc<Discovered>, Readers),
+    discovered: Arc<Discovered>,
+    readers: Readers,
     elector: mpsc::Sender<ElectionRequest>,
 ) -> ProposalOutcome {
     let CatalogContent { body, etag } = match newest.content() {

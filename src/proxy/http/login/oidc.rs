@@ -118,7 +118,7 @@ pub(super) async fn finish_login(visit: &Visit<'_>) -> Reply {
     let user = match &code {
         Some(code) => {
             provider
-                .finish_login((code, issuer.as_deref()), &redirect_uri(visit), &pending.verifier)
+                .finish_login(code, issuer.as_deref(), &redirect_uri(visit), &pending.verifier)
                 .await
         }
         None => Err(describe_refusal(query)),

@@ -129,7 +129,7 @@ impl RoutingResult {
         };
 
         // No route for requests may take one whose host a connection of its own would not reach.
-        let passed_through = find_passthrough(view, listener, (origin.client.ip(), server_name), geo, rng);
+        let passed_through = find_passthrough(view, listener, origin.client.ip(), server_name, geo, rng);
         let rng_before = rng.clone();
         let decision = passed_through.unwrap_or_else(|| view.routes().find(&facts, rng).decision());
 

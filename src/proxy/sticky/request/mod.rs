@@ -41,7 +41,8 @@ pub(crate) fn strategy_hash(head: &RequestHead, pool: &Pool) -> Option<u64> {
 pub(crate) fn session_affinity(
     head: &RequestHead,
     client: IpAddr,
-    (pool, choice): (&PoolView, Option<&RegionChoice>),
+    pool: &PoolView,
+    choice: Option<&RegionChoice>,
     view: &View,
     keys: &CookieKeys,
     now_s: u64,
@@ -109,7 +110,8 @@ pub(crate) fn new_session_cookie(
     current: Option<&SessionCookie>,
     view: &View,
     keys: &CookieKeys,
-    (now_s, is_secure): (u64, bool),
+    now_s: u64,
+    is_secure: bool,
 ) -> Option<Vec<u8>> {
     let Some(Sticky::Cookie(cookie)) = pool.settings().sticky_by() else {
         return None;

@@ -74,7 +74,7 @@ fn web() -> PoolName {
 /// Returns the cookie value that binds a client to `node`.
 fn cookie_value(view: &View, keys: &CookieKeys, node: &str, now_s: u64) -> String {
     let (pool, node) = view.node(&node.parse().unwrap()).unwrap();
-    let header = new_session_cookie(pool, node, None, view, keys, (now_s, false)).unwrap();
+    let header = new_session_cookie(pool, node, None, view, keys, now_s, false).unwrap();
     let header = String::from_utf8(header).unwrap();
     header
         .strip_prefix("SERVERID=")
@@ -91,15 +91,15 @@ fn a_session_stays_at_its_node_and_renews_its_cookie_in_time() {
     let pool = view.pool(&web()).unwrap();
     let cookie_value = cookie_value(&view, &keys, "web-2", NOW_S);
     let head = request(&format!("theme=dark; SERVERID={cookie_value}"));
-    let (affinity, session_cookie) = session_affinity(&head, CLIENT, (pool, None), &view, &keys, NOW_S + 60);
+    let (affinity, session_cookie) = session_affinity(&head, CLIENT, pool, None, &view, &keys, NOW_S + 60);
     let (_, node) = view.node(&"web-2".parse().unwrap()).unwrap();
     assert_eq!(affinity, Affinity::Node(node.key));
-    let renew = |now_s| new_session_cookie(pool, node, session_cookie.as_ref(), &view, &keys, (now_s, false));
+    let renew = |now_s| new_session_cookie(pool, node, session_cookie.as_ref(), &view, &keys, now_s, false);
     assert_eq!(renew(NOW_S + 60), None, "the cookie is still fresh");
     assert!(renew(NOW_S + 451).is_some(), "an eighth of its lifetime has passed");
     let (_, other_node) = view.node(&"web-1".parse().unwrap()).unwrap();
     assert_eq!(
-        new_session_cookie(pool, other_node, session_cookie.as_ref(), &view, &keys, (NOW_S, false)),
+        new_session_cookie(pool, other_node, session_cookie.as_ref(), &view, &keys, NOW_S, false),
         None,
         "the node of the session is available"
     );
@@ -111,7 +111,7 @@ fn forged_foreign_and_expired_cookies_are_ignored() {
     let pool = view.pool(&web()).unwrap();
     let valid_cookie = cookie_value(&view, &keys, "web-1", NOW_S);
     let is_ignored = |cookie: &str, now_s| {
-        session_affinity(&request(cookie), CLIENT, (pool, None), &view, &keys, now_s).0 == Affinity::Free
+        session_affinity(&request(cookie), CLIENT, pool, None, &view, &keys, now_s).0 == Affinity::Free
     };
     let cookie_field = |cookie_value: &str| format!("SERVERID={cookie_value}");
     assert!(!is_ignored(&cookie_field(&valid_cookie), NOW_S + 3_600 + 449));
@@ -143,17 +143,18 @@ fn a_session_of_a_disabled_node_gets_a_new_cookie() {
     let (_, session_cookie) = session_affinity(
         &request(&format!("SERVERID={cookie_value}")),
         CLIENT,
-        (pool, None),
+        pool,
+        None,
         &after,
         &keys,
         NOW_S,
     );
     let (_, other_node) = after.node(&"web-2".parse().unwrap()).unwrap();
-    let header = new_session_cookie(pool, other_node, session_cookie.as_ref(), &after, &keys, (NOW_S, false));
+    let header = new_session_cookie(pool, other_node, session_cookie.as_ref(), &after, &keys, NOW_S, false);
     assert!(header.is_some_and(|header| header.starts_with(b"SERVERID=")));
     let (_, disabled) = after.node(&"web-1".parse().unwrap()).unwrap();
     assert_eq!(
-        new_session_cookie(pool, disabled, None, &after, &keys, (NOW_S, false)),
+        new_session_cookie(pool, disabled, None, &after, &keys, NOW_S, false),
         None,
         "a disabled node gets no new sessions"
     );
@@ -184,7 +185,7 @@ fn a_session_outside_a_strict_region_gets_a_new_cookie() {
         prefer: vec![us.clone()],
         strict,
     };
-    let affinity = |choice: &RegionChoice| session_affinity(&head, CLIENT, (pool, Some(choice)), &view, &keys, NOW_S);
+    let affinity = |choice: &RegionChoice| session_affinity(&head, CLIENT, pool, Some(choice), &view, &keys, NOW_S);
     assert!(
         matches!(affinity(&choice(false)).0, Affinity::Node(_)),
         "the region is only preferred"
@@ -193,7 +194,7 @@ fn a_session_outside_a_strict_region_gets_a_new_cookie() {
     assert_eq!(affinity, Affinity::Free);
     let (_, other_node) = view.node(&"web-2".parse().unwrap()).unwrap();
     assert!(
-        new_session_cookie(pool, other_node, session_cookie.as_ref(), &view, &keys, (NOW_S, false)).is_some(),
+        new_session_cookie(pool, other_node, session_cookie.as_ref(), &view, &keys, NOW_S, false).is_some(),
         "the session gets a new cookie"
     );
 }
@@ -205,7 +206,7 @@ fn only_the_first_eight_cookies_of_one_name_are_checked() {
     let valid_cookie = cookie_value(&view, &keys, "web-1", NOW_S);
     let behind = |count: usize| {
         let head = request(&format!("{}SERVERID={valid_cookie}", "SERVERID=stale; ".repeat(count)));
-        session_affinity(&head, CLIENT, (pool, None), &view, &keys, NOW_S).0
+        session_affinity(&head, CLIENT, pool, None, &view, &keys, NOW_S).0
     };
     assert!(matches!(behind(7), Affinity::Node(_)));
     assert_eq!(behind(8), Affinity::Free);
@@ -282,7 +283,8 @@ fn a_request_without_the_hash_key_is_hashed_by_client_address() {
     let (affinity, _) = session_affinity(
         &request("a=1"),
         CLIENT,
-        (view.pool(&web()).unwrap(), None),
+        view.pool(&web()).unwrap(),
+        None,
         &view,
         &keys(),
         NOW_S,
@@ -312,7 +314,7 @@ fn without_a_cookie_the_first_fallback_key_in_the_request_is_used() {
             target: target.into(),
             ..request(cookie)
         };
-        session_affinity(&head, CLIENT, (view.pool(&web()).unwrap(), None), &view, &keys, NOW_S).0
+        session_affinity(&head, CLIENT, view.pool(&web()).unwrap(), None, &view, &keys, NOW_S).0
     };
     assert_eq!(
         affinity("/ws?user=ann", "theme=dark"),
