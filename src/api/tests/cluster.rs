@@ -83,7 +83,7 @@ pub(crate) fn in_cluster() -> Handles {
     };
     let peers = Arc::new(vec![row("fra-1", PeerState::Alive), row("waw-1", PeerState::Dead)]);
     let cluster = ClusterHandles {
-        paths: None,
+        trunks: None,
         quic: None,
         name: "prod".parse().unwrap(),
         preset: evenkeel_core::model::Preset::Lan,
