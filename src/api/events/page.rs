@@ -53,7 +53,7 @@ async fn load_events(handles: Handles, only: HistoryFilter, period: Range<u64>) 
     read_latest_events(|query| handles.timeline(query), only, period).await
 }
 
-/// Reads the latest events of a period with the function `page_of`, which returns a page of the history and the peers
+/// Reads the latest events of a period with the function `read_page`, which returns a page of the history and the peers
 /// that did not respond.
 async fn read_latest_events<P>(
     read_page: impl Fn(HistoryQuery) -> P,

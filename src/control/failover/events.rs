@@ -134,7 +134,7 @@ fn record_steps(id: PlanId, plan: &Plan, previous: Option<&Plan>, record: &mut i
             _ => None,
         };
         let step = EventKind::PlanStep {
-            plan_id: id,
+            intent: id,
             node: plan.node.clone(),
             region: plan.region.clone(),
             step: step_record.step,
@@ -151,7 +151,7 @@ fn record_steps(id: PlanId, plan: &Plan, previous: Option<&Plan>, record: &mut i
 
 fn plan_event(id: PlanId, plan: &Plan) -> PlanEvent {
     PlanEvent {
-        plan_id: id,
+        intent: id,
         plan: plan.kind,
         node: plan.node.clone(),
         pool: plan.pool.clone(),

@@ -143,7 +143,7 @@ impl FailoverHandle {
             let highest = highest.get();
             let happened = EventKind::OrderRefused {
                 node,
-                plan_id,
+                intent: plan_id,
                 term,
                 highest,
             };

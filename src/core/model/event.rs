@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use super::alert::Alert;
 use super::drill::{DrillEvent, DrillOutcome};
 use super::id::{NodeId, PeerId, PoolName, RegionName, ServerId};
+use super::plan_id::PlanId;
 use super::observation::Verdict;
 use super::plan::{PlanKind, PlanOutcome, PlanStep, PlanStepRecord, ServerCandidate};
-use super::plan_id::PlanId;
 use super::verdict_change::VerdictChange;
 
 /// The reason why traffic is shifted away from a region.
@@ -64,8 +64,7 @@ pub enum EventKind {
     /// A plan has reached its next step.
     PlanStep {
         /// Id of the plan that has reached the step.
-        #[serde(rename = "intent")]
-        plan_id: PlanId,
+        intent: PlanId,
         /// Node that the plan moves, starts or stops.
         node: NodeId,
         /// Region of the node that the plan moves, starts or stops.
@@ -126,8 +125,7 @@ pub enum EventKind {
         /// Node that the order was about.
         node: NodeId,
         /// Id of the plan that the order belonged to.
-        #[serde(rename = "intent")]
-        plan_id: PlanId,
+        intent: PlanId,
         /// Term of the leader that gave the order.
         term: u64,
         /// The highest term that this peer has seen.
@@ -260,8 +258,7 @@ pub struct PeerEvent {
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct PlanEvent {
     /// Id of the plan that the event is about.
-    #[serde(rename = "intent")]
-    pub plan_id: PlanId,
+    pub intent: PlanId,
     /// Type of the plan: move, start or stop.
     pub plan: PlanKind,
     /// Node that the plan moves, starts or stops.
@@ -479,7 +476,7 @@ impl fmt::Display for EventKind {
                     .map(|to| format!(" to server {to}"))
                     .unwrap_or_default();
                 let PlanEvent {
-                    plan_id,
+                    intent,
                     plan: kind,
                     node,
                     trigger,
@@ -488,13 +485,13 @@ impl fmt::Display for EventKind {
                 } = plan;
                 write!(
                     f,
-                    "plan {plan_id}: {} of node {node}{to}, {trigger}{}",
+                    "plan {intent}: {} of node {node}{to}, {trigger}{}",
                     kind.name(),
                     because(Some(evidence))
                 )
             }
             Self::PlanStep {
-                plan_id,
+                intent,
                 node,
                 step,
                 failure,
@@ -502,15 +499,13 @@ impl fmt::Display for EventKind {
             } => {
                 write!(
                     f,
-                    "plan {plan_id} for node {node} is at step {}{}",
+                    "plan {intent} for node {node} is at step {}{}",
                     step.name(),
                     because(failure.as_deref())
                 )
             }
             Self::PlanEnded {
-                plan: PlanEvent {
-                    plan_id, plan, node, ..
-                },
+                plan: PlanEvent { intent, plan, node, .. },
                 outcome,
                 failure,
                 ..
@@ -519,7 +514,7 @@ impl fmt::Display for EventKind {
                 let outcome = outcome.name();
                 write!(
                     f,
-                    "plan {plan_id}: {plan} of node {node} ended: {outcome}{}",
+                    "plan {intent}: {plan} of node {node} ended: {outcome}{}",
                     because(failure.as_deref())
                 )
             }
@@ -543,13 +538,13 @@ impl fmt::Display for EventKind {
             }
             Self::OrderRefused {
                 node,
-                plan_id,
+                intent,
                 term,
                 highest,
             } => {
                 write!(
                     f,
-                    "rejected an outdated order of plan {plan_id} for node {node}: its term is {term}, the latest is \
+                    "rejected an outdated order of plan {intent} for node {node}: its term is {term}, the latest is \
                         {highest}"
                 )
             }

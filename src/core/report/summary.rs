@@ -387,7 +387,7 @@ fn completed_moves(events: &[Event]) -> impl Iterator<Item = &PlanEvent> {
             plan,
             outcome: PlanOutcome::Done,
             ..
-        } if plan.plan == PlanKind::Move && seen.insert(&plan.plan_id) => Some(plan),
+        } if plan.plan == PlanKind::Move && seen.insert(&plan.intent) => Some(plan),
         _ => None,
     })
 }

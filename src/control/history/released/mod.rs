@@ -75,7 +75,7 @@ fn events() -> [Sample; 3] {
     };
     let refused = EventKind::OrderRefused {
         node: "web-1".parse().unwrap(),
-        plan_id: PlanId::of_revision(42),
+        intent: PlanId::of_revision(42),
         term: 7,
         highest: 8,
     };

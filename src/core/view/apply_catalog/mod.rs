@@ -100,7 +100,7 @@ impl<'v> ViewDraft<'v> {
         };
 
         let needs_confirmed_id = pool.checks.identify_nodes();
-        if before.settings() == *node && before.needs_confirmed_id == needs_confirmed_id {
+        if before.settings() == node && before.needs_confirmed_id == needs_confirmed_id {
             return Arc::clone(before);
         }
         Arc::new(NodeView {
@@ -194,7 +194,7 @@ impl View {
 
     /// Returns whether this view was built from `catalog`.
     pub fn is_of(&self, catalog: &Catalog) -> bool {
-        self.pools.iter().map(|pool| &*pool.settings()).eq(catalog.pools())
+        self.pools.iter().map(|pool| pool.settings().as_ref()).eq(catalog.pools())
             && self.routes.written == catalog.routes()
             && self
                 .regions

@@ -301,7 +301,7 @@ pub(in crate::view) fn update_instances_from_nodes(
             address: instance.settings().address.clone(),
             ..found.settings(node.settings())
         };
-        let is_current = instance.settings() == settings
+        let is_current = *instance.settings() == settings
             && instance.state.admin == node.state.admin
             && instance.state.run == node.state.run
             && instance.drain == node.drain;
