@@ -130,7 +130,7 @@ impl Peer {
             .set_catalog(Arc::new(Catalog::new(pools.to_vec()).expect("a catalog")));
         let view = &self.running().handles().view;
         wait_until("the peer to route by the new catalog", || {
-            view.load().pools().map(|pool| &*pool.settings()).eq(pools)
+            view.load().pools().map(|pool| pool.settings().as_ref()).eq(pools)
         });
     }
 

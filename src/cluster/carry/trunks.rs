@@ -204,7 +204,7 @@ impl Trunks {
         async move {
             _ = list
                 .wait_for(|trunks| trunks.iter().all(|trunk| trunk.is_outgoing))
-                .await
+                .await;
         }
     }
 

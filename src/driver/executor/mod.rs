@@ -477,10 +477,10 @@ impl ExecutorInner {
         };
         match &outcome {
             Ok(done) => {
-                tracing::info!(node = %id, intent = %plan_id, %action, note = done.note, "Driver action finished")
+                tracing::info!(node = %id, intent = %plan_id, %action, note = done.note, "Driver action finished");
             }
             Err(failed) => {
-                tracing::warn!(node = %id, intent = %plan_id, %action, why = failed.why, "Driver action failed")
+                tracing::warn!(node = %id, intent = %plan_id, %action, why = failed.why, "Driver action failed");
             }
         }
 

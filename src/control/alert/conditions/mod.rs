@@ -122,7 +122,7 @@ const ROWS: [NodeCondition; 6] = [
         sees: |node, policy, inputs| {
             let least = policy.limits.speed_mbps?;
             // Without speed tests, nobody can tell whether the node is slow.
-            let pool = inputs.view.node(&node.node.id)?.0.settings();
+            let pool = inputs.view.node(&node.settings().id)?.0.settings();
             pool.speed_test.as_ref()?;
             let speed = (inputs.speed_of)(node.settings());
             let measured = speed

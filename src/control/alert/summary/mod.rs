@@ -356,7 +356,7 @@ fn explain_rejections(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> Strin
         queue,
         queue_timeout: timeout,
         ..
-    } = &*view.settings();
+    } = view.settings().as_ref();
 
     let mut nodes = enabled_nodes(subject, inputs);
     let are_full = match (nodes.next(), nodes.next()) {

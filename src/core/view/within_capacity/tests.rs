@@ -114,7 +114,7 @@ fn send_session_requests(
                     Ok(picked) => {
                         *served
                             .entry(picked.node().settings().id.as_str().to_owned())
-                            .or_default() += 1
+                            .or_default() += 1;
                     }
                     Err(UnavailableError::OverCapacity) => rejected += 1,
                     Err(other) => panic!("{other:?}"),
