@@ -63,14 +63,15 @@ impl ContainerAddresses {
     /// address, so that it was the container's own in any case. Without any network, the node has only the published
     /// address.
     pub fn find_new_address(&self, address: SocketAddr, is_from_driver: bool) -> Option<SocketAddr> {
-        let is_gateway = |network: &NetworkAddress| network.gateway == Some(address.ip());
         if self.is_reachable_at(address) {
             return None;
         }
 
-        if !self.networks.iter().any(is_gateway)
-            && let Some(network) = self.networks.iter().find(|network| network.contains_ip(address.ip()))
-        {
+        let is_gateway = self
+            .networks
+            .iter()
+            .any(|network| network.gateway == Some(address.ip()));
+        if !is_gateway && let Some(network) = self.networks.iter().find(|network| network.contains_ip(address.ip())) {
             return Some(SocketAddr::new(network.ip, address.port()));
         }
 

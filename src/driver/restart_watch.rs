@@ -90,14 +90,14 @@ impl RestartWatch {
             self.containers.entry(*node).or_insert_with(|| {
                 let history = Arc::<Mutex<ConnectionHistory>>::default();
                 let task_history = Arc::clone(&history);
-                let count = Arc::clone(&self.count);
+                let node_count = Arc::clone(&self.count);
                 let broken = Arc::clone(&self.broken);
                 let [.., last_byte] = node.to_bytes();
 
                 let task = tokio::spawn(async move {
                     // Spreads the first connections over the interval.
-                    sleep(connection_interval(count.load(Relaxed)) * u32::from(last_byte) / 256).await;
-                    watch_container(address, &task_history, &count, &broken).await;
+                    sleep(connection_interval(node_count.load(Relaxed)) * u32::from(last_byte) / 256).await;
+                    watch_container(address, &task_history, &node_count, &broken).await;
                 });
                 WatchedContainer {
                     history,

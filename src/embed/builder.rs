@@ -264,19 +264,20 @@ async fn join(peer: Peer, seeds: &[Seed]) -> Result<(Peer, Option<&'static str>)
     loop {
         let state = peer.handles().state();
         let links = link.known();
-        let linked = || links.peers.iter().filter(|link| link.state == LinkState::Up);
+        let live_links = || links.peers.iter().filter(|other| other.state == LinkState::Up);
 
         // The first gossip may be that of another replica, which says nothing about the seeds.
         let is_ordinary = |row: &PeerRow| row.setup.is_some() && !row.is_transient && row.state != PeerState::Dead;
-        let knows_enough = state.peers.iter().any(is_ordinary) || linked().all(|link| state.members.contains(&link.id));
+        let knows_ordinary_peer = state.peers.iter().any(is_ordinary);
+        let knows_enough = knows_ordinary_peer || live_links().all(|other| state.members.contains(&other.id));
         if !state.members.is_alone() && (knows_enough || sys::now() >= deadline) {
             return Ok((peer, None));
         }
 
         // One wrong seed among several does no harm.
-        let is_final = sys::now() >= deadline || links.refusals.len() >= seeds.len();
-        if is_final
-            && linked().next().is_none()
+        let is_refusal_final = sys::now() >= deadline || links.refusals.len() >= seeds.len();
+        if is_refusal_final
+            && live_links().next().is_none()
             && let Some(refusal) = links.refusals.first()
         {
             peer.stop().await;

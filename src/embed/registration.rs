@@ -118,7 +118,8 @@ impl RegistrationBuilder<'_> {
             return Err(RegisterError::Duplicate(id));
         }
 
-        let (alive, is_alive) = sync_channel(0);
+        // Nothing is sent: the channel closes with the lease, which ends the thread that polls the readiness.
+        let (alive, lease_ended) = sync_channel(0);
         let state = LeaseState {
             discovery,
             service,
@@ -135,7 +136,7 @@ impl RegistrationBuilder<'_> {
 
         if let Some(is_ready) = self.is_ready {
             let lease = Arc::downgrade(&registration.0);
-            sys::spawn_thread("readiness", move || poll_readiness(is_ready, &lease, &is_alive))?;
+            sys::spawn_thread("readiness", move || poll_readiness(is_ready, &lease, &lease_ended))?;
         }
 
         // The lease ends with this task too, and so with the peer.
@@ -154,7 +155,7 @@ fn invalid(reason: impl fmt::Display) -> RegisterError {
 }
 
 /// Asks the program whether its service is ready, and renews the lease with each answer. Blocks until the lease ends.
-fn poll_readiness(mut ask_program: impl FnMut() -> bool, lease: &Weak<ServiceLease>, is_alive: &Receiver<()>) {
+fn poll_readiness(mut ask_program: impl FnMut() -> bool, lease: &Weak<ServiceLease>, lease_ended: &Receiver<()>) {
     loop {
         let asked = sys::now();
         let answer = catch_unwind(AssertUnwindSafe(&mut ask_program)).unwrap_or(false);
@@ -168,7 +169,7 @@ fn poll_readiness(mut ask_program: impl FnMut() -> bool, lease: &Weak<ServiceLea
             });
         }
 
-        if is_alive.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout) {
+        if lease_ended.recv_timeout(INTERVAL) != Err(RecvTimeoutError::Timeout) {
             return;
         }
     }

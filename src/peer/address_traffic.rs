@@ -28,19 +28,20 @@ impl ListenerAccess for AddressTraffic {
         let view = view.load();
 
         let receives = |bound: &SocketAddr| sys::receives_at(bound.ip(), address);
-        let listeners = || listeners.iter().filter(|listener| receives(&listener.address));
-        let is_served = listeners().next().is_some() || dns.iter().any(|dns| dns.addresses.iter().any(receives));
+        let listeners_at_address = || listeners.iter().filter(|listener| receives(&listener.address));
+        let is_served =
+            listeners_at_address().next().is_some() || dns.iter().any(|dns| dns.addresses.iter().any(receives));
 
         // Failed requests do not count: only the holder has any, so the address would move back and forth.
-        let usable = view.pools().filter(|pool| {
+        let usable_pools = view.pools().filter(|pool| {
             pool.nodes
                 .iter()
                 .any(|node| node.is_usable() && !node.is_out_of_reach())
         });
         let can_serve = is_served && self.handles.ready().is_ok();
         Service {
-            usable_pools: can_serve.then(|| u16::try_from(usable.count()).unwrap_or(u16::MAX)),
-            connections: listeners()
+            usable_pools: can_serve.then(|| u16::try_from(usable_pools.count()).unwrap_or(u16::MAX)),
+            connections: listeners_at_address()
                 .map(|listener| listener.counts.connections_total.load(Relaxed))
                 .sum(),
         }

@@ -342,20 +342,20 @@ impl<'p> PartBuilder<'p> {
             state: Some(context.state.clone()),
         });
 
-        let (address_problems, addresses) =
+        let (address_problems, address_watch_child) =
             address_problems_child(context, self.executor.clone(), Arc::clone(&saved.containers));
-        let (saved_names, names) = watch::channel(Arc::clone(&saved.names));
+        let (saved_names, names_to_save) = watch::channel(Arc::clone(&saved.names));
         let setup = HealthSetup {
             address_problems,
             saved_names,
             ..HealthSetup::new(context, checker.clone(), Rng::new())
         };
-        let (suspects, checks) = health_child(context, setup, hints);
+        let (suspects, checks_child) = health_child(context, setup, hints);
 
         self.children.extend([
-            addresses,
-            HOST_ADDRESSES.child("host-names", &saved.folder, names),
-            checks,
+            address_watch_child,
+            HOST_ADDRESSES.child("host-names", &saved.folder, names_to_save),
+            checks_child,
             outliers_child(context),
             dead_nodes_child(context.view.clone()),
             role_changes_child(context),

@@ -24,7 +24,8 @@ pub(super) struct ClusterThread {
 impl ClusterThread {
     /// Starts the cluster thread, and on it a supervisor that writes the status of each child to `board`.
     pub(super) async fn start(board: ChildStatusBoard) -> Result<(Self, Supervisor), PeerStartError> {
-        let (alive, is_alive) = oneshot::channel::<()>();
+        // The thread runs until `alive` is dropped.
+        let (alive, stop_requested) = oneshot::channel::<()>();
         let start_supervisor = async {
             Supervisor::start(board, Rng::new())
                 .await
@@ -48,28 +49,30 @@ impl ClusterThread {
             .map_err(PeerStartError::Thread)?;
         let handle = runtime.handle().clone();
 
-        let (started, has_started) = oneshot::channel();
-        let (ended, has_ended) = oneshot::channel::<()>();
+        let (report_start, start_result) = oneshot::channel();
+        let (end_guard, thread_ended) = oneshot::channel::<()>();
         let thread = thread::Builder::new()
             .name("cluster".to_owned())
             .spawn(move || {
                 sys::raise_priority();
                 runtime.block_on(async {
-                    // The caller may have stopped waiting for the start; then `is_alive` ends the thread.
-                    let _ = started.send(start_supervisor.await);
-                    let _ = is_alive.await;
+                    // The caller may have stopped waiting for the start; then `stop_requested` ends the thread.
+                    let _ = report_start.send(start_supervisor.await);
+                    let _ = stop_requested.await;
                 });
                 drop(runtime);
-                drop(ended);
+                drop(end_guard);
             })
             .map_err(PeerStartError::Thread)?;
 
-        let supervisor = has_started.await.unwrap_or_else(|_| Err("its thread ended".to_owned()));
+        let supervisor = start_result
+            .await
+            .unwrap_or_else(|_| Err("its thread ended".to_owned()));
         let supervisor = supervisor.map_err(PeerStartError::Supervisor)?;
         let running = Self {
             alive,
             runtime: handle,
-            thread: Some((thread, has_ended)),
+            thread: Some((thread, thread_ended)),
         };
         Ok((running, supervisor))
     }

@@ -100,22 +100,24 @@ fn execute_request(folder: &Path, cluster: Option<&ClusterSettings>) -> io::Resu
     let Some(request) = request_file(folder).read().map_err(io::Error::other)? else {
         return Ok(());
     };
+
+    // A request to join names the folder for the old data. A request to leave is empty.
     let copy_name = String::from_utf8_lossy(&request);
     let joins_other_cluster =
         copy_name.starts_with(COPY_PREFIX) && cluster.is_some_and(|cluster| cluster.founders == Founders::Nobody);
     let has_left_cluster = copy_name.is_empty() && cluster.is_none();
 
-    let existing = OF_THE_CLUSTER.iter().filter(|name| folder.join(name).exists());
+    let cluster_files = OF_THE_CLUSTER.iter().filter(|name| folder.join(name).exists());
     if joins_other_cluster {
         let copy = folder.join(&*copy_name);
         fs::create_dir_all(&copy)?;
-        for name in existing {
+        for name in cluster_files {
             fs::rename(folder.join(name), copy.join(name))?;
         }
         File::open(&copy)?.sync_all()?;
         tracing::info!(copy = %copy.display(), "This peer joins another cluster, and has moved its own data aside");
     } else if has_left_cluster {
-        for name in existing {
+        for name in cluster_files {
             remove(&folder.join(name))?;
         }
         tracing::info!("This peer has left its cluster, and has deleted its catalog and its secrets");

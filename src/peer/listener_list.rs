@@ -58,16 +58,16 @@ impl PeerListeners {
     /// Replaces the listeners. With `after`, new listeners open when that future completes. An earlier list that still
     /// waits to be opened is discarded.
     pub(super) fn replace(&self, all: &Listeners, after: Option<(impl Future<Output = ()> + Send + 'static, &Handle)>) {
-        let before = self.open_and_pending();
-        let mut next = self.lock_pending();
-        if let Some(PendingListeners { waiting, .. }) = next.take() {
+        let previous = self.open_and_pending();
+        let mut pending = self.lock_pending();
+        if let Some(PendingListeners { waiting, .. }) = pending.take() {
             waiting.abort();
         }
-        evenkeel_proxy::retire(&before, all);
+        evenkeel_proxy::retire(&previous, all);
 
         let open = Arc::clone(&self.now.borrow());
-        let meanwhile = already_open(all, &open);
-        let are_all_open = meanwhile.iter().map(Arc::as_ptr).eq(all.iter().map(Arc::as_ptr));
+        let open_meanwhile = already_open(all, &open);
+        let are_all_open = open_meanwhile.iter().map(Arc::as_ptr).eq(all.iter().map(Arc::as_ptr));
         let (after, runtime) = match after {
             Some(after) if !are_all_open => after,
             _ => {
@@ -76,7 +76,7 @@ impl PeerListeners {
             }
         };
 
-        let is_new = |bound: &&Arc<OpenListener>| meanwhile.iter().all(|open| !Arc::ptr_eq(open, bound));
+        let is_new = |bound: &&Arc<OpenListener>| open_meanwhile.iter().all(|open| !Arc::ptr_eq(open, bound));
         let names: Vec<&str> = all
             .iter()
             .filter(is_new)
@@ -87,24 +87,27 @@ impl PeerListeners {
             listeners = names,
             "New listeners will accept connections when the catalog matches the settings file"
         );
-        self.publish(meanwhile);
+        self.publish(open_meanwhile);
 
         let this = self.clone();
-        let opened = Arc::clone(all);
+        let to_open = Arc::clone(all);
         let waiting = runtime.spawn(async move {
             after.await;
-            let mut next = this.lock_pending();
+            let mut pending = this.lock_pending();
             // Keep a newer list that arrived at the same moment.
-            if next.as_ref().is_some_and(|next| Arc::ptr_eq(&next.all, &opened)) {
-                *next = None;
+            if pending
+                .as_ref()
+                .is_some_and(|pending| Arc::ptr_eq(&pending.all, &to_open))
+            {
+                *pending = None;
                 tracing::info!(
                     listeners = names,
                     "New listeners accept connections: the catalog matches the settings file"
                 );
-                this.publish(opened);
+                this.publish(to_open);
             }
         });
-        *next = Some(PendingListeners {
+        *pending = Some(PendingListeners {
             all: Arc::clone(all),
             waiting: waiting.abort_handle(),
         });

@@ -32,9 +32,9 @@ pub(super) async fn wait_until_informed(
     preset: Option<Preset>,
     certificates: &CertificateHandle,
 ) {
-    let is_current = |state: &State| preset.is_none() || state.applied.is_current(&state.election);
+    let has_current_catalog = |state: &State| preset.is_none() || state.applied.is_current(&state.election);
     let mut informed = pin!(async {
-        context.state.wait_for(is_current).await;
+        context.state.wait_for(has_current_catalog).await;
         context.wait_until_view_has_catalog().await;
         context.state.wait_for(|state| state.is_checked).await;
         while !context.view.load().is_checked() {
@@ -50,18 +50,20 @@ pub(super) async fn wait_until_informed(
     let is_late = timeout(limit, informed.as_mut()).await.is_err();
 
     let state = context.state.load();
-    // A new peer could only reject handshakes, so it also waits for a leader.
-    if is_late && (state.leader().is_some() || certificates.lacks_certificates()) && !is_current(&state) {
+    // With a leader, the catalog can still arrive. A new peer without certificates could only reject handshakes, so it
+    // also waits for a leader.
+    let waits_longer = is_late && (state.leader().is_some() || certificates.lacks_certificates());
+    if waits_longer && !has_current_catalog(&state) {
         let _ = timeout(FETCH_MAX, informed).await;
     }
     let _ = timeout(FETCH_MAX, certificates.prepare_listeners()).await;
 
-    let has_trunks = async {
+    let trunks_opened = async {
         while needs_trunks(&context.view.load(), state.report.is_restarting) {
             sleep(VIEW_PAUSE).await;
         }
     };
-    let _ = timeout(TRUNKS_MAX, has_trunks).await;
+    let _ = timeout(TRUNKS_MAX, trunks_opened).await;
 }
 
 /// Returns true if nodes behind other peers cannot be used yet, and are worth waiting for: their pool has no other

@@ -63,19 +63,20 @@ impl PeerResources {
             .proxy
             .traces
             .clone()
-            .map(|settings| Tracer::open(settings, &own))
+            .map(|trace_settings| Tracer::open(trace_settings, &own))
             .transpose()?;
         let tls = NodeTlsCell::from(NodeTls::new(tls::client_configs_with_system_roots()?, &settings.tls)?);
 
         let to_load = Arc::clone(settings);
         let load = move || SavedState::load(&to_load);
-        // A blocking thread would stay in the runtime of the program for a while.
-        let saved = if settings.is_transient() {
+        // A transient peer loads in place, because a blocking thread would stay in the runtime of the program for a
+        // while.
+        let loaded = if settings.is_transient() {
             Ok(load())
         } else {
             spawn_blocking(load).await
         };
-        let (saved, applied) = saved.map_err(|error| PeerStartError::Thread(io::Error::other(error)))??;
+        let (saved, applied) = loaded.map_err(|error| PeerStartError::Thread(io::Error::other(error)))??;
 
         let (context, view_queue) = PeerContext::new(own, applied);
         // This comes before gossip starts, or another peer could take its turn to restart.

@@ -61,16 +61,16 @@ impl SavedState {
         };
         let containers = Arc::new(containers);
 
-        let shared = shared_cookie_keys(settings.cluster.as_ref(), &folder);
-        let own_cookie_key = match shared {
+        let shared_keys = shared_cookie_keys(settings.cluster.as_ref(), &folder);
+        let own_cookie_key = match shared_keys {
             Some(_) => None,
             None => load_or_create_own_cookie_key(&folder),
         };
-        let keys = shared
+        let key_ring = shared_keys
             .as_ref()
             .or(own_cookie_key.as_ref())
             .ok_or(PeerStartError::NoRandom)?;
-        let cookie_keys = CookieKeysCell::from(CookieKeys::from_key_ring(keys));
+        let cookie_keys = CookieKeysCell::from(CookieKeys::from_key_ring(key_ring));
 
         let versions = if folder.is_none() {
             VersionStore::default()

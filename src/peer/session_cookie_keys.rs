@@ -47,18 +47,20 @@ fn with_earlier_key(shared: &KeyRing, folder: &DataFolder) -> KeyRing {
         return shared.clone();
     };
 
-    let is_valid = match text.split_once(NOTE) {
+    let keeps_earlier_key = match text.split_once(NOTE) {
         Some((_, successor)) => shared
             .trusted()
             .any(|key| key.fingerprint().to_string() == successor.trim()),
         None => {
-            let noted = format!("{}\n{NOTE}{}\n", text.trim(), shared.issuing().fingerprint());
-            file.replace(noted.as_bytes()).is_ok()
+            // The key is replaced only now. Without a saved note it would never expire, so it is not used then.
+            let text_with_note = format!("{}\n{NOTE}{}\n", text.trim(), shared.issuing().fingerprint());
+            let saved = file.replace(text_with_note.as_bytes());
+            saved.is_ok()
         }
     };
 
     // The key that is added last signs new cookies.
-    let ring = if is_valid {
+    let ring = if keeps_earlier_key {
         shared.with_issuing(earlier.issuing().clone())
     } else {
         shared.clone()
@@ -102,32 +104,33 @@ pub(super) fn cookie_key_child(
         |(shared_entries, mut own_key, keys)| async move {
             let mut tables = shared_entries.subscribe();
             loop {
-                let own = own_key.borrow_and_update().clone();
-                let has_offer =
-                    own.is_some() && shared_entries.is_kept_here() && shared_entries.table().get(SECRET).is_none();
-                if has_offer
+                let own_ring = own_key.borrow_and_update().clone();
+                let needs_offer =
+                    own_ring.is_some() && shared_entries.is_kept_here() && shared_entries.table().get(SECRET).is_none();
+                if needs_offer
                     && has_asked_other_peers(&shared_entries)
-                    && let Some(own) = &own
+                    && let Some(own_ring) = &own_ring
                 {
-                    shared_entries.share(vec![key_offer(own)]).await;
+                    shared_entries.share(vec![key_offer(own_ring)]).await;
                 }
 
                 let table = Arc::clone(&tables.borrow_and_update());
                 // The borrow keeps a reload from changing the keys in between.
-                if let Some((shared, own)) = table.get(SECRET).zip(own_key.borrow().as_ref()) {
-                    let offers = shared
+                if let Some((winner, own_ring)) = table.get(SECRET).zip(own_key.borrow().as_ref()) {
+                    // The winner comes last, because the key that is added last signs new cookies.
+                    let offers = winner
                         .losers
                         .iter()
-                        .chain([shared])
+                        .chain([winner])
                         .filter_map(|offer| offer.value.parse().ok());
-                    let ring = offers.fold(own.clone(), |ring, key| ring.with_issuing(key));
+                    let ring = offers.fold(own_ring.clone(), |ring, key| ring.with_issuing(key));
                     keys.replace(CookieKeys::from_key_ring(&ring));
                 }
 
                 tokio::select! {
                     () = next_change(&mut tables) => {}
                     () = next_change(&mut own_key) => {}
-                    () = sleep(OFFER_PAUSE), if has_offer => {}
+                    () = sleep(OFFER_PAUSE), if needs_offer => {}
                 }
             }
         },

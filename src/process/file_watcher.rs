@@ -77,18 +77,19 @@ impl FileWatcher {
 
             // A file server that does not respond must not delay the response to signals.
             let files: Vec<PathBuf> = self.files.keys().cloned().collect();
-            let look = spawn_blocking(move || files.iter().map(|file| file_stamp(file)).collect::<Vec<_>>());
-            let Ok(look) = look.await else { continue };
+            let reading = spawn_blocking(move || files.iter().map(|file| file_stamp(file)).collect::<Vec<_>>());
+            let Ok(stamps) = reading.await else { continue };
 
-            let is_complete = look == self.last_look || self.looks_at_change == LOOKS_MAX;
-            let is_changed = !look.iter().eq(self.files.values());
-            self.last_look = look;
-            self.looks_at_change = if is_changed && !is_complete {
+            // Files may still be written, so a change counts once two looks agree, or after `LOOKS_MAX` looks.
+            let has_settled = stamps == self.last_look || self.looks_at_change == LOOKS_MAX;
+            let is_changed = !stamps.iter().eq(self.files.values());
+            self.last_look = stamps;
+            self.looks_at_change = if is_changed && !has_settled {
                 self.looks_at_change + 1
             } else {
                 0
             };
-            if is_changed && is_complete {
+            if is_changed && has_settled {
                 return;
             }
         }

@@ -167,7 +167,7 @@ impl SettingsReloader {
         running: &Peer,
     ) -> Result<Vec<&'static str>, ListenersError> {
         let new_listeners = &new_settings.peer.proxy.listeners;
-        let bound = if self.settings.peer.proxy.listeners == *new_listeners {
+        let bound_listeners = if self.settings.peer.proxy.listeners == *new_listeners {
             None
         } else {
             Some(running.peer().bind(new_listeners)?)
@@ -189,39 +189,40 @@ impl SettingsReloader {
 
         // The catalog of the last reload may not be committed yet.
         let pending_file = running.peer().file_under_way();
-        let is_asked = cause == ReloadCause::Signal || self.settings.peer.desired != new_settings.peer.desired;
         // A changed certificate does not cause the catalog to be applied again, because users may have changed it
         // since.
-        let catalog = if is_asked {
+        let reloads_catalog = cause == ReloadCause::Signal || self.settings.peer.desired != new_settings.peer.desired;
+        let catalog_reload = if reloads_catalog {
             self.apply_catalog(new_settings, pending_file.as_deref(), running)
         } else {
             running.peer().file_was_read(&new_settings.peer.desired, false);
             CatalogReload::Same
         };
 
-        if let Some(listeners) = &bound {
+        if let Some(listeners) = &bound_listeners {
             // New listeners may need routes from the same file to restrict their traffic, so they open only after the
             // catalog is applied.
-            let waits = self.settings.peer.follow_file && (pending_file.is_some() || catalog != CatalogReload::Same);
-            running.peer().listen(listeners, waits);
+            let waits_for_catalog =
+                self.settings.peer.follow_file && (pending_file.is_some() || catalog_reload != CatalogReload::Same);
+            running.peer().listen(listeners, waits_for_catalog);
             self.settings.peer.proxy.listeners.clone_from(new_listeners);
             log_listeners(listeners);
         }
         running.peer().set_certificate_validity(self.settings.certificates());
 
-        let sections = sections_needing_restart(&self.settings, new_settings);
-        if !sections.is_empty() {
-            let sections = sections.join(", ");
+        let restart_sections = sections_needing_restart(&self.settings, new_settings);
+        if !restart_sections.is_empty() {
             tracing::warn!(
-                sections,
+                sections = restart_sections.join(", "),
                 "Some changed settings need a restart; until then, their old values stay in use"
             );
         }
-        let has_changed = changed_sections.contains(&true) || catalog != CatalogReload::Same || bound.is_some();
-        if !has_changed && sections.is_empty() {
+        let has_changed =
+            changed_sections.contains(&true) || catalog_reload != CatalogReload::Same || bound_listeners.is_some();
+        if !has_changed && restart_sections.is_empty() {
             tracing::info!("Settings reloaded: nothing changed");
         }
-        Ok(sections)
+        Ok(restart_sections)
     }
 
     /// Applies the TLS profiles for nodes. Returns true if they have changed.

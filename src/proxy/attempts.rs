@@ -136,10 +136,10 @@ impl Attempts {
         failure: AttemptError,
         pick_request: &PickRequest<'_>,
     ) -> bool {
-        if failure != AttemptError::Broken
-            || !self.has_retry_left(node.pool())
-            || !self.has_healthy_alternative(&node, pick_request.role)
-        {
+        let may_wait = failure == AttemptError::Broken
+            && self.has_retry_left(node.pool())
+            && self.has_healthy_alternative(&node, pick_request.role);
+        if !may_wait {
             return self.record_failure_and_check_retry(&node, failure, pick_request, sys::now());
         }
 
@@ -153,12 +153,12 @@ impl Attempts {
         // Requests that wait here must not count as active, which would raise the budget.
         drop(node);
 
-        let evidence = async {
+        let node_failed = async {
             while !source.with_view(|view| has_failed(view, key)) {
                 sleep(EVIDENCE_LOOK_INTERVAL).await;
             }
         };
-        let may_retry = self.permit.is_some() || timeout(EVIDENCE_WAIT, evidence).await.is_ok();
+        let may_retry = self.permit.is_some() || timeout(EVIDENCE_WAIT, node_failed).await.is_ok();
         if may_retry {
             increment(&pool.retries);
         } else {
@@ -175,28 +175,31 @@ impl Attempts {
         pick_request: &PickRequest<'_>,
         now: Instant,
     ) -> RetryDecision {
-        let is_free = failure == AttemptError::Connect && self.is_exempt_from_retry_limit(next, pick_request, now);
+        let is_exempt_from_limit =
+            failure == AttemptError::Connect && self.is_exempt_from_retry_limit(next, pick_request, now);
         let is_first_backup = next.node().settings().backup && self.may_try_backup(next.pool());
-        if !is_free && !is_first_backup && !self.has_retry_left(next.pool()) {
+        let may_retry = is_exempt_from_limit || is_first_backup || self.has_retry_left(next.pool());
+        if !may_retry {
             return RetryDecision::No;
         }
 
-        if failure.is_unsent() {
-            // Retries of requests that were sent are counted with their permit.
-            increment(&next.pool().live.retries);
-        }
-        if is_free {
-            self.repeated = self.repeated.saturating_add(1);
-            return RetryDecision::AtOnce;
-        }
-
-        let is_first = self.retries == 0;
-        self.count_retry();
-        if failure.is_unsent() && is_first {
+        let is_first_retry = self.retries == 0;
+        let decision = if is_exempt_from_limit || (failure.is_unsent() && is_first_retry) {
             RetryDecision::AtOnce
         } else {
             RetryDecision::AfterPause
+        };
+
+        if failure.is_unsent() {
+            // The pool has not counted this retry yet, unlike that of a sent request, which counts with its permit.
+            increment(&next.pool().live.retries);
         }
+        if is_exempt_from_limit {
+            self.repeated = self.repeated.saturating_add(1);
+        } else {
+            self.count_retry();
+        }
+        decision
     }
 
     /// Returns true if the request was tried at all healthy nodes except backup nodes, and at none of these. Then one

@@ -265,15 +265,18 @@ async fn open_http2_connection(
     proxy_header: Option<&[u8]>,
     may_share: bool,
 ) -> Result<NodeConnection, ConnectError> {
-    // Other requests wait for this one for as long as it holds `_opening`.
     let mut waits = 0;
+    // Other requests wait for this one for as long as it holds `_opening`.
     let _opening = loop {
         if !may_share {
             break None;
         }
         let opening = worker.idle.borrow_mut().begin_opening(&node.live);
         match opening {
-            Err(mut other) if waits < OPENING_WAITS_MAX => drop(other.changed().await),
+            Err(mut other_opening) if waits < OPENING_WAITS_MAX => {
+                let _ = other_opening.changed().await;
+            }
+            // It is the turn of this request, or it has waited often enough.
             opening => break Some(opening),
         }
 
@@ -289,20 +292,23 @@ async fn open_http2_connection(
     let NodeConnection { stream, setup } =
         begin_connection(node, connect_timeout, tls, proxy_header, &worker.scratch).await?;
     let handshake = SharedConnection::handshake(worker, stream).await;
-    let stream = handshake.map_err(|error| match setup.carry_error() {
+    let multiplexed = handshake.map_err(|error| match setup.carry_error() {
         Some(carry_error) => ConnectError::from_carrier(carry_error, connect_timeout),
         None => ConnectError::Http2(error),
     })?;
 
-    let connection = NodeConnection { stream, setup };
-    let Some(stream) = connection.open_stream() else {
+    let connection = NodeConnection {
+        stream: multiplexed,
+        setup,
+    };
+    let Some(request_stream) = connection.open_stream() else {
         let error = io::Error::other("the node permits no HTTP/2 stream");
         return Err(ConnectError::Http2(error));
     };
     if may_share {
         worker.idle.borrow_mut().share(&node.live, connection);
     }
-    Ok(stream)
+    Ok(request_stream)
 }
 
 /// Waits for the connection `connecting` to the picked node. The kernel of a frozen node still accepts connections, but
@@ -321,12 +327,10 @@ pub(crate) async fn connect_or_fail_early(
     let node = picked.node();
     let pool = picked.pool().settings();
 
-    let latency = node.connect_time().unwrap_or_default().saturating_mul(CONNECT_TIMES);
-    let addresses = u32::try_from(node.addresses.len()).unwrap_or(u32::MAX);
-    let patience = silence_timeout(node.live.response_time())
-        .max(latency)
-        .saturating_mul(addresses);
-    let patience = opening_timeout(node, patience);
+    let slow_connect_time = node.connect_time().unwrap_or_default().saturating_mul(CONNECT_TIMES);
+    let address_count = u32::try_from(node.addresses.len()).unwrap_or(u32::MAX);
+    let patience_per_address = silence_timeout(node.live.response_time()).max(slow_connect_time);
+    let patience = opening_timeout(node, patience_per_address.saturating_mul(address_count));
 
     let may_leave = pool.avoid_silent_nodes && (is_replayable || !pick_request.ask.stays_at(node));
     if !may_leave || patience >= pool.connect_timeout {

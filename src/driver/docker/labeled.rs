@@ -86,10 +86,12 @@ impl LabeledContainer {
     /// Reads an entry of the list; `None`: a driver is responsible for the container.
     fn from_summary(summary: ContainerSummary) -> Option<Self> {
         let id = summary.id.filter(|id| is_container_id(id))?;
-        let mode = read_network_mode(summary.host_config);
-        let ports = summary.ports.unwrap_or_default().into_iter();
-        let ports = ports.filter(|port| matches!(port.protocol.as_deref(), None | Some("" | "tcp")));
-        let mut ports: Vec<_> = ports
+        let labels = summary.labels.filter(|labels| !labels.contains_key(NODE_LABEL))?;
+
+        let network_mode = read_network_mode(summary.host_config);
+        let all_ports = summary.ports.unwrap_or_default().into_iter();
+        let tcp_ports = all_ports.filter(|port| matches!(port.protocol.as_deref(), None | Some("" | "tcp")));
+        let mut ports: Vec<_> = tcp_ports
             .map(|port| ContainerPort::new(port.private_port, port.ip, port.public_port))
             .collect();
         ports.sort_unstable();
@@ -99,11 +101,11 @@ impl LabeledContainer {
             id,
             image: summary.image.unwrap_or_default(),
             created_s: summary.created.unwrap_or_default(),
-            labels: summary.labels.filter(|labels| !labels.contains_key(NODE_LABEL))?,
+            labels,
             is_running: matches!(summary.state, Some(ContainerStatus::Running)),
             is_healthy: read_health(summary.health, summary.status.as_deref()),
-            has_host_network: mode == "host",
-            network_owner: mode.strip_prefix("container:").map(str::to_owned),
+            has_host_network: network_mode == "host",
+            network_owner: network_mode.strip_prefix("container:").map(str::to_owned),
             networks: read_networks(&summary.network_settings.unwrap_or_default()),
             ports,
         })
@@ -164,6 +166,7 @@ pub async fn watch_labeled(
     }
 }
 
+/// Publishes the containers with one of these labels after each change, until the connection to the engine fails.
 async fn watch_engine(
     wire: &DockerTransport,
     labels: &[&str],
@@ -176,38 +179,39 @@ async fn watch_engine(
     let filters = encode_filters(&json!({ "type": ["container"], "event": actions }));
     let mut events = pin!(client.stream_events(format!("since={}&filters={filters}", sys::wall_now_ms() / 1_000)));
 
+    // Containers count as stopped from the time of their stop signal.
     let mut stopping: HashMap<String, Instant> = HashMap::new();
     let mut containers = list_containers(&client, labels, &Containers::new()).await?;
-    let mut lists_at = sys::now() + LIST_INTERVAL;
+    let mut next_list_at = sys::now() + LIST_INTERVAL;
 
     loop {
         stopping.retain(|_, since| sys::now() < *since + STOPPING_MAX);
-        let current = |container: &LabeledContainer| LabeledContainer {
+        let with_stop_applied = |container: &LabeledContainer| LabeledContainer {
             is_running: container.is_running && !stopping.contains_key(&container.id),
             ..container.clone()
         };
-        publish(Ok(containers.values().map(current).collect()));
+        publish(Ok(containers.values().map(with_stop_applied).collect()));
 
         // The inner loop ends when there is something new to publish.
-        let inspects_at = sys::now() + INSPECT_INTERVAL;
+        let next_inspection_at = sys::now() + INSPECT_INTERVAL;
         loop {
             let event = tokio::select! {
                 biased;
                 Some(event) = events.next() => event?,
-                () = sleep_until(lists_at.into()) => match list_containers(&client, labels, &containers).await {
+                () = sleep_until(next_list_at.into()) => match list_containers(&client, labels, &containers).await {
                     Ok(listed) => {
                         containers = listed;
-                        lists_at = sys::now() + LIST_INTERVAL;
+                        next_list_at = sys::now() + LIST_INTERVAL;
                         break;
                     }
                     // An engine that shuts down takes no requests, but still reports the stops of its containers.
                     Err(error) => {
                         publish(Err(error.to_string()));
-                        lists_at = sys::now() + RECONNECT_DELAY;
+                        next_list_at = sys::now() + RECONNECT_DELAY;
                         continue;
                     }
                 },
-                () = sleep_until(inspects_at.into()), if client.is_podman => {
+                () = sleep_until(next_inspection_at.into()), if client.is_podman => {
                     add_podman_details(&client, &mut containers).await?;
                     break;
                 }
@@ -224,7 +228,8 @@ async fn watch_engine(
                 continue;
             }
 
-            lists_at = lists_at.min(sys::now());
+            // After a relevant event, the next list is due at once.
+            next_list_at = next_list_at.min(sys::now());
             if event["Action"] == "start" {
                 stopping.remove(id);
             } else if event["Action"] == "kill" && is_stop_signal(&client, id, &attributes["signal"]).await {

@@ -191,13 +191,12 @@ impl Docker {
     async fn undo(&self, client: &DockerClient<'_>, effect: &Effect) -> Result<EffectResult, EffectError> {
         let containers = self.list_containers(client, effect).await?;
         // If the node has no address, the plan was to start it, so there is no previous container to restore.
-        let before = if effect.node.address.is_some() {
+        let previous = if effect.node.address.is_some() {
             containers.previous_container()
         } else {
             PreviousContainer::Nothing
         };
 
-        // The plan's containers are removed last. Until the previous container is running again, their labels name it.
         for own in containers.own.iter().filter(|own| own.state == ContainerPhase::Up) {
             client
                 .kill(&own.id)
@@ -205,21 +204,24 @@ impl Docker {
                 .map_err(|error| container_error(own, "stopped", &error))?;
         }
 
-        let restored = match &before {
+        let restored = match &previous {
             PreviousContainer::Nothing => Ok(EffectResult {
                 address: None,
                 note: "there was no previous container".to_owned(),
             }),
-            PreviousContainer::Container(before) => {
-                let unhealthy = if before.state == ContainerPhase::Up {
+            PreviousContainer::Container(container) => {
+                let unhealthy = if container.state == ContainerPhase::Up {
                     UnhealthyPolicy::Passes
                 } else {
                     UnhealthyPolicy::Fails
                 };
-                self.start_container(client, before, unhealthy, false).await
+                let must_have_address = false;
+                self.start_container(client, container, unhealthy, must_have_address)
+                    .await
             }
         };
 
+        // The plan's containers are removed last. Until the previous container is running again, their labels name it.
         let removed = self
             .remove_all(client, &containers.own.iter().collect::<Vec<_>>())
             .await;
@@ -440,7 +442,7 @@ impl Docker {
         let mut running = client.list_running().await?;
         keep_one_per_node(&mut running);
 
-        let requests: Vec<_> = {
+        let limit_needs: Vec<_> = {
             let cpu_samples = sys::lock(&self.cpu_samples);
             let now = sys::now();
             running
@@ -449,26 +451,26 @@ impl Docker {
                 .collect()
         };
         // All at once, because engines before Docker 24 need up to a second for each response.
-        let requests = requests.into_iter().map(async |(container, lacks_limit)| {
-            let config = if lacks_limit {
+        let requests = limit_needs.into_iter().map(async |(container, needs_cpu_limit)| {
+            let config = if needs_cpu_limit {
                 client.host_config(&container.id, deadline).await
             } else {
                 None
             };
             (client.stats(&container.id, deadline).await, config)
         });
-        let (responses, configs): (Vec<_>, Vec<_>) = join_all(requests).await.into_iter().unzip();
+        let (all_stats, host_configs): (Vec<_>, Vec<_>) = join_all(requests).await.into_iter().unzip();
 
         let now = sys::now();
         let mut cpu_samples = sys::lock(&self.cpu_samples);
         cpu_samples.retain_containers(&running.iter().map(|container| container.id.as_str()).collect());
-        for (container, config) in running.iter().zip(&configs) {
+        for (container, config) in running.iter().zip(&host_configs) {
             if let Some(config) = config {
                 cpu_samples.set_cpu_limit(&container.id, config, now);
             }
         }
 
-        let usages = running.iter().zip(responses).map(|(container, stats)| NodeUsage {
+        let usages = running.iter().zip(all_stats).map(|(container, stats)| NodeUsage {
             node: container.node.clone(),
             cpu_percent: stats
                 .as_ref()

@@ -35,6 +35,7 @@ impl ExecutorInner {
             };
         }
 
+        // A later term gets a new challenge.
         if let Some(term) = effect_term
             && let FenceState::Lost {
                 challenge,
@@ -47,8 +48,8 @@ impl ExecutorInner {
             *challenged_term = (*challenged_term).max(Some(term));
         }
 
+        // Repeats a write that has failed. Its error was already logged then.
         if let FenceState::Whole { fence, on_disk: false } = &state.memory {
-            // The error was already logged when the first attempt failed.
             let fence = fence.clone();
             let _ = self.save_fence(state, fence).await;
         }

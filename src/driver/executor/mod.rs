@@ -175,9 +175,15 @@ impl Executor {
             Ok(Err(_)) => {
                 unable_response("this peer is shutting down, or the command failed unexpectedly; try again".to_owned())
             }
-            // The effect started at the last moment.
-            Err(_) if is_settled.swap(true, Ordering::AcqRel) => ExecutorResponse::Running,
-            Err(_) => unable_response("the disk of this peer is too slow; try again".to_owned()),
+            Err(_) => {
+                // Setting the flag keeps the effect from starting, unless it has started at the last moment.
+                let has_started = is_settled.swap(true, Ordering::AcqRel);
+                if has_started {
+                    ExecutorResponse::Running
+                } else {
+                    unable_response("the disk of this peer is too slow; try again".to_owned())
+                }
+            }
         }
     }
 }
@@ -219,13 +225,13 @@ impl ExecutorInner {
     }
 
     async fn process_request(self: Arc<Self>, request: ExecutorRequest, caller: RequestCaller) {
-        let latest = sys::now() + RESPONSE_TIME_MAX - ANSWER_SPARE;
+        let response_deadline = sys::now() + RESPONSE_TIME_MAX - ANSWER_SPARE;
         let id = match &request {
             ExecutorRequest::Describe | ExecutorRequest::Measure { .. } => return,
             ExecutorRequest::Act { effect, .. } => &effect.node.id,
             ExecutorRequest::Fence { node, .. } => node,
         };
-        let Some(node) = sys::lock(&self.nodes).get_or_create(id) else {
+        let Some(state_mutex) = sys::lock(&self.nodes).get_or_create(id) else {
             let why = format!(
                 "this peer is busy: the results for {NODES_REMEMBERED_MAX} nodes are not on disk yet; try again later"
             );
@@ -233,7 +239,7 @@ impl ExecutorInner {
             return;
         };
 
-        let mut turn = node.lock().await;
+        let mut state = state_mutex.lock().await;
         // A caller that waited too long has received the response that nothing was done.
         if caller.reply.is_closed() {
             return;
@@ -241,13 +247,14 @@ impl ExecutorInner {
         let step = match request {
             ExecutorRequest::Describe | ExecutorRequest::Measure { .. } => return,
             ExecutorRequest::Act { driver, effect } => {
-                self.process_effect(&node, &mut turn, &driver, *effect, &caller).await
+                self.process_effect(&state_mutex, &mut state, &driver, *effect, &caller)
+                    .await
             }
             ExecutorRequest::Fence { node, term, challenge } => {
-                RequestStep::Respond(self.process_confirmation(&mut turn, &node, term, challenge).await)
+                RequestStep::Respond(self.process_confirmation(&mut state, &node, term, challenge).await)
             }
         };
-        drop(turn);
+        drop(state);
 
         match step {
             RequestStep::Gone => {}
@@ -255,51 +262,53 @@ impl ExecutorInner {
                 let _ = caller.reply.send(response);
             }
             RequestStep::Await(running_effect) => {
-                let until = latest.min(sys::now() + EFFECT_WAITED_FOR);
+                let until = response_deadline.min(sys::now() + EFFECT_WAITED_FOR);
                 running_effect.send_result_or_running(caller.reply, until).await;
             }
         }
     }
 
-    /// Processes a request for an effect.
+    /// Processes a request for an effect. `state` is the locked content of `state_mutex`.
     async fn process_effect(
         self: &Arc<Self>,
-        shared: &Arc<Mutex<ExecutorNodeState>>,
+        state_mutex: &Arc<Mutex<ExecutorNodeState>>,
         state: &mut ExecutorNodeState,
-        driver: &DriverName,
+        driver_name: &DriverName,
         effect: Effect,
         caller: &RequestCaller,
     ) -> RequestStep {
-        let before = match self.load_fence(state, &effect.node.id, Some(effect.term)).await {
+        let old_fence = match self.load_fence(state, &effect.node.id, Some(effect.term)).await {
             Ok(fence) => fence.clone(),
             Err(response) => return RequestStep::Respond(response),
         };
 
-        let mut fence = before.clone();
+        let mut fence = old_fence.clone();
         fence.raise_term(effect.term);
 
         let key = EffectKey::from_effect(&effect);
         let is_probe = effect.action == DriverAction::Probe;
-        let current = if is_probe {
+        let in_progress = if is_probe {
             state.probes.iter().find(|probe| probe.key == key).cloned()
         } else {
             state.current.clone()
         };
 
-        let step = match fence.decide_effect(&effect, current.is_some()) {
-            FenceDecision::Respond(ExecutorResponse::Running) => match current {
+        let step = match fence.decide_effect(&effect, in_progress.is_some()) {
+            FenceDecision::Respond(ExecutorResponse::Running) => match in_progress {
                 Some(running_effect) if running_effect.key == key => RequestStep::Await(running_effect),
                 _ => RequestStep::Respond(ExecutorResponse::Running),
             },
             FenceDecision::Respond(response) => RequestStep::Respond(response),
             FenceDecision::Run { again } => {
-                match (state.undelivered_result(&key), self.reserve_driver(driver, is_probe)) {
+                let undelivered = state.undelivered_result(&key);
+                let reservation = self.reserve_driver(driver_name, is_probe);
+                match (undelivered, reservation) {
                     (Some(running_effect), _) => RequestStep::Await(running_effect),
                     (None, Err(response)) => RequestStep::Respond(response),
                     (None, Ok((driver, permit))) => {
                         // The start must be on disk before the driver is called.
                         fence.record_start(effect.plan_id, effect.action);
-                        if let Err(why) = self.save_fence_if_changed(state, &before, fence).await {
+                        if let Err(why) = self.save_fence_if_changed(state, &old_fence, fence).await {
                             return RequestStep::Respond(unable_response(why));
                         }
                         if !caller.disable_cancel_if_waiting() {
@@ -310,7 +319,7 @@ impl ExecutorInner {
                             again: again || effect.again,
                             ..effect
                         };
-                        let running_effect = self.start_effect(shared, state, key, driver, effect, permit).await;
+                        let running_effect = self.start_effect(state_mutex, state, key, driver, effect, permit).await;
                         return RequestStep::Await(running_effect);
                     }
                 }
@@ -321,7 +330,7 @@ impl ExecutorInner {
             warn_of_stale_request(&effect.node.id, effect.term, fence.term(), Some(&effect));
         }
         // Even if nothing starts, the raised term must be on disk before the response.
-        match self.save_fence_if_changed(state, &before, fence).await {
+        match self.save_fence_if_changed(state, &old_fence, fence).await {
             Ok(()) => step,
             Err(why) => RequestStep::Respond(unable_response(why)),
         }
@@ -335,33 +344,36 @@ impl ExecutorInner {
         term: Term,
         challenge: u64,
     ) -> ExecutorResponse {
-        let before = match self.load_fence(state, id, None).await {
-            Ok(fence) => Some(fence.clone()),
-            Err(ExecutorResponse::NoFence { challenge: current }) if current == challenge => None,
+        let old_fence = match self.load_fence(state, id, None).await {
+            Ok(fence) => fence.clone(),
+            Err(ExecutorResponse::NoFence { challenge: current }) if current == challenge => {
+                return self.recreate_fence(state, id, term).await;
+            }
             Err(response) => return response,
         };
 
-        let Some(before) = before else {
-            let fence = Fence::new(id.clone(), term);
-            return match self.save_fence(state, fence).await {
-                Ok(()) => {
-                    tracing::info!(node = %id, %term, "Created the missing plan state of a node again, with the \
-                        current term of the leader");
-                    ExecutorResponse::Fenced
-                }
-                Err(why) => unable_response(why),
-            };
-        };
-
         // The node was fenced before, and the response was lost.
-        let mut fence = before.clone();
+        let mut fence = old_fence.clone();
         fence.raise_term(term);
         if fence.term() > term {
             warn_of_stale_request(id, term, fence.term(), None);
             return fence.stale_response();
         }
-        match self.save_fence_if_changed(state, &before, fence).await {
+        match self.save_fence_if_changed(state, &old_fence, fence).await {
             Ok(()) => ExecutorResponse::Fenced,
+            Err(why) => unable_response(why),
+        }
+    }
+
+    /// Replaces the lost fence of a node by a new one with this term.
+    async fn recreate_fence(&self, state: &mut ExecutorNodeState, id: &NodeId, term: Term) -> ExecutorResponse {
+        let fence = Fence::new(id.clone(), term);
+        match self.save_fence(state, fence).await {
+            Ok(()) => {
+                tracing::info!(node = %id, %term, "Created the missing plan state of a node again, with the \
+                    current term of the leader");
+                ExecutorResponse::Fenced
+            }
             Err(why) => unable_response(why),
         }
     }
@@ -397,7 +409,7 @@ impl ExecutorInner {
     /// Starts an effect. When this returns, the driver has been called, so later requests for the node come after that.
     async fn start_effect(
         self: &Arc<Self>,
-        shared: &Arc<Mutex<ExecutorNodeState>>,
+        state_mutex: &Arc<Mutex<ExecutorNodeState>>,
         state: &mut ExecutorNodeState,
         key: EffectKey,
         driver: Arc<dyn Driver>,
@@ -425,29 +437,29 @@ impl ExecutorInner {
             _ => state.current = Some(Arc::clone(&running_effect)),
         }
 
-        let id = effect.node.id.clone();
+        let node_id = effect.node.id.clone();
         let mut secrets = driver.secrets(&effect);
         secrets.retain(|secret| !effect.is_public_text(secret));
 
         // The first poll calls the driver, and is reported so that this function can wait for it.
-        let (first_poll, first_poll_done) = oneshot::channel();
-        let act = tokio::spawn(async move {
+        let (report_called, driver_called) = oneshot::channel();
+        let driver_task = tokio::spawn(async move {
             let _permit = permit;
-            let mut act = pin!(driver.act(&effect));
-            let first = poll_fn(|context| Poll::Ready(act.as_mut().poll(context))).await;
-            let _ = first_poll.send(());
-            match first {
+            let mut acting = pin!(driver.act(&effect));
+            let first_poll = poll_fn(|context| Poll::Ready(acting.as_mut().poll(context))).await;
+            let _ = report_called.send(());
+            match first_poll {
                 Poll::Ready(outcome) => outcome,
-                Poll::Pending => act.await,
+                Poll::Pending => acting.await,
             }
         });
 
         // A second task takes the result, so that it also sees a panic of the driver.
         let executor = Arc::downgrade(self);
-        let shared = Arc::clone(shared);
-        let effect = Arc::clone(&running_effect);
+        let state_mutex = Arc::clone(state_mutex);
+        let effect_to_finish = Arc::clone(&running_effect);
         tokio::spawn(async move {
-            let outcome = match act.await {
+            let outcome = match driver_task.await {
                 Ok(outcome) => sanitize_result(outcome, &secrets),
                 Err(error) if error.is_panic() => Err(EffectError::new(
                     "the driver failed unexpectedly (panic); see the log of the peer",
@@ -455,17 +467,18 @@ impl ExecutorInner {
                 // The runtime is shutting down, so it is unknown how much was done.
                 Err(_) => return,
             };
-            Self::finish_effect(&executor, &shared, &id, &effect, outcome).await;
+            Self::finish_effect(&executor, &state_mutex, &node_id, &effect_to_finish, outcome).await;
         });
 
         // The channel is closed if the driver panicked at once. The panic becomes the result of the effect.
-        let _ = first_poll_done.await;
+        let _ = driver_called.await;
         running_effect
     }
 
+    /// Saves the result of an effect, and passes it to the requests that wait for it.
     async fn finish_effect(
         executor: &Weak<Self>,
-        shared: &Mutex<ExecutorNodeState>,
+        state_mutex: &Mutex<ExecutorNodeState>,
         id: &NodeId,
         running_effect: &Arc<RunningEffect>,
         outcome: Result<EffectResult, EffectError>,
@@ -486,7 +499,7 @@ impl ExecutorInner {
 
         // If this executor is gone, another one may use the folder by now.
         let Some(executor) = executor.upgrade() else { return };
-        let mut state = shared.lock().await;
+        let mut state = state_mutex.lock().await;
         if let FenceState::Whole { fence: before, .. } = &state.memory {
             let before = before.clone();
             let mut fence = before.clone();

@@ -117,8 +117,9 @@ impl PeerProcess {
         settings: &Settings,
         mut stored: SharedSockets,
     ) -> Result<BoundSockets, StartError> {
-        let mut kept = stored.try_clone().unwrap_or_default();
-        let unused = kept.take_except(&BoundSockets::configured_addresses(settings));
+        // Binding takes the sockets, so further attempts need copies.
+        let mut configured_sockets = stored.try_clone().unwrap_or_default();
+        let obsolete_sockets = configured_sockets.take_except(&BoundSockets::configured_addresses(settings));
         let mut bound = BoundSockets::bind(settings, &mut stored);
         drop(stored);
         if bound.is_ok() {
@@ -128,15 +129,15 @@ impl PeerProcess {
         let Some(manager) = &mut self.manager else {
             return bound;
         };
-        if !unused.is_empty() {
+        if !obsolete_sockets.is_empty() {
             // If systemd does not respond, the address stays in use, which is reported below.
-            let _ = manager.remove_sockets(&unused);
-            drop(unused);
+            let _ = manager.remove_sockets(&obsolete_sockets);
+            drop(obsolete_sockets);
 
             let until = sys::now() + REMOVAL_MAX;
             while bound.is_err() && sys::now() < until {
                 sleep(REMOVAL_CHECK_INTERVAL).await;
-                bound = BoundSockets::bind(settings, &mut kept.try_clone().unwrap_or_default());
+                bound = BoundSockets::bind(settings, &mut configured_sockets.try_clone().unwrap_or_default());
             }
         }
 
@@ -159,7 +160,8 @@ impl PeerProcess {
         let mut is_settled = false;
         loop {
             self.reloader.publish_files(&running);
-            let request = tokio::select! {
+            // The branches that yield a value ask for a restart; `None`: not through the API.
+            let restart_request = tokio::select! {
                 () = running.handles().readiness.settled(), if !is_settled => {
                     is_settled = true;
                     self.finish_start(&running, predecessor.take());
@@ -178,13 +180,13 @@ impl PeerProcess {
                     continue;
                 }
                 () = self.stops.next() => return self.shut_down(running).await,
-                Some(request) = self.requests.recv() => Some(request),
+                Some(restart_request) = self.requests.recv() => Some(restart_request),
                 // While the peer starts, the restart would be rejected, and the signal lost.
                 () = self.signals.restarts.next(), if is_settled => None,
                 () = sleep(RETRY_INTERVAL), if self.restart_due_since.is_some() => None,
             };
 
-            match self.restart(running, request).await {
+            match self.restart(running, restart_request).await {
                 ControlFlow::Continue(still_running) => running = still_running,
                 ControlFlow::Break(ended) => return ended,
             }

@@ -105,9 +105,9 @@ impl PeerProcess {
         }
 
         let peer = running.peer();
-        let others = if force { Vec::new() } else { peer.restarting_peers() };
-        if !others.is_empty() {
-            return Err(RestartError::OtherPeers(others));
+        let restarting_peers = if force { Vec::new() } else { peer.restarting_peers() };
+        if !restarting_peers.is_empty() {
+            return Err(RestartError::OtherPeers(restarting_peers));
         }
 
         if !force && let Err(error) = save_only_copies(running.handles()).await {
@@ -116,21 +116,23 @@ impl PeerProcess {
             return Err(RestartError::Failed(reason));
         }
 
-        let sockets = running.copy_sockets();
-        let sockets = sockets.map_err(|error| RestartError::Failed(format!("cannot copy its sockets: {error}")))?;
+        let sockets = running
+            .copy_sockets()
+            .map_err(|error| RestartError::Failed(format!("cannot copy its sockets: {error}")))?;
         let mut successor = Successor::start().await.map_err(RestartError::Failed)?;
 
-        let turn = async {
+        // Yields the peers that restart before this one.
+        let taking_turn = async {
             if force {
                 peer.announce_restart(true);
                 return Vec::new();
             }
             peer.take_restart_turn().await
         };
-        let prepared = async { tokio::join!(turn, successor.check_settings(&sockets)) };
+        let prepared = async { tokio::join!(taking_turn, successor.check_settings(&sockets)) };
         let error = tokio::select! {
-            (others, checked) = prepared => match checked {
-                _ if !others.is_empty() => RestartError::OtherPeers(others),
+            (peers_ahead, checked) = prepared => match checked {
+                _ if !peers_ahead.is_empty() => RestartError::OtherPeers(peers_ahead),
                 Ok(()) => return Ok((successor, sockets)),
                 Err(reason) => RestartError::Failed(reason),
             },
@@ -153,10 +155,10 @@ impl PeerProcess {
             let _ = request.reply.send(Err(RestartError::Busy));
         }
 
-        let values = running.api().shown_settings().load().to_vec();
-        let (released, mut folder) = running.stop_except_workers();
-        let taken_over = async {
-            if timeout(RELEASE_MAX, folder.wait()).await.is_err() {
+        let shown_settings = running.api().shown_settings().load().to_vec();
+        let (released, mut folder_release) = running.stop_except_workers();
+        let takeover = async {
+            if timeout(RELEASE_MAX, folder_release.wait()).await.is_err() {
                 return Err(format!(
                     "the disk is too slow to release the data folder within {RELEASE_MAX:?}"
                 ));
@@ -164,7 +166,7 @@ impl PeerProcess {
             successor.start_peer().await
         };
         let reason = tokio::select! {
-            taken_over = taken_over => match taken_over {
+            result = takeover => match result {
                 Ok(()) => {
                     // Otherwise clients could connect to a listener that the new settings do not have, and wait.
                     drop(sockets);
@@ -174,13 +176,13 @@ impl PeerProcess {
             },
             () = self.stops.next() => {
                 successor.kill().await;
-                return ControlFlow::Break(self.stop_released(released, folder).await);
+                return ControlFlow::Break(self.stop_released(released, folder_release).await);
             }
         };
 
         successor.kill().await;
         tracing::error!(reason, "The restart failed. This process goes on.");
-        self.resume_after_failure(released, folder, &sockets, values, reason)
+        self.resume_after_failure(released, folder_release, &sockets, shown_settings, reason)
             .await
     }
 

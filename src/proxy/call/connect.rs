@@ -81,11 +81,12 @@ impl ProgramCaller {
 /// connection.
 async fn open(picked: &PickedNode) -> Result<(Opened, Option<ConnectionInfo>), ConnectError> {
     let node = picked.node();
-    let within = picked.pool().settings().connect_timeout;
+    let connect_timeout = picked.pool().settings().connect_timeout;
 
     if node.settings().is_carried {
-        let convert = |error| ConnectError::from_carrier(error, within);
-        let (carrier, mut stream) = Carrier::open(node.live.best_trunk(), node.key, within).map_err(convert)?;
+        let convert = |error| ConnectError::from_carrier(error, connect_timeout);
+        let (carrier, mut stream) =
+            Carrier::open(node.live.best_trunk(), node.key, connect_timeout).map_err(convert)?;
         std::future::poll_fn(|cx| stream.poll_connected(cx))
             .await
             .map_err(convert)?;
@@ -95,19 +96,20 @@ async fn open(picked: &PickedNode) -> Result<(Opened, Option<ConnectionInfo>), C
     let mut last_error = ConnectError::NoAddress;
     for &address in &node.addresses {
         // An unreachable address must not use up the time of the addresses after it.
-        let share = within / u32::try_from(node.addresses.len()).unwrap_or(u32::MAX);
-        match timeout(share, sys::connect_to_node(&node.settings().address.host, address)).await {
+        let time_per_address = connect_timeout / u32::try_from(node.addresses.len()).unwrap_or(u32::MAX);
+        let host = &node.settings().address.host;
+        match timeout(time_per_address, sys::connect_to_node(host, address)).await {
             Ok(Ok(_)) if node.live.is_address_stale() => return Err(ConnectError::NoAddress),
             Ok(Ok(stream)) => {
                 sys::tune_connection(&stream);
-                let own = stream
+                let addresses = stream
                     .local_addr()
                     .ok()
                     .map(|local| ConnectionInfo::new(local, address));
-                return Ok(((Box::new(stream), None), own));
+                return Ok(((Box::new(stream), None), addresses));
             }
             Ok(Err(error)) => last_error = ConnectError::from_socket(error, address),
-            Err(_) => last_error = ConnectError::Timeout(within),
+            Err(_) => last_error = ConnectError::Timeout(connect_timeout),
         }
     }
     Err(last_error)

@@ -82,7 +82,7 @@ impl CallTarget {
     pub(super) async fn pick_first(&self, request: &PickRequest<'_>) -> Result<PickedNode, CallError> {
         let caller = &*self.caller;
         let attempted = AttemptedNodes::default();
-        let name = || request.pool.clone();
+        let pool_name = || request.pool.clone();
         let began = request.ask.now;
 
         let mut request = *request;
@@ -92,13 +92,19 @@ impl CallTarget {
                 Ok(picked) if waited >= wait_for_better_node(&picked, &request.ask) => {
                     return Ok(self.move_to_session_node(picked, &request, &attempted));
                 }
+                // A better node may still appear.
                 Ok(_) => {}
                 Err(NoNodeError::Unusable) => match caller.current_pool(request.pool) {
-                    Some(pool) if waited >= pool.settings().queue_timeout => return Err(CallError::NoNode(name())),
-                    None if waited >= Pool::new(name()).queue_timeout => return Err(CallError::NoPool(name())),
+                    Some(pool) if waited >= pool.settings().queue_timeout => {
+                        return Err(CallError::NoNode(pool_name()));
+                    }
+                    // A pool that does not exist yet has the default timeout.
+                    None if waited >= Pool::new(pool_name()).queue_timeout => {
+                        return Err(CallError::NoPool(pool_name()));
+                    }
                     _ => {}
                 },
-                Err(_) => return Err(CallError::Busy(name())),
+                Err(_) => return Err(CallError::Busy(pool_name())),
             }
 
             sleep(LOOK_INTERVAL).await;

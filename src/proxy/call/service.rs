@@ -292,7 +292,7 @@ impl PendingCall<'_> {
     async fn wait<T>(
         &self,
         picked: &PickedNode,
-        sent: Instant,
+        sent_at: Instant,
         head: impl Future<Output = T>,
     ) -> Result<T, AttemptError> {
         let caller = &*self.service.target.caller;
@@ -301,11 +301,11 @@ impl PendingCall<'_> {
         let live = &node.live;
 
         let mut head = pin!(head);
-        let mut deadline = sent + pool.response_timeout;
-        let mut silence = SilenceMonitor::for_call(sent, live);
-        let mut look_at = sent + LOOK_INTERVAL;
+        let mut deadline = sent_at + pool.response_timeout;
+        let mut silence = SilenceMonitor::for_call(sent_at, live);
+        let mut next_check = sent_at + LOOK_INTERVAL;
         loop {
-            if let Ok(head) = timeout_at(look_at.min(deadline).into(), head.as_mut()).await {
+            if let Ok(head) = timeout_at(next_check.min(deadline).into(), head.as_mut()).await {
                 return Ok(head);
             }
 
@@ -315,7 +315,7 @@ impl PendingCall<'_> {
                 silence = SilenceMonitor::for_call(now, live);
             }
 
-            look_at = now + LOOK_INTERVAL;
+            next_check = now + LOOK_INTERVAL;
             let mut is_silent = false;
             if pool.avoid_silent_nodes && caller.with_view(|view| view.is_still_checked(node)) {
                 match silence.check_node(now, live, node.connect_time(), &picked.pool().live.times) {
@@ -323,10 +323,10 @@ impl PendingCall<'_> {
                     SilenceAction::Suspect => caller.report_silent_node(node),
                     SilenceAction::Repeat => is_silent = true,
                 }
-                look_at = look_at.min(silence.next_check());
+                next_check = next_check.min(silence.next_check());
             }
 
-            let (works, drain_deadline) = caller.with_view(|view| match view.node_by_key(node.key) {
+            let (may_work, drain_deadline) = caller.with_view(|view| match view.node_by_key(node.key) {
                 Some((_, current)) => (current.may_work(), current.drain_deadline()),
                 None => (false, None),
             });
@@ -335,13 +335,14 @@ impl PendingCall<'_> {
                 return Err(AttemptError::Drained);
             }
 
-            let wants_to_leave = is_silent || !works;
-            if now >= deadline || (wants_to_leave && self.may_leave(picked)) {
-                if is_silent && now < deadline {
+            let wants_to_leave = is_silent || !may_work;
+            let is_timed_out = now >= deadline;
+            if is_timed_out || (wants_to_leave && self.may_leave(picked)) {
+                if is_silent && !is_timed_out {
                     silence.record_retry(now, live);
                 }
                 increment(&live.counts.timeouts);
-                live.note_response_time(now - sent);
+                live.note_response_time(now - sent_at);
                 return Err(AttemptError::Timeout);
             }
         }

@@ -219,14 +219,16 @@ impl Explainer {
         }
 
         let view = self.view.load();
-        let is_trusted = settings.proxy_protocol && settings.trusts(question.proxy.unwrap_or(question.from));
+        let expects_proxy_header = settings.proxy_protocol && settings.trusts(question.proxy.unwrap_or(question.from));
         let client = question.from.to_canonical();
         let server_name = question.server_name.as_deref().map(str::as_bytes);
         let is_passed_through = find_passthrough(&view, listener, client, server_name, &self.beside.geo, rng).is_some();
 
         let end = match (&settings.protocol, &question.head) {
-            _ if is_trusted && question.proxy.is_none() => ExplainedAction::Close(ProxyHeaderError::Missing),
-            _ if !is_trusted && question.proxy.is_some() => ExplainedAction::Close(ProxyHeaderError::Untrusted),
+            _ if expects_proxy_header && question.proxy.is_none() => ExplainedAction::Close(ProxyHeaderError::Missing),
+            _ if !expects_proxy_header && question.proxy.is_some() => {
+                ExplainedAction::Close(ProxyHeaderError::Untrusted)
+            }
             (Protocol::Http(http), Some(head)) if !is_passed_through => {
                 let explanation = explain_request(listener, http, view, &self.beside, head, question.from, rng);
                 return Ok(explanation);
@@ -320,8 +322,8 @@ fn explain_forward(
     traffic: ExplainedTraffic,
     rng: &mut Rng,
 ) -> ExplainedAction {
-    let (role, target, no_retry) = match traffic {
-        ExplainedTraffic::Request(target, no_retry) => (None, Some(target), no_retry),
+    let (role, target, no_retry_reason) = match traffic {
+        ExplainedTraffic::Request(target, no_retry_reason) => (None, Some(target), no_retry_reason),
         ExplainedTraffic::Connection(role) => (role, None, None),
     };
 
@@ -329,18 +331,20 @@ fn explain_forward(
         role,
         ..upstream.pick_request(ask, region)
     };
-    let (pick, next) = match view.rehearse_with_retry(&pick_request, is_healthy, rng) {
-        Ok((node, next)) if target.is_some() => (Ok(node), Some(next)),
-        // A connection that is not HTTP stays at its node.
-        Ok((node, _)) => (Ok(node), None),
+    let (pick, retry) = match view.rehearse_with_retry(&pick_request, is_healthy, rng) {
+        // A connection that is not HTTP has no target, and stays at its node.
+        Ok((node, _)) if target.is_none() => (Ok(node), None),
+        Ok((node, second_pick)) => {
+            let retry = match (no_retry_reason, second_pick) {
+                (Some(reason), _) => Err(reason),
+                (None, Ok(second_node)) => Ok(second_node),
+                (None, Err(UnavailableError::Full)) => Err(NoRetryReason::Full),
+                (None, Err(_)) => Err(NoRetryReason::NoOtherNode),
+            };
+            (Ok(node), Some(retry))
+        }
         Err(error) => (Err(error), None),
     };
-    let retry = next.map(|next| match (no_retry, next) {
-        (Some(reason), _) => Err(reason),
-        (None, Ok(node)) => Ok(node),
-        (None, Err(UnavailableError::Full)) => Err(NoRetryReason::Full),
-        (None, Err(_)) => Err(NoRetryReason::NoOtherNode),
-    });
 
     ExplainedAction::Forward {
         pool: upstream.pool.clone().into_owned(),

@@ -177,6 +177,7 @@ impl ExitSearch<'_> {
             })
         };
 
+        // Completes after the timeout of the exit, but never if there is no other one to try.
         let give_up = async {
             sleep(picked.pool().settings().exit.timeout).await;
             self.worker.request_health_check(picked.node());
@@ -195,11 +196,13 @@ impl ExitSearch<'_> {
         };
 
         match opened {
+            // The exit has refused a tunnel, but may forward the plain request, which gets a new connection.
             Ok(Ok(())) if !outbound.is_tunnel => Ok(Outbound {
                 is_tunnel: false,
                 ..connect().await?
             }),
-            Ok(opened) => opened.map(|()| outbound),
+            Ok(Ok(())) => Ok(outbound),
+            Ok(Err(refusal)) => Err(refusal),
             Err(error) => {
                 if let Some(times) = self.worker.exits_failed.count_and_take_if_due(sys::now()) {
                     tracing::warn!(node = %picked.node().settings().id, %error, times,

@@ -159,6 +159,7 @@ impl Download {
         buffers: &BufferPool,
     ) -> Poll<RelayEnd> {
         loop {
+            // The pump first passes on the last head that was read, and the body if that head was the final one.
             match ready!(self.pump.poll(cx, server, client, buffers, 0)) {
                 Ok(()) if self.is_final => return Poll::Ready(RelayEnd::Closed),
                 Ok(()) => {}
@@ -168,12 +169,13 @@ impl Download {
             let mut head = ResponseHead::default();
             match self.reader.read_head(server.input.filled(), request, &mut head) {
                 // The client would take the 407 of an exit for one of its own proxy.
-                Ok(Some(length)) if !matches!(head.status, 101 | 407) => server.input.consume(length),
+                Ok(Some(_)) if matches!(head.status, 101 | 407) => return Poll::Ready(RelayEnd::Broken),
+                Ok(Some(length)) => server.input.consume(length),
                 Ok(None) => match ready!(server.poll_fill(cx, buffers)) {
                     Ok(0) | Err(_) => return Poll::Ready(RelayEnd::Broken),
                     Ok(_) => continue,
                 },
-                _ => return Poll::Ready(RelayEnd::Broken),
+                Err(_) => return Poll::Ready(RelayEnd::Broken),
             }
 
             self.is_final = head.status >= 200;

@@ -120,7 +120,7 @@ async fn ask_for_body(connection: &mut ClientConnection<'_>) -> ControlFlow<Repl
 /// Reads the body of the request, until it ends or exceeds the `buffer` of its pool, or there is no time or memory
 /// left for it. The node gets the rest as it arrives. With `needs_length`, the body waits for memory while it has time.
 async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool, needs_length: bool) -> ControlFlow<Reply> {
-    let max = usize::try_from(pool.buffer.min(BODY_BUFFERS_BYTES_MAX)).unwrap_or(usize::MAX);
+    let buffer_bytes_max = usize::try_from(pool.buffer.min(BODY_BUFFERS_BYTES_MAX)).unwrap_or(usize::MAX);
     let ClientConnection {
         context,
         client,
@@ -139,13 +139,13 @@ async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool, needs_len
     let began = sys::now();
     upload.restart(Decoder::for_request(request, routed.max_body), Encoder::Keep, |_| {});
 
-    // A copy that grows step by step would take up to twice the memory.
-    let (expected, until) = match request.length {
+    let (expected_bytes, wait_until) = match request.length {
         Length::Counted(length) => (length.min(EXPECTED_MAX), None),
         _ if needs_length => (0, Some(began + pool.buffer_wait)),
         _ => (0, Some(began + UNKNOWN_LENGTH_WAIT)),
     };
-    upload.start_replay_copy(usize::try_from(expected).unwrap_or(0));
+    // A copy that grows step by step would take up to twice the memory.
+    upload.start_replay_copy(usize::try_from(expected_bytes).unwrap_or(0));
     let copies = if pool.http2 || routed.keeps_body_copy(request) {
         2
     } else {
@@ -155,22 +155,23 @@ async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool, needs_len
     let mut deadlines = BodyDeadlines::new(began, None);
     poll_fn(|cx| {
         loop {
-            let allowed = if !needs_length || body_memory.claim_room() {
-                max
+            let allowed_bytes = if !needs_length || body_memory.claim_room() {
+                buffer_bytes_max
             } else {
-                max.min(SMALL_BODY_BYTES)
+                buffer_bytes_max.min(SMALL_BODY_BYTES)
             };
-            let polled = upload.poll(cx, client, &mut sink(), &context.worker.buffers, allowed);
+            let polled = upload.poll(cx, client, &mut sink(), &context.worker.buffers, allowed_bytes);
             let has_memory = body_memory.grow_to(copies * upload.bytes_moved());
 
             let now = sys::now();
-            let may_wait = (has_memory || needs_length) && until.is_none_or(|until| now < until);
+            let may_wait = (has_memory || needs_length) && wait_until.is_none_or(|wait_until| now < wait_until);
+            let stopped_for_memory = !upload.is_done() && upload.bytes_moved() <= buffer_bytes_max as u64;
             let next_check = match polled {
                 Poll::Ready(Err(error)) => {
                     let reply = reply_for_body_error(context, &error);
                     return Poll::Ready(Break(reply.map_or(Reply::ClientGone, Reply::Last)));
                 }
-                Poll::Ready(Ok(())) if may_wait && !upload.is_done() && upload.bytes_moved() <= max as u64 => {
+                Poll::Ready(Ok(())) if may_wait && stopped_for_memory => {
                     // The wait for memory does not count against the client.
                     deadlines.restart(now);
                     now + MEMORY_CHECK_INTERVAL
@@ -181,23 +182,23 @@ async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool, needs_len
                 }
                 Poll::Ready(Ok(())) | Poll::Pending => return Poll::Ready(Continue(())),
             };
-            timer.set_deadline(until.map_or(next_check, |until| until.min(next_check)));
+            timer.set_deadline(wait_until.map_or(next_check, |wait_until| wait_until.min(next_check)));
             if timer.poll(cx).is_pending() {
                 return Poll::Pending;
             }
 
-            let counts = &context.listener.failures;
+            let failures = &context.listener.failures;
             let is_slow = deadlines
                 .rate_deadline(settings, upload)
                 .is_some_and(|deadline| now >= deadline);
             if now >= deadlines.idle_deadline(settings) {
-                increment(&counts.timeouts_stream_idle);
+                increment(&failures.timeouts_stream_idle);
                 return Poll::Ready(Break(Reply::Last(StatusReply::BODY_TIMEOUT)));
             }
             if is_slow
                 && (settings.body_rate_always || has_few_connections_left(context.listener, &context.worker.shared.cap))
             {
-                increment(&counts.timeouts_body_rate);
+                increment(&failures.timeouts_body_rate);
                 return Poll::Ready(Break(Reply::Last(StatusReply::BODY_TIMEOUT)));
             }
             deadlines.tolerated = is_slow.then_some(now);

@@ -277,19 +277,20 @@ fn revalidates_compressed_response(settings: &Compression, request: &RequestHead
         return false;
     }
 
-    let Some(tag) = fields.first_value(b"etag").filter(|tag| tag.starts_with(b"\"")) else {
+    // Compression turns a strong tag into a weak one, so only a strong tag tells the two responses apart.
+    let Some(strong_tag) = fields.first_value(b"etag").filter(|tag| tag.starts_with(b"\"")) else {
         return true;
     };
-    let mut has_strong = false;
+    let mut client_has_original_tag = false;
     for value in field_values(request_fields, b"if-none-match") {
-        for start in memchr::memmem::find_iter(value, tag) {
+        for start in memchr::memmem::find_iter(value, strong_tag) {
             if value[..start].ends_with(b"W/") {
                 return true;
             }
-            has_strong = true;
+            client_has_original_tag = true;
         }
     }
-    !has_strong
+    !client_has_original_tag
 }
 
 /// Returns the values of all fields with this name, in upper or lower case.

@@ -130,23 +130,23 @@ async fn send_with_retries(
     let protected = routed.protected_target(entry, request);
     let client_ip = routed.client;
     let scheme = routed.scheme(connection.context.listener);
-    let request = build_request_head(request, protected, &check.path, client_ip, scheme);
+    let auth_head = build_request_head(request, protected, &check.path, client_ip, scheme);
 
     let ClientConnection {
         context, client, timer, ..
     } = connection;
     let ConnectionContext { worker, listener, .. } = &*context;
-    let response = async {
+    let sending = async {
         let mut attempts = Attempts::default();
         let picking = pick_or_wait(worker, listener, &pick_request, attempts.nodes(), || false);
-        let first = timeout_at(until.into(), picking).await;
-        let Ok(Ok(mut picked)) = first else {
+        let first_pick = timeout_at(until.into(), picking).await;
+        let Ok(Ok(mut picked)) = first_pick else {
             return Err(AttemptError::Connect);
         };
 
         let mut fresh_only = false;
         loop {
-            let message = Subrequest::new(context, &request, &[], client_ip, &picked, &request.target, None);
+            let message = Subrequest::new(context, &auth_head, &[], client_ip, &picked, &auth_head.target, None);
             let now = sys::now();
             let attempt_until = now + attempts.attempt_timeout(&picked, until.saturating_duration_since(now));
             let body = BodyHandling::Bytes(EXTERNAL_CHECK_ANSWER_BYTES_MAX);
@@ -158,13 +158,14 @@ async fn send_with_retries(
                 Err(failure) => failure,
             };
 
-            match failure.permitted_retry(&message.request.method, true) {
+            let is_replayable = true;
+            match failure.permitted_retry(&message.request.method, is_replayable) {
                 RetryTarget::SameNode => fresh_only = true,
                 RetryTarget::OtherNode => {
                     // This future is large, and only failed checks need it.
-                    let retry =
+                    let may_retry =
                         Box::pin(attempts.record_failure_and_wait_for_retry(*worker, picked, failure, &pick_request));
-                    if sys::now() >= until || timeout_at(until.into(), retry).await != Ok(true) {
+                    if sys::now() >= until || timeout_at(until.into(), may_retry).await != Ok(true) {
                         return Err(failure);
                     }
 
@@ -183,7 +184,7 @@ async fn send_with_retries(
         }
     };
 
-    run_until_disconnect(client, timer, &worker.buffers, pin!(response)).await
+    run_until_disconnect(client, timer, &worker.buffers, pin!(sending)).await
 }
 
 #[cfg(test)]
