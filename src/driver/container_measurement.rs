@@ -99,7 +99,9 @@ impl MeasurementRequest {
 
     /// Returns `curl` with the arguments that every kind of measurement needs.
     fn curl_command(&self) -> Vec<String> {
-        let Self { server, path, at, .. } = self;
+        let Self {
+            server, path, at: ip, ..
+        } = self;
         let size = if self.what == MeasurementKind::Upload {
             "size_upload"
         } else {
@@ -109,7 +111,7 @@ impl MeasurementRequest {
             "%{{stderr}}\\n{WORD} %{{time_namelookup}} %{{time_connect}} %{{time_pretransfer}} \
                 %{{time_starttransfer}} %{{time_total}} %{{{size}}} %{{http_code}}\\n"
         );
-        let within = self.within_s.to_string();
+        let max_time = self.within_s.to_string();
         let scheme = if server.tls { "https" } else { "http" };
         let url = format!("{scheme}://{}{path}", server.authority());
 
@@ -124,22 +126,15 @@ impl MeasurementRequest {
             "--noproxy",
             "*",
         ];
+        curl.extend(["--proto", "=http,https"]);
         // Without this, curl would wait for `100 Continue`, which some servers never send.
-        curl.extend([
-            "--proto",
-            "=http,https",
-            "--header",
-            "Expect:",
-            "--max-time",
-            &within,
-            "--write-out",
-            &write_out,
-        ]);
+        curl.extend(["--header", "Expect:"]);
+        curl.extend(["--max-time", &max_time, "--write-out", &write_out]);
 
         let resolved_name = match &server.host {
             Host::Ip(_) => None,
-            Host::Name(name) if at.is_ipv6() => Some(format!("{name}:{}:[{at}]", server.port)),
-            Host::Name(name) => Some(format!("{name}:{}:{at}", server.port)),
+            Host::Name(name) if ip.is_ipv6() => Some(format!("{name}:{}:[{ip}]", server.port)),
+            Host::Name(name) => Some(format!("{name}:{}:{ip}", server.port)),
         };
         if let Some(resolved_name) = &resolved_name {
             curl.extend(["--resolve", resolved_name.as_str()]);

@@ -66,13 +66,13 @@ const POSTGRES_TLS_REQUEST: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];
 pub(super) async fn open(
     target: &CheckTarget,
     tls: &NodeTls,
-    inside: InnerProtocol,
+    inner_protocol: InnerProtocol,
     deadline: Instant,
     measurements: &mut ProbeMeasurements,
 ) -> Result<ProbeConnection, ProbeError> {
     // If the node's TLS profile is missing, no connection is opened.
-    let tls = tls
-        .of(&target.transport, inside, &target.host)
+    let tls_settings = tls
+        .of(&target.transport, inner_protocol, &target.host)
         .map_err(|error| ProbeError::Own(sanitize_message(error)))?;
 
     let began = sys::now();
@@ -81,29 +81,29 @@ pub(super) async fn open(
         connected.map_err(|error| ProbeError::from_connect(&error, target.address))
     })
     .await?;
-    let connected = sys::now();
-    measurements.connect = Some(connected - began);
+    let connected_at = sys::now();
+    measurements.connect = Some(connected_at - began);
     // This saves only a few milliseconds, so an error does not matter.
     let _ = tcp.set_nodelay(true);
 
     if let Some(version) = target.proxy_protocol {
         // Not every server accepts a header without addresses. A Unix socket has none.
-        let own = tcp
+        let addresses = tcp
             .local_addr()
             .ok()
             .map(|local| ConnectionInfo::new(local, target.address));
         // The header is the first data on this connection, so the kernel has room for it.
-        let sent = tcp.write_all(&version.header(own.as_ref())).await;
+        let sent = tcp.write_all(&version.header(addresses.as_ref())).await;
         sent.map_err(|error| ProbeError::from_io(&error, ProbePhase::Connect))?;
     }
 
-    let stream = if let Some((config, name)) = tls {
+    let stream = if let Some((config, name)) = tls_settings {
         // A resumed session has the certificate of the first one. It is not verified again, and the node may have
         // another one by now.
         let mut config = ClientConfig::clone(&config);
         config.resumption = Resumption::disabled();
-        let tls = with_deadline(deadline, ProbePhase::Tls, async {
-            if inside == InnerProtocol::Postgres {
+        let encrypted = with_deadline(deadline, ProbePhase::Tls, async {
+            if inner_protocol == InnerProtocol::Postgres {
                 request_postgres_tls(&mut tcp).await?;
             }
             let handshake = TlsConnector::from(Arc::new(config)).connect(name.clone(), tcp);
@@ -112,8 +112,8 @@ pub(super) async fn open(
                 .map_err(|error| ProbeError::from_handshake(&ClientHandshakeError::new(error, name)))
         })
         .await?;
-        measurements.tls = Some(sys::now() - connected);
-        ProbeStream::Tls(Box::new(tls))
+        measurements.tls = Some(sys::now() - connected_at);
+        ProbeStream::Tls(Box::new(encrypted))
     } else {
         ProbeStream::Tcp(tcp)
     };

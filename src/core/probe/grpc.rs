@@ -165,15 +165,19 @@ const STATUS: &str = "grpc-status";
 
 /// Returns an error unless these headers or trailers of a gRPC response report success.
 fn check_status(fields: &HeaderMap, service: &str) -> Result<(), ProbeError> {
+    const OK: u8 = 0;
+    const NOT_FOUND: u8 = 5;
+    const UNIMPLEMENTED: u8 = 12;
+
     let code = fields
         .get(STATUS)
         .and_then(|code| code.to_str().ok())
         .and_then(|code| code.parse::<u8>().ok());
     let why = match code {
-        Some(0) => return Ok(()),
+        Some(OK) => return Ok(()),
         None => return Err(ProbeError::Malformed("it has no valid grpc-status".to_owned())),
-        Some(5) => format!("the server does not know the service {service:?}"),
-        Some(12) => "the server has no health service (grpc.health.v1)".to_owned(),
+        Some(NOT_FOUND) => format!("the server does not know the service {service:?}"),
+        Some(UNIMPLEMENTED) => "the server has no health service (grpc.health.v1)".to_owned(),
         Some(code) => {
             let message = fields
                 .get("grpc-message")

@@ -54,11 +54,13 @@ async fn log_in(
 ) -> Result<ProbeSuccess, ProbeError> {
     let broken = |error: std::io::Error| ProbeError::from_io(&error, ProbePhase::Answer);
     loop {
-        // The length of a packet has three bytes, and its number one.
+        // The head of a packet has three bytes for its length, and one for its sequence number.
         let head = connection.read_u32_le().await.map_err(broken)?;
+        let packet_length = head & 0x00ff_ffff;
+        let [.., sequence_number] = head.to_le_bytes();
         let mut packet = Vec::new();
         (&mut *connection)
-            .take(u64::from(head & 0x00ff_ffff))
+            .take(u64::from(packet_length))
             .read_to_end(&mut packet)
             .await
             .map_err(broken)?;
@@ -72,11 +74,10 @@ async fn log_in(
             _ => return Err(ProbeError::Malformed("it is not from a MySQL server".to_owned())),
         };
 
-        let length = u32::try_from(response.len()).unwrap_or_default();
-        let next_number = (head & 0xff00_0000).wrapping_add(0x0100_0000);
-        let head = (length | next_number).to_le_bytes();
+        let mut response_head = u32::try_from(response.len()).unwrap_or_default().to_le_bytes();
+        response_head[3] = sequence_number.wrapping_add(1);
         connection
-            .write_all(&[&head, &response[..]].concat())
+            .write_all(&[&response_head, &response[..]].concat())
             .await
             .map_err(broken)?;
         connection.flush().await.map_err(broken)?;

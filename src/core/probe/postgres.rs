@@ -56,8 +56,8 @@ pub(super) async fn check(
         Err(error) => return (Err(error), sys::now()),
     };
 
-    // Dropping `awaited` ends the session, also if this check is canceled.
-    let (awaited, given_up) = oneshot::channel::<Infallible>();
+    // Dropping `session_guard` ends the session, also if this check is canceled.
+    let (session_guard, guard_dropped) = oneshot::channel::<Infallible>();
     let config = client_config(check);
     // A password is hashed thousands of times, as often as the server demands. This would block a thread that other
     // tasks need.
@@ -69,7 +69,7 @@ pub(super) async fn check(
         runtime.block_on(async {
             tokio::select! {
                 biased;
-                _ = given_up => Err(ProbeError::TimedOut(ProbePhase::Answer)),
+                _ = guard_dropped => Err(ProbeError::TimedOut(ProbePhase::Answer)),
                 answer = run_session(connection, &config) => answer,
             }
         })
@@ -82,7 +82,7 @@ pub(super) async fn check(
             .unwrap_or_else(|_| Err(ProbeError::Malformed("it cannot be read".to_owned())))
     })
     .await;
-    drop(awaited);
+    drop(session_guard);
 
     match answer {
         Ok((found, decided_at)) => {

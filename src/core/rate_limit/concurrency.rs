@@ -60,17 +60,18 @@ impl ConcurrencyTable {
     pub(super) fn enter(&self, hash: u64, max: u32) -> Result<Option<CountSlot>, ConcurrencyLimitError> {
         loop {
             let newest = self.levels.newest_level();
-            let (count, own) = self.count_and_slot(hash, newest);
+            let (count, slot_of_key) = self.count_and_slot(hash, newest);
             if count >= u64::from(max) {
                 return Err(ConcurrencyLimitError);
             }
 
-            let (level, slot, word) = match own {
-                Some(own) => own,
+            let (level, slot, word) = match slot_of_key {
+                Some(occupied) => occupied,
                 None => {
                     let CountBucket(slots) = self.levels.bucket(newest, hash);
                     let mut words = slots.iter().map(|slot| slot.load(Acquire)).enumerate();
-                    match words.find(|(_, word)| word & COUNT_MASK == 0) {
+                    let free_slot = words.find(|(_, word)| word & COUNT_MASK == 0);
+                    match free_slot {
                         Some((slot, word)) => (newest, slot, word),
                         None if self.levels.grow(newest) => continue,
                         None => {
@@ -81,9 +82,10 @@ impl ConcurrencyTable {
                 }
             };
 
-            let counted = (hash & !COUNT_MASK) | ((word & COUNT_MASK) + 1);
+            // A word holds a part of the hash, and the count. If another thread has changed it, the loop repeats.
+            let incremented = (hash & !COUNT_MASK) | ((word & COUNT_MASK) + 1);
             let CountBucket(slots) = self.levels.bucket(level, hash);
-            let exchanged = slots[slot].compare_exchange_weak(word, counted, AcqRel, Relaxed);
+            let exchanged = slots[slot].compare_exchange_weak(word, incremented, AcqRel, Relaxed);
             if exchanged.is_ok() {
                 return Ok(Some(CountSlot { hash, level, slot }));
             }

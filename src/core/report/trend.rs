@@ -47,25 +47,27 @@ pub fn trend(points: &[(f64, f64)]) -> Option<Trend> {
         .map(mean)
         .collect();
 
-    let (first, _) = *points.first()?;
-    let (last, _) = *points.last()?;
-    if points.len() < POINTS_MIN || last <= first {
+    let (first_time, _) = *points.first()?;
+    let (last_time, _) = *points.last()?;
+    if points.len() < POINTS_MIN || last_time <= first_time {
         return None;
     }
 
     let per_hour = median(pairwise_slopes(&points))?;
 
-    let change = (per_hour * (last - first)).abs();
-    let middle = median(points.iter().map(|(_, value)| *value).collect())?;
+    let change = (per_hour * (last_time - first_time)).abs();
+    let median_value = median(points.iter().map(|(_, value)| *value).collect())?;
+    let intercept = median(points.iter().map(|(time, value)| value - per_hour * time).collect())?;
+
     // The mean distance of the values from the line. The median would ignore up to half of them.
-    let offset = median(points.iter().map(|(time, value)| value - per_hour * time).collect())?;
     let distances: f64 = points
         .iter()
-        .map(|(time, value)| (value - per_hour * time - offset).abs())
+        .map(|(time, value)| (value - per_hour * time - intercept).abs())
         .sum();
     let fluctuation = distances / points.len() as f64;
 
-    let direction = if change < (STEADY_SHARE * middle.abs()).max(fluctuation) || change == 0.0 {
+    let significant_change = (STEADY_SHARE * median_value.abs()).max(fluctuation);
+    let direction = if change < significant_change || change == 0.0 {
         TrendDirection::Steady
     } else if per_hour > 0.0 {
         TrendDirection::Rising

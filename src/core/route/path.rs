@@ -110,11 +110,10 @@ pub(super) fn remove_dot_segments(path: &[u8]) -> Vec<u8> {
             segment => {
                 out.push(b'/');
                 out.extend_from_slice(segment);
-                continue;
             }
         }
         // A path whose last segment was removed is a folder: `/a/.` and `/a/b/..` become `/a/`.
-        if is_last {
+        if is_last && matches!(segment, b"" | b"." | b"..") {
             out.push(b'/');
         }
     }

@@ -99,27 +99,27 @@ impl ForestBuilder {
         }]);
         while let Some(PendingNode { mut keys, label }) = pending.pop_front() {
             let depth = label.end;
-            let bytes = keys.first().map_or(&[][..], |(text, _)| &text[label]);
-            let label = self.labels.len();
-            self.labels.extend_from_slice(bytes);
-            self.firsts.push(bytes.first().copied().unwrap_or_default());
+            let label_bytes = keys.first().map_or(&[][..], |(text, _)| &text[label]);
+            let label_start = self.labels.len();
+            self.labels.extend_from_slice(label_bytes);
+            self.firsts.push(label_bytes.first().copied().unwrap_or_default());
 
             // The texts are sorted, so only the first one can end at this node.
-            let prefix_values = self.values.len();
-            let mut exact_values = prefix_values;
-            if let Some(((text, own), rest)) = keys.split_first()
+            let prefix_start = self.values.len();
+            let mut exact_start = prefix_start;
+            if let Some(((text, text_values), rest)) = keys.split_first()
                 && text.len() == depth
             {
-                self.values.extend_from_slice(&own.prefix_values);
-                exact_values = self.values.len();
-                self.values.extend_from_slice(&own.exact_values);
+                self.values.extend_from_slice(&text_values.prefix_values);
+                exact_start = self.values.len();
+                self.values.extend_from_slice(&text_values.exact_values);
                 keys = rest;
             }
             self.nodes.push(TrieNode {
-                label: index(label),
+                label: index(label_start),
                 children: index(next_child),
-                prefix_values: index(prefix_values),
-                exact_values: index(exact_values),
+                prefix_values: index(prefix_start),
+                exact_values: index(exact_start),
             });
 
             for group in keys.chunk_by(|(a, _), (b, _)| a[depth] == b[depth]) {
@@ -132,13 +132,13 @@ impl ForestBuilder {
         }
 
         // This additional node marks where the data of the last one ends.
-        let values = index(self.values.len());
+        let values_end = index(self.values.len());
         let label = index(self.labels.len());
         self.nodes.push(TrieNode {
             label,
             children: index(next_child),
-            prefix_values: values,
-            exact_values: values,
+            prefix_values: values_end,
+            exact_values: values_end,
         });
         self.firsts.push(0);
         TreeId(index(root))

@@ -151,33 +151,37 @@ impl TomlFile<'_> {
         let lines: Vec<&str> = self.text.split('\n').take(self.line_number(offset)).collect();
         let section = last_section_name(&lines);
         let line = lines.last().unwrap_or(&"").trim_matches([' ', '\t', '\r']);
-        let word = line.split([' ', '\t', '=', ':', ';']).next().unwrap_or_default();
-        let is_assignment = line[word.len()..].trim_start().starts_with('=');
+        let first_word = line.split([' ', '\t', '=', ':', ';']).next().unwrap_or_default();
+        let is_assignment = line[first_word.len()..].trim_start().starts_with('=');
 
         let code = line.split('#').next().unwrap_or_default();
-        let (why, hint) = match (code.chars().find_map(name_lookalike), find_advice(section, word)) {
-            (Some((why, hint)), _) => (why, hint.to_owned()),
-            (None, Some(advice)) if !is_assignment => {
-                ("this line is not TOML, which has key = value".to_owned(), advice)
-            }
-            _ => {
-                let (why, hint) = explain_message(message, line);
-                (why.to_owned(), hint.to_owned())
-            }
+        let (why, hint) = if let Some((why, hint)) = code.chars().find_map(name_lookalike) {
+            (why, hint.to_owned())
+        } else if !is_assignment && let Some(advice) = find_advice(section, first_word) {
+            ("this line is not TOML, which has key = value".to_owned(), advice)
+        } else {
+            let (why, hint) = explain_message(message, line);
+            (why.to_owned(), hint.to_owned())
         };
 
         // Any value may be a secret, so only names are shown. In a text of several lines, not even these are certain.
         let is_name = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "[]._- ".contains(c));
-        let start = match line {
-            _ if lines.iter().any(|line| line.contains("\"\"\"") || line.contains("'''")) => None,
-            _ if line.starts_with('[') && is_name(line) => Some(shorten(line)),
-            _ if is_name(word) && is_assignment => Some(format!("{} = ...", shorten(word))),
-            _ => find_advice(section, word).map(|_| format!("{word} ...")),
+        let may_be_in_text = lines.iter().any(|line| line.contains("\"\"\"") || line.contains("'''"));
+        let excerpt = if may_be_in_text {
+            None
+        } else if line.starts_with('[') && is_name(line) {
+            Some(shorten(line))
+        } else if is_name(first_word) && is_assignment {
+            Some(format!("{} = ...", shorten(first_word)))
+        } else if find_advice(section, first_word).is_some() {
+            Some(format!("{first_word} ..."))
+        } else {
+            None
         };
 
         let column = format!("an error in column {}", self.column_number(offset));
-        let found = match start {
-            Some(start) => format!("{start}, with {column}"),
+        let found = match excerpt {
+            Some(excerpt) => format!("{excerpt}, with {column}"),
             None => column,
         };
         DocumentFault::new(self.origin(offset), "", why)

@@ -279,18 +279,18 @@ async fn wait_with_limits(mut child: Child, limit: Duration) -> Result<CommandRe
     let group = process_group(&child);
     let mut stdout = OutputReader::new(child.stdout.take());
     let mut stderr = OutputReader::new(child.stderr.take());
-    let mut until = sys::now() + limit;
+    let mut deadline = sys::now() + limit;
     let mut status = None;
 
-    let why = loop {
+    let exceeded_limit = loop {
         tokio::select! {
-            more = stdout.read_some() => if more.is_err() { break output_limit_error("standard output") },
-            more = stderr.read_some() => if more.is_err() { break output_limit_error("standard error") },
+            read = stdout.read_some() => if read.is_err() { break output_limit_error("standard output") },
+            read = stderr.read_some() => if read.is_err() { break output_limit_error("standard error") },
             ended = child.wait(), if status.is_none() => {
                 status = Some(ended.map_err(|error| format!("its exit status cannot be read: {error}"))?);
-                until = sys::now() + READ_AFTER_END_FOR;
+                deadline = sys::now() + READ_AFTER_END_FOR;
             }
-            () = sleep_until(until.into()) => match status {
+            () = sleep_until(deadline.into()) => match status {
                 Some(status) => return Ok(CommandResult { status, stdout: stdout.read, stderr: stderr.read }),
                 None => break CommandError::TimedOut(limit),
             },
@@ -307,7 +307,7 @@ async fn wait_with_limits(mut child: Child, limit: Duration) -> Result<CommandRe
     };
 
     terminate_group(&mut child, group, stdout, stderr).await;
-    Err(why)
+    Err(exceeded_limit)
 }
 
 fn output_limit_error(stream: &str) -> CommandError {

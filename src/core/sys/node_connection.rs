@@ -103,29 +103,29 @@ impl NodeSocketRules {
 
         let stream = loop {
             match UnixStream::connect(path).await {
-                // With TCP, the kernel waits for a place in the queue.
+                // The listener's queue is full. Unlike with TCP, the kernel does not wait for a place in it.
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => sleep(FULL_QUEUE_PAUSE).await,
                 connected => break connected?,
             }
         };
 
-        // The path may be a link. This one is from the process that listens.
+        // `path` may be a link, so the name is taken from the address that the listening process has bound.
         let bound = stream.peer_addr()?;
-        let name = bound.as_pathname().and_then(Path::file_name);
+        let bound_name = bound.as_pathname().and_then(Path::file_name);
         let file_id = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
-        let is_same = |other: &PathBuf| file_id(other).is_some_and(|other| file_id(path) == Some(other));
-        if ENGINES.iter().any(|engine| name == Some(engine.as_ref())) || self.engines.iter().any(is_same) {
+        let is_same_file = |other: &PathBuf| file_id(other).is_some_and(|id| file_id(path) == Some(id));
+        if ENGINES.iter().any(|engine| bound_name == Some(engine.as_ref())) || self.engines.iter().any(is_same_file) {
             return reject("the socket of a container engine cannot be a node");
         }
 
         // Each peer creates its `commands.sock` as `commands.<process id>`, and renames it.
-        let process = name.and_then(|name| name.to_str()?.strip_prefix("commands."));
+        let process_id = bound_name.and_then(|name| name.to_str()?.strip_prefix("commands."));
         let is_api = API_SOCKETS
             .read()
             .unwrap_or_else(PoisonError::into_inner)
             .iter()
-            .any(is_same);
-        if is_api || process.is_some_and(|id| id.parse::<u32>().is_ok()) {
+            .any(is_same_file);
+        if is_api || process_id.is_some_and(|id| id.parse::<u32>().is_ok()) {
             return reject("the API of a peer cannot be a node");
         }
 

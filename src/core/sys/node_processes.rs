@@ -360,16 +360,17 @@ fn listener_group(sockets: &[&str], owners: &HashMap<&str, Vec<u32>>) -> Listene
     ids.sort_unstable();
     ids.dedup();
 
-    let name = |id: &u32| {
+    let process_name = |id: &u32| {
         fs::read_to_string(format!("/proc/{id}/comm"))
             .unwrap_or_default()
             .trim()
             .to_owned()
     };
-    if ids.iter().any(|id| FORWARDERS.contains(&&*name(id))) {
+    if ids.iter().any(|id| FORWARDERS.contains(&process_name(id).as_str())) {
         return Arc::default();
     }
-    ids.retain(|id| *id != 1 && name(id) != KEEPER);
+    // Process 1 and the service manager only hold sockets for the services that they start.
+    ids.retain(|id| *id != 1 && process_name(id) != KEEPER);
     ids.into()
 }
 

@@ -100,9 +100,10 @@ impl Certificate {
         let key_of = |(index, certificate): (usize, &CertificateDer<'static>)| {
             let may_have_key =
                 index == 0 || x509::parse_certificate(certificate).is_some_and(|fields| !fields.names.is_empty());
-            keys.iter()
-                .flatten()
-                .find(|key| may_have_key && key.matches(certificate))
+            if !may_have_key {
+                return None;
+            }
+            keys.iter().flatten().find(|key| key.matches(certificate))
         };
         let matching_keys: Vec<Option<&CertificateKey>> = all.iter().enumerate().map(key_of).collect();
         if matching_keys[0].is_none() {
@@ -117,15 +118,14 @@ impl Certificate {
                 continue;
             }
 
-            // The certificates after this one most likely belong to its chain.
-            let intermediates = (index + 1..all.len())
-                .chain(0..index)
-                .filter(|&index| matching_keys[index].is_none());
-            let chain = std::iter::once(index)
-                .chain(intermediates)
-                .map(|place| all[place].clone())
-                .collect();
-            certificates.extend(Self::new(chain, key));
+            // Certificates without a key form the chain. Those after this one most likely belong to it, and come first.
+            let mut own_chain = vec![certificate.clone()];
+            for other in (index + 1..all.len()).chain(0..index) {
+                if matching_keys[other].is_none() {
+                    own_chain.push(all[other].clone());
+                }
+            }
+            certificates.extend(Self::new(own_chain, key));
         }
 
         if let [only] = &mut certificates[..] {

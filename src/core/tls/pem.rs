@@ -133,8 +133,11 @@ fn sections(pem: &[u8]) -> Result<Vec<PemSection<'_>>, PemError> {
     let mut from = 0;
     loop {
         let begin = find(from, BEGIN);
-        let text = &pem[from..begin.unwrap_or(pem.len())];
-        if let Some(offset) = memmem::find(text, b"-BEGIN ").or_else(|| memmem::find(text, b"-END ")) {
+        let between_sections = &pem[from..begin.unwrap_or(pem.len())];
+        // A part of a boundary outside of all sections means that the boundary is damaged.
+        if let Some(offset) =
+            memmem::find(between_sections, b"-BEGIN ").or_else(|| memmem::find(between_sections, b"-END "))
+        {
             return Err(PemError::Boundary(line_of(from + offset)));
         }
         let Some(begin) = begin else { return Ok(sections) };
@@ -145,9 +148,9 @@ fn sections(pem: &[u8]) -> Result<Vec<PemSection<'_>>, PemError> {
         let label = parse_label(&pem[label_start..label_end]).ok_or(PemError::Boundary(line))?;
 
         let body_start = label_end + DASHES.len();
-        let end = format!("-----END {label}-----");
+        let end_mark = format!("-----END {label}-----");
         let body_end = find(body_start, DASHES)
-            .filter(|&offset| pem[offset..].starts_with(end.as_bytes()))
+            .filter(|&offset| pem[offset..].starts_with(end_mark.as_bytes()))
             .ok_or_else(|| PemError::Unended {
                 label: label.to_owned(),
                 line,
@@ -158,7 +161,7 @@ fn sections(pem: &[u8]) -> Result<Vec<PemSection<'_>>, PemError> {
             body: &pem[body_start..body_end],
             line,
         });
-        from = body_end + end.len();
+        from = body_end + end_mark.len();
     }
 }
 

@@ -286,14 +286,14 @@ impl TlsServer {
         hello: &ClientHello<'_>,
         local: impl FnOnce() -> Option<IpAddr>,
     ) -> Result<&Arc<ServerConfig>, UnrecognizedNameError> {
-        let local = if hello.server_name().is_none() {
+        let local_ip = if hello.server_name().is_none() {
             local().map(|ip| ip.to_canonical())
         } else {
             None
         };
         let (exact, wildcard) = match hello.server_name() {
             Some(name) => self.certificates_for(name),
-            None => (local.and_then(|ip| self.addresses.get(&ip)), None),
+            None => (local_ip.and_then(|ip| self.addresses.get(&ip)), None),
         };
         let default = if exact.or(wildcard).is_none() {
             Some(&self.default)
@@ -302,7 +302,7 @@ impl TlsServer {
         };
         let candidates = exact.into_iter().chain(wildcard).chain(default).flatten();
 
-        let versions = |(certificate, config): &&(Certificate, Arc<ServerConfig>)| {
+        let count_versions = |(certificate, config): &&(Certificate, Arc<ServerConfig>)| {
             count_supported_versions(
                 hello,
                 &*certificate.certified_key().key,
@@ -312,12 +312,12 @@ impl TlsServer {
         // Of equal candidates, `min_by_key` returns the first.
         let chosen = candidates
             .map(|&index| &self.certificates[index])
-            .min_by_key(|certificate| Reverse(versions(certificate)));
+            .min_by_key(|certificate| Reverse(count_versions(certificate)));
 
         let Some((_, config)) = chosen else {
             let name = match hello.server_name() {
                 Some(name) => CertificateName::parse(name),
-                None => local.map(CertificateName::Ip),
+                None => local_ip.map(CertificateName::Ip),
             };
             return Err(UnrecognizedNameError { name });
         };

@@ -149,23 +149,23 @@ impl<'v> ViewDraft<'v> {
 
         // Which votes count is decided over all pools before any node is judged.
         let alive = next.observers.alive(&next.members);
-        let mut by_interval = HashMap::new();
+        let mut fresh_by_interval = HashMap::new();
         let mut stale_at: Option<Instant> = None;
-        let mut whole = VoteTally::default();
+        let mut total_tally = VoteTally::default();
         let mut tallies = Vec::with_capacity(pools.len());
         for draft in &pools {
             let interval = draft.pool.checks.first().interval;
-            let (fresh, until) = *by_interval.entry(interval).or_insert_with(|| {
+            let (fresh, fresh_until) = *fresh_by_interval.entry(interval).or_insert_with(|| {
                 next.observers
                     .fresh_with_expiry(alive, next.members.is_alone(), interval, now)
             });
-            stale_at = [stale_at, until].into_iter().flatten().min();
+            stale_at = [stale_at, fresh_until].into_iter().flatten().min();
 
             let tally = draft.tally_contradictions(fresh);
-            whole.add(&tally);
+            total_tally.add(&tally);
             tallies.push((fresh, tally));
         }
-        let doubtful: ObserverSet = whole.doubtful().into_iter().collect();
+        let doubtful: ObserverSet = total_tally.doubtful().into_iter().collect();
 
         let near = NearbyObservers::new(&next.observers, &next.members);
         let same_members = next.members == previous.members;
@@ -177,23 +177,21 @@ impl<'v> ViewDraft<'v> {
                 counting: fresh.difference(doubtful),
             };
 
-            let same = draft
+            // The previous pool, if nothing has changed that affects the verdicts of all its nodes.
+            let still_valid = draft
                 .previous_if_unchanged()
                 .filter(|pool| same_members && pool.observers == observers && pool.due.is_none_or(|due| now < due));
             let same_nodes = matches!(draft.nodes, Cow::Borrowed(_));
             if same_nodes
                 && same_regions
-                && let Some(pool) = same
+                && let Some(pool) = still_valid
             {
                 return Arc::clone(pool);
             }
 
-            let PoolDraft {
-                pool, previous, nodes, ..
-            } = draft;
-            let live = previous.map_or_else(Arc::default, |previous| Arc::clone(&previous.live));
-            let judged = same.map(|same| same.instances.with_nodes());
-            let previous = previous.map(|previous| &**previous);
+            let previous_pool = draft.previous.map(Arc::as_ref);
+            let live = previous_pool.map_or_else(Arc::default, |pool| Arc::clone(&pool.live));
+            let judged = still_valid.map(|pool| pool.instances.with_nodes());
             let context = AssessmentContext {
                 observers,
                 regions: &next.regions,
@@ -201,7 +199,8 @@ impl<'v> ViewDraft<'v> {
                 near: &near,
                 judged,
             };
-            Arc::new(build_pool(pool, live, previous, nodes.into_owned(), context, now))
+            let nodes = draft.nodes.into_owned();
+            Arc::new(build_pool(draft.pool, live, previous_pool, nodes, context, now))
         });
         next.pools = pools.collect();
 
@@ -222,15 +221,17 @@ impl<'v> ViewDraft<'v> {
                     is_address: false,
                 };
                 for key in node.keys() {
-                    let place = NodePosition {
+                    let key_place = NodePosition {
                         is_address: key != node.key,
                         ..place
                     };
                     if let Some(&previous_place) = self.previous.index.keys.get(&key) {
-                        moves.insert(previous_place, place);
+                        moves.insert(previous_place, key_place);
                     }
-                    index.keys.insert(key, place);
+                    index.keys.insert(key, key_place);
                 }
+
+                // The instances behind host names follow after the nodes of the catalog.
                 if node_index < draft.pool.nodes.len() {
                     index.nodes.insert(node.settings().id.clone(), place);
                 }
@@ -305,14 +306,17 @@ fn build_pool(
         judged,
     } = context;
 
-    let leaves_at = update_instances_from_nodes(&mut nodes, pool.nodes.len(), now).then(|| now + LEAVING_STEP);
+    let has_leaving_instances = update_instances_from_nodes(&mut nodes, pool.nodes.len(), now);
     for node in &nodes {
         node.live.set_exempts_relays(!node.settings().limits_relays());
     }
 
     let expires_at = NodeAssessor::new(&pool, observers.counting, near).assess_all(&mut nodes, judged, now);
-    let ramps_at = update_weights(&pool, &mut nodes, now).then(|| now + RAMP_STEP);
+    let is_ramping = update_weights(&pool, &mut nodes, now);
     update_nodes_from_instances(&mut nodes, pool.nodes.len());
+
+    let ramps_at = is_ramping.then(|| now + RAMP_STEP);
+    let leaves_at = has_leaving_instances.then(|| now + LEAVING_STEP);
     let due = [expires_at, ramps_at, leaves_at].into_iter().flatten().min();
 
     let previous_roles = previous.and_then(|previous| previous.roles.as_deref());
@@ -426,32 +430,31 @@ impl PoolVariants<'_> {
 /// Calculates the effective weights of the nodes. Returns true if one of them is in slow start, so that its weight has
 /// to rise again soon.
 fn update_weights(pool: &Pool, nodes: &mut [Arc<NodeView>], now: Instant) -> bool {
-    let ramp = |node: &NodeView| {
+    let slow_start_of = |node: &NodeView| {
         let age = now.saturating_duration_since(node.usable_since?);
         node.is_usable()
             .then(|| weight::slow_start_factor(age, pool.slow_start))
     };
 
     // Backup nodes never share traffic with the others, so their slow start is calculated separately.
-    let mut highest_ramp = |backup: bool| {
+    let mut highest_factor = |backup: bool| {
         let siblings = instances_in(nodes).filter(|node| node.settings().backup == backup);
-        siblings.filter_map(|node| ramp(node)).fold(0.0, f64::max)
+        siblings.filter_map(|node| slow_start_of(node)).fold(0.0, f64::max)
     };
-    let regular_top = highest_ramp(false);
-    let backup_top = highest_ramp(true);
+    let regular_top = highest_factor(false);
+    let backup_top = highest_factor(true);
 
     let mut is_ramping = false;
     for node in instances_in(nodes) {
         let degraded = node.state.verdict == Verdict::Degraded;
-        let top = if node.settings().backup {
-            backup_top
-        } else {
-            regular_top
+        let (factor, top_factor) = match slow_start_of(node) {
+            Some(factor) if node.settings().backup => (factor, backup_top),
+            Some(factor) => (factor, regular_top),
+            None => (1.0, 1.0),
         };
-        let (own, top) = ramp(node).map_or((1.0, 1.0), |own| (own, top));
-        is_ramping |= own < top;
+        is_ramping |= factor < top_factor;
 
-        let weight = weight::effective_weight(node.settings().weight, own, top, degraded) * node.share;
+        let weight = weight::effective_weight(node.settings().weight, factor, top_factor, degraded) * node.share;
         if (weight - node.effective_weight).abs() > f64::EPSILON {
             Arc::make_mut(node).effective_weight = weight;
         }

@@ -99,36 +99,45 @@ pub(super) struct RegionQuota {
 /// The spare capacity of a region is divided among the peers by how many guests they want to send. That rate is
 /// measured with a delay, so the overflow that follows from the current demand counts as if it were measured.
 pub(super) fn region_quotas(regions: &[RegionDemand], guest_rates: &[f64], peer_count: usize) -> Vec<RegionQuota> {
-    let least_of_all = LEAST_PER_SECOND * peer_count.max(guest_rates.len()) as f64;
-    let expected_guests = |(peer, &measured): (usize, &f64)| {
-        let foreseen =
-            |demand: &RegionDemand| demand.excess_fraction() * demand.by_peer.get(peer).copied().unwrap_or_default();
-        regions.iter().map(foreseen).sum::<f64>().max(measured)
-    };
-    let all_guests: f64 = guest_rates.iter().enumerate().map(expected_guests).sum();
-    let own_guests = guest_rates.iter().enumerate().next().map_or(0.0, expected_guests);
-    let part_of_guests = ((own_guests + LEAST_PER_SECOND) / (all_guests + least_of_all)).min(1.0);
+    let added_for_all_peers = LEAST_PER_SECOND * peer_count.max(guest_rates.len()) as f64;
+    let local_share = |local: f64, total: f64| ((local + LEAST_PER_SECOND) / (total + added_for_all_peers)).min(1.0);
+
+    let mut local_guests = 0.0;
+    let mut all_guests = 0.0;
+    for (peer, &measured) in guest_rates.iter().enumerate() {
+        let guests = expected_overflow(regions, peer).max(measured);
+        all_guests += guests;
+        if peer == 0 {
+            local_guests = guests;
+        }
+    }
 
     let quota = |demand: &RegionDemand| {
         let total = demand.total_demand();
         let local = demand.by_peer.first().copied().unwrap_or_default();
         let own = if total > demand.capacity {
-            demand.capacity * ((local + LEAST_PER_SECOND) / (total + least_of_all)).min(1.0)
+            demand.capacity * local_share(local, total)
         } else {
             f64::INFINITY
         };
 
-        let room = (GUESTS_UP_TO * demand.capacity - total.min(demand.capacity)).max(0.0);
-        RegionQuota {
-            own,
-            guests: if room.is_finite() {
-                room * part_of_guests
-            } else {
-                f64::INFINITY
-            },
-        }
+        let spare_capacity = (GUESTS_UP_TO * demand.capacity - total.min(demand.capacity)).max(0.0);
+        let guests = if spare_capacity.is_finite() {
+            spare_capacity * local_share(local_guests, all_guests)
+        } else {
+            f64::INFINITY
+        };
+        RegionQuota { own, guests }
     };
     regions.iter().map(quota).collect()
+}
+
+/// Returns the requests per second at one peer that the regions of their first choice cannot serve.
+fn expected_overflow(regions: &[RegionDemand], peer: usize) -> f64 {
+    regions
+        .iter()
+        .map(|demand| demand.excess_fraction() * demand.by_peer.get(peer).copied().unwrap_or_default())
+        .sum()
 }
 
 /// Counts requests and measures their rate. Workers count, and the view's writer measures.
@@ -287,32 +296,36 @@ impl Allowance {
         reason = "not negative, and the cast saturates"
     )]
     fn set_rate(&self, per_second: f64, elapsed: Duration) {
+        const UNLIMITED: u64 = 0;
+        const BLOCKED: u64 = u64::MAX;
+
         let interval_ns = if per_second.is_infinite() {
-            0
+            UNLIMITED
         } else if per_second < RATE_LEAST {
-            u64::MAX
+            BLOCKED
         } else {
             (1e9 / per_second).max(1.0) as u64
         };
 
-        let before_ns = self.interval_ns.swap(interval_ns, Relaxed);
-        if before_ns == interval_ns || matches!(interval_ns, 0 | u64::MAX) {
+        let old_interval_ns = self.interval_ns.swap(interval_ns, Relaxed);
+        if old_interval_ns == interval_ns || matches!(interval_ns, UNLIMITED | BLOCKED) {
             return;
         }
 
+        // The next request stays the same number of intervals ahead.
         let now_ns = nanoseconds(elapsed);
-        let moved = |due_ns: u64| {
+        let convert_to_new_rate = |due_ns: u64| {
             let ahead_ns = due_ns.checked_sub(now_ns)?;
-            let ahead_ns = match before_ns {
-                0 | u64::MAX => ahead_ns,
-                _ => (ahead_ns as f64 / before_ns as f64 * interval_ns as f64) as u64,
+            let scaled_ns = match old_interval_ns {
+                UNLIMITED | BLOCKED => ahead_ns,
+                _ => (ahead_ns as f64 / old_interval_ns as f64 * interval_ns as f64) as u64,
             };
             // A smaller burst can leave a debt, but a debt from a higher rate must not block requests for long.
-            Some(now_ns + ahead_ns.min(max_burst_ns(interval_ns) + nanoseconds(BURST_MAX)))
+            Some(now_ns + scaled_ns.min(max_burst_ns(interval_ns) + nanoseconds(BURST_MAX)))
         };
 
         // If the next request is not due in the future, there is nothing to convert.
-        let _ = self.due_ns.fetch_update(Relaxed, Relaxed, moved);
+        let _ = self.due_ns.fetch_update(Relaxed, Relaxed, convert_to_new_rate);
     }
 
     /// Counts a request to a region and returns true, if the region's limit allows one now.

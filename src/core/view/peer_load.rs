@@ -160,8 +160,8 @@ impl View {
 
     /// Returns the requests per second that a region can serve with its usable nodes.
     fn current_capacity(&self, name: &RegionName) -> f64 {
-        let mut all = 0.0;
-        let mut usable = 0.0;
+        let mut total_weight = 0.0;
+        let mut usable_weight = 0.0;
         for node in self.pools.iter().flat_map(|pool| pool.instances.current()) {
             let region = node.settings().region.as_ref().unwrap_or(self.regions.own());
             if node.settings().backup || region != name {
@@ -169,17 +169,21 @@ impl View {
             }
 
             let weight = f64::from(node.settings().weight.get());
-            all += weight;
+            total_weight += weight;
             if node.is_usable() && !node.is_out_of_reach() {
-                usable += weight;
+                usable_weight += weight;
             }
         }
 
-        let part = if all > 0.0 { usable / all } else { 0.0 };
-        let whole = self.regions.get(name).and_then(|region| region.capacity);
-        match whole {
-            Some(capacity) => f64::from(capacity.0.get()) * part,
-            None if part > 0.0 => f64::INFINITY,
+        let usable_share = if total_weight > 0.0 {
+            usable_weight / total_weight
+        } else {
+            0.0
+        };
+        let configured = self.regions.get(name).and_then(|region| region.capacity);
+        match configured {
+            Some(capacity) => f64::from(capacity.0.get()) * usable_share,
+            None if usable_share > 0.0 => f64::INFINITY,
             None => 0.0,
         }
     }

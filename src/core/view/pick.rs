@@ -341,7 +341,7 @@ impl PoolView {
         rng: &mut Rng,
     ) -> Result<PickedNode, UnavailableError> {
         if let Some(order) = self.instances.least_loaded_first(index, rng) {
-            // One that is up is better than one that is only tried.
+            // The first pass is never strict, so that an instance that is up wins over one that is tried anyway.
             return match self.pick_first_instance(&order, false, attempted, rng) {
                 Err(UnavailableError::NoNode) if strict => self.pick_first_instance(&order, true, attempted, rng),
                 picked => picked,
@@ -349,11 +349,15 @@ impl PoolView {
         }
 
         let node = &self.instances[index];
-        let is_well = node.is_usable() && !node.is_out_of_reach() && !node.live.is_avoided();
-        // A failed connection triggers a check and is no verdict: a request that requires this node has no better one.
-        let is_known_down = !node.is_usable() || node.is_out_of_reach();
-        let is_tried_anyway = strict && (self.settings().panic == PanicMode::Open || !is_known_down);
-        if !self.may_serve(node) || !(is_well || is_tried_anyway) || attempted.contains(node.instance_hash()) {
+        let is_reachable = node.is_usable() && !node.is_out_of_reach();
+        let is_acceptable = if strict {
+            // A failed connection triggers a check and is no verdict: a request that requires this node has no better
+            // one.
+            is_reachable || self.settings().panic == PanicMode::Open
+        } else {
+            is_reachable && !node.live.is_avoided()
+        };
+        if !self.may_serve(node) || !is_acceptable || attempted.contains(node.instance_hash()) {
             return Err(UnavailableError::NoNode);
         }
 

@@ -48,14 +48,15 @@ impl ReplicationRoles {
             .max()
             .unwrap_or_default();
 
-        let primaries = || with_roles().filter(|(_, node, replication)| replication.is_primary() && is_healthy(node));
+        let healthy_primaries =
+            || with_roles().filter(|(_, node, replication)| replication.is_primary() && is_healthy(node));
         // An instance to which its host name no longer leads is not checked any more, so its last role may be outdated.
-        let current = primaries().filter(|(_, node, _)| !node.has_left());
+        let current = healthy_primaries().filter(|(_, node, _)| !node.has_left());
         let of_newest = current.filter(|(_, _, replication)| replication.timeline == newest);
         let rivals: Vec<usize> = of_newest.map(|(position, ..)| position).collect();
 
         // An operator resolves a conflict of primaries by draining all but one.
-        let settled: Vec<usize> = rivals
+        let enabled_rivals: Vec<usize> = rivals
             .iter()
             .copied()
             .filter(|position| nodes[*position].state.admin == AdminState::Enabled)
@@ -63,8 +64,12 @@ impl ReplicationRoles {
 
         let mut roles = Self {
             newest,
-            primaries: if settled.len() == 1 { settled } else { rivals },
-            is_split: primaries().any(|(_, _, replication)| replication.timeline < newest),
+            primaries: if enabled_rivals.len() == 1 {
+                enabled_rivals
+            } else {
+                rivals
+            },
+            is_split: healthy_primaries().any(|(_, _, replication)| replication.timeline < newest),
             headless_since: None,
             lag_max: check.lag_max,
             behind: BTreeMap::new(),
@@ -73,11 +78,9 @@ impl ReplicationRoles {
         let has_primary = roles
             .primary_position()
             .is_some_and(|position| nodes[position].is_enabled_with_address());
-        if !has_primary {
-            let had_one = |previous: &&Self| previous.headless_since.is_some() || !previous.primaries.is_empty();
-            roles.headless_since = previous
-                .filter(had_one)
-                .map(|previous| previous.headless_since.unwrap_or(now));
+        if !has_primary && let Some(previous) = previous {
+            let had_primary = !previous.primaries.is_empty();
+            roles.headless_since = previous.headless_since.or(had_primary.then_some(now));
         }
 
         if pool.cut_lagging_after.is_some() {

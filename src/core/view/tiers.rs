@@ -307,7 +307,7 @@ impl TierBuilder<'_> {
     }
 
     /// Returns how the region strategy would choose among `all` regions if the nodes of all were usable. `usable`: the
-    /// regions with usable nodes, and how the strategy chooses among them.
+    /// regions with usable nodes. `chooser`: how the strategy chooses among them.
     fn chooser_if_all_usable(
         &self,
         all: &[RegionName],
@@ -322,15 +322,14 @@ impl TierBuilder<'_> {
                     RegionChooser::One(index) => previous.all.get(index),
                     _ => None,
                 });
-                let measured = if let RegionChooser::One(index) = chooser {
+                let nearest_usable = if let RegionChooser::One(index) = chooser {
                     usable.get(*index)
                 } else {
                     None
                 };
 
-                let nearest = previous_nearest
-                    .filter(|name| !usable.contains(name) && all.contains(name))
-                    .or(measured);
+                let is_down = |name: &&RegionName| !usable.contains(name) && all.contains(name);
+                let nearest = previous_nearest.filter(is_down).or(nearest_usable);
                 let position = nearest.and_then(|nearest| all.iter().position(|name| name == nearest));
                 position.map_or(RegionChooser::Nobody, RegionChooser::One)
             }

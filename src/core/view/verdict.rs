@@ -37,23 +37,23 @@ pub struct LastVerdict {
 /// Without votes the last verdict remains valid for [`HOLD`]. After that only `local` counts, the result of this peer's
 /// own traffic and probes.
 pub fn combine_votes(votes: &[HealthVote], last: Option<LastVerdict>, local: Option<Health>) -> Verdict {
-    let reached = votes.iter().any(|vote| vote.reached_before);
-    let counts = |vote: &&HealthVote| vote.health != Health::Down || vote.reached_before || !reached;
+    let any_peer_reached = votes.iter().any(|vote| vote.reached_before);
+    let counts = |vote: &&HealthVote| vote.health != Health::Down || vote.reached_before || !any_peer_reached;
 
-    let mut all = 0;
+    let mut total = 0;
     let mut up = 0;
     let mut degraded = 0;
     for vote in votes.iter().filter(counts) {
-        all += 1;
+        total += 1;
         up += usize::from(vote.health == Health::Up);
         degraded += usize::from(vote.health == Health::Degraded);
     }
 
-    if all > 0 {
-        let median = (all - 1) / 2;
-        return if median < up {
+    if total > 0 {
+        let median_index = (total - 1) / 2;
+        return if median_index < up {
             Verdict::Up
-        } else if median < up + degraded {
+        } else if median_index < up + degraded {
             Verdict::Degraded
         } else {
             Verdict::Down

@@ -113,12 +113,13 @@ impl ViewWriter {
             .map(|due| due.max(self.not_before))
     }
 
+    /// Returns true if the new view has another catalog or other roles of database servers.
     fn publish_next_view(&mut self, now: Instant) -> bool {
         let old = self.cell.load();
         let changes = std::mem::take(&mut self.changes);
         self.publish_at = None;
         let new = Arc::new(old.with_changes(changes, now));
-        let is_notable = self.cell.store(Arc::clone(&new));
+        let has_new_catalog_or_roles = self.cell.store(Arc::clone(&new));
 
         if new.limits_regions() {
             // Without delay, because all nodes of a region may have failed.
@@ -130,10 +131,10 @@ impl ViewWriter {
         }
         log_changes_and_wake_queues(&old, &new, &self.events);
 
-        let built_in = sys::now().saturating_duration_since(now);
-        self.not_before = now + PACE_MIN.max(built_in * BUILD_SHARE);
-        self.detail_delay = (built_in * DETAIL_SHARE).clamp(DETAIL_DELAY_MIN, DETAIL_DELAY_MAX);
+        let build_time = sys::now().saturating_duration_since(now);
+        self.not_before = now + PACE_MIN.max(build_time * BUILD_SHARE);
+        self.detail_delay = (build_time * DETAIL_SHARE).clamp(DETAIL_DELAY_MIN, DETAIL_DELAY_MAX);
         self.view = new;
-        is_notable
+        has_new_catalog_or_roles
     }
 }

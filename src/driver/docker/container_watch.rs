@@ -96,40 +96,43 @@ impl TrackedContainers {
     /// Applies a complete list.
     fn apply_list(&mut self, containers: Vec<Container>, now: Instant) {
         // If the list is full, containers that are missing may still be running.
-        let is_whole = containers.len() < CONTAINERS_MAX;
-        let is_gone = |seen: &TrackedContainer| is_whole || seen.is_removed;
+        let is_complete = containers.len() < CONTAINERS_MAX;
+        let is_gone_unless_listed = |tracked: &TrackedContainer| is_complete || tracked.is_removed;
         let mut gone: BTreeSet<String> = self
             .0
             .iter()
-            .filter(|(_, seen)| is_gone(seen))
+            .filter(|(_, tracked)| is_gone_unless_listed(tracked))
             .map(|(id, _)| id.clone())
             .collect();
 
         for container in containers {
             gone.remove(&container.id);
-            let seen = self
+            let tracked = self
                 .0
                 .entry(container.id)
                 .or_insert_with(|| TrackedContainer::new(container.node, container.shares_network));
-            seen.runs = container.state == ContainerPhase::Up;
-            seen.placed.is_current = true;
+            tracked.runs = container.state == ContainerPhase::Up;
+            tracked.placed.is_current = true;
 
             // A stopped container has no addresses, even if the list has some.
-            let location = if seen.runs {
+            let location = if tracked.runs {
                 container.location
             } else {
                 ContainerAddresses::default()
             };
-            seen.set_location(location, now);
+            tracked.set_location(location, now);
         }
 
         for id in &gone {
             self.mark_stopped(id, now);
         }
-        for (id, seen) in &mut self.0 {
-            seen.expire_locations(now, !gone.contains(id));
+        for (id, tracked) in &mut self.0 {
+            let is_listed = !gone.contains(id);
+            tracked.expire_locations(now, is_listed);
         }
-        self.0.retain(|id, seen| !gone.contains(id) || !seen.left.is_empty());
+        // A container that is gone is kept until its former locations have expired.
+        self.0
+            .retain(|id, tracked| !gone.contains(id) || !tracked.left.is_empty());
     }
 
     /// Applies an event. Returns false if a new list is needed to see the change.
@@ -207,7 +210,7 @@ impl Docker {
     ) -> Result<std::convert::Infallible, DockerError> {
         let client = self.connect().await?;
         let mut events = pin!(client.events());
-        let mut list_at = sys::now();
+        let mut next_list_at = sys::now();
         let mut interval = SECOND_LIST_DELAY;
 
         loop {
@@ -216,23 +219,23 @@ impl Docker {
                 Some(event) = events.next() => {
                     let event = event?;
                     if !tracked.try_apply_event(event.as_ref(), publish) {
-                        list_at = sys::now();
+                        next_list_at = sys::now();
                     }
                     continue;
                 }
-                () = sleep_until(list_at.into()) => {}
+                () = sleep_until(next_list_at.into()) => {}
             }
 
             // A busy engine needs time for a list, and the end of a container must be noticed meanwhile.
             let mut listing = pin!(client.list_all());
-            let mut meanwhile = Vec::new();
+            let mut events_during_list = Vec::new();
             let listed = loop {
                 tokio::select! {
                     biased;
                     Some(event) = events.next() => {
                         let event = event?;
                         tracked.try_apply_event(event.as_ref(), publish);
-                        meanwhile.push(event);
+                        events_during_list.push(event);
                     }
                     listed = &mut listing => break listed,
                 }
@@ -242,20 +245,25 @@ impl Docker {
                 // The events continue, and are better than no information.
                 Err(error) => {
                     tracing::debug!(%error, "Cannot list the containers of the Docker engine; trying again");
-                    list_at = sys::now() + RECONNECT_DELAY;
+                    next_list_at = sys::now() + RECONNECT_DELAY;
                     continue;
                 }
             };
 
             tracked.apply_list(containers, sys::now());
             // The list may be older than these events.
-            for event in meanwhile.iter().flatten().filter(|event| event.has_ended) {
+            for event in events_during_list.iter().flatten().filter(|event| event.has_ended) {
                 tracked.mark_stopped(&event.id, sys::now());
             }
             publish(tracked.list_locations());
 
-            let wait = if meanwhile.is_empty() { interval } else { Duration::ZERO };
-            list_at = sys::now() + wait;
+            // The list may also lack what the other events have changed, so the next one follows at once.
+            let wait = if events_during_list.is_empty() {
+                interval
+            } else {
+                Duration::ZERO
+            };
+            next_list_at = sys::now() + wait;
             interval = LIST_INTERVAL;
         }
     }

@@ -80,44 +80,52 @@ impl Docker {
         containers: &NodeContainers,
         previous: Option<&Container>,
     ) -> Result<Container, EffectError> {
-        if let Some(own) = containers.own.iter().find(|own| own.state != ContainerPhase::Going) {
+        if let Some(own) = containers
+            .own
+            .iter()
+            .find(|container| container.state != ContainerPhase::Going)
+        {
             return Ok(own.clone());
         }
 
-        // These are being removed. An earlier removal may not have finished.
+        // Any containers that the plan still has are being removed, but that removal may not have finished.
         self.remove_all(client, &containers.own.iter().collect::<Vec<_>>())
             .await?;
 
-        let first_name = container::container_name(effect);
-        let cannot = |why: &dyn Display| EffectError::new(format!("cannot create container {first_name}: {why}"));
-        let mut name = first_name.clone();
+        let preferred_name = container::container_name(effect);
+        let create_error =
+            |why: &dyn Display| EffectError::new(format!("cannot create container {preferred_name}: {why}"));
         let previous_id = previous.map(|previous| previous.id.as_str());
         let body = build_create_request(&self.settings, &self.texts, effect, previous_id, &self.owner)
-            .map_err(|why| cannot(&why))?;
+            .map_err(|why| create_error(&why))?;
 
-        let mut created = client.create(&name, &body).await;
-        if matches!(&created, Err(error) if error.is_not_found())
+        let mut name = preferred_name.clone();
+        let mut created_id = client.create(&name, &body).await;
+        if matches!(&created_id, Err(error) if error.is_not_found())
             && matches!(client.has_image(&self.settings.image).await, Ok(false))
         {
-            self.pull_missing_image(client).await.map_err(|why| cannot(&why))?;
-            created = client.create(&name, &body).await;
+            self.pull_missing_image(client)
+                .await
+                .map_err(|why| create_error(&why))?;
+            created_id = client.create(&name, &body).await;
         }
 
-        if matches!(&created, Err(error) if error.is_conflict()) {
-            // An earlier request may have created the container, and its response was lost.
-            let own = (Some(effect.node.id.clone()), Some(effect.plan_id));
-            let details = client.inspect(&name).await.map_err(|error| cannot(&error))?;
-            created = match details.filter(|details| details.made_for == own) {
-                Some(details) => Ok(details.id),
+        if matches!(&created_id, Err(error) if error.is_conflict()) {
+            let node_and_plan = (Some(effect.node.id.clone()), Some(effect.plan_id));
+            let name_holder = client.inspect(&name).await.map_err(|error| create_error(&error))?;
+            if let Some(holder) = name_holder
+                && holder.made_for == node_and_plan
+            {
+                // An earlier request has created the container, and its response was lost.
+                created_id = Ok(holder.id);
+            } else {
                 // The name belongs to a container of a user or of another cluster.
-                None => {
-                    name = format!("{name}.{}", self.owner.cluster_id());
-                    client.create(&name, &body).await
-                }
-            };
+                name = format!("{name}.{}", self.owner.cluster_id());
+                created_id = client.create(&name, &body).await;
+            }
         }
 
-        let id = created.map_err(|error| cannot(&error))?;
+        let id = created_id.map_err(|error| create_error(&error))?;
         Ok(Container {
             id,
             name,

@@ -42,25 +42,25 @@ pub(super) fn explain_regexes(conditions: &Conditions, is_refused: bool) -> Vec<
     } = conditions;
 
     // `/.*` matches hidden files, which a route may refuse on purpose.
-    let is_of_hidden_files = |path: &str| {
+    let matches_hidden_files = |path: &str| {
         path.split_once("/.*")
             .is_some_and(|(before, _)| before.is_empty() || before.ends_with('*'))
     };
-    let paths = paths
+    let is_intended = |path: &str| is_refused && matches_hidden_files(path);
+    let regex_paths = paths
         .iter()
         .map(PathPattern::as_str)
-        .filter(|path| !is_refused || !is_of_hidden_files(path));
-    let paths = paths.filter(|path| looks_like_regex(path));
+        .filter(|path| !is_intended(path) && looks_like_regex(path));
 
     let header_values = headers.iter().flat_map(|header| &header.values);
     let other_values = cookies.iter().chain(queries).flat_map(|condition| &condition.values);
-    let values = header_values
+    let regex_values = header_values
         .chain(other_values)
         .map(TextPattern::as_str)
         .filter(|text| text.starts_with('^') || text.starts_with(".*") || text.contains("(.*)"));
 
     let mut warnings = Vec::new();
-    for text in paths.chain(values) {
+    for text in regex_paths.chain(regex_values) {
         warnings.push(format!("\"{text}\" looks like a regular expression, but {REGEX_HINT}"));
     }
     for text in user_agents

@@ -137,7 +137,7 @@ impl RateTable {
         loop {
             let level = self.levels.newest_level();
             let bucket = self.levels.bucket(level, hash);
-            let Some(time) = bucket.find(key) else {
+            let Some(slot) = bucket.find(key) else {
                 let before = self.find_in_earlier_levels(level, hash, now).unwrap_or_default();
                 // A key that is over its limit was found in an earlier level, where it stays, so it needs no new slot.
                 decide(before.next())?;
@@ -145,15 +145,16 @@ impl RateTable {
                 continue;
             };
 
-            let mut word = time.load(Acquire);
+            let mut word = slot.load(Acquire);
             loop {
                 let decision = decide(ArrivalTime(word).next());
-                let new = match decision {
+                let new_word = match decision {
+                    // A refusal only sets a mark, so nothing has to be written if it is set already.
                     Err(_) if ArrivalTime(word).was_refused() => return decision.map(|_| ()),
                     Err(_) => word | REFUSED,
                     Ok(next) => ArrivalTime::new(next, gcra, ArrivalTime(word)).0,
                 };
-                match time.compare_exchange_weak(word, new, AcqRel, Acquire) {
+                match slot.compare_exchange_weak(word, new_word, AcqRel, Acquire) {
                     Ok(_) => return decision.map(|_| ()),
                     Err(newer) => word = newer,
                 }

@@ -43,30 +43,35 @@ impl<'t> EndSearch<'t> {
     /// Such a route takes a whole host or path that `route` lists. Or `route` is about certain paths or listed clients,
     /// and the earlier one takes them together with others.
     pub fn find_bypasses(&self, route: &Route) -> Vec<&'t Route> {
-        let covers = |wider: &Conditions, narrower: &Conditions| self.comparison.covers(wider, narrower);
         let is_selective = !route.when.all_paths().is_empty() || !route.when.lists().is_empty();
         let mut found = Vec::new();
 
         for part in split_conditions(&route.when) {
-            let is_exception = |when: &Conditions| {
-                let named = when.any.iter().chain([when]).flat_map(|group| group.paths.clone());
-                let paths = Conditions {
-                    paths: named.collect(),
-                    ..Conditions::default()
-                };
-                !when.clients.is_empty() || !covers(&paths, &part) || covers(&route.when, when)
-            };
-
             let earlier = self.routes().take_while(|other| other.name != route.name);
             let ends = self.find_for_part(earlier, &part, &|_| false).into_iter().flatten();
             for end in ends {
-                if covers(&end.when, &part) || (is_selective && !is_exception(&end.when)) {
+                if self.comparison.covers(&end.when, &part)
+                    || (is_selective && !self.is_exception(&end.when, route, &part))
+                {
                     found.push(end);
                 }
             }
         }
 
         if self.has_steps_left() { found } else { Vec::new() }
+    }
+
+    /// Returns true if the conditions of an earlier route look like an intended exception from this part of `route`:
+    /// they name clients, leave some paths of the part, or match only requests of `route`.
+    fn is_exception(&self, earlier: &Conditions, route: &Route, part: &Conditions) -> bool {
+        let groups = earlier.any.iter().chain([earlier]);
+        let earlier_paths = Conditions {
+            paths: groups.flat_map(|group| group.paths.clone()).collect(),
+            ..Conditions::default()
+        };
+        !earlier.clients.is_empty()
+            || !self.comparison.covers(&earlier_paths, part)
+            || self.comparison.covers(&route.when, earlier)
     }
 
     fn routes(&self) -> impl Iterator<Item = &'t Route> {
@@ -77,6 +82,7 @@ impl<'t> EndSearch<'t> {
             .take_while(|_| self.has_steps_left())
     }
 
+    /// Does the same as [`Self::find`] for one part of the conditions, and only among `routes`.
     fn find_for_part(
         &self,
         routes: impl Iterator<Item = &'t Route>,
@@ -91,11 +97,11 @@ impl<'t> EndSearch<'t> {
                 continue;
             }
 
-            let both = Conditions {
+            let common_requests = Conditions {
                 any: vec![route.when.clone()],
                 ..when.clone()
             };
-            let takes_them_first = |other: &&Route| self.comparison.covers(&other.when, &both);
+            let takes_them_first = |other: &&Route| self.comparison.covers(&other.when, &common_requests);
             if !stops(route) && !earlier.iter().any(takes_them_first) {
                 ends.push(Some(route));
             }
@@ -106,6 +112,7 @@ impl<'t> EndSearch<'t> {
             earlier.push(route);
         }
 
+        // No route takes all of the requests, so the rest reaches the listener's pool.
         ends.push(None);
         ends
     }

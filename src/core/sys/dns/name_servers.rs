@@ -135,22 +135,23 @@ impl NameServers {
             resolvers, preferred, ..
         } = &*self.0;
         let first = preferred.load(Relaxed);
-        let mut waiting = (0..resolvers.len()).map(|offset| (first + offset) % resolvers.len());
+        let mut untried_servers = (0..resolvers.len()).map(|offset| (first + offset) % resolvers.len());
         let mut queries = JoinSet::new();
-        let mut failure = NetError::Timeout;
+        let mut last_error = NetError::Timeout;
 
         loop {
-            if let Some(server) = waiting.next() {
-                let query = query(resolvers[server].clone());
-                queries.spawn(async move { (server, query.await) });
+            if let Some(server) = untried_servers.next() {
+                let response = query(resolvers[server].clone());
+                queries.spawn(async move { (server, response.await) });
             }
 
-            let is_last = waiting.len() == 0;
+            let is_last = untried_servers.len() == 0;
             let time_limit = if is_last { Duration::MAX } else { NEXT_AFTER };
             let done = match timeout(time_limit, queries.join_next()).await {
                 Ok(Some(done)) => done,
-                Ok(None) => return Err(failure),
-                Err(_) => continue,
+                // All queries have failed.
+                Ok(None) => return Err(last_error),
+                Err(_timed_out) => continue,
             };
 
             match done {
@@ -162,7 +163,7 @@ impl NameServers {
                     preferred.store(server, Relaxed);
                     return Err(error);
                 }
-                Ok((_, Err(error))) => failure = error,
+                Ok((_, Err(error))) => last_error = error,
                 // The query panicked.
                 Err(_) => {}
             }

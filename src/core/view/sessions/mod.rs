@@ -130,7 +130,8 @@ impl PoolView {
         attempted: &AttemptedNodes,
         shifted_from: Option<&RegionName>,
     ) -> Option<Result<PickedNode, UnavailableError>> {
-        let is_counted = !regions.counters().is_empty() && self.settings().region_strategy != RegionStrategy::Any;
+        let capacity_applies = !regions.counters().is_empty() && self.settings().region_strategy != RegionStrategy::Any;
+        let is_retry = !attempted.is_empty();
         let mut regions_at_capacity: Vec<&RegionName> = Vec::new();
         let mut regular_region = None;
 
@@ -139,22 +140,26 @@ impl PoolView {
                 break;
             };
             let picked = match settled {
-                Ok(picked) if is_counted => picked,
-                settled => return Some(settled),
+                Ok(picked) => picked,
+                Err(error) => return Some(Err(error)),
             };
+            if !capacity_applies {
+                return Some(Ok(picked));
+            }
 
             let node = &self.instances[home.position];
             let region = node.settings().region.as_ref().unwrap_or(regions.own());
             regular_region = shifted_from.or(home.regular_region);
-            if regular_region.is_none_or(|regular_region| regular_region == region) {
+            let is_guest = regular_region.is_some_and(|regular| regular != region);
+            if !is_guest {
                 Self::charge_region(picked.node(), regions, request, attempted);
                 return Some(Ok(picked));
             }
 
             let counters = regions.counters().get(region);
-            let accepts_guest = counters.is_none_or(|counters| counters.try_admit(true, request.ask.now));
+            let accepts_guest = counters.is_none_or(|counters| counters.try_admit(is_guest, request.ask.now));
             if accepts_guest {
-                Self::count_guest_request(regular_region, regions, !attempted.is_empty());
+                Self::count_guest_request(regular_region, regions, is_retry);
                 return Some(Ok(picked));
             }
             picked.release_unused();
@@ -164,7 +169,7 @@ impl PoolView {
         if regions_at_capacity.is_empty() {
             return None;
         }
-        Self::count_guest_request(regular_region, regions, !attempted.is_empty());
+        Self::count_guest_request(regular_region, regions, is_retry);
         Some(Err(UnavailableError::OverCapacity))
     }
 
@@ -221,8 +226,8 @@ impl PoolView {
         attempted: &AttemptedNodes,
         regions_at_capacity: &[&RegionName],
     ) -> Option<SessionNode<'v>> {
-        let homes = self.tiers.homes.as_ref()?;
-        let region = |position: usize| {
+        let tables = self.tiers.homes.as_ref()?;
+        let region_at = |position: usize| {
             self.instances[position]
                 .settings()
                 .region
@@ -235,32 +240,33 @@ impl PoolView {
                 && self.may_hold_session(node)
                 && !node.live.must_move_sessions()
                 && !attempted.contains(node.instance_hash())
-                && !regions_at_capacity.contains(&region(position))
+                && !regions_at_capacity.contains(&region_at(position))
         };
         if !self.has_regions_for(request) {
-            let position = homes.global_table().find_node(hash, is_allowed)?;
+            let position = tables.global_table().find_node(hash, is_allowed)?;
             return Some(SessionNode {
                 position,
                 regular_region: None,
             });
         }
 
-        let chosen = request.regions.map(|choice| &choice.prefer[..]).unwrap_or_default();
+        let preferred = request.regions.map(|choice| &choice.prefer[..]).unwrap_or_default();
         let client = match self.settings().region_strategy {
             RegionStrategy::Nearest => request.client_region,
             _ => None,
         };
-        let order = || {
+        let region_order = || {
             let near_client = client.into_iter().flat_map(|client| regions.session_order(client));
-            chosen.iter().chain(near_client)
+            preferred.iter().chain(near_client)
         };
 
-        let regular_region = order()
-            .find(|name| homes.region_table(name).is_some())
-            .or_else(|| homes.global_table().find_node(hash, |_| true).map(region));
-        let position = order()
-            .find_map(|name| homes.region_table(name)?.find_node(hash, is_allowed))
-            .or_else(|| homes.global_table().find_node(hash, is_allowed))?;
+        // Where the session would be if every node could take it.
+        let regular_region = region_order()
+            .find(|name| tables.region_table(name).is_some())
+            .or_else(|| tables.global_table().find_node(hash, |_| true).map(region_at));
+        let position = region_order()
+            .find_map(|name| tables.region_table(name)?.find_node(hash, is_allowed))
+            .or_else(|| tables.global_table().find_node(hash, is_allowed))?;
         Some(SessionNode {
             position,
             regular_region,

@@ -85,35 +85,35 @@ impl PoolView {
         attempted: &AttemptedNodes,
         rng: &mut Rng,
     ) -> RegionPick<'a> {
-        let none = RegionPick {
+        let no_node = RegionPick {
             home: None,
             was_guest: false,
             picked: Err(UnavailableError::NoNode),
         };
         let Some(home) = &self.tiers.only_region else {
-            return none;
+            return no_node;
         };
         if request
             .regions
             .is_some_and(|choice| choice.strict && !choice.prefer.contains(home))
         {
-            return none;
+            return no_node;
         }
 
-        let is_admitted = |picked: &PickedNode| {
-            // Capacity does not apply to backup nodes and other replacements: without usable nodes it would be zero.
-            if node_rank(picked.node()) != NodeRank::Usable {
-                return true;
-            }
-            let counters = regions.counters().get(home);
-            counters.is_none_or(|counters| counters.try_admit(false, request.ask.now))
-        };
         let picked = match self.pick_node(&request.ask, attempted, rng) {
-            Ok(picked) if !is_admitted(&picked) => {
-                picked.release_unused();
-                Err(UnavailableError::OverCapacity)
+            // Capacity does not apply to backup nodes and other replacements: without usable nodes it would be zero.
+            Ok(picked) if node_rank(picked.node()) != NodeRank::Usable => Ok(picked),
+            Ok(picked) => {
+                let is_guest = false;
+                let counters = regions.counters().get(home);
+                if counters.is_none_or(|counters| counters.try_admit(is_guest, request.ask.now)) {
+                    Ok(picked)
+                } else {
+                    picked.release_unused();
+                    Err(UnavailableError::OverCapacity)
+                }
             }
-            result => result,
+            Err(error) => Err(error),
         };
 
         RegionPick {
