@@ -43,32 +43,33 @@ impl KnownAlerts {
         now: Instant,
         now_ms: u64,
     ) {
-        // The leader does not notify a receiver that was renamed or added after the alert began. Without a repetition,
-        // the service would resolve an alert that it knows by the old name of the receiver.
-        let is_new = |name: &String, alert: &ManagedAlert| {
-            !alert.untold.contains(receiver) && (self.holding.contains_key(name) || gets_messages(alert))
-        };
-        let knows = |name: &String, alert: &ManagedAlert| alert.told.contains(receiver) || is_new(name, alert);
-        let holding = alerts
-            .iter()
-            .filter(|(name, alert)| alert.cleared_ms.is_none() && knows(name, alert));
-        let holding: ManagedAlerts = holding.map(|(name, alert)| (name.clone(), alert.clone())).collect();
-
-        for (name, mut alert) in std::mem::replace(&mut self.holding, holding) {
-            if !self.holding.contains_key(&name) {
-                let cleared = alerts
-                    .get(&name)
-                    .filter(|current| current.begun == alert.begun)
-                    .and_then(|current| current.cleared_ms);
-                alert.cleared_ms = Some(cleared.unwrap_or(now_ms));
-                self.resolved.insert(name, (alert, now));
+        let mut active = ManagedAlerts::new();
+        for (name, alert) in alerts.iter().filter(|(_, alert)| alert.cleared_ms.is_none()) {
+            let was_notified = alert.told.contains(receiver);
+            let will_be_notified = alert.untold.contains(receiver);
+            // The leader does not notify a receiver that was renamed or added after the alert began. Without a
+            // repetition, the service would resolve an alert that it knows by the old name of the receiver.
+            let concerns_receiver = || self.holding.contains_key(name) || gets_messages(alert);
+            if was_notified || (!will_be_notified && concerns_receiver()) {
+                active.insert(name.clone(), alert.clone());
             }
         }
 
+        let active_before = std::mem::replace(&mut self.holding, active);
+        for (name, mut alert) in active_before {
+            if self.holding.contains_key(&name) {
+                continue;
+            }
+            let current = alerts.get(&name).filter(|current| current.begun == alert.begun);
+            let cleared_ms = current.and_then(|current| current.cleared_ms);
+            alert.cleared_ms = Some(cleared_ms.unwrap_or(now_ms));
+            self.resolved.insert(name, (alert, now));
+        }
+
         // If an alert is active again and the leader still has to notify the receiver, its end must not be sent.
-        let holds = |name: &String| alerts.get(name).is_some_and(|alert| alert.cleared_ms.is_none());
+        let is_active = |name: &String| alerts.get(name).is_some_and(|alert| alert.cleared_ms.is_none());
         self.resolved
-            .retain(|name, (_, since)| !holds(name) && now.saturating_duration_since(*since) < RESOLVED_FOR);
+            .retain(|name, (_, since)| !is_active(name) && now.saturating_duration_since(*since) < RESOLVED_FOR);
     }
 
     /// Returns the alerts to send again. Silences do not matter, because the receiver knows all of these alerts.

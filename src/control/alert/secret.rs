@@ -85,20 +85,19 @@ impl Redactor {
         let mut position = 0;
 
         while let Some(next) = text[position..].chars().next() {
-            let word = self
-                .words
-                .iter()
-                .find(|word| lowercase[position..].starts_with(word.as_str()));
+            let rest = &lowercase[position..];
+            let word = self.words.iter().find(|word| rest.starts_with(word.as_str()));
             let place = self.places.iter().find(|place| {
-                let after = lowercase[position..].strip_prefix(place.as_str());
-                can_precede_host(&text[..position])
-                    && after.is_some_and(|after| !after.starts_with(char::is_alphanumeric))
+                let Some(after) = rest.strip_prefix(place.as_str()) else {
+                    return false;
+                };
+                can_precede_host(&text[..position]) && !after.starts_with(char::is_alphanumeric)
             });
 
             match word.or(place) {
-                Some(word) => {
+                Some(secret) => {
                     redacted.push_str(REDACTED);
-                    position += word.len();
+                    position += secret.len();
                 }
                 None => {
                     redacted.push(next);

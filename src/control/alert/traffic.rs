@@ -211,6 +211,35 @@ impl TrafficWindow {
 
     /// Merges the latest reports, and adds up the traffic of the last minute.
     pub(super) fn cluster_report(&mut self, now: Instant) -> ClusterReport {
+        let pools = self.sum_traffic_in_window(now);
+
+        let reports = self.reports.iter().map(|(peer, (_, report))| (peer, report));
+        let failing = reports.clone().filter(|(_, report)| report.history_failing);
+        let writer_pools = reports.clone().flat_map(|(_, report)| &report.writer_pools);
+        let late_certificates = reports
+            .clone()
+            .flat_map(|(_, report)| report.late_certificates.clone())
+            .collect();
+        let sources = reports
+            .clone()
+            .filter_map(|(peer, report)| Some((peer.clone(), report.failing_source.clone()?)));
+        let expiring = reports.map(|(peer, report)| (peer.clone(), report.expiring_certificates.clone()));
+
+        ClusterReport {
+            pools,
+            is_partial: self
+                .began
+                .is_none_or(|began| now.saturating_duration_since(began) <= WINDOW),
+            history_failing: failing.map(|(peer, _)| peer.clone()).collect(),
+            late_certificates,
+            failing_sources: sources.collect(),
+            writer_pools: writer_pools.cloned().collect(),
+            expiring_certificates: expiring.filter(|(_, certificates)| !certificates.is_empty()).collect(),
+        }
+    }
+
+    /// Drops the traffic that is older than `WINDOW`, and adds up the rest. Rejections count only while they go on.
+    fn sum_traffic_in_window(&mut self, now: Instant) -> BTreeMap<PoolName, PoolTraffic> {
         while self
             .parts
             .front()
@@ -236,30 +265,7 @@ impl TrafficWindow {
                 traffic.turned_away_by = RejectionCauses::default();
             }
         }
-
-        let reports = self.reports.iter().map(|(peer, (_, report))| (peer, report));
-        let failing = reports.clone().filter(|(_, report)| report.history_failing);
-        let writer_pools = reports.clone().flat_map(|(_, report)| &report.writer_pools);
-        let late_certificates = reports
-            .clone()
-            .flat_map(|(_, report)| report.late_certificates.clone())
-            .collect();
-        let sources = reports
-            .clone()
-            .filter_map(|(peer, report)| Some((peer.clone(), report.failing_source.clone()?)));
-        let expiring = reports.map(|(peer, report)| (peer.clone(), report.expiring_certificates.clone()));
-
-        ClusterReport {
-            pools,
-            is_partial: self
-                .began
-                .is_none_or(|began| now.saturating_duration_since(began) <= WINDOW),
-            history_failing: failing.map(|(peer, _)| peer.clone()).collect(),
-            late_certificates,
-            failing_sources: sources.collect(),
-            writer_pools: writer_pools.cloned().collect(),
-            expiring_certificates: expiring.filter(|(_, certificates)| !certificates.is_empty()).collect(),
-        }
+        pools
     }
 }
 

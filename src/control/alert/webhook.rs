@@ -147,23 +147,21 @@ impl Webhook {
             .map(|peer| peer.ip().to_canonical().to_string())
             .unwrap_or_default();
 
+        let handshake_error = |error: ClientHandshakeError| {
+            let is_other_name = error.advice().is_some();
+            if is_other_name {
+                // The original error lists the names in the certificate, which are similar to the host name.
+                PostError::Tls("its certificate is not valid for the host name in the URL".to_owned())
+            } else {
+                PostError::Tls(describe(error.error()))
+            }
+        };
         let stream: BoxedStream = match tls {
             None => Box::new(stream),
-            Some((config, name)) => {
-                let stream = TlsConnector::from(config).connect(name.clone(), stream).await;
-                let stream = stream.map_err(|error| {
-                    let error = ClientHandshakeError::new(error, name);
-                    // This error lists the names in the certificate, which are similar to the host name.
-                    let is_other_name = error.advice().is_some();
-                    let text = "its certificate is not valid for the host name in the URL";
-                    PostError::Tls(if is_other_name {
-                        text.to_owned()
-                    } else {
-                        describe(error.error())
-                    })
-                });
-                Box::new(stream?)
-            }
+            Some((config, name)) => match TlsConnector::from(config).connect(name.clone(), stream).await {
+                Ok(encrypted) => Box::new(encrypted),
+                Err(error) => return Err(handshake_error(ClientHandshakeError::new(error, name))),
+            },
         };
 
         let mut request = Request::post(&**path)

@@ -93,7 +93,7 @@ impl<'a> Authorizer<'a> {
 
             let name = authorization.identifier().to_string();
             let host = name.trim_start_matches("*.").to_ascii_lowercase();
-            if !self.wanted.names.iter().any(|name| name.host() == host) {
+            if !self.wanted.names.iter().any(|wanted| wanted.host() == host) {
                 return Err(OrderError::NotOffered(self.wanted.name().to_owned()));
             }
 
@@ -111,7 +111,10 @@ impl<'a> Authorizer<'a> {
             }
         }
 
-        self.first_error.take().map_or(Ok(challenges), Err)
+        match self.first_error.take() {
+            Some(error) => Err(error),
+            None => Ok(challenges),
+        }
     }
 
     /// Tells the authority that all peers have the answers.

@@ -143,14 +143,15 @@ async fn check_address(address: IpAddr, challenge: Challenge, token: String) -> 
         ));
     };
 
-    let request = async {
+    let gives_expected_answer = async {
         let request = Request::get(format!("{CHALLENGE_PATH}{token}"))
             .header(HOST, &host)
             .header(USER_AGENT, http_client::USER_AGENT);
         let response = http_client::send_request(Box::new(stream), request.body(Full::default())?).await?;
-        Ok::<_, BoxError>(response.into_body().read_to_end(1_024).await? == key_authorization)
+        let answer = response.into_body().read_to_end(1_024).await?;
+        Ok::<_, BoxError>(answer == key_authorization)
     };
-    match timeout(REQUEST_TIMEOUT, request).await {
+    match timeout(REQUEST_TIMEOUT, gives_expected_answer).await {
         Ok(Ok(true)) => passed(format!(
             "{host} leads to {address}, where a peer of this cluster answers."
         )),
@@ -171,19 +172,15 @@ async fn check_authority(
     };
 
     let client = AuthorityClient::new(handle, acme);
-    let (description, allowed) = tokio::join!(
+    let (description, caa_records) = tokio::join!(
         timeout(REQUEST_TIMEOUT, client.description()),
         allowed_authorities(name, resolver)
     );
+    let cannot_reach = |why: &str| failed(format!("The authority {} cannot be reached: {why}.", acme.directory));
     let description = match description {
-        Ok(result) => result.map_err(|error| error.to_string()),
-        Err(_) => Err("no response".to_owned()),
-    };
-    let description = match description {
-        Ok(description) => description,
-        Err(error) => {
-            return failed(format!("The authority {} cannot be reached: {error}.", acme.directory));
-        }
+        Ok(Ok(description)) => description,
+        Ok(Err(error)) => return cannot_reach(&error.to_string()),
+        Err(_) => return cannot_reach("no response"),
     };
 
     let identities: Vec<&str> = description["caaIdentities"]
@@ -193,7 +190,7 @@ async fn check_authority(
         .filter_map(|id| id.as_str())
         .collect();
     let is_authority = |allowed: &String| identities.iter().any(|id| id.eq_ignore_ascii_case(allowed));
-    match (allowed, identities.first()) {
+    match (caa_records, identities.first()) {
         (Err(error), _) => failed(format!("The CAA records of {} cannot be read: {error}.", name.host())),
         (Ok(Some((domain, allowed))), Some(id)) if !allowed.iter().any(is_authority) => failed(format!(
             "The CAA records of {domain} do not allow the authority. Add one for \"{id}\"."

@@ -99,8 +99,9 @@ pub(super) async fn perform_step(
     let current = table
         .get(&store::certificate_name(wanted))
         .and_then(|secret| parse_certificate(&secret.value).ok());
-    let id = current.and_then(|current| current.issuer_key_and_serial());
-    let id = id.map(|[key, serial]| CertificateIdentifier::new(key.to_vec().into(), serial.to_vec().into()));
+    let key_and_serial = current.and_then(|current| current.issuer_key_and_serial());
+    let id =
+        key_and_serial.map(|[key, serial]| CertificateIdentifier::new(key.to_vec().into(), serial.to_vec().into()));
     let task = CertificateTask {
         handle,
         acme,
@@ -113,8 +114,8 @@ pub(super) async fn perform_step(
 
     match step {
         NextStep::Ask => task.ask_for_renewal_time().await,
-        // An authority may refuse to replace a certificate, so only the first attempt names it.
         NextStep::Renew => task.order().await,
+        // An authority may refuse to replace a certificate, so only the first attempt names it.
         NextStep::Order | NextStep::Retry => CertificateTask { id: None, ..task }.order().await,
     }
 }

@@ -111,10 +111,11 @@ impl OrderedCertificate {
 
     fn problem(&self, is_served: bool, now_ms: u64) -> Option<Problem> {
         let overdue_since = self.status.overdue_since(now_ms);
-        let failure = self
-            .status
-            .late(&self.directory, now_ms)
-            .or(overdue_since.and(self.failure()));
+        let failure = match self.status.late(&self.directory, now_ms) {
+            Some(failure) => Some(failure),
+            None if overdue_since.is_some() => self.failure(),
+            None => return None,
+        };
         let (error, advice, since_ms) = match failure {
             Some(failure) => (failure.error.as_str(), failure.advice.as_str(), failure.since_ms),
             None => (

@@ -148,26 +148,25 @@ impl CertificateStatus {
             failure.left_out.clone_from(&before.left_out);
         }
 
-        // More attempts for a refused name would only exceed the limit for failed validations.
-        let left_ms = self
+        let valid_for_ms = self
             .issued
             .as_ref()
             .and_then(|issued| issued.expires_ms.checked_sub(now_ms));
-        let longest_ms = match left_ms {
-            Some(left_ms) if failure.left_out.is_empty() => (left_ms / 4).clamp(RETRY_FIRST_MS, RETRY_MAX_MS),
+        let longest_wait_ms = match valid_for_ms {
+            Some(valid_for_ms) if failure.left_out.is_empty() => (valid_for_ms / 4).clamp(RETRY_FIRST_MS, RETRY_MAX_MS),
+            // More attempts for a refused name would only exceed the limit for failed validations.
             _ => RETRY_MAX_MS,
         };
         let wait_ms = RETRY_FIRST_MS
             .saturating_mul(RETRY_FACTOR.saturating_pow(count))
-            .min(longest_ms);
+            .min(longest_wait_ms);
+        let jittered_wait_ms = random_time(wait_ms..wait_ms + wait_ms / 4, rng);
 
         self.failure = Some(OrderFailure {
             count: count.saturating_add(1),
             since_ms,
             at_ms: now_ms,
-            retry_ms: failure
-                .retry_ms
-                .max(now_ms + random_time(wait_ms..wait_ms + wait_ms / 4, rng)),
+            retry_ms: failure.retry_ms.max(now_ms + jittered_wait_ms),
             not_before_ms: failure.not_before_ms.min(now_ms + RETRY_AFTER_MAX_MS),
             ..failure
         });
@@ -183,12 +182,12 @@ impl CertificateStatus {
             return self;
         }
 
-        let is_outdated = described.expires_ms > period.end || described.at_ms > period.start;
+        let describes_newer_one = described.expires_ms > period.end || described.at_ms > period.start;
         // All peers have to plan the same renewal.
         let rng = &mut Rng::from_seed(period.end);
         let issued = IssuedCertificate::new(described.directory.as_deref(), described.issuer, period, rng);
         // If this certificate was replaced by one that is lost, its renewal is due since then.
-        let renew_ms = if is_outdated {
+        let renew_ms = if describes_newer_one {
             issued.renew_ms.min(described.at_ms)
         } else {
             issued.renew_ms
@@ -202,7 +201,7 @@ impl CertificateStatus {
         });
         Self {
             issued,
-            failure: if is_outdated { self.failure } else { None },
+            failure: if describes_newer_one { self.failure } else { None },
         }
     }
 

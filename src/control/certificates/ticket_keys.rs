@@ -29,17 +29,17 @@ pub(super) async fn keep_rotating(shared_entries: SharedEntries) {
         let name = format!("{PREFIX}{turn}-{}", shared_entries.context().own.id);
         let encoded = STANDARD.encode(bytes.as_slice());
         let change = EntryChange::new(name, encoded, EntryScope::Memory, expires_ms);
-        let own = change.value.clone();
+        let own_key = change.value.clone();
 
-        let installing = async {
+        let keep_installing = async {
             loop {
                 let table = Arc::clone(&tables.borrow_and_update());
-                // After a restart, the key of the earlier process may be the loser.
-                let others = table
+                // After a restart, the key of the earlier process may have lost a conflict, so all versions count.
+                let shared_keys = table
                     .with_prefix(PREFIX)
                     .flat_map(|(_, secret)| secret.changes())
                     .map(|secret| &*secret.value);
-                let texts = [&own].into_iter().chain(others);
+                let texts = [&own_key].into_iter().chain(shared_keys);
                 shared_entries
                     .context()
                     .tls
@@ -48,13 +48,13 @@ pub(super) async fn keep_rotating(shared_entries: SharedEntries) {
                 next_change(&mut tables).await;
             }
         };
-        let sharing = async {
+        let share_and_await_rotation = async {
             shared_entries.share(vec![change]).await;
             sleep(TICKET_KEY_LIFETIME).await;
         };
         tokio::select! {
-            () = installing => {}
-            () = sharing => {}
+            () = keep_installing => {}
+            () = share_and_await_rotation => {}
         }
     }
 }

@@ -129,30 +129,34 @@ impl ContainerEngines {
     /// Returns the peer whose driver runs the container of a node according to the catalog, if it is not one of the
     /// peers that have responded, and the node accepts connections. Such a container still runs: only the peer is off,
     /// not its machine.
-    async fn find_silent_executor(&self, driver: &DriverName, node: &NodeId, responded: &[PeerId]) -> Option<PeerId> {
+    async fn find_silent_executor(&self, driver: &DriverName, id: &NodeId, responded: &[PeerId]) -> Option<PeerId> {
         let applied = Arc::clone(&self.context.state.load().applied);
         let record = applied
             .managed()?
             .containers
-            .get(node)
+            .get(id)
             .filter(|record| record.driver == *driver)?;
         if record.executor == self.context.own.id || responded.contains(&record.executor) {
             return None;
         }
 
-        let (pool, node) = applied.catalog.nodes().find(|(_, other)| other.id == *node)?;
+        let (pool, node) = applied.catalog.nodes().find(|(_, node)| node.id == *id)?;
         if !record.is_at(&node.address) {
             return None;
         }
         let address = node.address.literal()?;
         let is_of_driver = |kind: &CheckKind| matches!(kind, CheckKind::Docker(name) if name == driver);
         let check = pool.checks.iter().find(|check| is_of_driver(&check.kind))?;
-        self.context
+        let is_allowed = self
+            .context
             .state
             .load()
             .connection_guard()
             .check(&node.address.host, address)
-            .ok()?;
+            .is_ok();
+        if !is_allowed {
+            return None;
+        }
 
         // The result must be known before the check times out.
         let connected = timeout(check.timeout / 2, TcpStream::connect(address)).await;

@@ -115,15 +115,20 @@ impl DockerSource {
 
                 let state = states.borrow_and_update().clone();
                 for result in state.results_since(&mut published) {
-                    let listing = result.map(|containers| {
-                        let instances = containers
-                            .iter()
-                            .filter_map(|container| self.to_instance(container, &handle.own, &mut chooser));
-                        let listing = Listing::new(source.clone(), instances.collect(), sys::wall_now_ms());
-                        chooser.forget_unused();
-                        listing
-                    });
-                    handle.publish(&source, listing);
+                    let containers = match result {
+                        Ok(containers) => containers,
+                        Err(error) => {
+                            handle.publish(&source, Err(error));
+                            continue;
+                        }
+                    };
+
+                    let instances = containers
+                        .iter()
+                        .filter_map(|container| self.to_instance(container, &handle.own, &mut chooser));
+                    let listing = Listing::new(source.clone(), instances.collect(), sys::wall_now_ms());
+                    chooser.forget_unused();
+                    handle.publish(&source, Ok(listing));
                 }
             }
         };
@@ -243,46 +248,46 @@ impl DockerSource {
         let port = find_port(container);
         let port = port.ok_or_else(|| format!("its port is unknown; set the label {PORT} to a number"))?;
 
-        let shared = self.address.or(own.address);
+        let external_ip = self.address.or(own.address);
         let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
         if container.has_host_network {
-            let ip = if self.through_peer { self.address } else { shared };
+            let ip = if self.through_peer { self.address } else { external_ip };
             return Ok((vec![SocketAddr::new(ip.unwrap_or(loopback), port)], false));
         }
 
-        let published = container
+        let bindings = container
             .ports
             .iter()
             .filter(|mapping| mapping.inner == port)
             .filter_map(|mapping| mapping.published);
-        let machine_ip = shared.unwrap_or(loopback);
-        let mut published = published.filter_map(|bound| {
+        let machine_ip = external_ip.unwrap_or(loopback);
+        let mut published = bindings.filter_map(|bound| {
             if !bound.ip().is_unspecified() {
                 return Some(bound);
             }
             (machine_ip.is_ipv4() == bound.is_ipv4()).then_some(SocketAddr::new(machine_ip, bound.port()))
         });
 
-        // A peer without a cluster may run in a container itself, where the ports of the machine are not on loopback.
-        let for_all = published
-            .clone()
-            .find(|address| shared.is_some() && !own.is_local(address.ip()) && !self.through_peer);
-        let inner = match container.labels.get(NETWORK) {
+        let network_ips = match container.labels.get(NETWORK) {
             Some(name) => {
                 let ip = container.networks.get(name);
                 vec![ip.ok_or_else(|| format!("it is not on the network in {NETWORK}"))?]
             }
             None => container.networks.values().collect(),
         };
-        if let Some(address) = for_all {
+
+        // A peer without a cluster may run in a container itself, where the ports of the machine are not on loopback.
+        let prefers_published = external_ip.is_some() && !self.through_peer;
+        if prefers_published && let Some(address) = published.clone().find(|address| !own.is_local(address.ip())) {
             return Ok((vec![address], false));
         }
 
-        let for_own = inner
+        let local_addresses = network_ips
             .into_iter()
             .map(|ip| SocketAddr::new(*ip, port))
             .chain(published.next());
-        Ok((for_own.collect(), own.address.is_some()))
+        let is_in_cluster = own.address.is_some();
+        Ok((local_addresses.collect(), is_in_cluster))
     }
 }
 

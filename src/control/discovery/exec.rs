@@ -84,6 +84,7 @@ impl ExecSource {
         };
 
         let Some(pool) = &self.pool else {
+            // Without a pool, the entries are servers. They are parsed here only to reject invalid ones.
             read_parts(json!({ "server": entries }))?;
             return Ok(Listing {
                 servers: entries,
@@ -121,10 +122,10 @@ fn complete_node(pool: &PoolName, private: Option<&RegionName>, entry: Value) ->
         entry
     };
 
-    let Some((keys, address)) = entry.as_object().zip(entry["address"].as_str()) else {
+    let Some((object, address)) = entry.as_object().zip(entry["address"].as_str()) else {
         return Err("an entry of its output has no address".to_owned());
     };
-    if keys.keys().any(|key| !NODE_KEYS.contains(&key.as_str())) {
+    if object.keys().any(|key| !NODE_KEYS.contains(&key.as_str())) {
         return Err(format!(
             "an entry of its output has other keys than {}",
             NODE_KEYS.join(", ")
@@ -133,8 +134,8 @@ fn complete_node(pool: &PoolName, private: Option<&RegionName>, entry: Value) ->
 
     let region = private.map(|own| entry["region"].as_str().unwrap_or(own.as_str()).to_owned());
     if entry["id"].is_null() {
-        let region = region.as_ref().map(|region| format!("{region}-")).unwrap_or_default();
-        entry["id"] = json!(to_name::<NodeId>(&format!("{pool}-{region}{address}"))?);
+        let prefix = region.as_ref().map(|region| format!("{region}-")).unwrap_or_default();
+        entry["id"] = json!(to_name::<NodeId>(&format!("{pool}-{prefix}{address}"))?);
     }
     if region.is_some() {
         entry["region"] = json!(region);

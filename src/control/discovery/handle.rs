@@ -171,7 +171,7 @@ impl DiscoveryHandle {
         sys::lock(&self.failures).iter().map(describe).collect()
     }
 
-    /// Responds to a request of a peer.
+    /// Responds to a request of a peer. Returns false only if a registration that was to end did not exist.
     pub fn handle_request(&self, from: PeerId, request: DiscoveryRequest) -> bool {
         self.change_table(|table| match request {
             DiscoveryRequest::Report(listings) => {
@@ -185,9 +185,10 @@ impl DiscoveryHandle {
             DiscoveryRequest::Deregister(id) => table
                 .remove_if(|listing| matches!(&listing.source, Source::Registered(registered) if *registered == id)),
             DiscoveryRequest::Orphans(peer, listings) => {
-                // An earlier release passes on the services of programs too, as plain registrations.
                 let state = self.context.state.load();
-                if !state.members.contains(&peer) && !state.peers.iter().any(|row| row.id == peer && row.is_transient) {
+                // An earlier release passes on the services of programs too, as plain registrations.
+                let is_program = state.peers.iter().any(|row| row.id == peer && row.is_transient);
+                if !state.members.contains(&peer) && !is_program {
                     table.adopt(&peer, listings, sys::now());
                 }
                 true

@@ -278,12 +278,15 @@ impl LeaseTable {
                     return true;
                 }
 
-                let size = listing.size();
-                listing
-                    .instances
-                    .retain(|instance| is_silent && passes_checks(&instance.id));
+                let size_before = listing.size();
+                if is_silent {
+                    // The instances may outlive the peer that listed them.
+                    listing.instances.retain(|instance| passes_checks(&instance.id));
+                } else {
+                    listing.instances.clear();
+                }
                 listing.servers.clear();
-                if listing.size() < size {
+                if listing.size() < size_before {
                     changed.push(is_own);
                 }
 
@@ -297,16 +300,23 @@ impl LeaseTable {
             });
         }
 
-        if self.expired.len() > DISCOVERED_MAX {
-            let mut times: Vec<u64> = self.expired.values().copied().collect();
-            let oldest_ms = *times.select_nth_unstable(self.expired.len() - DISCOVERED_MAX - 1).1;
-            self.expired.retain(|_, renewed_ms| *renewed_ms > oldest_ms);
-        }
-
+        self.forget_oldest_expired();
         self.peers.retain(|_, entry| !entry.leases.is_empty());
         for is_own in changed {
             self.count_change(is_own);
         }
+    }
+
+    /// Limits the number of expired registrations that are remembered.
+    fn forget_oldest_expired(&mut self) {
+        let excess = self.expired.len().saturating_sub(DISCOVERED_MAX);
+        if excess == 0 {
+            return;
+        }
+
+        let mut times: Vec<u64> = self.expired.values().copied().collect();
+        let (_, last_forgotten_ms, _) = times.select_nth_unstable(excess - 1);
+        self.expired.retain(|_, renewed_ms| *renewed_ms > *last_forgotten_ms);
     }
 
     /// Returns the newest listing of each source.

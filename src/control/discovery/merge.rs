@@ -101,6 +101,7 @@ fn decide<'a>(
         let claimed = place
             .map_err(String::clone)
             .and_then(|place| claim_hosts(&instance.id, place, owners));
+        // An instance without an address gets no status, but keeps the hosts that it has just claimed.
         if place.is_ok_and(|place| place.address.is_none()) {
             continue;
         }
@@ -146,13 +147,10 @@ fn distinct_instances<'a>(own: &PeerId, leases: &'a [Lease<'a>]) -> Vec<(&'a Lea
             .map_or(i64::MAX, |site| site.created_s);
         let is_draining = place.is_some_and(|place| place.is_draining);
         // The list of a silent peer may be outdated.
-        (
-            created_s,
-            &instance.id,
-            !is_draining,
-            is_unreachable,
-            lease.until.is_some(),
-        )
+        let may_be_outdated = lease.until.is_some();
+
+        // Of the entries with one id, the first is kept, and `false` comes before `true`.
+        (created_s, &instance.id, !is_draining, is_unreachable, may_be_outdated)
     });
 
     let mut seen = BTreeSet::new();

@@ -84,26 +84,31 @@ impl AddressChooser {
 
 /// Waits until a container responds, and returns the best address at which it does.
 async fn search(candidates: Candidates) -> (Candidates, SocketAddr) {
+    let (_, addresses) = &candidates;
     loop {
         let mut best = None;
         // The best comes last, so that it also wins if the app starts meanwhile.
-        for &address in candidates.1.iter().rev() {
+        for &address in addresses.iter().rev() {
             if responds(address).await {
                 best = Some(address);
             }
         }
 
-        // For a peer in a container, the number of a published port may lead to its own listener or API.
         if let Some(best) = best
-            && (best == candidates.1[0]
-                || spawn_blocking(move || !sys::is_own_listener(best))
-                    .await
-                    .unwrap_or(false))
+            && (best == addresses[0] || is_other_process(best).await)
         {
             return (candidates, best);
         }
         sleep(RETRY_DELAY).await;
     }
+}
+
+/// Returns true if this peer does not listen at an address itself. For a peer in a container, the number of a
+/// published port may lead to its own listener or API.
+async fn is_other_process(address: SocketAddr) -> bool {
+    spawn_blocking(move || !sys::is_own_listener(address))
+        .await
+        .unwrap_or(false)
 }
 
 /// Returns true if a connection is accepted, and is not closed at once.

@@ -121,26 +121,27 @@ impl DiscoveryHandle {
         // A peer that has just started may call the node before gossip counts it as alive.
         let links = self.context.link.iter().flat_map(|link| link.known().peers);
         let mut linked = links.filter(|link| link.state == LinkState::Up);
-        if !is_local && linked.any(|link| !state.peers.iter().any(|row| row.id == link.id && is_current(row))) {
+        let is_known_to_gossip = |peer: &_| state.peers.iter().any(|row| row.id == *peer && is_current(row));
+        if !is_local && linked.any(|link| !is_known_to_gossip(&link.id)) {
             return None;
         }
 
-        // A peer that shuts down still has requests. One of an earlier release has only declared pools.
         let is_declared = view
             .node(id)
             .is_none_or(|(pool, _)| !state.is_made_by_programs(&pool.settings().name));
+        // A peer that shuts down still has requests. One of an earlier release (no `setup`) has only declared pools.
         let may_call = |row: &PeerRow| row.state != PeerState::Dead && (is_declared || row.setup.is_some());
-        let counts = |peer: &_| {
+        let may_have_requests = |peer: &_| {
             *peer == self.own.peer || (!is_local && state.peers.iter().any(|row| row.id == *peer && may_call(row)))
         };
 
-        let drains = self
-            .context
-            .drain_left(id)
-            .await
-            .into_iter()
-            .filter(|(peer, _)| counts(peer));
-        drains.map(|(_, left)| left.map(|left| u64::from(left.in_flight))).sum()
+        let mut active = 0;
+        for (peer, progress) in self.context.drain_left(id).await {
+            if may_have_requests(&peer) {
+                active += u64::from(progress?.in_flight);
+            }
+        }
+        Some(active)
     }
 
     fn registered_id(&self, pool: &PoolName, address: SocketAddr) -> Result<NodeId, RegistrationError> {

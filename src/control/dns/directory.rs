@@ -87,24 +87,22 @@ pub(super) struct ChosenAddresses {
 impl Directory {
     /// Builds the directory for the names in the settings, with the current state of nodes and peers.
     pub(super) fn new(settings: &DnsSettings, view: Arc<View>, peers: Vec<DnsCandidate>, now: Instant) -> Self {
-        let names = &settings.names;
         let mut parents = HashMap::new();
-        for settings in names {
-            let name = settings.name.to_wire();
+        for entry in &settings.names {
+            let name = entry.name.to_wire();
             let above: Vec<&[u8]> = name_and_parents(&name).skip(1).collect();
             // The last two are a top-level domain and the root, which belong to others.
             for parent in above.iter().take(above.len().saturating_sub(2)) {
-                let ttl = parents.entry(parent.to_vec()).or_insert(settings.ttl);
-                *ttl = settings.ttl.min(*ttl);
+                let ttl = parents.entry(parent.to_vec()).or_insert(entry.ttl);
+                *ttl = entry.ttl.min(*ttl);
             }
         }
 
         let dead = dead_or_silent_regions(&peers);
-        let listed_name = |settings| ListedName::new(settings, &view, &peers, &dead);
-        let listed = names
-            .iter()
-            .map(|settings| (settings.name.to_wire(), listed_name(settings)));
-        let names: HashMap<Vec<u8>, ListedName> = listed.collect();
+        let mut names = HashMap::with_capacity(settings.names.len());
+        for entry in &settings.names {
+            names.insert(entry.name.to_wire(), ListedName::new(entry, &view, &peers, &dead));
+        }
 
         Self {
             rate_limit: settings.rate_limit,

@@ -359,11 +359,13 @@ fn find_client_subnet(mut options: &[u8]) -> Option<Option<QuerySubnet>> {
 
 /// Reads the option with the client subnet. Its address is truncated to the prefix (RFC 7871 section 6).
 fn read_subnet(option: &[u8]) -> Option<QuerySubnet> {
-    let (&[_, family, prefix, scope], address) = option.split_first_chunk::<4>()?;
+    let (&[family_high, family, prefix, scope], address) = option.split_first_chunk::<4>()?;
     let bits = usize::from(prefix);
-    let is_truncated = address.len() == bits.div_ceil(8)
-        && (bits.is_multiple_of(8) || address.last().is_some_and(|last| last << (bits % 8) == 0));
-    if option[0] != 0 || scope != 0 || !is_truncated {
+    let bits_in_last_byte = bits % 8;
+    let is_padded_with_zeros =
+        bits_in_last_byte == 0 || address.last().is_some_and(|last| last << bits_in_last_byte == 0);
+    let is_truncated = address.len() == bits.div_ceil(8) && is_padded_with_zeros;
+    if family_high != 0 || scope != 0 || !is_truncated {
         return None;
     }
 

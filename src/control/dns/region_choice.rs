@@ -117,7 +117,8 @@ pub(super) fn choose_region<'r>(
     rng: &mut Rng,
     mut note: impl FnMut(&'r RegionName, RegionOutcome),
 ) -> Option<&'r RegionAddresses> {
-    let mut best: Option<(RegionOutcome, &RegionName, &RegionAddresses)> = None;
+    let mut fallback: Option<(RegionOutcome, &RegionName, &RegionAddresses)> = None;
+    // The client is a guest in all regions after the first one with addresses.
     let mut is_guest = false;
     // In reverse, so that the target of a shift can be put before the next region.
     let mut waiting: Vec<&RegionName> = order;
@@ -135,7 +136,8 @@ pub(super) fn choose_region<'r>(
         };
 
         let shift = conditions.regions.shifts().iter().find(|shift| shift.region == *name);
-        let shift = shift.filter(|shift| rng.fraction() >= shift.stays.part());
+        // A shift and an overload each affect only a share of the clients, which is drawn at random.
+        let applied_shift = shift.filter(|shift| rng.fraction() >= shift.stays.part());
         let is_full = conditions.loads.get(name).is_some_and(|load| {
             if is_guest {
                 !load.accepts_guests
@@ -147,7 +149,7 @@ pub(super) fn choose_region<'r>(
 
         let outcome = if conditions.lost.contains(name) {
             RegionOutcome::Lost
-        } else if let Some(shift) = shift {
+        } else if let Some(shift) = applied_shift {
             waiting.extend(&shift.to);
             RegionOutcome::Shifted
         } else if is_full {
@@ -158,12 +160,12 @@ pub(super) fn choose_region<'r>(
         };
 
         note(name, outcome);
-        if best.is_none_or(|(reason, ..)| outcome < reason) {
-            best = Some((outcome, name, addresses));
+        if fallback.is_none_or(|(reason, ..)| outcome < reason) {
+            fallback = Some((outcome, name, addresses));
         }
     }
 
-    let (_, name, addresses) = best?;
+    let (_, name, addresses) = fallback?;
     note(name, RegionOutcome::Chosen);
     Some(addresses)
 }

@@ -82,19 +82,19 @@ impl DnsServer {
 
     /// Answers queries until a part of the server fails. Dropping the future stops the server.
     pub async fn run(self) {
-        let (alive, stopped) = oneshot::channel::<()>();
-        let (failed, failure) = oneshot::channel();
+        let (stop_on_drop, stopped) = oneshot::channel::<()>();
+        let (failure_sender, failure) = oneshot::channel();
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
         let started = runtime.and_then(|runtime| {
             sys::spawn_thread("dns", move || {
                 let error = runtime.block_on(async {
                     tokio::select! {
-                        // The other end is dropped with the future.
+                        // `stop_on_drop` is dropped with the future of `run`.
                         _ = stopped => None,
                         error = self.serve() => Some(error),
                     }
                 });
-                let _ = failed.send(error);
+                let _ = failure_sender.send(error);
             })
         });
 
@@ -105,7 +105,7 @@ impl DnsServer {
         if let Some(error) = error {
             tracing::error!(%error, "The DNS server failed");
         }
-        drop(alive);
+        drop(stop_on_drop);
     }
 
     /// Answers queries on all sockets. Returns the error that ended a part of the server.

@@ -112,28 +112,30 @@ impl ContainerTracker {
             .iter()
             .filter(|(id, container)| is_record_outdated(id, container, facts));
         let mut changes: BTreeMap<NodeId, Option<NodeContainer>> = outdated.map(|(id, _)| (id.clone(), None)).collect();
-        let mut counts: BTreeMap<&PeerId, usize> = BTreeMap::new();
+        let mut records_per_peer: BTreeMap<&PeerId, usize> = BTreeMap::new();
         for container in records.values() {
-            *counts.entry(&container.executor).or_default() += 1;
+            *records_per_peer.entry(&container.executor).or_default() += 1;
         }
 
         for (id, (container, since)) in &self.unrecorded {
             let is_counted = records
                 .get(id)
                 .is_some_and(|before| before.executor == container.executor);
-            let count = counts.entry(&container.executor).or_default();
+            let count = records_per_peer.entry(&container.executor).or_default();
             let has_room = is_counted || *count < LOCATED_CONTAINERS_MAX;
 
             let drops_former_peer = records
                 .get(id)
                 .is_some_and(|before| before.former.len() > container.former.len());
-            let lasts = if drops_former_peer {
+            let delay = if drops_former_peer {
                 FORMER_RECORDED_FOR
             } else {
                 RECORDED_AFTER
             };
-            if has_room && now.saturating_duration_since(*since) >= lasts {
-                *count += usize::from(!is_counted);
+            if has_room && now.saturating_duration_since(*since) >= delay {
+                if !is_counted {
+                    *count += 1;
+                }
                 changes.insert(id.clone(), Some(container.clone()));
             }
         }
@@ -236,7 +238,7 @@ fn find_new_address(node: &Node, facts: &Facts<'_>) -> Option<ContainerAddressCh
     }
 
     let old_address = node.address.literal()?;
-    let executor = match moved {
+    let planned_executor = match moved {
         Some(moved) => moved.executor.as_ref(),
         None => facts.managed.started.get(&node.id).map(|started| &started.executor),
     };
@@ -244,7 +246,7 @@ fn find_new_address(node: &Node, facts: &Facts<'_>) -> Option<ContainerAddressCh
     // Several peers may have a container of the node. One that a plan left behind does not count.
     let locations: Vec<_> = locations
         .iter()
-        .filter(|(peer, _)| executor.is_none_or(|executor| executor == peer))
+        .filter(|(peer, _)| planned_executor.is_none_or(|planned| planned == peer))
         .collect();
     // If one of the containers is at the known address, the node has not moved.
     if locations
@@ -266,11 +268,12 @@ fn find_new_address(node: &Node, facts: &Facts<'_>) -> Option<ContainerAddressCh
             .flat_map(|(_, all)| all);
         others.any(|(_, location)| location.networks.is_empty() && location.published.contains(&old_address))
     };
-    let is_given = moved.is_some() || facts.managed.started.contains_key(&node.id) || is_recorded || is_taken();
+    let follows_container =
+        moved.is_some() || facts.managed.started.contains_key(&node.id) || is_recorded || is_taken();
 
     let (executor, new_address) = locations
         .iter()
-        .find_map(|(peer, location)| Some((peer, location.find_new_address(old_address, is_given)?)))?;
+        .find_map(|(peer, location)| Some((peer, location.find_new_address(old_address, follows_container)?)))?;
     let mut address = node.address.clone();
     address.host = Host::Ip(new_address.ip());
     address.port = new_address.port();

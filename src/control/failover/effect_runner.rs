@@ -272,8 +272,8 @@ impl EffectRunner {
             let driver = driver.clone();
             probing.spawn(async move {
                 let _place = places.acquire().await;
-                let probing = runner.run_effect(&executor, &driver, &effect, term);
-                let answered = timeout(EFFECT_LIMIT, probing).await;
+                let probe = runner.run_effect(&executor, &driver, &effect, term);
+                let answered = timeout(EFFECT_LIMIT, probe).await;
                 let answer = answered.unwrap_or_else(|_| Some(Err("the driver did not finish in time".to_owned())));
                 (rank, answer)
             });
@@ -281,14 +281,15 @@ impl EffectRunner {
 
         let mut answers: Vec<Option<Result<String, String>>> = vec![None; servers.len()];
         // The best server that responds is chosen, so the results of those behind it are not needed.
-        let is_known = |answers: &[Option<Result<String, String>>]| {
+        let is_best_awaited = |answers: &[Option<Result<String, String>>]| {
             let best_not_failed = answers.iter().find(|answer| !matches!(answer, Some(Err(_))));
-            best_not_failed.is_none_or(Option::is_some)
+            best_not_failed.is_some_and(Option::is_none)
         };
-        while !is_known(&answers)
+        while is_best_awaited(&answers)
             && let Some(answered) = probing.join_next().await
         {
             match answered {
+                // The executor itself does not respond.
                 Ok((_, None)) => return Err(executor),
                 Ok((rank, answer)) => answers[rank] = answer,
                 Err(_) => {}

@@ -99,17 +99,17 @@ impl Machine {
             ..
         } = request;
         let evidence = sanitize_text(&request.reason.evidence);
-        let is_start = |attempt: &&PlanAttempt| {
+        let is_start_for_this_alert = |attempt: &&PlanAttempt| {
             let is_recent = facts.wall_now_ms.saturating_sub(attempt.ended_ms) < HOUR_MS;
             is_recent && attempt.plan.kind == PlanKind::Start && attempt.plan.evidence == evidence
         };
         let scaling = pool.scaling.as_ref().filter(|scaling| scaling.enabled);
         let is_scaled = scaling.is_some_and(|scaling| scaled_regions(pool, scaling, facts).contains(region));
 
-        match facts.managed.attempts.iter().rev().find(is_start) {
+        match facts.managed.attempts.iter().rev().find(is_start_for_this_alert) {
             Some(start) => {
-                let is_started = node.is_some_and(|node| facts.managed.started.contains_key(&node.id));
-                if is_started && start.outcome == PlanOutcome::Done {
+                let was_started_by_scaling = node.is_some_and(|node| facts.managed.started.contains_key(&node.id));
+                if was_started_by_scaling && start.outcome == PlanOutcome::Done {
                     request.plan = PlanKind::Stop;
                     request.mode = Some(FailoverMode::Graceful);
                 }

@@ -124,7 +124,7 @@ impl Machine {
     }
 
     /// Writes a plan that stops a started node. Its pool may be gone.
-    fn plan_stop(&mut self, plan: StopPlan<'_>, facts: &Facts<'_>, now: Instant, out: &mut Vec<Output>) {
+    fn plan_stop(&mut self, request: StopPlan<'_>, facts: &Facts<'_>, now: Instant, out: &mut Vec<Output>) {
         let StopPlan {
             node: id,
             started,
@@ -134,7 +134,7 @@ impl Machine {
             mode,
             ticket,
             by,
-        } = plan;
+        } = request;
         self.last_preparation += 1;
         let mut pending = PendingPlan {
             began: now,

@@ -168,7 +168,7 @@ pub(super) fn select_executor(driver: &DriverName, request: &PlanRequest<'_>, fa
         return owner;
     }
 
-    let able = facts
+    let with_driver = facts
         .executors
         .iter()
         .filter(|(_, executor)| executor.drivers.contains_key(driver));
@@ -186,14 +186,12 @@ pub(super) fn select_executor(driver: &DriverName, request: &PlanRequest<'_>, fa
         started + plans
     };
 
-    let best = able.min_by_key(|(peer, executor)| {
-        let is_elsewhere = (executor.is_outside(request.region), executor.region != *request.region);
-        (
-            owner.as_ref() != Some(*peer),
-            is_elsewhere,
-            workload(peer),
-            (*peer).clone(),
-        )
+    let best = with_driver.min_by_key(|(peer, executor)| {
+        let is_owner = owner.as_ref() == Some(*peer);
+        let is_outside = executor.is_outside(request.region);
+        let is_in_region = executor.region == *request.region;
+        // `false` comes before `true`.
+        (!is_owner, is_outside, !is_in_region, workload(peer), (*peer).clone())
     });
     best.map(|(peer, _)| peer.clone())
 }

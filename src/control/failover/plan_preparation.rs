@@ -26,13 +26,13 @@ impl Machine {
         now: Instant,
         out: &mut Vec<Output>,
     ) {
-        let by = select_driver(request, facts);
+        let method = select_driver(request, facts);
         let proposal = PlanProposal {
             plan: request.plan,
             node: request.node.map(|node| &node.id),
             pool: request.pool,
             region: request.region,
-            driver: by.driver(),
+            driver: method.driver(),
             trigger: request.reason.trigger,
             ignores_limits: request.ignores_limits,
             lost: &self.lost,
@@ -42,12 +42,14 @@ impl Machine {
             return self.reject_plan_request(request, Rejection::new(constraint, reason), facts, now, out);
         }
 
-        let executor = by.driver().and_then(|driver| select_executor(driver, request, facts));
+        let executor = method
+            .driver()
+            .and_then(|driver| select_executor(driver, request, facts));
         let placement = PlacementRequest {
             node: request.node,
             pool: request.pool,
             region: request.region,
-            by: &by,
+            by: &method,
             only: request.to.as_ref(),
             reason: &request.reason,
         };
@@ -56,9 +58,13 @@ impl Machine {
             PlanKind::Stop | PlanKind::Unknown => ServerRanking::default(),
         };
 
-        // In a region without servers, a new node needs none.
-        let has_servers = !(ranked.best.is_empty() && ranked.excluded.is_empty());
-        let needs_server = request.plan == PlanKind::Move || (request.plan == PlanKind::Start && has_servers);
+        let has_servers = !ranked.best.is_empty() || !ranked.excluded.is_empty();
+        let needs_server = match request.plan {
+            PlanKind::Move => true,
+            // In a region without servers, a new node needs none.
+            PlanKind::Start => has_servers,
+            PlanKind::Stop | PlanKind::Unknown => false,
+        };
         if needs_server && ranked.best.is_empty() {
             let node = request.node.map(|node| &node.id);
             self.delay_retry(plan_key(request.plan, node, &request.pool.name, request.region), now);
@@ -81,7 +87,7 @@ impl Machine {
             ignores_limits: request.ignores_limits,
             mode: request.mode,
             executor,
-            driver: by.driver().cloned(),
+            driver: method.driver().cloned(),
             ranked,
             proposed: None,
         };
@@ -153,18 +159,18 @@ impl Machine {
         self.request_plan(&request, facts, now, out);
     }
 
-    /// Selects the best server that passed its probe, and writes the plan to the catalog. `found`: the results, or the
-    /// peer that did not respond.
+    /// Selects the best server that passed its probe, and writes the plan to the catalog. `results` is an error if
+    /// the probing peer did not respond.
     pub(super) fn on_servers_probed(
         &mut self,
         number: u64,
-        found: ProbeResults,
+        results: ProbeResults,
         facts: &Facts<'_>,
         now: Instant,
         out: &mut Vec<Output>,
     ) {
-        for (server, found) in found.iter().flatten() {
-            self.failed_probes.record_result(server, found.is_ok(), now);
+        for (server, result) in results.iter().flatten() {
+            self.failed_probes.record_result(server, result.is_ok(), now);
         }
 
         let pending = match self.preparations.get(&number) {
@@ -184,13 +190,16 @@ impl Machine {
                 return self.reject_pending_plan(number, rejection, facts, now, out);
             }
         };
-        // The peer that runs the node may respond again, and no other one may move the node then.
-        let found = match found {
-            Ok(found) if !has_other_owner(pending, facts) => found,
-            _ => return self.prepare_again(number, node, pool, facts, now, out),
-        };
 
-        let by = pending
+        let Ok(results) = results else {
+            return self.prepare_again(number, node, pool, facts, now, out);
+        };
+        // The peer that runs the node may respond again, and no other one may move the node then.
+        if has_other_owner(pending, facts) {
+            return self.prepare_again(number, node, pool, facts, now, out);
+        }
+
+        let method = pending
             .driver
             .clone()
             .map_or(FailoverDriver::Static, FailoverDriver::Driver);
@@ -200,21 +209,25 @@ impl Machine {
             node,
             pool,
             region,
-            by: &by,
+            by: &method,
             only: None,
             reason: &pending.reason,
         };
-        let (chosen, candidates) = choose_server(&pending.ranked, &found, &placement, facts);
-        let Some(to) = chosen else {
-            let reason = if found.iter().any(|(_, found)| found.is_ok()) {
-                "the server that responded cannot be used any more"
-            } else {
+        let (chosen, candidates) = choose_server(&pending.ranked, &results, &placement, facts);
+        let Some(server) = chosen else {
+            let has_any_responded = results.iter().any(|(_, result)| result.is_ok());
+            if !has_any_responded {
                 let of_region = facts.catalog.servers().iter().filter(|server| server.region == *region);
                 self.failed_probes.extend(of_region.map(|server| &server.id), now);
-                "no server responded"
-            };
+            }
             let key = pending.plan_key();
             self.delay_retry(key, now);
+
+            let reason = if has_any_responded {
+                "the server that responded cannot be used any more"
+            } else {
+                "no server responded"
+            };
             let rejection = Rejection {
                 constraint: "candidates",
                 reason: reason.to_owned(),
@@ -242,7 +255,7 @@ impl Machine {
             return self.reject_pending_plan(number, rejection, facts, now, out);
         }
 
-        let plan = pending.make_plan(node, pool, Some(&to), candidates, facts);
+        let plan = pending.make_plan(node, pool, Some(&server), candidates, facts);
         if let Some(pending) = self.preparations.get_mut(&number) {
             out.push(pending.begin_write(number, plan, facts));
         }

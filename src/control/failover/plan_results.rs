@@ -167,21 +167,25 @@ impl Machine {
             return;
         };
 
-        let is_repeated = if let Some(ticket) = ticket {
+        if let Some(ticket) = ticket {
             let error = OperationError::Against {
                 constraint: constraint.clone(),
                 reason: reason.clone(),
                 candidates: candidates.clone(),
             };
             out.push(Output::refusal(ticket, error));
+
             // The remedy of an alert is requested again until the other plan has ended.
-            trigger == REMEDY && constraint == ONE_PLAN_IN_A_REGION
+            let will_be_repeated = trigger == REMEDY && constraint == ONE_PLAN_IN_A_REGION;
+            if !will_be_repeated {
+                out.push(Output::Tell(refused));
+            }
         } else {
             let violations = self.recorded_violations.entry(key).or_default();
-            violations.insert(constraint.clone(), now).is_some()
-        };
-        if !is_repeated {
-            out.push(Output::Tell(refused));
+            let last_violated_at = violations.insert(constraint.clone(), now);
+            if last_violated_at.is_none() {
+                out.push(Output::Tell(refused));
+            }
         }
     }
 }
@@ -207,16 +211,20 @@ impl Machine {
             return;
         };
 
-        // The others may have no load at all if the node was started only to have enough of them.
         let ended = self
             .scaling
             .down
             .count_ended_nodes(pool, &plan.region, &self.lost, facts, now);
-        let others = self
+        let count_without_new_node = self
             .lost
             .count_remaining(pool, &plan.region, facts)
             .saturating_sub(ended + 1);
-        let has_enough = pool.scaling.as_ref().is_some_and(|scaling| others >= scaling.min_nodes);
+
+        // The others may have no load at all if the node was started only to have enough of them.
+        let has_enough = pool
+            .scaling
+            .as_ref()
+            .is_some_and(|scaling| count_without_new_node >= scaling.min_nodes);
         if has_enough && [LOAD_HIGH, REMEDY].contains(&plan.trigger.as_str()) {
             *load = self
                 .scaling

@@ -107,18 +107,15 @@ impl PlanExecution {
     /// Returns the next action for the plan, if one is due.
     pub(super) fn tick(&mut self, id: PlanId, plan: &Plan, facts: &Facts<'_>, now: Instant) -> Option<Output> {
         if self.step != plan.step {
-            let is_waiting = self.is_waiting;
-            *self = Self {
-                is_waiting,
-                ..Self::new(plan, now, facts, now)
-            };
+            self.reset_for_new_step(plan, facts, now);
         }
 
         if self.is_waiting || now < self.not_before {
             return None;
         }
         if let Some(progress) = self.to_write.clone() {
-            return Some(self.wait_for_result_of(Output::Write(FailoverWrite::Progress { plan_id: id, progress })));
+            let write = FailoverWrite::Progress { plan_id: id, progress };
+            return Some(self.wait_for_result_of(Output::Write(write)));
         }
 
         match plan.step {
@@ -131,6 +128,15 @@ impl PlanExecution {
             PlanStep::Abandoned => self.try_resume(id, plan, facts, now),
             PlanStep::Unknown => None,
         }
+    }
+
+    /// Forgets the state of the last step, except that one of its requests may still await a response.
+    fn reset_for_new_step(&mut self, plan: &Plan, facts: &Facts<'_>, now: Instant) {
+        let entered = now;
+        *self = Self {
+            is_waiting: self.is_waiting,
+            ..Self::new(plan, entered, facts, now)
+        };
     }
 
     fn wait_for_result_of(&mut self, output: Output) -> Output {
@@ -236,8 +242,8 @@ impl PlanExecution {
         let is_up = node.is_some_and(|node| node.is_up() && node.has_address);
         // At a new address, all votes are from after the move. At the same address they may be older, so this peer
         // also checks the node itself.
-        let is_elsewhere = plan.address != plan.from_address;
-        if is_up && (is_elsewhere || self.is_verified) {
+        let has_new_address = plan.address != plan.from_address;
+        if is_up && (has_new_address || self.is_verified) {
             return match (plan.kind, &plan.driver) {
                 (PlanKind::Move, Some(_)) => self.enter_step(id, PlanStep::Finish, facts, None, None),
                 _ => self.end_plan(id, plan, PlanOutcome::Done, None),
@@ -249,22 +255,19 @@ impl PlanExecution {
         let is_gone =
             facts.is_checked && node.is_some_and(|node| !node.has_address && node.address.literal().is_some());
         if is_gone {
-            self.gone_since.get_or_insert(now);
+            let gone_since = *self.gone_since.get_or_insert(now);
+            if now.saturating_duration_since(gone_since) >= GONE_MAX {
+                let failure = format!("the container at {address} has exited");
+                return self.enter_step(id, PlanStep::Undo, facts, None, Some(failure));
+            }
         } else {
             self.gone_since = None;
         }
-        if self
-            .gone_since
-            .is_some_and(|since| now.saturating_duration_since(since) >= GONE_MAX)
-        {
-            let failure = format!("the container at {address} has exited");
-            return self.enter_step(id, PlanStep::Undo, facts, None, Some(failure));
-        }
 
         let limit = Duration::from_millis(plan.verify_timeout_ms);
-        let is_over = now.saturating_duration_since(self.entered) >= limit;
+        let has_timed_out = now.saturating_duration_since(self.entered) >= limit;
         // The timeout may have ended while there was no leader, so this one checks the node at least once.
-        if is_over
+        if has_timed_out
             && facts.is_checked
             && let Some(found) = &self.found
         {
@@ -353,7 +356,8 @@ impl PlanExecution {
         if !is_executor_back {
             // A new leader may not have heard from the executor yet, so the plan ends at the next check at the
             // earliest.
-            let was_silent = self.silent_since.replace(now).is_some();
+            let was_silent = self.silent_since.is_some();
+            self.silent_since = Some(now);
             if !was_silent || !can_be_taken_over(plan, driver, facts) {
                 return None;
             }
@@ -362,11 +366,11 @@ impl PlanExecution {
         }
 
         self.silent_since = None;
-        let before = plan.last_active_step()?;
-        let is_free = facts.managed.plan_in(&plan.region).is_none();
-        let is_due = is_free && now.saturating_duration_since(self.entered) >= resume_pause(plan);
+        let interrupted_step = plan.last_active_step()?;
+        let is_region_idle = facts.managed.plan_in(&plan.region).is_none();
+        let is_due = is_region_idle && now.saturating_duration_since(self.entered) >= resume_pause(plan);
         if is_due {
-            self.enter_step(id, before, facts, None, None)
+            self.enter_step(id, interrupted_step, facts, None, None)
         } else {
             None
         }

@@ -195,15 +195,16 @@ impl Machine {
             let is_held = facts.managed.shifts.contains_key(region) || self.has_plan_in(region, facts);
             match self.scaling.evaluate_load(scaled, is_held, facts, now) {
                 (ScalingDemand::More(evidence), _) => {
+                    let has_cooled_down =
+                        is_cooldown_over(pool, region, scaling.cooldown_out, &[PlanKind::Start], facts);
+                    let is_delayed = self.is_retry_delayed(PlanKind::Start, None, &pool.name, region);
                     // A plan in progress may solve the problem, so this is not recorded as a rejection.
-                    let is_cool = is_cooldown_over(pool, region, scaling.cooldown_out, &[PlanKind::Start], facts);
-                    let is_resting = self.is_retry_delayed(PlanKind::Start, None, &pool.name, region);
-                    if is_cool && !is_resting && !self.has_plan_in(region, facts) {
+                    if has_cooled_down && !is_delayed && !self.has_plan_in(region, facts) {
                         self.start_node_or_make_room(pool, region, evidence, facts, now, out);
                     }
                 }
-                (ScalingDemand::Less(evidence), Some(since)) => {
-                    let lasted = now.saturating_duration_since(since);
+                (ScalingDemand::Less(evidence), Some(low_since)) => {
+                    let lasted = now.saturating_duration_since(low_since);
                     if lasted >= scaling.down_for {
                         let evidence = format!("{evidence}, for {} s", lasted.as_secs());
                         self.stop_idle_node(scaled, evidence, facts, now, out);
@@ -273,22 +274,22 @@ impl Machine {
             by,
             reason,
         } = request;
-        let mut refuse = |constraint: &str, reason: String| {
-            out.push(Output::refusal(ticket, OperationError::against(constraint, reason)));
+        let mut refuse = |constraint: &str, message: String| {
+            out.push(Output::refusal(ticket, OperationError::against(constraint, message)));
         };
 
         let Some(scaling) = &pool.scaling else {
             let add = "add [pool.scaling] with a driver that starts nodes";
-            let reason = format!("pool \"{}\" has no `scaling`; {add}", pool.name);
-            return refuse("enabled", reason);
+            let message = format!("pool \"{}\" has no `scaling`; {add}", pool.name);
+            return refuse("enabled", message);
         };
         // A node in another region would serve clients who expect the regions of the pool.
         if up && !scaled_regions(pool, scaling, facts).contains(region) {
-            let reason = format!(
+            let message = format!(
                 "pool \"{}\" is not scaled in region \"{region}\"; add the region to `scaling.regions`",
                 pool.name
             );
-            return refuse("regions", reason);
+            return refuse("regions", message);
         }
 
         let request = if up {
@@ -296,11 +297,11 @@ impl Machine {
         } else if let Some(node) = select_node_to_stop(pool, region, facts) {
             scaling_request(PlanKind::Stop, Some(node), pool, region, reason)
         } else {
-            let reason = format!(
+            let message = format!(
                 "pool \"{}\" has no node in region \"{region}\" that scaling started; other nodes are not stopped",
                 pool.name
             );
-            return refuse("started", reason);
+            return refuse("started", message);
         };
         let request = PlanRequest {
             by,
@@ -394,29 +395,29 @@ fn demand_by_thresholds(forecast: &StopForecast<'_>, scaling: &Scaling) -> Scali
         (LoadMetric::Cpu, scaling.cpu),
         (LoadMetric::Memory, scaling.memory),
     ];
-    let mut low = Vec::new();
-    let mut is_low = true;
-    let mut is_known = true;
-    for (load, band) in bands {
+    let mut evidence = Vec::new();
+    let mut are_all_low = true;
+    let mut are_all_known = true;
+    for (metric, band) in bands {
         let Some(LoadThresholds { up, down }) = band else {
             continue;
         };
         // A missing measurement is no reason to start a node, and none to stop one.
-        let Some(mean) = forecast.current_mean(load) else {
-            is_known = false;
+        let Some(mean) = forecast.current_mean(metric) else {
+            are_all_known = false;
             continue;
         };
         if mean > up {
-            return ScalingDemand::More(format!("{}: {mean:.1} per node, more than {up}", load.name()));
+            return ScalingDemand::More(format!("{}: {mean:.1} per node, more than {up}", metric.name()));
         }
         // Stopping one node may raise the load of the others so much that it would be started again at once.
-        is_low &= mean < down && !forecast.would_exceed(load, up);
-        low.push(format!("{}: {mean:.1} per node, less than {down}", load.name()));
+        are_all_low &= mean < down && !forecast.would_exceed(metric, up);
+        evidence.push(format!("{}: {mean:.1} per node, less than {down}", metric.name()));
     }
 
-    match (is_low, is_known) {
+    match (are_all_low, are_all_known) {
         (true, false) => ScalingDemand::Unknown,
-        (true, true) if !low.is_empty() => ScalingDemand::Less(low.join(", ")),
+        (true, true) if !evidence.is_empty() => ScalingDemand::Less(evidence.join(", ")),
         _ => ScalingDemand::Nothing,
     }
 }

@@ -59,12 +59,15 @@ pub(super) fn rank_servers(
     facts: &Facts<'_>,
 ) -> ServerRanking {
     let mut ranked = ServerRanking::default();
-    let mut best = Vec::new();
+    let mut usable = Vec::new();
     let node_counts = count_nodes_by_server(facts);
     for (position, server) in facts.catalog.servers().iter().enumerate() {
-        let is_named = placement.only.is_none_or(|only| *only == server.id);
-        // Servers of other regions are not even listed as excluded.
-        if !is_named || (server.region != *placement.region && placement.only.is_none()) {
+        let is_considered = match placement.only {
+            Some(only) => *only == server.id,
+            // Servers of other regions are not even listed as excluded.
+            None => server.region == *placement.region,
+        };
+        if !is_considered {
             continue;
         }
 
@@ -79,16 +82,16 @@ pub(super) fn rank_servers(
             None => {
                 let failures = facts.managed.server_failures(&server.id);
                 let failed_at = failed_probes.failed_at(&server.id);
-                let is_last = failed_at.is_some() || has_failed_recently(failures, facts);
+                let has_failed = failed_at.is_some() || has_failed_recently(failures, facts);
                 let nodes = node_counts.get(&server.id).copied().unwrap_or_default();
-                let rank = (is_last, failed_at, nodes, failures.count, position);
-                best.push((rank, server));
+                let rank = (has_failed, failed_at, nodes, failures.count, position);
+                usable.push((rank, server));
             }
         }
     }
 
-    best.sort_by_key(|(rank, _)| *rank);
-    ranked.best = best.into_iter().map(|(_, server)| server.clone()).collect();
+    usable.sort_by_key(|(rank, _)| *rank);
+    ranked.best = usable.into_iter().map(|(_, server)| server.clone()).collect();
     ranked
 }
 

@@ -177,8 +177,8 @@ impl TriggerTimers {
     ) -> Option<PlanReason> {
         let mut reason = None;
         for (row, timer) in ROWS.iter().zip(&mut self.timers) {
-            let seen = match (row.sees)(node, failover) {
-                TriggerState::Holds(seen) => seen,
+            let finding = match (row.sees)(node, failover) {
+                TriggerState::Holds(finding) => finding,
                 TriggerState::No => {
                     *timer = None;
                     continue;
@@ -191,13 +191,13 @@ impl TriggerTimers {
 
             let timer = timer.get_or_insert(TriggerTimer { since: now, seen: now });
             timer.seen = now;
-            let lasts = (row.lasts)(failover);
+            let required_duration = (row.lasts)(failover);
             let duration = now.saturating_duration_since(timer.since);
-            if reason.is_none() && duration >= lasts {
-                let evidence = if lasts.is_zero() {
-                    seen
+            if reason.is_none() && duration >= required_duration {
+                let evidence = if required_duration.is_zero() {
+                    finding
                 } else {
-                    format!("{seen}, for {} s", duration.as_secs())
+                    format!("{finding}, for {} s", duration.as_secs())
                 };
                 reason = Some(PlanReason {
                     trigger: row.name,

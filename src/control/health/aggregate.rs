@@ -31,11 +31,11 @@ impl CheckObservation<'_> {
 
 /// Combines the observations of all checks of a node. Among equal ones the first counts.
 pub(super) fn combine_observations(mut parts: Vec<CheckObservation<'_>>) -> Observation {
-    let is_awaited = parts
+    let lacks_critical_vote = parts
         .iter()
         .any(|part| part.check.critical && part.observation.vote.is_none());
     let worst = parts.iter().filter_map(CheckObservation::vote).max();
-    let vote = worst.filter(|worst| *worst == Health::Down || !is_awaited);
+    let vote = worst.filter(|worst| *worst == Health::Down || !lacks_critical_vote);
 
     if let [only] = &mut parts[..] {
         return Observation {
@@ -44,22 +44,26 @@ pub(super) fn combine_observations(mut parts: Vec<CheckObservation<'_>>) -> Obse
         };
     }
 
-    let has_vote = |part: &&CheckObservation<'_>| part.vote() == vote;
+    let agrees = |part: &&CheckObservation<'_>| part.vote() == vote;
     // A check that has run has a more useful text than one that has not.
-    let speaker = parts.iter().filter(has_vote).find(|part| part.has_current_result());
-    let speaker = speaker.or_else(|| parts.iter().find(has_vote)).or(parts.first());
-    let last_result = speaker.map_or_else(String::new, |speaker| match vote {
-        Some(_) => format!("{}: {}", speaker.check.name, speaker.observation.last_result),
-        None => speaker.observation.last_result.clone(),
+    let quoted = parts.iter().filter(agrees).find(|part| part.has_current_result());
+    let quoted = quoted.or_else(|| parts.iter().find(agrees)).or(parts.first());
+    let last_result = quoted.map_or_else(String::new, |quoted| match vote {
+        Some(_) => format!("{}: {}", quoted.check.name, quoted.observation.last_result),
+        None => quoted.observation.last_result.clone(),
     });
+
+    let reached_before = if vote == Some(Health::Down) {
+        // A vote of down counts as much as the checks that cause it.
+        parts.iter().filter(agrees).any(|part| part.observation.reached_before)
+    } else {
+        parts.iter().any(|part| part.observation.reached_before)
+    };
 
     let observed = || parts.iter().map(|part| &part.observation);
     Observation {
         vote,
-        // A vote of down counts as much as the checks that cause it.
-        reached_before: parts
-            .iter()
-            .any(|part| part.observation.reached_before && (vote != Some(Health::Down) || part.vote() == vote)),
+        reached_before,
         latency: observed().find_map(|observation| observation.latency),
         usage: ResourceUsage {
             cpu_percent: observed().find_map(|observation| observation.usage.cpu_percent),
@@ -69,7 +73,7 @@ pub(super) fn combine_observations(mut parts: Vec<CheckObservation<'_>>) -> Obse
         last_result,
         checks_total: observed().map(|observation| observation.checks_total).sum(),
         checks_failed: observed().map(|observation| observation.checks_failed).sum(),
-        streak: speaker.map_or(0, |speaker| speaker.observation.streak),
+        streak: quoted.map_or(0, |quoted| quoted.observation.streak),
     }
 }
 
@@ -80,10 +84,10 @@ pub(super) fn combine_machines(machines: &[Observation]) -> Observation {
     let up = count(Health::Up);
     let degraded = count(Health::Degraded);
     let down = count(Health::Down);
-    let vote = match (up + degraded, degraded + down) {
-        (0, 0) => None,
-        (0, _) => Some(Health::Down),
-        (_, 0) => Some(Health::Up),
+    let vote = match (up, degraded, down) {
+        (0, 0, 0) => None,
+        (0, 0, _) => Some(Health::Down),
+        (_, 0, 0) => Some(Health::Up),
         _ => Some(Health::Degraded),
     };
 

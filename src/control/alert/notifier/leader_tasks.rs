@@ -94,16 +94,16 @@ impl AlertRunner {
 
         // Notifications that were sent come first, because the end of a silenced alert is sent only to receivers that
         // were notified of its begin.
-        let mut alerting = record_notifications(&self.done, &self.contacted, &changes, alerts);
-        alerting.extend(changes);
+        let mut to_commit = record_notifications(&self.done, &self.contacted, &changes, alerts);
+        to_commit.extend(changes);
 
         leader_tasks.remedied.retain(|(name, begun), _| {
             alerts
                 .get(name)
                 .is_some_and(|alert| alert.begun == *begun && alert.remedy.is_some())
         });
-        let over = leader_tasks.remedied.iter().filter(|(_, is_over)| **is_over);
-        alerting.extend(over.map(|((name, begun), _)| AlertChange::Remedied {
+        let finished = leader_tasks.remedied.iter().filter(|(_, is_over)| **is_over);
+        to_commit.extend(finished.map(|((name, begun), _)| AlertChange::Remedied {
             name: name.clone(),
             begun: *begun,
         }));
@@ -115,10 +115,11 @@ impl AlertRunner {
                 continue;
             }
 
-            leader_tasks.remedied.insert(key.clone(), false);
-            let doing = start_remedy(self.handle.failover.clone(), remedy, managed.alert.clone());
+            let is_over = false;
+            leader_tasks.remedied.insert(key.clone(), is_over);
+            let running = start_remedy(self.handle.failover.clone(), remedy, managed.alert.clone());
             step.spawn_as_leader(async move {
-                match doing.await {
+                match running.await {
                     Ok(done) => tracing::info!(alert = key.0, done, "Ran the remedy of an alert"),
                     Err(why) => tracing::warn!(alert = key.0, why, "Cannot run the remedy of an alert"),
                 }
@@ -126,12 +127,12 @@ impl AlertRunner {
             });
         }
 
-        if !alerting.is_empty() {
+        if !to_commit.is_empty() {
             let catalog = self.handle.failover.catalog().clone();
             let term = leader_tasks.term;
             leader_tasks.is_writing = true;
             step.spawn_as_leader(async move {
-                let result = catalog.write_as_leader(CatalogChange::Alert(alerting), term).await;
+                let result = catalog.write_as_leader(CatalogChange::Alert(to_commit), term).await;
                 AlertEvent::Written(result.map(drop))
             });
         }

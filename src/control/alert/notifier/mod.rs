@@ -291,13 +291,17 @@ impl AlertRunner {
         let CatalogSource::Committed { body, .. } = &state.applied.source else {
             return;
         };
-        // Some nodes can never be checked. After a while, the timers run all the same.
-        let since = self
+        // A leader that lags would raise the same alerts again.
+        if state.lags() {
+            return;
+        }
+
+        let waiting_since = self
             .leader_tasks
             .as_ref()
             .map_or(self.started_at, |leader| leader.since);
-        // A leader that lags would raise the same alerts again.
-        if state.lags() || !view.is_settled(now.saturating_duration_since(since)) {
+        // Some nodes can never be checked. After a while, the timers run all the same.
+        if !view.is_settled(now.saturating_duration_since(waiting_since)) {
             return;
         }
 

@@ -26,34 +26,27 @@ impl AlertRunner {
         let now_ms = sys::wall_now_ms();
 
         // Perhaps only the path between this peer and the leader is broken.
-        let is_led = state.leader().or(leader_known_elsewhere(&state.peers)).is_some();
-        if is_led {
+        let has_leader = state.leader().or(leader_known_elsewhere(&state.peers)).is_some();
+        if has_leader {
             self.led_at = now;
         }
 
         let is_responsible = state.members.first().id == self.context.own.id;
         let had_leader = state.applied.revision().is_some();
-        let lasts = now.saturating_duration_since(self.led_at) >= LEADERLESS_AFTER;
+        let is_leaderless_for_long = now.saturating_duration_since(self.led_at) >= LEADERLESS_AFTER;
 
         let before = self.own.clone();
-        for due in &self.done {
-            if let Some(alert) = self.own.get_mut(&due.name)
-                && alert.begun == due.begun
-                && alert.cleared_ms.is_some() == due.cleared
-            {
-                alert.record_notified(std::slice::from_ref(&due.receiver));
-            }
-        }
+        self.record_sent_notifications_of_own_alerts();
 
         match self.own.get_mut(name).filter(|alert| alert.cleared_ms.is_none()) {
-            Some(alert) if is_led => {
+            Some(alert) if has_leader => {
                 let receivers = possibly_notified(&self.contacted, name, alert);
                 alert.record_notified(&receivers);
                 end_alert(alert, &state.applied, now_ms);
             }
             // More peers may be unreachable now.
             Some(alert) => alert.alert = no_leader_alert(state, now),
-            None if !is_led && had_leader && lasts && is_responsible => {
+            None if !has_leader && had_leader && is_leaderless_for_long && is_responsible => {
                 let notify = &state.applied.catalog.alerts(None).notify;
                 if let Some(alert) = begin_alert(&no_leader_alert(state, now), self.own.get(name), notify, now_ms) {
                     self.own.insert(name.to_owned(), alert);
@@ -66,6 +59,17 @@ impl AlertRunner {
             .retain(|_, alert| alert.cleared_ms.is_none() || !alert.untold.is_empty());
         if self.own != before {
             self.handle.own.send_replace(Arc::new(self.own.clone()));
+        }
+    }
+
+    fn record_sent_notifications_of_own_alerts(&mut self) {
+        for sent in &self.done {
+            if let Some(alert) = self.own.get_mut(&sent.name)
+                && alert.begun == sent.begun
+                && alert.cleared_ms.is_some() == sent.cleared
+            {
+                alert.record_notified(std::slice::from_ref(&sent.receiver));
+            }
         }
     }
 }

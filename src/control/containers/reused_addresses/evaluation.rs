@@ -73,14 +73,13 @@ impl KnownContainers<'_> {
         }
 
         let mut findings = AddressFindings::default();
-        let mut recorded = BTreeSet::new();
-        let mut located = Vec::new();
+        let mut to_remember = BTreeSet::new();
+        let mut located_with_record = Vec::new();
+        let mut located_without_record = Vec::new();
         let polled = self.own.polled_nodes();
         for pool in view.pools() {
-            // A check that compares the id of the node needs no driver.
-            let is_identified = pool.settings().checks.identify_nodes();
-            let Pool { failover, scaling, .. } = &*pool.settings();
-            let has_driver = scaling.is_some() || failover.as_ref().is_some_and(|policy| policy.by.driver().is_some());
+            let checks_identify_nodes = pool.settings().checks.identify_nodes();
+            let has_driver = uses_driver(pool.settings());
 
             // The address of a carried node means another machine here. Its carrier looks after it.
             for node in pool.nodes.iter().filter(|node| !node.settings().is_carried) {
@@ -91,14 +90,14 @@ impl KnownContainers<'_> {
                 let connection = self.connections.take_history(node.key);
                 let has_moved = self.watch_for_move(node, address, &connection, &mut findings);
 
-                let is_located = self.own.is_located(id, address) && !has_moved;
+                let is_located_here = self.own.is_located(id, address) && !has_moved;
                 // The driver has never seen the node, but another one at its address.
                 let is_taken = has_driver && polled.get(&address).is_some_and(|other| *other != id);
                 let is_gone_here =
                     has_moved || is_taken || self.own.node_presence(id, address) == Some(ContainerPresence::Gone);
                 // For its own containers this peer ignores the reports of others, because the engines of two machines
                 // may assign the same addresses.
-                let is_gone = is_gone_here || (!is_located && self.reported.gone.contains(&node.key));
+                let is_gone = is_gone_here || (!is_located_here && self.reported.gone.contains(&node.key));
                 if is_gone_here {
                     findings.report.gone.insert(node.key);
                 }
@@ -107,15 +106,18 @@ impl KnownContainers<'_> {
                     .recorded
                     .get(id)
                     .filter(|record| record.is_at(&node.settings().address));
-                if is_located {
-                    // Other peers need the recorded ones, so they come first.
-                    located.push((record.is_none(), node.key));
+                if is_located_here && record.is_some() {
+                    located_with_record.push(node.key);
+                } else if is_located_here {
+                    located_without_record.push(node.key);
                 }
 
                 // A disabled node gets no requests. When it is enabled again, its container has to be located first.
                 let is_disabled = node.settings().admin == AdminState::Disabled;
+                // A check that compares the id of the node needs no driver.
+                let must_be_located = !checks_identify_nodes && !is_disabled;
                 let record = match record {
-                    Some(record) if !is_identified && !is_disabled => record,
+                    Some(record) if must_be_located => record,
                     _ => {
                         if is_gone {
                             findings.problems.insert(node.key, AddressProblem::ContainerGone);
@@ -124,18 +126,16 @@ impl KnownContainers<'_> {
                     }
                 };
 
-                recorded.insert(node.key);
-                let signs = self.signs_of(node, is_located, is_gone, connection);
-                let is_valid = memory.update_and_check_address(node.key, signs, now);
-                if !signs.is_located {
-                    if memory.has_not_restarted(node.key) {
-                        findings.report.unchanged.insert(node.key);
-                    }
-                    if is_valid || signs.is_unchanged_elsewhere {
-                        findings.watched.insert(node.key, address);
-                    }
+                to_remember.insert(node.key);
+                let signs = self.signs_of(node, is_located_here, is_gone, connection);
+                let is_address_valid = memory.update_and_check_address(node.key, signs, now);
+                if !signs.is_located && memory.has_not_restarted(node.key) {
+                    findings.report.unchanged.insert(node.key);
                 }
-                if !is_valid {
+                if !signs.is_located && (is_address_valid || signs.is_unchanged_elsewhere) {
+                    findings.watched.insert(node.key, address);
+                }
+                if !is_address_valid {
                     let is_awaited = self.is_starting && memory.is_unknown(node.key);
                     findings
                         .problems
@@ -144,13 +144,8 @@ impl KnownContainers<'_> {
             }
         }
 
-        memory.retain(|node| recorded.contains(node));
-        located.sort_unstable();
-        findings.report.located = located
-            .into_iter()
-            .take(LOCATED_CONTAINERS_MAX)
-            .map(|(_, node)| node)
-            .collect();
+        memory.retain(|node| to_remember.contains(node));
+        findings.report.located = select_reported(located_with_record, located_without_record);
         findings
     }
 
@@ -194,6 +189,25 @@ impl KnownContainers<'_> {
             connection,
         }
     }
+}
+
+fn uses_driver(pool: &Pool) -> bool {
+    pool.scaling.is_some()
+        || pool
+            .failover
+            .as_ref()
+            .is_some_and(|policy| policy.by.driver().is_some())
+}
+
+/// Returns the located containers that fit into a report. Other peers need the recorded ones, so they come first.
+fn select_reported(mut recorded: Vec<NodeKey>, mut unrecorded: Vec<NodeKey>) -> BTreeSet<NodeKey> {
+    recorded.sort_unstable();
+    unrecorded.sort_unstable();
+    recorded
+        .into_iter()
+        .chain(unrecorded)
+        .take(LOCATED_CONTAINERS_MAX)
+        .collect()
 }
 
 /// Returns why the address of a node that runs in a container must not be used.

@@ -137,22 +137,22 @@ async fn watch_address_problems(
     let mut states = cell.subscribe();
     let mut catalogs_in_view = view.catalogs();
     let mut connections = RestartWatch::default();
-    let mut seen: BTreeMap<PeerId, Instant> = BTreeMap::new();
+    let mut recently_alive: BTreeMap<PeerId, Instant> = BTreeMap::new();
     loop {
         catalogs_in_view.borrow_and_update();
         let state = Arc::clone(&states.borrow_and_update());
         let now = sys::now();
         let living = &state.members;
-        seen.extend(living.iter().map(|member| (member.id.clone(), now)));
-        seen.retain(|_, seen| now.saturating_duration_since(*seen) < REPORT_LIFETIME);
+        recently_alive.extend(living.iter().map(|member| (member.id.clone(), now)));
+        recently_alive.retain(|_, alive_at| now.saturating_duration_since(*alive_at) < REPORT_LIFETIME);
 
         let reports = merge_reports(
             state.containers.reports_of(|peer| living.contains(peer)),
-            state.containers.reports_of(|peer| seen.contains_key(peer)),
+            state.containers.reports_of(|peer| recently_alive.contains_key(peer)),
         );
-        let own = Arc::clone(&containers.borrow_and_update());
+        let own_containers = Arc::clone(&containers.borrow_and_update());
         let before = Arc::clone(&problems.borrow());
-        let findings = sources.mark_address_problems(&own, reports, &connections, &before);
+        let findings = sources.mark_address_problems(&own_containers, reports, &connections, &before);
         let AddressFindings {
             problems: found,
             report,
