@@ -232,7 +232,7 @@ async fn wait_for_node(
         } else {
             (&pool.live.queue, &pool.live.turned_away_queue_full)
         };
-        let reject = || {
+        let reject_as_queue_full = || {
             count_rejection(&pool.live, rejections);
             Err(NoNodeError::QueueFull)
         };
@@ -243,30 +243,30 @@ async fn wait_for_node(
             // a single turn, in which it may find another node.
             Err(QueueFullError) if has_free_slot(&pool) => match queue.wait(pool.settings().queue.saturating_mul(2)) {
                 Ok(position) => (position, false),
-                Err(QueueFullError) => return reject(),
+                Err(QueueFullError) => return reject_as_queue_full(),
             },
-            Err(QueueFullError) => return reject(),
+            Err(QueueFullError) => return reject_as_queue_full(),
         };
 
         let picking = pick_in_turn(source, pick_request, attempted, position, lacking, may_stay);
-        match timeout_at(deadline.into(), picking).await {
-            Ok(Ok(picked)) => return Ok(picked),
-            Ok(Err(still)) if still == lacking => return reject(),
-            Ok(Err(UnavailableError::NoNode)) => {
-                return Err(NoNodeError::Unusable);
+        let Ok(picked) = timeout_at(deadline.into(), picking).await else {
+            if lacking == UnavailableError::NoPrimary {
+                return Err(NoNodeError::NoPrimary);
             }
-            Ok(Err(UnavailableError::OverCapacity)) => {
+            count_rejection(&pool.live, &pool.live.turned_away_queue_timeout);
+            return Err(NoNodeError::QueueTimeout);
+        };
+
+        match picked {
+            Ok(picked) => return Ok(picked),
+            // The request has had its single turn.
+            Err(error) if error == lacking => return reject_as_queue_full(),
+            Err(UnavailableError::NoNode) => return Err(NoNodeError::Unusable),
+            Err(UnavailableError::OverCapacity) => {
                 count_rejection(&pool.live, &pool.live.turned_away_over_capacity);
                 return Err(NoNodeError::OverCapacity);
             }
-            Ok(Err(other @ (UnavailableError::Full | UnavailableError::NoPrimary))) => lacking = other,
-            Err(_) if lacking == UnavailableError::NoPrimary => {
-                return Err(NoNodeError::NoPrimary);
-            }
-            Err(_) => {
-                count_rejection(&pool.live, &pool.live.turned_away_queue_timeout);
-                return Err(NoNodeError::QueueTimeout);
-            }
+            Err(other @ (UnavailableError::Full | UnavailableError::NoPrimary)) => lacking = other,
         }
     }
 }

@@ -224,7 +224,7 @@ pub(crate) async fn relay(
     timer: &mut DeadlineTimer,
     RelayLimits {
         idle,
-        over,
+        over: closing_reason,
         mut withholds,
     }: RelayLimits<'_>,
     buffers: &BufferPool,
@@ -246,7 +246,7 @@ pub(crate) async fn relay(
     timer.set_deadline(sys::now() + tick);
 
     poll_fn(|cx| {
-        if let Some(end) = over() {
+        if let Some(end) = closing_reason() {
             return Poll::Ready(end);
         }
         let RelayedPair { client, node, are_done } = &mut pair;
@@ -264,17 +264,24 @@ pub(crate) async fn relay(
             withholds = None;
         }
 
-        let moved = up.poll(cx, client, node, buffers, count_from_client, &down.state);
+        let up_result = up.poll(cx, client, node, buffers, count_from_client, &down.state);
         if is_first_poll && up.pump.bytes_written() == 0 {
             node.io.send_delayed_ack();
         }
         is_first_poll = false;
-        let moved = moved.and_then(|()| down.poll(cx, node, client, buffers, count_to_client, &up.state));
+        if up_result.is_err() {
+            return Poll::Ready(RelayEnd::Broken);
+        }
+
+        let down_result = down.poll(cx, node, client, buffers, count_to_client, &up.state);
+        if down_result.is_err() {
+            return Poll::Ready(RelayEnd::Broken);
+        }
 
         // A side may send data and then reset its connection, for example a node that rejects a long request. That data
         // still belongs to the other side. It has arrived already, so the relay does not wait for a blocked receiver.
-        let is_over = (up.is_rejected() && !down.awaits_data()) || (down.is_rejected() && !up.awaits_data());
-        if moved.is_err() || is_over {
+        let is_reset = (up.is_rejected() && !down.awaits_data()) || (down.is_rejected() && !up.awaits_data());
+        if is_reset {
             return Poll::Ready(RelayEnd::Broken);
         }
         if up.state == DirectionState::Closed && down.state == DirectionState::Closed {

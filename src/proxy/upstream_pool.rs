@@ -146,9 +146,11 @@ impl ConnectionPool {
             shelf.update_closes_early(now);
         }
 
+        // A request that cannot be sent twice reuses no connection to a node that closes them early. The loop itself
+        // may find that out. Each `continue` closes the connection that was taken.
         while is_replayable || !shelf.closes_early {
-            let is_of_client = |idle: &IdleConnection| idle.connection.setup.proxy_header.as_deref() == proxy_header;
-            let position = shelf.connections.iter().rposition(is_of_client)?;
+            let has_same_header = |idle: &IdleConnection| idle.connection.setup.proxy_header.as_deref() == proxy_header;
+            let position = shelf.connections.iter().rposition(has_same_header)?;
             let mut idle_connection = shelf.connections.remove(position)?;
             let IdleConnection {
                 connection,
@@ -156,28 +158,28 @@ impl ConnectionPool {
                 may_receive_more,
             } = &mut idle_connection;
 
-            let idle = now.saturating_duration_since(*since);
+            let idle_time = now.saturating_duration_since(*since);
             if !connection.is_in_time(*since, now, settings) || !connection.leads_to(node, tls) {
                 continue;
             }
 
             let asks_kernel = !is_replayable || *may_receive_more;
             if connection.stream.is_stale() || (asks_kernel && connection.stream.kernel_reports_stale()) {
-                if idle < FRESH {
+                if idle_time < FRESH {
                     shelf.closes_early = true;
                 }
                 continue;
             }
 
-            let fresh = if matches!(connection.stream, Stream::Carried(_)) {
+            let fresh_time_max = if matches!(connection.stream, Stream::Carried(_)) {
                 FRESH_CARRIED
             } else {
                 FRESH
             };
-            let is_fresh_enough = is_replayable || idle < fresh;
-            let may_get_stray_body = *may_receive_more && idle < STRAY_BODY_MAX;
+            let is_fresh_enough = is_replayable || idle_time < fresh_time_max;
+            let may_get_stray_body = *may_receive_more && idle_time < STRAY_BODY_MAX;
             if is_fresh_enough && !may_get_stray_body {
-                return Some((idle_connection.connection, idle));
+                return Some((idle_connection.connection, idle_time));
             }
 
             // Another request may still use it.
@@ -262,7 +264,7 @@ impl ConnectionPool {
         let shelf = self.node_connections(live);
         if shelf.connections.len() >= count_max {
             if shelf.closes_early {
-                // The oldest connection shows whether the node still does that.
+                // The new connection is dropped instead: the oldest one shows whether the node still closes early.
                 return;
             }
             let excess = shelf.connections.len() - count_max.saturating_sub(1);

@@ -126,31 +126,27 @@ fn keep(
     let site = routed.decision.site().map(|(site, _)| site);
     let path = path::without_query(&request.target);
 
-    let text = |bytes: &[u8]| {
+    let printable = |bytes: &[u8]| {
         if timeline.is_unreadable {
             return String::new();
         }
         sanitize_line(&String::from_utf8_lossy(&bytes[..bytes.len().min(TEXT_BYTES_MAX)]))
     };
 
-    // Only a request that the list keeps is described, and gets an id.
     let now = sys::now();
-    let mut id = None;
-    let describe = || {
-        let new_id = format!("{:012x}", context.worker.rng.borrow_mut().bits() >> 16);
-        id = Some(new_id.clone());
-
+    let describe = |id: String| {
         let began = if timeline.is_unreadable { now } else { *began };
-        let last = responding.map(|node| timeline.describe_attempt(node, format!("status {}", response.status)));
-        let attempts: Vec<NodeAttempt> = timeline.failed.iter().cloned().chain(last).collect();
-        let elapsed = now.saturating_duration_since(began).as_millis();
+        let last_attempt =
+            responding.map(|node| timeline.describe_attempt(node, format!("status {}", response.status)));
+        let attempts: Vec<NodeAttempt> = timeline.failed.iter().cloned().chain(last_attempt).collect();
+        let elapsed_ms = now.saturating_duration_since(began).as_millis();
         FailedRequest {
-            id: new_id,
-            at_ms: sys::wall_now_ms().saturating_sub(u64::try_from(elapsed).unwrap_or_default()),
+            id,
+            at_ms: sys::wall_now_ms().saturating_sub(u64::try_from(elapsed_ms).unwrap_or_default()),
             client: client.to_canonical(),
-            method: text(request.method.as_bytes()),
-            host: text(host_of(&request.authority)).to_ascii_lowercase(),
-            path: text(&path::without_secrets(path)),
+            method: printable(request.method.as_bytes()),
+            host: printable(host_of(&request.authority)).to_ascii_lowercase(),
+            path: printable(&path::without_secrets(path)),
             site: site.map(ToString::to_string),
             route: route.cloned(),
             status,
@@ -161,7 +157,15 @@ fn keep(
     };
 
     let listener = &context.listener.settings().name;
+    let failure_kind = (listener, site, route, status, cause);
     let failed_requests = &context.worker.shared.failed_requests;
-    failed_requests.keep((listener, site, route, status, cause), (client, path), now, describe);
-    id
+
+    // The list calls the closure only if it keeps the request, so no other request gets an id.
+    let mut kept_id = None;
+    failed_requests.keep(failure_kind, (client, path), now, || {
+        let id = format!("{:012x}", context.worker.rng.borrow_mut().bits() >> 16);
+        kept_id = Some(id.clone());
+        describe(id)
+    });
+    kept_id
 }

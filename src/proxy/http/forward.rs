@@ -81,16 +81,14 @@ pub(super) fn write_client_fields(
 ) {
     let mut has_length = false;
     for field in head.fields.iter() {
+        has_length |= field.known == KnownField::ContentLength;
+
         let passes = match field.known {
             KnownField::Host => false,
             KnownField::Expect => head.expects_continue,
-            KnownField::ContentLength => {
-                has_length = true;
-                true
-            }
-            KnownField::Via => true,
+            KnownField::ContentLength | KnownField::Via => true,
             KnownField::MaxForwards => head.max_forwards.is_none(),
-            // The chain of a trusted sender is written below, with the address of the sender added.
+            // The chain of a trusted sender is left to `write_forwarded_fields`, which adds the sender.
             KnownField::Forwarded | KnownField::XForwardedFor => false,
             // Not forwarded even for a trusted sender, which may have passed on a field that it does not know.
             KnownField::Disguised => false,
@@ -99,7 +97,8 @@ pub(super) fn write_client_fields(
             }
             known => !known.is_hop_by_hop(),
         };
-        if passes && !field.dropped && !edits.is_some_and(|edits| edits.removes(field.name)) {
+        let is_removed_by_route = || edits.is_some_and(|edits| edits.removes(field.name));
+        if passes && !field.dropped && !is_removed_by_route() {
             out.forwarded_field(field, head.client_version);
         }
     }
@@ -107,8 +106,8 @@ pub(super) fn write_client_fields(
     if let Some(edits) = edits {
         edits.write_added_fields(out);
     }
-    if let Some(more) = head.max_forwards {
-        out.field(b"Max-Forwards", more.saturating_sub(1).to_string().as_bytes());
+    if let Some(hops_left) = head.max_forwards {
+        out.field(b"Max-Forwards", hops_left.saturating_sub(1).to_string().as_bytes());
     }
 
     match head.length {
@@ -163,12 +162,12 @@ pub(super) fn write_forwarded_fields(
     let is_set_by_route = |name: &[u8]| edits.is_some_and(|edits| edits.removes(name));
     let route_sets_scheme = is_set_by_route(b"x-forwarded-proto");
     let route_sets_host = is_set_by_route(b"x-forwarded-host");
-    let is_forwarded = |known| origin.trusted && head.fields.values(known).next().is_some();
-    if !route_sets_scheme && !is_forwarded(KnownField::XForwardedProto) {
+    let has_trusted_field = |known| origin.trusted && head.fields.values(known).next().is_some();
+    if !route_sets_scheme && !has_trusted_field(KnownField::XForwardedProto) {
         let (_, scheme) = origin.find_client(&head.fields, proxies);
         out.field(b"X-Forwarded-Proto", scheme.as_str().as_bytes());
     }
-    if !route_sets_host && !is_forwarded(KnownField::XForwardedHost) && !head.authority.is_empty() {
+    if !route_sets_host && !has_trusted_field(KnownField::XForwardedHost) && !head.authority.is_empty() {
         out.field(b"X-Forwarded-Host", &head.authority);
     }
     // Programs that prefer `Forwarded` would not see what the route has set.
@@ -178,9 +177,9 @@ pub(super) fn write_forwarded_fields(
 
     // If a trusted proxy describes the client only in `X-Forwarded-*`, `Forwarded` would contain the address of the
     // proxy and the scheme of its connection. Programs that prefer `Forwarded` would take these for the client's.
-    let is_reported = |known| origin.trusted && head.fields.values(known).any(|value| !value.is_empty());
-    if (is_reported(KnownField::XForwardedFor) || is_reported(KnownField::XForwardedProto))
-        && !is_reported(KnownField::Forwarded)
+    let has_trusted_value = |known| origin.trusted && head.fields.values(known).any(|value| !value.is_empty());
+    if (has_trusted_value(KnownField::XForwardedFor) || has_trusted_value(KnownField::XForwardedProto))
+        && !has_trusted_value(KnownField::Forwarded)
     {
         return;
     }

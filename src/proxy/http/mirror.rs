@@ -103,9 +103,16 @@ fn try_start_copy(context: &ConnectionContext<'_>, exchange: &Exchange, mirror: 
             .await
         };
 
-        let Err(failure) = send_copy(false).await else { return };
-        let retry = failure.permitted_retry(&message.request.method, true);
-        if retry != RetryTarget::SameNode || send_copy(true).await.is_err() {
+        let mut fresh_only = false;
+        let Err(failure) = send_copy(fresh_only).await else {
+            return;
+        };
+
+        // If only the connection was at fault, the node gets the copy once more, over a new one.
+        fresh_only = true;
+        let is_replayable = true;
+        let may_retry = failure.permitted_retry(&message.request.method, is_replayable) == RetryTarget::SameNode;
+        if !may_retry || send_copy(fresh_only).await.is_err() {
             increment(&listener.failures.mirrors_failed);
         }
     });

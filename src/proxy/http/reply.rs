@@ -48,6 +48,7 @@ pub(super) async fn send_reply(connection: &mut ClientConnection<'_>, mut reply:
         reply = replace_false_websocket(exchange, reply);
     }
 
+    // The loop repeats only if the response of a node fails and another reply takes its place.
     loop {
         let exchange = &mut connection.exchange;
         let local = match reply {
@@ -56,8 +57,8 @@ pub(super) async fn send_reply(connection: &mut ClientConnection<'_>, mut reply:
             }
             Reply::Node(upstream) => match forward_response(connection, upstream).await {
                 Ok(next) => return next,
-                Err(instead) => {
-                    reply = instead;
+                Err(replacement) => {
+                    reply = replacement;
                     continue;
                 }
             },
@@ -70,8 +71,8 @@ pub(super) async fn send_reply(connection: &mut ClientConnection<'_>, mut reply:
             Reply::ClientGone => None,
         };
 
-        if let Some(LocalReply::Status(reply)) = &local {
-            log_failure(&connection.context, *reply, exchange.timeline.failed.last());
+        if let Some(LocalReply::Status(status_reply)) = &local {
+            log_failure(&connection.context, *status_reply, exchange.timeline.failed.last());
         }
 
         // A gRPC call whose deadline has passed looks as if its client had disconnected, but it still gets a status.
@@ -86,6 +87,7 @@ pub(super) async fn send_reply(connection: &mut ClientConnection<'_>, mut reply:
             return Box::pin(send_local_reply(connection, &local, id)).await;
         }
 
+        // The client has disconnected, so there is nothing to send.
         if exchange.download.progress() == 0 {
             exchange.record(|note| note.status = None);
             failure_record::record_disconnect(&connection.context, exchange);
@@ -141,7 +143,8 @@ async fn send_local_reply(
         ..
     } = *context;
     let may_persist = exchange.request.persistent && context.keeps_connection();
-    let unread = if may_persist { short_unread_body(exchange) } else { None };
+    // The connection stays open only if this is `Some`.
+    let body_to_drain = if may_persist { short_unread_body(exchange) } else { None };
 
     if let LocalReply::Grpc(status, reason) = reply
         && let Some(call) = &mut exchange.grpc
@@ -164,7 +167,7 @@ async fn send_local_reply(
         let edits = exchange.routed.local_reply_edits(listener, &exchange.request, settings);
         reply.encode(
             &exchange.request,
-            unread.is_some(),
+            body_to_drain.is_some(),
             &settings.error_pages,
             id.as_deref(),
             date,
@@ -179,7 +182,7 @@ async fn send_local_reply(
         return ConnectionAction::Abort;
     }
 
-    let Some(decoder) = unread else {
+    let Some(decoder) = body_to_drain else {
         return ConnectionAction::Close;
     };
     if drain_body(client, &worker.buffers, decoder).await {

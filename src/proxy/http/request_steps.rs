@@ -136,8 +136,9 @@ async fn forward_with_fallback(
             PoolOutcome::Failed(failure, reply) => {
                 let ClientConnection { context, exchange, .. } = &*connection;
                 let is_replayable = exchange.replay.is_replayable();
-                let is_unsent = failure.is_unsent() && is_replayable && std::ptr::eq(current, target);
-                if is_unsent && context.worker.was_pool_replaced(context.listener, &target.pool) {
+                let is_first_pool = std::ptr::eq(current, target);
+                let may_route_again = is_first_pool && failure.is_unsent() && is_replayable;
+                if may_route_again && context.worker.was_pool_replaced(context.listener, &target.pool) {
                     return Continue(());
                 }
 

@@ -117,7 +117,7 @@ pub(super) async fn send(
             report_node_connect_failure(worker, picked, &error);
             return Err(AttemptError::from(&error));
         }
-        Err(_) => return Err(AttemptError::Connect),
+        Err(_timed_out) => return Err(AttemptError::Connect),
     };
 
     picked.count_request();
@@ -142,10 +142,10 @@ pub(super) async fn send(
             }
             return Ok(response);
         }
-        // This is the second time, so another node gets the request.
+        // With `fresh_only`, this was the second attempt at this node, so another node gets the request.
         Ok(Err(AttemptError::Unprocessed)) if fresh_only => AttemptError::Connect,
         Ok(Err(failure)) => failure,
-        Err(_) => {
+        Err(_timed_out) => {
             increment(&live.counts.timeouts);
             // A node that has become slow gets more time for the next subrequests.
             live.note_response_time(now.saturating_duration_since(began));
@@ -157,7 +157,8 @@ pub(super) async fn send(
         }
     };
 
-    if failure.is_node_failure(&message.request.method, true, idle_time) {
+    let is_replayable = true;
+    if failure.is_node_failure(&message.request.method, is_replayable, idle_time) {
         increment(&live.counts.exchange_failures);
     }
     if failure == AttemptError::Broken && !has_received {
@@ -189,8 +190,10 @@ async fn exchange(
         }
     }
 
-    let mut decoder = connection.body_decoder(picked, &head, false);
-    let take = |data: &[u8]| match body_handling {
+    let with_trailers = false;
+    let mut decoder = connection.body_decoder(picked, &head, with_trailers);
+    // Returns false to stop reading a body that is too long.
+    let collect_if_fits = |data: &[u8]| match body_handling {
         BodyHandling::Bytes(max) if body.len() + data.len() > max => {
             body.clear();
             false
@@ -203,7 +206,7 @@ async fn exchange(
     };
     let is_whole = match body_handling {
         BodyHandling::Unread => false,
-        _ => match read_body(&mut connection.stream, &worker.buffers, &mut decoder, take).await {
+        _ => match read_body(&mut connection.stream, &worker.buffers, &mut decoder, collect_if_fits).await {
             Ok(is_whole) => is_whole,
             Err(ProtocolError::Incomplete) => return Err(connection.report_loss(picked)),
             Err(error) => return Err(reject_response(picked, error)),

@@ -111,13 +111,18 @@ impl OpenListener {
             (Arc::clone(&self.counts), Arc::clone(&self.failures))
         };
 
+        // `current_pool_name` uses these pools until the catalog contains the new one.
         let mut pools_before = if self.has_pool.load(Relaxed) {
             Vec::new()
         } else {
             self.pools_before.clone()
         };
         pools_before.insert(0, self.listener.pool.clone());
-        pools_before.retain(|before| *before != listener.pool && !listener.pool.is_none());
+        if listener.pool.is_none() {
+            pools_before.clear();
+        } else {
+            pools_before.retain(|before| *before != listener.pool);
+        }
         pools_before.truncate(POOLS_BEFORE_MAX);
 
         Self {

@@ -77,10 +77,10 @@ pub(crate) async fn serve(
 
     let count_up = |bytes| relayed.count_from_client(&node.live, bytes);
     let count_down = |bytes| relayed.count_to_client(&node.live, bytes);
-    let over = || worker.take_closing_reason(&node.live, settings.role);
+    let closing_reason = || worker.take_closing_reason(&node.live, settings.role);
     let limits = RelayLimits {
         idle: settings.idle_timeout,
-        over: &over,
+        over: &closing_reason,
         withholds: None,
     };
     let buffers = &worker.buffers;
@@ -111,9 +111,9 @@ pub(crate) async fn serve(
             return;
         }
 
-        let mut first = parse_first_message(client.input.filled());
-        if first == Some(FirstMessage::EncryptionRequest) {
-            first = relay_encryption_requests(
+        let mut first_message = parse_first_message(client.input.filled());
+        if first_message == Some(FirstMessage::EncryptionRequest) {
+            first_message = relay_encryption_requests(
                 &mut client,
                 &mut node_stream,
                 &mut timer,
@@ -123,7 +123,7 @@ pub(crate) async fn serve(
             )
             .await;
         }
-        if let Some(FirstMessage::CancelRequest { .. }) = first {
+        if let Some(FirstMessage::CancelRequest { .. }) = first_message {
             drop((picked, node_stream, permits, server));
             let end = handle_cancel_request(worker, listener, settings, &info, &decision, client.input.filled()).await;
             log_guard.record_end(&relayed, end);

@@ -65,7 +65,7 @@ pub(super) async fn route_and_connect(
     // The loop repeats if the pool was replaced meanwhile, and the limits count the connection only once. Only a
     // request to cancel a query breaks out of it, which releases its node and its permits.
     let mut earlier_permits = None;
-    let decision = loop {
+    let decision_for_cancel = loop {
         let decision = worker.with_view(|view| {
             let rng = &mut worker.rng.borrow_mut();
             match_routes(view, listener, is_decrypted, ip, server_name, &worker.shared.geo, rng)
@@ -85,15 +85,14 @@ pub(super) async fn route_and_connect(
             }
         };
 
-        let end = decision.end.as_ref().and_then(|entry| entry.route.then.end.as_ref());
-        let action = worker.with_view(|view| RouteAction::from_route_end(end, listener.current_pool_name(view), view));
+        let final_action = decision.end.as_ref().and_then(|entry| entry.route.then.end.as_ref());
+        let action =
+            worker.with_view(|view| RouteAction::from_route_end(final_action, listener.current_pool_name(view), view));
+        // The routes may have changed since the peer decided whether to decrypt the connection.
+        let fits_decryption =
+            |is_passthrough: bool| listener.settings().tls.is_none() || is_passthrough != is_decrypted;
         let target = match action.ok_or(ExchangeEnd::NoNode)? {
-            // The routes may have changed since the peer decided whether to decrypt the connection.
-            RouteAction::Forward(target)
-                if listener.settings().tls.is_none() || target.is_passthrough != is_decrypted =>
-            {
-                target
-            }
+            RouteAction::Forward(target) if fits_decryption(target.is_passthrough) => target,
             // TCP has no message for a rejection.
             _ => {
                 return Err(reject_unless_cancel_request(worker, listener, info, client, timer, &decision, None).await);
@@ -101,14 +100,14 @@ pub(super) async fn route_and_connect(
         };
 
         let is_postgres = settings.role.is_some() || worker.with_view(|view| target.leads_to_postgres(view));
-        let mut first = None;
+        let mut first_message = None;
         if is_postgres {
             let timeout = postgres::FIRST_MESSAGE_TIMEOUT;
-            first = read_ahead(client, timer, &worker.buffers, timeout, parse_first_message)
+            first_message = read_ahead(client, timer, &worker.buffers, timeout, parse_first_message)
                 .await
                 .ok();
         }
-        if let Some(FirstMessage::CancelRequest { .. }) = first {
+        if let Some(FirstMessage::CancelRequest { .. }) = first_message {
             break decision;
         }
 
@@ -119,7 +118,7 @@ pub(super) async fn route_and_connect(
             withholds,
         };
         let reached = connect_with_fallback(worker, listener, &target, inputs, info, waiting).await;
-        let (picked, connection, sent) = match reached {
+        let (picked, connection, bytes_sent) = match reached {
             Ok(reached) => reached,
             // The pool may be renamed or removed while the first bytes of the client arrive, together with the
             // routes to it.
@@ -133,9 +132,9 @@ pub(super) async fn route_and_connect(
             }
             Err(end) => return Err(end),
         };
-        if sent > 0 {
-            client.input.consume(sent);
-            relayed.count_from_client(&picked.node().live, sent as u64);
+        if bytes_sent > 0 {
+            client.input.consume(bytes_sent);
+            relayed.count_from_client(&picked.node().live, bytes_sent as u64);
         }
 
         let server = if is_postgres {
@@ -144,14 +143,14 @@ pub(super) async fn route_and_connect(
             None
         };
         let mut stream = BufferedStream::new(connection.stream);
-        if first == Some(FirstMessage::EncryptionRequest) {
+        if first_message == Some(FirstMessage::EncryptionRequest) {
             let live = &picked.node().live;
             let count_up = |bytes| relayed.count_from_client(live, bytes);
             let count_down = |bytes| relayed.count_to_client(live, bytes);
-            first =
+            first_message =
                 relay_encryption_requests(client, &mut stream, timer, &worker.buffers, &count_up, &count_down).await;
         }
-        if let Some(FirstMessage::CancelRequest { .. }) = first {
+        if let Some(FirstMessage::CancelRequest { .. }) = first_message {
             break decision;
         }
 
@@ -159,12 +158,13 @@ pub(super) async fn route_and_connect(
             picked,
             stream,
             carrier: connection.setup.carrier,
-            has_begun: sent > 0,
+            has_begun: bytes_sent > 0,
             decision,
             permits,
             server,
         });
     };
 
-    Err(handle_cancel_request(worker, listener, settings, info, &decision, client.input.filled()).await)
+    let request = client.input.filled();
+    Err(handle_cancel_request(worker, listener, settings, info, &decision_for_cancel, request).await)
 }

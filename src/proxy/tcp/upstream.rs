@@ -111,7 +111,8 @@ async fn connect_to_pool(
     let mut last_failure = None;
 
     loop {
-        let picking = pick_or_wait(worker, listener, pick_request, attempts.nodes(), || false);
+        let is_browser = || false;
+        let picking = pick_or_wait(worker, listener, pick_request, attempts.nodes(), is_browser);
         let mut picked = client
             .wait_for(worker, pin!(picking))
             .await?
@@ -127,12 +128,13 @@ async fn connect_to_pool(
         let connected = client.wait_for(worker, pin!(connecting)).await?;
         let error = match connected {
             Ok(mut connection) => {
+                // A direct connection is ready. A peer in between may still fail to reach the node.
                 let Stream::Carried(stream) = &mut connection.stream else {
                     return Ok((picked, connection, 0));
                 };
                 let sending = send_until_connected(client.stream, stream, &worker.buffers, client.withholds);
                 let error = match sending.await.ok_or(ExchangeEnd::ClientGone)? {
-                    (Ok(()), sent) => return Ok((picked, connection, sent)),
+                    (Ok(()), bytes_sent) => return Ok((picked, connection, bytes_sent)),
                     // The node may have received these bytes, so no other one may get them.
                     (Err(CarryError::Lost), 1..) => return Err(ExchangeEnd::Broken),
                     (Err(error), _) => ConnectError::from_carrier(error, picked.pool().settings().connect_timeout),
@@ -140,6 +142,7 @@ async fn connect_to_pool(
                 report_connect_failure(worker, listener, &picked, &error);
                 error
             }
+            // `connect_to_node` has reported this one.
             Err(error) => error,
         };
 
@@ -172,38 +175,35 @@ pub(crate) async fn connect_to_node(
     let pool = picked.pool().settings();
     increment(&node.live.counts.connections);
 
-    let is_passthrough = mode == ConnectMode::Passthrough;
-    let tls = if is_passthrough {
-        Ok(None)
+    let report = |error: &ConnectError| report_connect_failure(worker, listener, picked, error);
+    let tls = if mode == ConnectMode::Passthrough {
+        None
     } else {
-        UpstreamTls::for_relay(worker, pool, node.settings(), pick_request.role)
+        UpstreamTls::for_relay(worker, pool, node.settings(), pick_request.role).inspect_err(report)?
     };
     let header = pool.proxy_protocol.map(|version| version.header(Some(info)));
 
-    let connected = match tls {
-        Ok(tls) => {
-            let connecting = pin!(async {
-                let limit = pool.connect_timeout;
-                let connection =
-                    begin_connection(node, limit, tls.as_ref(), header.as_deref(), &worker.scratch).await?;
-                if mode == ConnectMode::Confirmed {
-                    confirm(connection, limit).await
-                } else {
-                    Ok(connection)
-                }
-            });
-            connect_or_fail_early(worker, picked, false, pick_request, attempts, connecting).await
-        }
-        Err(error) => Err(error),
+    let connected = {
+        let connecting = pin!(async {
+            let limit = pool.connect_timeout;
+            let connection = begin_connection(node, limit, tls.as_ref(), header.as_deref(), &worker.scratch).await?;
+            if mode == ConnectMode::Confirmed {
+                confirm(connection, limit).await
+            } else {
+                Ok(connection)
+            }
+        });
+        let is_replayable = false;
+        connect_or_fail_early(worker, picked, is_replayable, pick_request, attempts, connecting).await
     };
 
     let error = match connected {
         Ok(connection) => return Ok(connection),
-        // The check of a silent node sends an HTTP request, which other servers may ignore. The health check of the
-        // pool decides instead.
+        // `Late` would report the node as silent. The check for that sends an HTTP request, which other servers may
+        // ignore. After `Timeout`, the health check of the pool decides instead.
         Err(ConnectError::Late(after)) => ConnectError::Timeout(after),
         Err(error) => error,
     };
-    report_connect_failure(worker, listener, picked, &error);
+    report(&error);
     Err(error)
 }

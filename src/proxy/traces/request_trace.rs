@@ -58,16 +58,17 @@ impl RequestTrace {
             fields.drop_field(STATE);
         }
 
-        let is_followed = is_sender_trusted || settings.follow == SamplingAuthority::Everybody;
+        let sender_decides = is_sender_trusted || settings.follow == SamplingAuthority::Everybody;
         let is_recorded = match parent {
-            Some(parent) if is_followed => parent.is_recorded,
+            Some(parent) if sender_decides => parent.is_recorded,
             _ => settings.sample == SamplingRate::ALL || rng.fraction() < settings.sample.get(),
         };
 
         let id = parent.map_or_else(|| random_trace_id(rng), |parent| parent.trace);
         let span = random_span_id(rng);
-        // A changed flag requires another span id (section 3.4), even if the span is not sent to a collector.
-        let shared = match parent {
+        // The span of the sender is passed on only if neither side records the trace. A changed flag requires another
+        // span id (section 3.4), even if the span is not sent to a collector.
+        let parent_for_others = match parent {
             Some(parent) if !is_recorded && !parent.is_recorded => parent.span,
             _ => span,
         };
@@ -76,7 +77,7 @@ impl RequestTrace {
             id,
             parent: parent.map(|parent| parent.span),
             span,
-            shared,
+            shared: parent_for_others,
             is_recorded,
             tries: Vec::new(),
         };

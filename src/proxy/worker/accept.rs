@@ -192,7 +192,7 @@ impl Drop for ConnectionGuard {
 
 fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: TcpStream, client: SocketAddr) {
     increment(&listener.counts.connections_total);
-    let open = listener.counts.connections_open.fetch_add(1, Relaxed);
+    let open_before = listener.counts.connections_open.fetch_add(1, Relaxed);
     worker.connections.set(worker.connections.get() + 1);
     let mut guard = ConnectionGuard {
         worker: Rc::clone(worker),
@@ -206,7 +206,7 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
         Ok::<_, ConcurrencyLimitError>((process_permit, client_permit))
     };
     match acquire_permits() {
-        Ok(permits) if open < u64::from(listener.settings().connections_max) => guard.permits = permits,
+        Ok(permits) if open_before < u64::from(listener.settings().connections_max) => guard.permits = permits,
         _ => {
             increment(&listener.counts.connections_refused);
             return;
@@ -217,9 +217,8 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
     let needs_local = listener.address.ip().is_unspecified() || has_floating_addresses;
     let local = if needs_local { stream.local_addr().ok() } else { None };
     let info = ConnectionInfo::new(client, local.unwrap_or(listener.address));
-    let client = BufferedStream::new(Stream::Plain(stream));
     let mut arrival = Arrival {
-        client,
+        client: BufferedStream::new(Stream::Plain(stream)),
         info,
         forbidden: ForbiddenBytes::default(),
     };
@@ -235,10 +234,11 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
 
         if needs_first_bytes(worker, listener.settings()) {
             // Boxed, so that the state of the handshake does not enlarge the task for the rest of the connection.
-            let Some(read) = Box::pin(arrival.read_first_bytes(worker, listener, client_permit)).await else {
+            let Some(with_first_bytes) = Box::pin(arrival.read_first_bytes(worker, listener, client_permit)).await
+            else {
                 return;
             };
-            arrival = read;
+            arrival = with_first_bytes;
         }
 
         let is_passed_through = listener.settings().tls.is_some() && matches!(arrival.client.io, Stream::Plain(_));

@@ -36,10 +36,11 @@ pub(crate) fn run(index: usize, shared: WorkerContext, is_alive: oneshot::Receiv
     let phase = shared.phase.clone();
     let abandoned = async {
         let _ = is_alive.await;
-        if !matches!(
+        let ends_with_actor = matches!(
             *phase.borrow(),
             TrafficPhase::Starting | TrafficPhase::Serving | TrafficPhase::Vacating
-        ) {
+        );
+        if !ends_with_actor {
             std::future::pending::<()>().await;
         }
     };
@@ -133,7 +134,7 @@ async fn report_when_connections_end(worker: Rc<Worker>) {
 async fn close_unusable_connections(worker: Rc<Worker>) {
     let mut catalogs = worker.shared.view.catalogs();
     let mut roles = worker.shared.view.roles();
-    let mut relays = worker.shared.view.relay_check_requests();
+    let mut relay_checks = worker.shared.view.relay_check_requests();
     let mut silences = worker.shared.silences.subscribe();
     let mut drains = DrainDeadlines::default();
 
@@ -153,23 +154,23 @@ async fn close_unusable_connections(worker: Rc<Worker>) {
         worker.set_role_closures(due);
 
         drop(view);
-        // A worker without requests would keep the memory of an old view.
+        // Refreshes the cached view. Otherwise a worker without requests would keep the memory of an old one.
         worker.with_view(|_| ());
 
-        let next = coming
+        let next_deadline = coming
             .iter()
             .filter_map(|closure| closure.at)
             .chain(drains.next_deadline(now))
             .min();
         let sweep_at = now + SWEEP_INTERVAL;
-        let until = next.map_or(sweep_at, |next| next.min(sweep_at));
+        let until = next_deadline.map_or(sweep_at, |deadline| deadline.min(sweep_at));
         tokio::select! {
             // The worker holds the cell, so the sender exists.
             Ok(()) = catalogs.changed() => {}
             Ok(()) = roles.changed() => {}
             Ok(()) = silences.changed() => worker.idle.borrow_mut().close_to_silent_nodes(),
-            Ok(()) = relays.changed() => {
-                worker.may_give_up.set(*relays.borrow_and_update() > 0);
+            Ok(()) = relay_checks.changed() => {
+                worker.may_give_up.set(*relay_checks.borrow_and_update() > 0);
                 if worker.may_give_up.get() {
                     worker.wake_tasks();
                 }

@@ -83,21 +83,22 @@ pub(super) fn build_request_head(
 fn copy_client_fields(request: &RequestHead) -> Fields {
     let mut fields = Fields::default();
     for field in request.fields.iter() {
+        // Authelia takes a password in this field, so that `Authorization` stays free for the application.
+        if field.known == KnownField::ProxyAuthorization {
+            fields.push_own(field.name, field.value);
+            continue;
+        }
+
         let has_name = |name: &[u8]| eq_ignore_case_and_separator(field.name, name);
-        let stays = match field.known {
+        let is_copied = match field.known {
             KnownField::ContentLength | KnownField::Expect | KnownField::Te | KnownField::Upgrade => false,
             // The host and the client that the routes have matched are sent instead, for the same reason as for
             // `SET_HERE`.
             KnownField::XForwardedHost | KnownField::XRealIp => false,
-            // Authelia takes a password in this field, so that `Authorization` stays free for the application.
-            KnownField::ProxyAuthorization => {
-                fields.push_own(field.name, field.value);
-                false
-            }
             KnownField::Other | KnownField::XForwarded => !OF_THE_RESOURCE.into_iter().chain(SET_HERE).any(has_name),
             _ => true,
         };
-        if stays && !field.dropped {
+        if is_copied && !field.dropped {
             fields.push(field.name, field.value);
         }
     }

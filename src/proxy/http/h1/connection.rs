@@ -120,14 +120,15 @@ impl<'a> ClientConnection<'a> {
     async fn read_head(&mut self, is_first: bool) -> HeadResult {
         let mut scan = HeadScanner::default();
         let waits_from = sys::now();
-        let idle = if is_first {
+        let first_byte_timeout = if is_first {
             self.context.settings.head_timeout
         } else {
             self.context.settings.keep_alive_timeout
         };
-        let mut has_begun = is_first;
-        let mut is_hurried = false;
-        self.timer.set_deadline(waits_from + idle);
+        // A later request gets the timeout for its head only with its first bytes.
+        let mut is_head_timeout_set = is_first;
+        let mut is_drain_timeout_set = false;
+        self.timer.set_deadline(waits_from + first_byte_timeout);
 
         poll_fn(|cx| {
             loop {
@@ -139,9 +140,9 @@ impl<'a> ClientConnection<'a> {
 
                 if !input.is_empty() {
                     match scan.find_head_end(input.filled()) {
-                        ScanResult::More if has_begun => {}
+                        ScanResult::More if is_head_timeout_set => {}
                         ScanResult::More => {
-                            has_begun = true;
+                            is_head_timeout_set = true;
                             self.timer.set_deadline(sys::now() + self.context.settings.head_timeout);
                         }
                         ScanResult::Whole(length) => return Poll::Ready(self.parse_head(length, is_first)),
@@ -156,7 +157,7 @@ impl<'a> ClientConnection<'a> {
                 }
 
                 if self.timer.poll(cx).is_ready() {
-                    return Poll::Ready(self.count_head_timeout(is_first, is_hurried));
+                    return Poll::Ready(self.count_head_timeout(is_first, is_drain_timeout_set));
                 }
 
                 match self.client.poll_fill(cx, &self.context.worker.buffers) {
@@ -167,7 +168,7 @@ impl<'a> ClientConnection<'a> {
                         }
                         return Poll::Ready(HeadResult::End);
                     }
-                    Poll::Pending if !self.client.input.is_empty() || is_hurried => return Poll::Pending,
+                    Poll::Pending if !self.client.input.is_empty() || is_drain_timeout_set => return Poll::Pending,
                     Poll::Pending => {
                         // Nothing was received, so the connection is idle. The worker wakes it when the peer drains.
                         if !self.context.worker.is_draining() {
@@ -177,7 +178,7 @@ impl<'a> ClientConnection<'a> {
                         // A new client was accepted, and a client with a recent response was not told that it was the
                         // last one. Both are served if they send a request soon. Connections that have been idle for
                         // longer are closed.
-                        is_hurried = true;
+                        is_drain_timeout_set = true;
                         let since = if is_first { sys::now() } else { waits_from };
                         self.timer.set_deadline_if_earlier(since + DRAIN_HEAD_TIMEOUT);
                     }

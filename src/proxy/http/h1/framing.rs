@@ -170,20 +170,20 @@ pub(crate) fn set_response_body_length(
     // `chunked` takes precedence over a length (RFC 9112 section 6.3), which is not forwarded then.
     let length = if is_chunked { None } else { length };
     head.declared_length = None;
-    head.length = if head.status < 200 || head.status == 204 {
+    if head.status < 200 || head.status == 204 {
         // These responses have no body and must not have a length, not even in response to HEAD (RFC 9110 section 8.6).
-        Length::None
+        head.length = Length::None;
     } else if request.method == Method::Head || head.status == 304 {
+        head.length = Length::None;
         head.declared_length = length;
-        Length::None
     } else if is_chunked {
-        Length::Chunked
+        head.length = Length::Chunked;
     } else if let Some(length) = length {
+        head.length = Length::Counted(length);
         head.declared_length = Some(length);
-        Length::Counted(length)
     } else {
+        head.length = Length::UntilClose;
         head.persistent = false;
-        Length::UntilClose
-    };
+    }
     Ok(tolerated)
 }

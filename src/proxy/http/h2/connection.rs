@@ -148,6 +148,7 @@ impl H2Connection<'_> {
                 (self.settings.head_timeout, Some(&failures.timeouts_head))
             };
 
+            // Before a long timeout ends, the idle connection frees its memory.
             let shrinks = !self.handlers.is_empty() && SHRINK_AFTER < timeout;
             let wait = if shrinks { SHRINK_AFTER } else { timeout };
             self.timer.set_deadline(self.quiet_since + wait);
@@ -164,6 +165,8 @@ impl H2Connection<'_> {
             if self.transport.is_writing() || self.is_going_away {
                 return Poll::Ready(());
             }
+
+            // The next turn gives the client `LEAVE_TIMEOUT` to close the connection.
             self.send_goaway();
             self.quiet_since = sys::now();
         }

@@ -44,26 +44,22 @@ pub(super) async fn identify(visit: &Visit<'_>, login: &Login) -> Result<Identit
         return Ok(user);
     }
 
-    let reason = match visit.field("authorization").and_then(parse_basic) {
-        None => "a login is required",
-        Some((name, password)) => {
-            let logins = visit.logins();
-            match logins
-                .check_password(UserKind::Site, &name, password, visit.client)
-                .await
-            {
-                Ok(_) => {
-                    return Ok(Identity {
-                        name,
-                        ..Identity::default()
-                    });
-                }
-                Err(PasswordError::Wrong) => "wrong user name or password",
-                Err(error) => return Err(Reply::from(StatusReply::for_password(error)).into()),
-            }
-        }
+    let Some((name, password)) = visit.field("authorization").and_then(parse_basic) else {
+        return Err(Box::new(ask_for_password(visit, login, "a login is required")));
     };
-    Err(Box::new(ask_for_password(visit, login, reason)))
+
+    let logins = visit.logins();
+    let checked = logins
+        .check_password(UserKind::Site, &name, password, visit.client)
+        .await;
+    match checked {
+        Ok(_) => Ok(Identity {
+            name,
+            ..Identity::default()
+        }),
+        Err(PasswordError::Wrong) => Err(Box::new(ask_for_password(visit, login, "wrong user name or password"))),
+        Err(error) => Err(Box::new(Reply::from(StatusReply::for_password(error)))),
+    }
 }
 
 /// Returns the form for a browser that loads a page, and a challenge for other requests.
@@ -112,11 +108,11 @@ pub(in crate::http) async fn read_form(connection: &mut ClientConnection<'_>) ->
 
 /// Checks the password in a form, and begins a session.
 pub(super) async fn submit_form(visit: &Visit<'_>, form: &[u8]) -> Reply {
-    let signed = form_value(form, "state").unwrap_or_default();
+    let signed_state = form_value(form, "state").unwrap_or_default();
     let name = form_value(form, "user").unwrap_or_default();
     let password = form_value(form, "password").unwrap_or_default();
 
-    let state = match visit.verify("form", &signed, |_: &FormState| Some(String::new())) {
+    let state = match visit.verify("form", &signed_state, |_: &FormState| Some(String::new())) {
         Some(state) if is_from_same_site(visit) => state,
         // Back and reload may ask for this path without the form.
         _ if session_user(visit, Duration::MAX).is_some() => return replies::redirect(&visit.url_of("/"), &[]),
@@ -131,28 +127,31 @@ pub(super) async fn submit_form(visit: &Visit<'_>, form: &[u8]) -> Reply {
         .logins()
         .check_password(UserKind::Site, &name, password.into(), visit.client)
         .await;
-    let error = match checked {
+    match checked {
         Ok(hash) => {
-            let value = LoginSession {
+            let session = LoginSession {
                 user: Identity {
                     name,
                     ..Identity::default()
                 },
                 since_ms: sys::wall_now_ms(),
             };
-            let cookie = visit.set_cookie(SESSION, state.session, &value, &hash.to_string());
-            return replies::redirect(&visit.url_of(&state.return_path), &[cookie]);
+            let cookie = visit.set_cookie(SESSION, state.session, &session, &hash.to_string());
+            replies::redirect(&visit.url_of(&state.return_path), &[cookie])
         }
-        Err(error) => error,
-    };
+        Err(error) => show_form_again(error, &signed_state),
+    }
+}
 
+/// Shows the form with the reason why the login has failed.
+fn show_form_again(error: PasswordError, signed_state: &str) -> Reply {
     let alert = match error {
         PasswordError::Wrong => "Wrong user name or password.",
         PasswordError::Blocked(_) => "Too many failed logins. Try again in a minute.",
         PasswordError::Busy => "Too many logins at the same time. Try again.",
     };
     let StatusReply { status, reason, .. } = StatusReply::for_password(error);
-    show_form(status, reason, &signed, &format!("<p role=\"alert\">{alert}</p>"))
+    show_form(status, reason, signed_state, &format!("<p role=\"alert\">{alert}</p>"))
 }
 
 /// Returns false if a page of another site has sent the form, to log the browser in as somebody else.

@@ -176,8 +176,10 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
         }
 
         let mut downloaded = download.poll(cx, stream, &mut client.io, buffers, 0);
-        let is_blocked = downloaded.is_pending() && download.waits_for() == PumpSide::Sink;
-        if is_blocked && upload.is_done() && download.may_have_short_rest() && STALLED_RESPONSES.has_room() {
+
+        // If the rest of the response can be read to its end, the node need not wait for a slow client.
+        let waits_for_client = downloaded.is_pending() && download.waits_for() == PumpSide::Sink;
+        if waits_for_client && upload.is_done() && download.may_have_short_rest() && STALLED_RESPONSES.has_room() {
             match download.read_short_rest(cx, stream, buffers) {
                 Ok(true) => {
                     self.upstream.release(context, exchange, sys::now());

@@ -45,7 +45,7 @@ pub(super) async fn forward_response(
         && context.keeps_connection()
         && !(upload_open && exchange.request.expects_continue);
     let decoder = node.body_decoder(&picked, &exchange.response, exchange.request.client_version.is_http2());
-    let has_arrived = decoder
+    let has_whole_body = decoder
         .remaining()
         .is_some_and(|left| left <= node.stream.input.len() as u64);
     let mut upstream = ResponseSource {
@@ -58,7 +58,7 @@ pub(super) async fn forward_response(
     let plan = start_response(context, exchange, decoder, may_persist, now);
     // With a `Content-Length`, chunks or frames, the client detects by itself that a response is incomplete.
     let client_detects_cut = plan.encoder != Encoder::Plain || matches!(exchange.response.length, Length::Counted(_));
-    if has_arrived && !plan.persistent {
+    if has_whole_body && !plan.persistent {
         connection.client.io.hold_output_until_close();
     }
 
@@ -76,11 +76,12 @@ pub(super) async fn forward_response(
     }
     connection.exchange.record(|note| note.end = result.exchange_end());
 
-    let error = match result {
+    let error_reply = match result {
         ForwardingResult::Whole => {
             upstream.release(&connection.context, &connection.exchange, ended);
             grpc::record_status(&mut connection.exchange);
-            if status != connection.exchange.response.status {
+            let is_grpc_error = status != connection.exchange.response.status;
+            if is_grpc_error {
                 let ClientConnection { context, exchange, .. } = &mut *connection;
                 let cause = "the gRPC call ended with a server error";
                 record_failed_body(context, exchange, &upstream.picked, status, cause);
@@ -108,13 +109,14 @@ pub(super) async fn forward_response(
     };
 
     let ClientConnection { context, exchange, .. } = connection;
-    if exchange.download.bytes_written() == 0 || exchange.grpc.is_some() {
-        exchange.timeline.record_failure(&upstream.picked, error.reason);
-        return Err(Reply::Last(error));
+    let can_still_reply = exchange.download.bytes_written() == 0 || exchange.grpc.is_some();
+    if can_still_reply {
+        exchange.timeline.record_failure(&upstream.picked, error_reply.reason);
+        return Err(Reply::Last(error_reply));
     }
 
-    if error.is_failure() {
-        record_failed_body(context, exchange, &upstream.picked, status, error.reason);
+    if error_reply.is_failure() {
+        record_failed_body(context, exchange, &upstream.picked, status, error_reply.reason);
     }
     if client_detects_cut {
         Ok(ConnectionAction::Close)

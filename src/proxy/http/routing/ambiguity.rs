@@ -33,19 +33,18 @@ pub(super) fn is_ambiguous(
         return false;
     }
 
-    let sent = path::without_query(target);
-    let Some(paths) = find_client_paths(decision, &facts.request.target, sent) else {
+    let sent_path = path::without_query(target);
+    let Some(client_paths) = find_client_paths(decision, &facts.request.target, sent_path) else {
         return true;
     };
-    let meets_other_protection = |facts: &mut HttpRequestFacts<'_>, counts: fn(&Route) -> bool| {
-        for path in &paths {
+    let meets_other_protection = |facts: &mut HttpRequestFacts<'_>, is_relevant: fn(&Route) -> bool| {
+        for path in &client_paths {
             facts.path = Cow::Owned(path.clone());
-            let other = routes.find(&*facts, &mut rng.clone()).decision();
-            if other
-                .routes()
-                .any(|route| counts(route) && lacks_protection(decision, &route.then))
-            {
-                return true;
+            let other_decision = routes.find(&*facts, &mut rng.clone()).decision();
+            for route in other_decision.routes() {
+                if is_relevant(route) && lacks_protection(decision, &route.then) {
+                    return true;
+                }
             }
         }
         false
@@ -55,7 +54,7 @@ pub(super) fn is_ambiguous(
     }
 
     // A node may also read the start of the path as a host.
-    let Some(authority) = readings::find_authority(sent) else {
+    let Some(authority) = readings::find_authority(sent_path) else {
         return false;
     };
     if facts.server_name.is_some() {
@@ -64,8 +63,8 @@ pub(super) fn is_ambiguous(
     facts.authority = Cow::Owned(authority);
 
     // A route that rejects all unknown hosts would reject `//images/logo.png`.
-    let counts = |route: &Route| !route.then.rejects() || route.when.names_hosts();
-    !facts.authority.is_ascii() || meets_other_protection(facts, counts)
+    let is_relevant = |route: &Route| !route.then.rejects() || route.when.names_hosts();
+    !facts.authority.is_ascii() || meets_other_protection(facts, is_relevant)
 }
 
 /// Returns the common readings of the path `sent`, as a client would request them. `None`: it may mean any path.

@@ -128,21 +128,22 @@ impl RoutingResult {
             ..HttpRequestFacts::new(listener, request, client, scheme)
         };
 
-        // No route for requests may take one whose host a connection of its own would not reach.
+        // If a connection for this host would be passed through, that route applies instead of those for requests.
+        // So a request cannot reach what a connection of its own would not.
         let passed_through = find_passthrough(view, listener, origin.client.ip(), server_name, geo, rng);
         let rng_before = rng.clone();
         let decision = passed_through.unwrap_or_else(|| view.routes().find(&facts, rng).decision());
 
         let target = find_changed_target(&decision, &request.target);
-        let sent = target.as_deref().unwrap_or(&request.target);
+        let sent_target = target.as_deref().unwrap_or(&request.target);
         let protections = match decision.files() {
             Some(files) if view.routes().has_protections() => {
-                FileProtections::find(view.routes(), &decision, files, &mut facts, sent, &rng_before)
+                FileProtections::find(view.routes(), &decision, files, &mut facts, sent_target, &rng_before)
             }
             _ => FileProtections::default(),
         };
         let is_ambiguous = view.routes().has_protections()
-            && ambiguity::is_ambiguous(view.routes(), &decision, &mut facts, sent, &rng_before);
+            && ambiguity::is_ambiguous(view.routes(), &decision, &mut facts, sent_target, &rng_before);
 
         let any_route = |has_action: fn(&Actions) -> bool| decision.routes().any(|route| has_action(&route.then));
         let edits_request = any_route(|then| !then.request_fields.is_empty());

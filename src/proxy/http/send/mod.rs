@@ -432,19 +432,22 @@ impl RequestSender<'_, '_> {
     /// Handles the end of a timeout during the upload. `is_client_blocking`: an interim response waits for the client.
     fn handle_upload_timeout(&mut self, is_client_blocking: bool) -> Option<SendResult> {
         let settings = self.connection.context.settings;
-        let counts = &self.connection.context.listener.failures;
+        let failures = &self.connection.context.listener.failures;
         let now = sys::now();
         let waits_for = self.connection.exchange.upload.waits_for();
+        let waits_for_client = waits_for == PumpSide::Source;
+        let waits_for_node = waits_for == PumpSide::Sink;
         self.clock.checked_at = now;
 
-        if waits_for == PumpSide::Sink && self.has_client_left(now) {
+        if waits_for_node && self.has_client_left(now) {
             return Some(SendResult::ClientGone);
         }
-        if !is_client_blocking && waits_for == PumpSide::Sink {
+        if waits_for_node && !is_client_blocking {
             self.check_upload_silence(now);
         }
 
-        if waits_for == PumpSide::Source && self.clock.continue_by.is_some_and(|deadline| now < deadline) {
+        // The node still has time to send 100 (Continue).
+        if waits_for_client && self.clock.continue_by.is_some_and(|deadline| now < deadline) {
             let deadline = self
                 .clock
                 .next_check(settings, &self.connection.exchange.upload, self.silence.as_ref());
@@ -453,37 +456,36 @@ impl RequestSender<'_, '_> {
         }
 
         let rate_deadline = self.clock.rate_deadline(settings, &self.connection.exchange.upload);
-        let is_slow = waits_for == PumpSide::Source && rate_deadline.is_some_and(|deadline| now >= deadline);
-        let is_continue_late =
-            waits_for == PumpSide::Source && self.clock.continue_by.is_some_and(|deadline| now >= deadline);
+        let is_slow = waits_for_client && rate_deadline.is_some_and(|deadline| now >= deadline);
+        let is_continue_late = waits_for_client && self.clock.continue_by.is_some_and(|deadline| now >= deadline);
         let is_idle = now >= self.clock.idle_deadline(settings);
 
-        match waits_for {
-            _ if is_client_blocking && (is_continue_late || is_idle) => Some(SendResult::ClientGone),
-            _ if is_continue_late => {
-                self.handle_late_continue(now);
-                None
-            }
-            _ if is_slow && self.enforces_body_rate() => {
-                increment(&counts.timeouts_body_rate);
-                Some(SendResult::ClientFault(StatusReply::BODY_TIMEOUT))
-            }
-            PumpSide::Source if is_idle => {
-                increment(&counts.timeouts_stream_idle);
-                Some(SendResult::ClientFault(StatusReply::BODY_TIMEOUT))
-            }
-            PumpSide::Sink if is_idle => {
-                increment(&counts.timeouts_stream_idle);
-                increment(&self.upstream.picked.node().live.counts.timeouts);
-                Some(SendResult::Failed(AttemptError::Timeout, StatusReply::TIMEOUT))
-            }
-            _ => {
-                self.clock.tolerated = is_slow.then_some(now);
-                let deadline = self.clock.next_check(settings, &self.connection.exchange.upload, None);
-                self.connection.timer.set_deadline(deadline);
-                None
-            }
+        if is_client_blocking && (is_continue_late || is_idle) {
+            return Some(SendResult::ClientGone);
         }
+        if is_continue_late {
+            self.handle_late_continue(now);
+            return None;
+        }
+        if is_slow && self.enforces_body_rate() {
+            increment(&failures.timeouts_body_rate);
+            return Some(SendResult::ClientFault(StatusReply::BODY_TIMEOUT));
+        }
+        if is_idle && waits_for_client {
+            increment(&failures.timeouts_stream_idle);
+            return Some(SendResult::ClientFault(StatusReply::BODY_TIMEOUT));
+        }
+        if is_idle && waits_for_node {
+            increment(&failures.timeouts_stream_idle);
+            increment(&self.upstream.picked.node().live.counts.timeouts);
+            return Some(SendResult::Failed(AttemptError::Timeout, StatusReply::TIMEOUT));
+        }
+
+        // No limit applies, so the upload continues, even if the client is slow.
+        self.clock.tolerated = is_slow.then_some(now);
+        let deadline = self.clock.next_check(settings, &self.connection.exchange.upload, None);
+        self.connection.timer.set_deadline(deadline);
+        None
     }
 
     /// Asks the client for the body, because the node has not done so in time.
@@ -529,22 +531,22 @@ impl RequestSender<'_, '_> {
     /// with the result of [`Self::handle_timeout`].
     fn check_silence(&mut self) -> ControlFlow<Option<SendResult>> {
         let waits_for_client = self.connection.exchange.upload.waits_for() == PumpSide::Source;
-        let (sent, timeout) = match (&self.upload, self.clock.continue_by) {
-            (UploadState::Ended(sent), _) => (Some(*sent), *sent + self.response_timeout),
+        let (fully_sent_at, deadline) = match (&self.upload, self.clock.continue_by) {
+            (UploadState::Ended(fully_sent_at), _) => (Some(*fully_sent_at), *fully_sent_at + self.response_timeout),
             (UploadState::Running, Some(continue_by)) if waits_for_client => (None, continue_by),
             _ => return ControlFlow::Continue(()),
         };
 
         let now = sys::now();
-        if now >= timeout {
+        if now >= deadline {
             return ControlFlow::Continue(());
         }
-        let doubted_until = self.trunk_doubted_until(sent.unwrap_or(self.started), now);
+        let doubted_until = self.trunk_doubted_until(fully_sent_at.unwrap_or(self.started), now);
         let Some(silence) = &mut self.silence else {
             return ControlFlow::Continue(());
         };
         if let Some(until) = doubted_until {
-            self.connection.timer.set_deadline(until.min(timeout));
+            self.connection.timer.set_deadline(until.min(deadline));
             return ControlFlow::Break(None);
         }
 
@@ -554,30 +556,31 @@ impl RequestSender<'_, '_> {
 
         let worker = self.connection.context.worker;
         let exchange = &self.connection.exchange;
-        let may_leave = match action {
+        let keeps_checking = match action {
             SilenceAction::Wait => true,
+            // The report fails if the node was removed, so that no health check would follow.
             SilenceAction::Suspect => worker.report_silent_node(node),
             SilenceAction::Repeat => {
                 let is_confirmed = node.live.is_unresponsive() || worker.is_still_checked(node);
                 is_confirmed
                     && self
                         .elsewhere
-                        .may_use_other_node(exchange, &self.upstream.picked, sent.is_some())
+                        .may_use_other_node(exchange, &self.upstream.picked, fully_sent_at.is_some())
             }
         };
-        if !may_leave {
+        if !keeps_checking {
             // The request waits for this node without further checks.
             self.silence = None;
-            self.connection.timer.set_deadline(timeout);
+            self.connection.timer.set_deadline(deadline);
             return ControlFlow::Break(None);
         }
 
         if action == SilenceAction::Repeat
             && let Some((next, permit)) = self.elsewhere.pick_other_node(worker, &self.upstream.picked)
         {
-            return ControlFlow::Break(Some(SendResult::Silent(sent, next, permit)));
+            return ControlFlow::Break(Some(SendResult::Silent(fully_sent_at, next, permit)));
         }
-        self.connection.timer.set_deadline(silence.next_check().min(timeout));
+        self.connection.timer.set_deadline(silence.next_check().min(deadline));
         ControlFlow::Break(None)
     }
 

@@ -184,7 +184,7 @@ impl SilenceMonitor {
             return SilenceAction::Repeat;
         }
 
-        // The average of the node is high if it has just responded to a few slow requests.
+        // Uses the median of the pool, because the average of the node is high after a few slow requests.
         let patience = silence_timeout(times.median()).mul_f64(HANG_TIMES);
         if now < self.since + patience {
             self.hang_check = Some(self.since + patience);
@@ -202,9 +202,12 @@ impl SilenceMonitor {
         let silent_since = history
             .hang
             .silent_since(latest_answered, times.share_of_slow(patience));
+        let may_start_trial =
+            silent_since.is_some() && is_after_last_answer && self.may_be_trial && history.hang.may_start_trial(now);
         let silent_since = match silent_since {
-            Some(since) if is_after_last_answer && self.may_be_trial && history.hang.may_start_trial(now) => since,
+            Some(since) if may_start_trial => since,
             _ => {
+                // The longer the request has waited, the less often it checks.
                 let waited = now.saturating_duration_since(self.since);
                 self.hang_check = Some(now + (waited / HANG_CHECK_PART).max(SEARCH_INTERVAL));
                 return SilenceAction::Wait;
@@ -244,8 +247,8 @@ impl SilenceMonitor {
         }
 
         // A busy node may respond to other requests before its check ends.
-        let silent_from = last_response.map_or(suspected_at, |last| suspected_at.max(last + patience));
-        let retry_at = silent_from + history.retry_delay(check_timeout, node.counts.requests.load(Relaxed));
+        let retry_delay_start = last_response.map_or(suspected_at, |last| suspected_at.max(last + patience));
+        let retry_at = retry_delay_start + history.retry_delay(check_timeout, node.counts.requests.load(Relaxed));
         if now < retry_at {
             self.due = retry_at;
             return SilenceAction::Wait;

@@ -80,12 +80,13 @@ impl FileCache {
         }
 
         let slot = cached.unwrap_or_else(|| self.add_slot(&key));
-        let open = || async {
+        let open_and_reserve = || async {
             let root = folder.root.clone();
             let path = path.to_vec();
             let opened = on_disk_thread(self.threads(folder), move || Ok(FolderEntry::open(&root, &path))).await;
             let entry = opened.unwrap_or_else(FolderEntry::Broken);
 
+            // If the cache has no room for the entry, only the requests that already wait for this slot get it.
             let mut slots = self.slots.borrow_mut();
             if slots.contains_key(&key) && !self.reserve(self.bytes_of(&entry)) {
                 slots.remove(&key);
@@ -94,7 +95,7 @@ impl FileCache {
         };
 
         // Boxed, so that requests for cached files do not need its memory.
-        match Box::pin(timeout(time_max, slot.get_or_init(open))).await {
+        match Box::pin(timeout(time_max, slot.get_or_init(open_and_reserve))).await {
             Ok(entry) => Rc::clone(entry),
             Err(_) => Rc::new(FolderEntry::Broken(io::ErrorKind::TimedOut.into())),
         }

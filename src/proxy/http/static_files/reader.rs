@@ -83,8 +83,10 @@ impl FileReader {
         into: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         if self.read.is_empty() {
+            // Bytes that are in memory are read at once. Only a disk thread may wait for the others.
+            let may_wait = false;
             if self.reading.is_none()
-                && let Ok(count) = read_at(file, offset, into, false)
+                && let Ok(count) = read_at(file, offset, into, may_wait)
             {
                 return Poll::Ready(Ok(count));
             }
@@ -94,7 +96,8 @@ impl FileReader {
                 let length = into.len();
                 Box::pin(on_disk_thread(Arc::clone(&self.threads), move || {
                     let mut bytes = vec![0; length];
-                    let count = read_at(&file, offset, &mut bytes, true)?;
+                    let may_wait = true;
+                    let count = read_at(&file, offset, &mut bytes, may_wait)?;
                     Ok(Bytes::from(bytes).slice(..count))
                 }))
             });

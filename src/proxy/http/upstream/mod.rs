@@ -270,10 +270,11 @@ async fn await_silent_nodes(
     };
     hedged.cancel_all();
 
-    let Some(waited) = waited else {
-        return Some(PoolOutcome::Reply(Reply::ClientGone));
+    let first = match waited {
+        Some(Ok(first)) => first?,
+        Some(Err(_timed_out)) => return None,
+        None => return Some(PoolOutcome::Reply(Reply::ClientGone)),
     };
-    let first = waited.ok().flatten()?;
     if let Some(failed) = failed {
         connection.exchange.record_discarded_response(&failed.picked);
     }
@@ -348,16 +349,26 @@ fn probe_hanging_node(
     let message = Subrequest::new(context, request, &[], routed.client, &hanging, target, edits.as_ref());
 
     let worker = Rc::clone(worker);
-    let other = Arc::clone(&picked.node().live);
+    let picked_live = Arc::clone(&picked.node().live);
     spawn_local(async move {
         let until = now + PROBE_TIMEOUT;
+        let fresh_only = true;
         // The head of the response is sufficient. It ends the hang.
-        let response = subrequest::send(&worker, &hanging, &message, true, None, BodyHandling::Unread, until).await;
+        let response = subrequest::send(
+            &worker,
+            &hanging,
+            &message,
+            fresh_only,
+            None,
+            BodyHandling::Unread,
+            until,
+        )
+        .await;
 
-        // If the other node responds to no new request either, all of them may take long. Its time is in whole
-        // milliseconds, rounded down.
-        let is_new = |latest| now.saturating_duration_since(latest) < Duration::from_millis(1);
-        if response.is_err() && other.latest_answered_request().is_some_and(is_new) {
+        // A failure counts only if the picked node has answered a request that is as new as the probe. Otherwise all
+        // nodes may be slow. The time of that request is in whole milliseconds, rounded down.
+        let is_as_new_as_probe = |latest| now.saturating_duration_since(latest) < Duration::from_millis(1);
+        if response.is_err() && picked_live.latest_answered_request().is_some_and(is_as_new_as_probe) {
             hanging.node().live.record_failed_probe(sys::now());
         }
     });

@@ -313,33 +313,41 @@ fn strip_scheme<'a>(target: &'a [u8], scheme: &[u8]) -> Option<&'a [u8]> {
 /// Returns true if the bytes are `uri-host [ ":" port ]` (RFC 9110 section 7.2), with a host and without user
 /// information.
 pub(crate) fn is_authority(bytes: &[u8]) -> bool {
-    let (is_host, port) = if let Some(rest) = bytes.strip_prefix(b"[") {
+    if let Some(rest) = bytes.strip_prefix(b"[") {
         let Some(end) = memchr::memchr(b']', rest) else {
             return false;
         };
         let is_ip = std::str::from_utf8(&rest[..end]).is_ok_and(|ip| ip.parse::<std::net::Ipv6Addr>().is_ok());
-        (is_ip, &rest[end + 1..])
-    } else {
-        let end = memchr::memchr(b':', bytes).unwrap_or(bytes.len());
-        let (host, port) = bytes.split_at(end);
-        // Longer names, and names with two dots in a row, are invalid (RFC 1035 section 2.3.4). No route matches them,
-        // but a node may read one as a name that a route protects.
-        if host.len() > HOST_BYTES_MAX {
+        return is_ip && is_port_suffix(&rest[end + 1..]);
+    }
+
+    let end = memchr::memchr(b':', bytes).unwrap_or(bytes.len());
+    let (host, port) = bytes.split_at(end);
+    is_name_or_ipv4(host) && is_port_suffix(port)
+}
+
+fn is_name_or_ipv4(host: &[u8]) -> bool {
+    // Longer names, and names with two dots in a row, are invalid (RFC 1035 section 2.3.4). No route matches them, but
+    // a node may read one as a name that a route protects.
+    if host.len() > HOST_BYTES_MAX {
+        return false;
+    }
+
+    let mut previous = b'.';
+    for &byte in host {
+        let is_empty_label = byte == b'.' && previous == b'.';
+        let is_permitted = byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+;=".contains(&byte);
+        if is_empty_label || !is_permitted {
             return false;
         }
-        let mut previous = b'.';
-        for &byte in host {
-            let is_empty_label = byte == b'.' && previous == b'.';
-            let is_permitted = byte.is_ascii_alphanumeric() || b"-._~%!$&'()*+;=".contains(&byte);
-            if is_empty_label || !is_permitted {
-                return false;
-            }
-            previous = byte;
-        }
-        (!host.is_empty(), port)
-    };
+        previous = byte;
+    }
+    !host.is_empty()
+}
 
-    let is_port = match port {
+/// Returns true if the bytes after a host are `[ ":" port ]`.
+fn is_port_suffix(suffix: &[u8]) -> bool {
+    match suffix {
         [] => true,
         [b':', digits @ ..] if digits.len() <= 5 && digits.iter().all(u8::is_ascii_digit) => {
             let number = digits
@@ -348,8 +356,7 @@ pub(crate) fn is_authority(bytes: &[u8]) -> bool {
             number <= 65_535
         }
         _ => false,
-    };
-    is_host && is_port
+    }
 }
 
 /// Parses `Connection` and `Upgrade` (RFC 9110 sections 7.6.1 and 7.8).

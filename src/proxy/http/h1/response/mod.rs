@@ -122,26 +122,27 @@ fn parse_with_tolerance(
     let is_lenient = tolerance == Tolerance::Lenient;
     let mut tolerated = None;
 
+    // A lenient parser tries again with a repaired status line, and then without malformed fields.
     let corrected;
     let mut bytes = bytes;
-    let mut minor = parse_lines_and_version(bytes, head);
-    if let Err(error @ (ProtocolError::Version | ProtocolError::StatusLine)) = minor
+    let mut parsed = parse_lines_and_version(bytes, head);
+    if let Err(error @ (ProtocolError::Version | ProtocolError::StatusLine)) = parsed
         && is_lenient
     {
         tolerated = Some(error);
         corrected = repair_status_line(bytes).ok_or(error)?;
         bytes = &corrected;
-        minor = parse_lines_and_version(bytes, head);
+        parsed = parse_lines_and_version(bytes, head);
     }
 
-    let minor = match minor {
-        Err(error @ (ProtocolError::FieldName | ProtocolError::FieldValue)) if is_lenient => {
-            tolerated = tolerated.or(Some(error));
-            let well_formed = remove_malformed_lines(bytes).ok_or(error)?;
-            parse_lines_and_version(&well_formed, head)?
-        }
-        minor => minor?,
-    };
+    if let Err(error @ (ProtocolError::FieldName | ProtocolError::FieldValue)) = parsed
+        && is_lenient
+    {
+        tolerated = tolerated.or(Some(error));
+        let well_formed = remove_malformed_lines(bytes).ok_or(error)?;
+        parsed = parse_lines_and_version(&well_formed, head);
+    }
+    let minor_version = parsed?;
 
     if head.status > STATUS_MAX {
         if !is_lenient {
@@ -154,9 +155,9 @@ fn parse_with_tolerance(
         .fields
         .apply_connection_options()
         .ok_or(ProtocolError::TooManyConnectionOptions)?;
-    head.persistent = !options.close && (options.keep_alive || minor == 1) && !asks_for_connection_login(head);
-    let framing = framing::set_response_body_length(request, minor == 0, tolerance, head)?;
-    Ok(tolerated.or(framing))
+    head.persistent = !options.close && (options.keep_alive || minor_version == 1) && !asks_for_connection_login(head);
+    let tolerated_in_framing = framing::set_response_body_length(request, minor_version == 0, tolerance, head)?;
+    Ok(tolerated.or(tolerated_in_framing))
 }
 
 /// Returns true if the node asks for a login by NTLM or Negotiate (RFC 4559). Such a login can apply to the connection,
@@ -218,25 +219,25 @@ fn parse_lines_and_version(bytes: &[u8], head: &mut ResponseHead) -> Result<u8, 
 fn repair_status_line(bytes: &[u8]) -> Option<Vec<u8>> {
     let (line, fields) = bytes.split_at(memchr::memchr(b'\n', bytes)?);
     let line = line.strip_suffix(b"\r").unwrap_or(line);
-    let (version, status) = line.split_at(memchr::memchr(b' ', line)?);
+    let (protocol, after_protocol) = line.split_at(memchr::memchr(b' ', line)?);
 
-    let version = std::str::from_utf8(version.strip_prefix(b"HTTP/")?).ok()?;
+    let version = std::str::from_utf8(protocol.strip_prefix(b"HTTP/")?).ok()?;
     let is_number = |text: &str| (1..=2).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
     let (major, minor) = version.split_once('.')?;
     if !is_number(major) || !is_number(minor) || major.starts_with('0') || line.contains(&b'\r') {
         return None;
     }
 
-    let status = &status[status.iter().position(|&byte| byte != b' ')?..];
-    let (code, rest) = status.split_at_checked(3)?;
-    if !code.iter().all(u8::is_ascii_digit) || !matches!(rest.first(), None | Some(b' ' | b'.')) {
+    let code_start = after_protocol.iter().position(|&byte| byte != b' ')?;
+    let (code, after_code) = after_protocol[code_start..].split_at_checked(3)?;
+    if !code.iter().all(u8::is_ascii_digit) || !matches!(after_code.first(), None | Some(b' ' | b'.')) {
         return None;
     }
 
-    let reason = memchr::memchr(b' ', rest).map_or(&[][..], |space| &rest[space + 1..]);
+    let reason = memchr::memchr(b' ', after_code).map_or(&[][..], |space| &after_code[space + 1..]);
     let reason = if is_field_value(reason) { reason } else { &[] };
-    let version: &[u8] = if version == "1.0" { b"HTTP/1.0 " } else { b"HTTP/1.1 " };
-    Some([version, code, b" ", reason, b"\r", fields].concat())
+    let new_protocol: &[u8] = if version == "1.0" { b"HTTP/1.0 " } else { b"HTTP/1.1 " };
+    Some([new_protocol, code, b" ", reason, b"\r", fields].concat())
 }
 
 /// Copies a response head without its malformed lines. Returns `None` if one of them may change the meaning of the

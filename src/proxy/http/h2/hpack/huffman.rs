@@ -70,30 +70,34 @@ static BY_FIRST_BITS: [Code; 256] = {
 pub(super) fn decode(mut input: &[u8], out: &mut Vec<u8>) -> Option<()> {
     // The unread bits are at the high end.
     let mut bits = 0_u64;
-    let mut count = 0_u8;
+    let mut bit_count = 0_u8;
     loop {
-        while count <= 56
+        // Takes input as long as a whole byte fits.
+        while bit_count <= 56
             && let Some((&byte, rest)) = input.split_first()
         {
-            bits |= u64::from(byte) << (56 - count);
-            count += 8;
+            bits |= u64::from(byte) << (56 - bit_count);
+            bit_count += 8;
             input = rest;
         }
 
-        let next = (bits >> 32) as u32;
-        let mut code = BY_FIRST_BITS[(next >> 24) as usize];
+        // The first 8 bits identify a short code. A longer one needs a search.
+        let next_32_bits = (bits >> 32) as u32;
+        let mut code = BY_FIRST_BITS[(next_32_bits >> 24) as usize];
         if code.length > 8 {
-            code = CODES[CODES.partition_point(|code| code.bits <= next) - 1];
+            code = CODES[CODES.partition_point(|code| code.bits <= next_32_bits) - 1];
         }
 
         // Only the code for the end of a string matches no byte, and it must not occur.
-        if code.length > count || (code.bits ^ next) >> (32 - code.length) != 0 {
-            let is_padding = count < 8 && bits.leading_ones() == u32::from(count);
+        let is_match = code.length <= bit_count && (code.bits ^ next_32_bits) >> (32 - code.length) == 0;
+        if !is_match {
+            // A string ends with up to 7 bits that are all set (RFC 7541 section 5.2).
+            let is_padding = bit_count < 8 && bits.leading_ones() == u32::from(bit_count);
             return is_padding.then_some(());
         }
 
         out.push(code.byte);
         bits <<= code.length;
-        count -= code.length;
+        bit_count -= code.length;
     }
 }

@@ -203,7 +203,7 @@ impl Decoder {
         }
 
         while let Some(&first) = block.first() {
-            let index = match first {
+            let name_index = match first {
                 // The whole field is in a table.
                 0x80.. => {
                     let (name, value) = self.table.get(decode_integer(&mut block, 0x7f)?)?;
@@ -219,15 +219,17 @@ impl Decoder {
             };
 
             self.text.clear();
-            match index {
+            match name_index {
+                // The name is a literal too.
                 0 => decode_string(&mut block, &mut self.text)?,
-                _ => self.text.extend_from_slice(self.table.get(index)?.0),
+                _ => self.text.extend_from_slice(self.table.get(name_index)?.0),
             }
             let name_length = self.text.len();
             decode_string(&mut block, &mut self.text)?;
             field(&self.text[..name_length], &self.text[name_length..])?;
 
-            if first >= 0x40 {
+            let is_added_to_table = first >= 0x40;
+            if is_added_to_table {
                 self.table.size += self.text.len() + ENTRY_OVERHEAD;
                 self.table
                     .entries

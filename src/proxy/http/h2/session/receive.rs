@@ -116,10 +116,10 @@ impl Session {
 
     fn receive_data(&mut self, frame: Frame<'_>) -> Result<Effect, ErrorCode> {
         let data = frame.content()?;
-        let length = u32::try_from(frame.payload.len()).unwrap_or(u32::MAX);
+        let padded_length = u32::try_from(frame.payload.len()).unwrap_or(u32::MAX);
 
         // The windows of the streams limit the memory, so a slow stream need not hold up the others.
-        self.unacknowledged += length;
+        self.unacknowledged += padded_length;
         if self.unacknowledged >= H2_CONNECTION_WINDOW_BYTES / 8 {
             let more = std::mem::take(&mut self.unacknowledged);
             self.write_frame(kind::WINDOW_UPDATE, 0, 0, &more.to_be_bytes());
@@ -127,6 +127,7 @@ impl Session {
 
         let effect = if data.is_empty() { Effect::Idle } else { Effect::Useful };
         let Some(slot) = self.find_stream(frame.id) else {
+            // The frame may have been sent before a reset from this side arrived.
             if frame.id <= self.last_reset_id {
                 return Ok(effect);
             }
@@ -141,7 +142,7 @@ impl Session {
         if !stream.has_final_head {
             return Ok(self.reject_stream(slot, ErrorCode::Protocol, ProtocolError::Frames));
         }
-        if length > stream.receive_window {
+        if padded_length > stream.receive_window {
             return Ok(self.reject_stream(slot, ErrorCode::FlowControl, ProtocolError::Frames));
         }
         if stream.missing.is_some_and(|missing| missing < data.len() as u64) {
@@ -149,7 +150,7 @@ impl Session {
         }
 
         stream.missing = stream.missing.map(|missing| missing - data.len() as u64);
-        stream.receive_window -= length;
+        stream.receive_window -= padded_length;
         stream.data.extend(data);
         stream.wake();
         if frame.has(flag::END_STREAM) {
@@ -281,7 +282,9 @@ impl Session {
                 return Err(ProtocolError::TooManyInterimResponses);
             }
             (Role::Client, Some(101)) => return Err(ProtocolError::UnexpectedUpgrade),
-            (Role::Client, Some(status)) if status >= 200 || !block.ends_stream => status >= 200,
+            (Role::Client, Some(200..)) => true,
+            // An interim response must leave the stream open for the final one.
+            (Role::Client, Some(_)) if !block.ends_stream => false,
             _ => return Err(ProtocolError::Head),
         };
 
