@@ -64,6 +64,7 @@ impl InputLayout {
             .cloned()
             .unwrap_or_default()
             .into_iter();
+        // The parameter in the path is the first field.
         let path = if route.path.contains('{') {
             fields.next().map(|(name, _)| name)
         } else {
@@ -71,12 +72,12 @@ impl InputLayout {
         };
 
         let may_have_body = [Method::POST, Method::PUT].contains(&route.method);
-        let (body, mut query): (JsonObject, JsonObject) =
+        let (body_fields, mut query): (JsonObject, JsonObject) =
             fields.partition(|(name, _)| may_have_body && !route.query.contains(&name.as_str()));
         if route.has_body_in_query {
             let as_name =
                 |field: &Value| json!({ "description": field["description"], "type": "string", "pattern": NAME });
-            query.extend(body.iter().map(|(name, field)| (name.clone(), as_name(field))));
+            query.extend(body_fields.iter().map(|(name, field)| (name.clone(), as_name(field))));
         }
         for parameter in query.values_mut() {
             simplify_parameter(parameter);
@@ -86,19 +87,20 @@ impl InputLayout {
         }
 
         let mut required = schema["required"].as_array().cloned().unwrap_or_default();
-        required.retain(|name| name.as_str().is_some_and(|name| body.contains_key(name)));
+        required.retain(|name| name.as_str().is_some_and(|name| body_fields.contains_key(name)));
         let needs_body = !required.is_empty();
 
-        let is_whole_body = body.contains_key(BODY);
-        let body = if let Some(mut whole) = body.get(BODY).cloned() {
+        // The body is either the value of the field `BODY`, or an object with all of `body_fields`.
+        let is_whole_body = body_fields.contains_key(BODY);
+        let body = if let Some(mut whole) = body_fields.get(BODY).cloned() {
             if let Some(keywords) = whole.as_object_mut() {
                 keywords.shift_remove("default");
             }
             Some(whole)
-        } else if body.is_empty() {
+        } else if body_fields.is_empty() {
             None
         } else {
-            schema["properties"] = body.into();
+            schema["properties"] = body_fields.into();
             schema["required"] = required.into();
             Some(schema)
         };

@@ -199,7 +199,7 @@ impl WriteHeaders {
             mode,
             ..
         } = self;
-        let is_of_file = change.is_of_desired();
+        let changes_desired = change.is_of_desired();
         if mode == PutMode::Create && !matches!(change, CatalogChange::Put { .. }) {
             return Err(ApiError::bad_header(
                 "if-none-match",
@@ -215,8 +215,8 @@ impl WriteHeaders {
             hides_etag: !sees_secrets && change.resource().is_none(),
         };
 
-        let applied = handles.catalog.applied();
-        let if_match = required_etag(if_match, sees_secrets, &change, &applied).map_err(write_error)?;
+        let catalog_before = handles.catalog.applied();
+        let if_match = required_etag(if_match, sees_secrets, &change, &catalog_before).map_err(write_error)?;
         let write = CatalogWrite {
             change,
             if_match,
@@ -232,28 +232,28 @@ impl WriteHeaders {
             .await
             .map_err(|why| error_context.to_api_error(why, handles))?;
 
-        let (view, applied) = wait_for_current_view(handles).await;
-        let revision = written.revision;
+        let (view, catalog_after) = wait_for_current_view(handles).await;
+        let log_revision = written.revision;
         written.revision = match written.change_number.take() {
             Some(number) => number,
             None => revision_shown_to_users(&written, &handles.catalog.applied()),
         };
-        written.applied = written.applied && applied.is_some();
+        written.applied = written.applied && catalog_after.is_some();
         if !sees_secrets && written.etag.is_some() {
-            written.etag = applied.as_deref().map(visible_etag);
+            written.etag = catalog_after.as_deref().map(visible_etag);
         }
 
         // The leader does not know the listeners and the settings file of this peer.
         written.warnings.extend(listener_warnings(handles, &view));
-        if is_of_file && let Some(applied) = applied {
+        if changes_desired && let Some(applied) = catalog_after {
             let warnings = handles.catalog_warnings(&applied.catalog);
             written.warnings.extend(warnings.iter().map(ToString::to_string));
         }
-        if handles.catalog_file.is_followed && is_of_file && written.changed {
+        if handles.catalog_file.is_followed && changes_desired && written.changed {
             written.warnings.push(FOLLOWS_FILE.to_owned());
         }
 
-        Ok((revision, written))
+        Ok((log_revision, written))
     }
 }
 

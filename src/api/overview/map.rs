@@ -63,10 +63,12 @@ pub(crate) fn cluster_map(list: &PeerList<'_>, regions: &[NodeGroup], traffic: O
         .flat_map(|traffic| &traffic.addresses)
         .filter(|floating| floating.holder.is_none());
 
+    let [arrows_above, arrows_below] = [true, false].map(|is_above| arrows(&flows, names.len(), is_above));
+
     html! {
         section.map.row[names.len() <= ROW_MAX] aria-labelledby="cluster" data-pending[traffic.is_none()] {
             h2 #cluster { "Cluster" }
-            (arrows(&flows, names.len(), true))
+            (arrows_above)
             ul.regions {
                 @for (card, name) in names.iter().enumerate() {
                     li data-key=(name) {
@@ -78,7 +80,7 @@ pub(crate) fn cluster_map(list: &PeerList<'_>, regions: &[NodeGroup], traffic: O
                     }
                 }
             }
-            (arrows(&flows, names.len(), false))
+            (arrows_below)
             @if left_out > 0 { p.quiet { "And " (left_out) " more regions." } }
             @if list.leader.leader.is_none() { p.warning { "! There is no leader." } }
             @for floating in unheld { p.critical { "\u{2715} No peer holds " (floating.address) "." } }

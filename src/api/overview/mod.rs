@@ -105,25 +105,31 @@ fn banner(health: ShownHealth, cards: &[ProblemCard<'_>]) -> Markup {
 
     let asks_for_action =
         |card: &ProblemCard<'_>| matches!(card.problem.code, ProblemCode::CatalogWarning | ProblemCode::RestartDue);
-    let text = match (status, critical, critical + warnings) {
-        (HealthStatus::Healthy, ..) if cards.is_empty() => "All nodes and peers are up.".to_owned(),
-        (HealthStatus::Healthy, _, 0) if cards.iter().any(asks_for_action) => {
-            "Traffic is served. See below.".to_owned()
+    let problems = critical + warnings;
+    let text = match status {
+        HealthStatus::Unhealthy => "Requests may fail. See below.".to_owned(),
+        HealthStatus::Healthy if cards.is_empty() => "All nodes and peers are up.".to_owned(),
+        HealthStatus::Healthy if problems == 0 && !cards.iter().any(asks_for_action) => {
+            "Nothing needs to be repaired.".to_owned()
         }
-        (HealthStatus::Healthy, _, 0) => "Nothing needs to be repaired.".to_owned(),
-        (HealthStatus::Unhealthy, ..) => "Requests may fail. See below.".to_owned(),
-        (_, _, 0) => "Traffic is served. See below.".to_owned(),
-        (_, 0, 1) => "Traffic is served, but 1 problem needs attention.".to_owned(),
-        (_, 0, all) => format!("Traffic is served, but {all} problems need attention."),
-        // A part of the traffic may fail. The list says which one.
-        (_, _, 1) => "1 critical problem needs attention.".to_owned(),
-        (_, _, all) => format!("{all} problems need attention, {critical} of them critical."),
+        _ => describe_problem_counts(problems, critical),
     };
 
     // The color is that of the worst card.
     let class = if critical > 0 { "unhealthy" } else { class };
     html! {
         p.banner.(class) { span.symbol aria-hidden="true" { (symbol) } " " strong { (word) "." } " " (text) }
+    }
+}
+
+fn describe_problem_counts(problems: usize, critical: usize) -> String {
+    match problems {
+        0 => "Traffic is served. See below.".to_owned(),
+        1 if critical == 0 => "Traffic is served, but 1 problem needs attention.".to_owned(),
+        _ if critical == 0 => format!("Traffic is served, but {problems} problems need attention."),
+        // A part of the traffic may fail. The list says which one.
+        1 => "1 critical problem needs attention.".to_owned(),
+        _ => format!("{problems} problems need attention, {critical} of them critical."),
     }
 }
 

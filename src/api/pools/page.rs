@@ -83,16 +83,23 @@ pub(crate) async fn show_region(page: PageContext, Path(name): Path<String>) -> 
             .flat_map(|pool| &pool.nodes)
             .map(|node| view.region_of(node.settings()))
     };
-    let settings = || view.regions().get(&name.parse().ok()?);
+    let parsed_name = name.parse::<RegionName>().ok();
+    let settings = parsed_name.as_ref().and_then(|region| view.regions().get(region));
     let applied = dashboard.handles.catalog.applied();
-    let shift = applied
-        .managed()
-        .and_then(|managed| managed.shifts.get(&name.parse::<RegionName>().ok()?));
+    let shift = parsed_name
+        .as_ref()
+        .and_then(|region| applied.managed()?.shifts.get(region));
 
-    let found = regions_of_nodes().find(|region| region.as_str() == name).cloned();
-    let found = found.or_else(|| settings().map(|region| region.name.clone()));
-    // A shift lasts longer than the last node of its region.
-    let Some(region) = found.or_else(|| shift.and(name.parse().ok())) else {
+    let region = if let Some(region) = regions_of_nodes().find(|region| region.as_str() == name) {
+        region.clone()
+    } else if let Some(settings) = settings {
+        settings.name.clone()
+    } else if shift.is_some()
+        && let Some(region) = &parsed_name
+    {
+        // A shift lasts longer than the last node of its region.
+        region.clone()
+    } else {
         return Err(ApiError::unknown("region", &name, regions_of_nodes().map(RegionName::as_str)).into());
     };
 
@@ -109,7 +116,7 @@ pub(crate) async fn show_region(page: PageContext, Path(name): Path<String>) -> 
         region: Some(name.clone()),
         ..NodeFilter::from_query(query)
     };
-    let preferred: Vec<&str> = settings()
+    let preferred: Vec<&str> = settings
         .map(|region| region.prefer.iter().map(RegionName::as_str).collect())
         .unwrap_or_default();
 
@@ -121,7 +128,7 @@ pub(crate) async fn show_region(page: PageContext, Path(name): Path<String>) -> 
             @if let Some(load) = &load {
                 div { dt { "Requests of its clients" } dd { (format_measurement(Some(load.demand), "requests/s")) } }
             }
-            @if let Some(capacity) = settings().and_then(|region| region.capacity) {
+            @if let Some(capacity) = settings.and_then(|region| region.capacity) {
                 div {
                     dt { "Capacity" }
                     dd {

@@ -117,22 +117,25 @@ fn forecast_metric(
         Some(forecast(&series, steps))
     };
 
-    let daily = forecast_from(days, HOUR_MS)
-        .and_then(Result::ok)
-        .filter(|forecast| forecast.is_daily);
-    let found = daily.map(Ok).or_else(|| forecast_from(today, FIVE_MINUTES_MS));
-    if found.is_none() && !has_history {
+    let result = if let Some(Ok(from_days)) = forecast_from(days, HOUR_MS)
+        && from_days.is_daily
+    {
+        Ok(from_days)
+    } else if let Some(from_today) = forecast_from(today, FIVE_MINUTES_MS) {
+        from_today
+    } else if has_history {
+        Err(ForecastError::TooFewValues {
+            values: 0,
+            step_ms: FIVE_MINUTES_MS,
+        })
+    } else {
         let reason = "this peer keeps no history. Set \"enabled = true\" in [history] of its settings file.";
         return MetricForecast::Unknown {
             reason: reason.to_owned(),
         };
-    }
+    };
 
-    let no_samples = Err(ForecastError::TooFewValues {
-        values: 0,
-        step_ms: FIVE_MINUTES_MS,
-    });
-    match found.unwrap_or(no_samples) {
+    match result {
         Ok(forecast) => MetricForecast::Known(ForecastDetails::from_forecast(&forecast, now_ms)),
         Err(error) => MetricForecast::Unknown {
             reason: error.to_string(),

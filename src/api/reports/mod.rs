@@ -68,6 +68,7 @@ async fn fetch_samples_for_short_trends(handles: &Handles, samples: &[NodeSample
     // The report omits nodes that no longer exist.
     lacking.retain(|node| handles.view.load().node(node).is_some());
 
+    // Each round reads a finer resolution for the nodes that still lack values.
     for (resolution, step_s) in [
         (Resolution::Hour, 3_600),
         (Resolution::FiveMinutes, 300),
@@ -82,7 +83,9 @@ async fn fetch_samples_for_short_trends(handles: &Handles, samples: &[NodeSample
             .map(|sample| sample.at_ms + u64::from(sample.interval_s) * 1_000)
             .max();
         let (Some(begin), Some(end)) = (begin, end) else { break };
-        if usable.iter().all(|sample| sample.interval_s <= step_s) {
+
+        let has_this_resolution = usable.iter().all(|sample| sample.interval_s <= step_s);
+        if has_this_resolution {
             continue;
         }
 
@@ -100,6 +103,7 @@ async fn fetch_samples_for_short_trends(handles: &Handles, samples: &[NodeSample
         };
         let (mut found, _) = self::samples(handles, query).await;
 
+        // For these nodes, the new samples replace those of the previous round.
         found.retain(|sample| lacking.contains(&sample.node));
         finer.retain(|sample| !lacking.contains(&sample.node));
         lacking = nodes_lacking_values(&found);

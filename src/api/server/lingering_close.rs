@@ -72,14 +72,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringStream<S> {
         let mut bytes = [0; READ_BYTES];
         loop {
             let mut discarded = ReadBuf::new(&mut bytes);
-            let read = Pin::new(&mut this.stream).poll_read(cx, &mut discarded);
-            match (read, &mut this.timer) {
-                (Poll::Ready(Ok(())), timer) if !discarded.filled().is_empty() => {
-                    timer.get_or_insert_with(|| Box::pin(sleep(LINGER_TIMEOUT)));
+            match Pin::new(&mut this.stream).poll_read(cx, &mut discarded) {
+                // The client still sends. Its first data starts the timer.
+                Poll::Ready(Ok(())) if !discarded.filled().is_empty() => {
+                    this.timer.get_or_insert_with(|| Box::pin(sleep(LINGER_TIMEOUT)));
                 }
-                (Poll::Pending, Some(timer)) => return timer.as_mut().poll(cx).map(Ok),
-                // The client has closed its side, or it is idle.
-                _ => return Poll::Ready(Ok(())),
+                // The client has closed its side, or the connection has failed.
+                Poll::Ready(_) => return Poll::Ready(Ok(())),
+                Poll::Pending => {
+                    return match &mut this.timer {
+                        Some(timer) => timer.as_mut().poll(cx).map(Ok),
+                        // The client is idle.
+                        None => Poll::Ready(Ok(())),
+                    };
+                }
             }
         }
     }

@@ -361,12 +361,12 @@ pub(crate) async fn serve(listener: ApiListener, router: Router, limiter: Arc<Li
 
     loop {
         // More clients wait in the backlog of the socket.
-        let accepted = async {
+        let next_client = async {
             let place = Arc::clone(&places).acquire_owned().await;
             (listener.accept().await, place)
         };
         tokio::select! {
-            (accepted, place) = accepted => match accepted {
+            (result, place) = next_client => match result {
                 Ok(accepted) => {
                     let Some(permit) = accepted.acquire_permit(&limiter, &limit_per_client) else { continue };
                     let tls = listener.settings.load().tls().cloned();
@@ -387,7 +387,7 @@ pub(crate) async fn serve(listener: ApiListener, router: Router, limiter: Arc<Li
     }
 
     drop(listener);
-    // The remaining connections are dropped, which closes them.
+    // Connections that remain after the timeout are dropped, which closes them.
     let _ = timeout(STOP_TIMEOUT, async { while connections.join_next().await.is_some() {} }).await;
 }
 

@@ -106,23 +106,25 @@ pub(crate) fn all_sites(handles: &Handles) -> Vec<SiteResponse> {
         }
     }
 
-    let describe = |(name, routes): (&HostPattern, Vec<&Route>)| {
-        let wildcard = || by_name.get(format!("*.{}", name.as_str().split_once('.')?.1).as_str());
-        let site = SiteResponse::from_routes(name, &routes, &view);
-        SiteResponse {
-            certificate: by_name
-                .get(name.as_str())
-                .or_else(wildcard)
-                .map(|certificate| CertificateResponse::clone(certificate)),
-            maintenance: periods
-                .iter()
-                .find(|period| period.is_for_any(&site.hosts))
-                .cloned()
-                .map(Into::into),
-            ..site
-        }
+    let find_certificate = |host: &str| {
+        let wildcard = || {
+            let (_, parent_domain) = host.split_once('.')?;
+            by_name.get(format!("*.{parent_domain}").as_str())
+        };
+        by_name.get(host).or_else(wildcard).copied()
     };
-    by_site.into_iter().map(describe).collect()
+
+    let mut sites = Vec::with_capacity(by_site.len());
+    for (name, routes) in by_site {
+        let site = SiteResponse::from_routes(name, &routes, &view);
+        let period = periods.iter().find(|period| period.is_for_any(&site.hosts));
+        sites.push(SiteResponse {
+            certificate: find_certificate(name.as_str()).cloned(),
+            maintenance: period.cloned().map(Into::into),
+            ..site
+        });
+    }
+    sites
 }
 
 #[derive(Deserialize, JsonSchema, Serialize)]

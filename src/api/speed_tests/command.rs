@@ -99,11 +99,14 @@ async fn run(args: &OperationArgs<SpeedTestTargets>, color: bool) -> Result<(), 
     bars.clear();
     ended?.map_err(|error| error.into_cli_error(&request.api, RunSpeedTests::ROUTE.path))?;
 
-    let mut text = match (results.is_empty(), is_complete && not_done.is_empty()) {
-        (false, _) => format_table(&RESULT_COLUMNS, &all.results, color),
-        (true, true) if targets.peers => "Nothing to test: the cluster has no other peer\n".to_owned(),
-        (true, true) => "Nothing to test: there are no nodes\n".to_owned(),
-        (true, false) => String::new(),
+    let mut text = if !results.is_empty() {
+        format_table(&RESULT_COLUMNS, &all.results, color)
+    } else if !is_complete || !not_done.is_empty() {
+        String::new()
+    } else if targets.peers {
+        "Nothing to test: the cluster has no other peer\n".to_owned()
+    } else {
+        "Nothing to test: there are no nodes\n".to_owned()
     };
     for skipped in &all.not_done {
         text += &format!("{} was not tested: {}\n", subject_text(&skipped.test), skipped.failure);

@@ -96,13 +96,13 @@ impl SpeedTestTargets {
         lines: Option<mpsc::Sender<Bytes>>,
     ) -> Result<impl Future<Output = SpeedTestsResponse> + use<>, ApiError> {
         let view = handles.view.load();
-        let by = match self.from.as_deref() {
+        let testers = match self.from.as_deref() {
             None => PeerSelection::AsPool,
             Some("every") => PeerSelection::Every,
             Some(id) => PeerSelection::Peer(find_name("peer", id, view.members().iter().map(|member| &member.id))?),
         };
 
-        let all = || {
+        let all_nodes = || {
             view.pools()
                 .flat_map(|pool| &pool.nodes)
                 .map(|node| node.settings().id.clone())
@@ -113,10 +113,12 @@ impl SpeedTestTargets {
             .iter()
             .map(|id| find_node(&view, id).map(|(_, node)| node.settings().id.clone()));
         let named: Vec<NodeId> = named.collect::<Result<_, _>>()?;
-        let job = match (self.all, self.nodes.is_empty(), self.peers) {
-            (true, true, false) => SpeedTestJob::of_nodes(&view, &all(), &by, self.size),
-            (false, false, false) => SpeedTestJob::of_nodes(&view, &named, &by, self.size),
-            (false, true, true) => SpeedTestJob::of_peers(&view, self.size),
+
+        let has_named = !named.is_empty();
+        let job = match (self.all, has_named, self.peers) {
+            (true, false, false) => SpeedTestJob::of_nodes(&view, &all_nodes(), &testers, self.size),
+            (false, true, false) => SpeedTestJob::of_nodes(&view, &named, &testers, self.size),
+            (false, false, true) => SpeedTestJob::of_peers(&view, self.size),
             _ => {
                 return Err(ApiError::bad_body(
                     "Set exactly one of \"nodes\", \"all\" and \"peers\".",

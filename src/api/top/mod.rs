@@ -45,14 +45,15 @@ pub(crate) fn top(args: &TopArgs, color: bool) -> Result<(), CliError> {
         return Err(CliError::new("`evenkeel top` needs a terminal", hint));
     }
 
-    // The first request is made before the screen is taken over, so that a password prompt and error messages are
-    // visible.
     let runtime = runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
         .build();
     let runtime =
         runtime.map_err(|error| CliError::new(error, "The system may be out of memory or file descriptors."))?;
+
+    // The first request is made before the screen is taken over, so that a password prompt and error messages are
+    // visible.
     let (first, _) = runtime.block_on(fetch_snapshot(&args.request.api))?;
 
     let (sender, snapshots) = sync_channel(1);
