@@ -113,41 +113,11 @@ impl PeerContext {
 pub fn drain_start_times_child(context: &PeerContext) -> ChildSpec {
     ChildSpec::task("learn-drains", context.clone(), |context| async move {
         let mut catalogs = context.view.catalogs();
-        let mut reported: HashMap<(NodeKey, Revision), HashSet<PeerId>> = HashMap::new();
+        let mut responders = RespondersByDrain::new();
         loop {
             let drains = drains_with_deadline(&context.view);
-            reported.retain(|entry, _| drains.iter().any(|(_, key, begun)| (*key, *begun) == *entry));
-
-            let mut calls_by_node = Vec::new();
-            for (node, key, begun) in &drains {
-                let peers_reported = reported.entry((*key, *begun)).or_default();
-                let state = context.state.load();
-                let living = state
-                    .peers
-                    .iter()
-                    .filter(|row| row.state == PeerState::Alive)
-                    .map(|row| &row.id);
-                let peers = living.filter(|peer| !peers_reported.contains(*peer));
-                let calls = context.call_each(&DrainStateRequest(node.clone()), peers, RESPONSE_TIMEOUT);
-                calls_by_node.push((*key, *begun, calls));
-            }
-
-            for (node, begun, mut calls) in calls_by_node {
-                while let Some(called) = calls.join_next().await {
-                    let Ok((peer, Some(Some(status)))) = called else {
-                        continue;
-                    };
-                    if status.begun != begun {
-                        continue;
-                    }
-                    reported.entry((node, begun)).or_default().insert(peer);
-
-                    if let Some(since) = sys::now().checked_sub(Duration::from_millis(status.passed_ms)) {
-                        let event = view::Event::DrainKnown { node, begun, since };
-                        let _ = context.view_events.send(event).await;
-                    }
-                }
-            }
+            responders.retain(|drain, _| drains.iter().any(|(_, key, begun)| (*key, *begun) == *drain));
+            query_start_times(&context, &drains, &mut responders).await;
 
             let pause = if drains.is_empty() {
                 Duration::MAX
@@ -157,6 +127,49 @@ pub fn drain_start_times_child(context: &PeerContext) -> ChildSpec {
             let _ = timeout(pause, catalogs.changed()).await;
         }
     })
+}
+
+/// The peers that have sent the start time of a drain, by its node and the revision in which it began.
+type RespondersByDrain = HashMap<(NodeKey, Revision), HashSet<PeerId>>;
+
+/// Asks the living peers that are not in `responders` yet when the drains began, and sends the times to the view.
+async fn query_start_times(
+    context: &PeerContext,
+    drains: &[(NodeId, NodeKey, Revision)],
+    responders: &mut RespondersByDrain,
+) {
+    let mut calls_by_drain = Vec::new();
+    for (id, key, begun) in drains {
+        let responded = responders.entry((*key, *begun)).or_default();
+        let state = context.state.load();
+        let peers_to_ask = state
+            .peers
+            .iter()
+            .filter(|row| row.state == PeerState::Alive && !responded.contains(&row.id))
+            .map(|row| &row.id);
+        let calls = context.call_each(&DrainStateRequest(id.clone()), peers_to_ask, RESPONSE_TIMEOUT);
+        calls_by_drain.push((*key, *begun, calls));
+    }
+
+    for (key, begun, mut calls) in calls_by_drain {
+        while let Some(called) = calls.join_next().await {
+            let Ok((peer, Some(response))) = called else { continue };
+            // A peer that has not applied this drain yet is asked again in the next round.
+            let Some(status) = response.filter(|status| status.begun == begun) else {
+                continue;
+            };
+            responders.entry((key, begun)).or_default().insert(peer);
+
+            if let Some(since) = sys::now().checked_sub(Duration::from_millis(status.passed_ms)) {
+                let event = view::Event::DrainKnown {
+                    node: key,
+                    begun,
+                    since,
+                };
+                let _ = context.view_events.send(event).await;
+            }
+        }
+    }
 }
 
 fn drains_with_deadline(view: &ViewCell) -> Vec<(NodeId, NodeKey, Revision)> {

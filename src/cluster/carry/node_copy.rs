@@ -41,26 +41,26 @@ pub(super) async fn carry(
     targets: watch::Receiver<Arc<Targets>>,
     rules: watch::Receiver<Vec<CarryRule>>,
 ) {
-    let Ok(Ok((node, limit))) = timeout(REQUEST_TIMEOUT, from.read_request()).await else {
+    let Ok(Ok((node_key, connect_limit))) = timeout(REQUEST_TIMEOUT, from.read_request()).await else {
         return;
     };
-    let target = targets.borrow().get(&node).cloned();
+    let target = targets.borrow().get(&node_key).cloned();
     let Some(target) = target else {
         return to.refuse(from, CarryError::NotCarried);
     };
 
     let connected = tokio::select! {
-        connected = connect(&target, limit) => connected,
+        connected = connect(&target, connect_limit) => connected,
         () = to.stopped() => return,
     };
-    let (mut node, address) = match connected {
+    let (mut connection, address) = match connected {
         Ok(connected) => connected,
         Err(error) => return to.refuse(from, error),
     };
 
     let relay = async {
         to.write_all(&CONNECTED).await.map_err(|_| Failed::Sink)?;
-        copy_both_ways(&mut node, &mut from, &mut to).await
+        copy_both_ways(&mut connection, &mut from, &mut to).await
     };
     let has_failed = tokio::select! {
         ended = relay => ended.is_err(),
@@ -72,7 +72,7 @@ pub(super) async fn carry(
 
     // Neither side may mistake a failure of the other for a normal end.
     if has_failed {
-        let _ = node.set_zero_linger();
+        let _ = connection.set_zero_linger();
     }
 }
 
@@ -118,59 +118,71 @@ async fn connect(target: &Target, limit: Duration) -> Result<(TcpStream, SocketA
     Err(last_error)
 }
 
+/// Why the copy from the node to the entry has ended.
+enum DownloadEnd {
+    /// The node has ended its data normally.
+    NodeFinished,
+    /// The entry has stopped reading.
+    EntryStopped,
+}
+
 /// Copies until both directions have ended. Returns an error if the entry has aborted the stream.
 async fn copy_both_ways(node: &mut TcpStream, from: &mut StreamReader, to: &mut StreamWriter) -> Result<(), Failed> {
     let (mut from_node, mut to_node) = node.split();
     // The kernel reports a reset once. If a write gets the error, the next read sees a normal end.
-    let is_rejected = AtomicBool::new(false);
+    let has_write_failed = AtomicBool::new(false);
 
-    let up = async {
+    let upload = async {
         match copy(from, &mut to_node).await {
-            Err(Failed::Source) => return Err(Failed::Source),
-            Ok(()) if to_node.shutdown().await.is_ok() => {}
-            // The node may have responded before it closed its connection.
-            ended => {
-                is_rejected.store(ended.is_err(), Relaxed);
+            Ok(()) => {
+                if to_node.shutdown().await.is_err() {
+                    from.stop();
+                }
+            }
+            // The download goes on: the node may have responded before it closed its connection.
+            Err(Failed::Sink) => {
+                has_write_failed.store(true, Relaxed);
                 from.stop();
             }
+            Err(Failed::Source) => return Err(Failed::Source),
         }
         Ok(())
     };
 
-    let stopped = to.stopped();
-    let down = async {
+    let entry_stopped = to.stopped();
+    let node_finished = async {
         match copy(&mut from_node, to).await {
-            Ok(()) if !is_rejected.load(Relaxed) => return to.shutdown().await.unwrap_or_default(),
+            Ok(()) if !has_write_failed.load(Relaxed) => {
+                let _ = to.shutdown().await;
+                return;
+            }
             Ok(()) | Err(Failed::Source) => to.break_off(),
             Err(Failed::Sink) => {}
         }
-        // The end of the stream would look like a normal one.
+        // After a failure, wait until the entry stops reading. The end of the stream would look like a normal one.
         std::future::pending::<()>().await;
     };
-    // Gives true if the node has ended its data normally, and false if the entry has stopped reading.
-    let mut down = pin!(async {
+    let mut download = pin!(async {
         tokio::select! {
             biased;
-            () = down => true,
-            () = stopped => false,
+            () = node_finished => DownloadEnd::NodeFinished,
+            () = entry_stopped => DownloadEnd::EntryStopped,
         }
     });
 
-    let mut up = pin!(up);
-    let is_complete = tokio::select! {
+    // When one direction has ended, wait for the other.
+    let mut upload = pin!(upload);
+    tokio::select! {
         biased;
-        ended = &mut up => {
-            ended?;
-            down.await;
-            return Ok(());
+        uploaded = &mut upload => {
+            uploaded?;
+            download.await;
+            Ok(())
         }
-        is_complete = &mut down => is_complete,
-    };
-
-    if is_complete {
-        up.await
-    } else {
-        timeout(LINGER, up).await.unwrap_or(Err(Failed::Sink))
+        end = &mut download => match end {
+            DownloadEnd::NodeFinished => upload.await,
+            DownloadEnd::EntryStopped => timeout(LINGER, upload).await.unwrap_or(Err(Failed::Sink)),
+        },
     }
 }
 

@@ -82,11 +82,12 @@ impl Trunks {
             port: own_port.clone().ok(),
         };
         let response = link.call(&carrier.id, &request, HANDSHAKE_TIMEOUT).await;
-        let port = response
+        let carrier_port = response
             .map_err(|_| TrunkObstacle::NoLink)?
             .ok_or(TrunkObstacle::NoOffer)?;
-        if let Ok(port) = port {
-            self.dial_peer(carrier, port, true);
+        if let Ok(port) = carrier_port {
+            let is_outgoing = true;
+            self.dial_peer(carrier, port, is_outgoing);
         }
 
         let mut list = self.shared.list.subscribe();
@@ -95,10 +96,10 @@ impl Trunks {
             return Ok(());
         }
 
-        Err(TrunkObstacle::Blocked {
-            here: own_port.map_err(TrunkObstacle::Port)?,
-            there: port.map_err(TrunkObstacle::Port)?,
-        })
+        // The network counts as the obstacle only if both sides have a port.
+        let here = own_port.map_err(TrunkObstacle::Port)?;
+        let there = carrier_port.map_err(TrunkObstacle::Port)?;
+        Err(TrunkObstacle::Blocked { here, there })
     }
 }
 
@@ -218,7 +219,8 @@ impl TrunksPart {
         let list = &self.trunks.shared.list;
         let ready: Vec<Arc<Trunk>> = list.borrow().iter().filter(|trunk| is_ready(trunk)).cloned().collect();
         let newest = |carrier: &PeerLink| {
-            // Of two trunks to one process, the first stays.
+            // Of two trunks to one process, the first stays. The list is reversed because `max_by_key` returns the
+            // last of equal elements.
             ready
                 .iter()
                 .rev()

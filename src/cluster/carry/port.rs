@@ -69,7 +69,8 @@ impl Port {
                 IpAddr::V4(ip) if self.address.is_ipv6() => ip.to_ipv6_mapped().into(),
                 ip => ip,
             };
-            let socket = bind(SocketAddr::new(local, self.address.port()), true)?;
+            let is_shared = true;
+            let socket = bind(SocketAddr::new(local, self.address.port()), is_shared)?;
             socket.connect(&connection.remote_address().into())?;
             Ok((
                 connection.remote_address(),

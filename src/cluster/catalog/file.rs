@@ -121,35 +121,39 @@ impl CatalogFile {
     async fn follow(self) {
         let mut states = self.state.subscribe();
         loop {
+            let FileState { to_apply, result, .. } = states.borrow_and_update().clone();
             // A restarted child does not apply a finished file again, because users may have changed the catalog since.
-            let FileState {
-                to_apply, result: None, ..
-            } = states.borrow_and_update().clone()
-            else {
+            if result.is_some() {
                 next_change(&mut states).await;
-                continue;
-            };
+            } else {
+                self.apply_with_retries(to_apply).await;
+            }
+        }
+    }
 
-            let change = CatalogChange::Apply {
-                desired: (*to_apply).clone(),
-            };
-            let mut write = self.catalog.new_write(change, Author::new("settings file"));
-            let is_newest = |state: &FileState| Arc::ptr_eq(&state.to_apply, &to_apply);
+    /// Sends a file to the leader until it is applied, rejected, or replaced by a newer one.
+    async fn apply_with_retries(&self, to_apply: Arc<JsonObject>) {
+        let change = CatalogChange::Apply {
+            desired: (*to_apply).clone(),
+        };
+        let mut write = self.catalog.new_write(change, Author::new("settings file"));
+        let is_newest = |state: &FileState| Arc::ptr_eq(&state.to_apply, &to_apply);
 
-            // A newer file replaces this one only between two attempts, so that an older write is never in progress
-            // beside a newer one.
-            while is_newest(&self.state.borrow()) {
-                if let Some(revision) = try_apply_file(&self.catalog, &mut write).await {
-                    self.state
-                        .send_modify(|state| state.result = is_newest(state).then_some(revision));
-                    break;
-                }
+        // A newer file replaces this one only between two attempts, so that an older write is never in progress
+        // beside a newer one.
+        while is_newest(&self.state.borrow()) {
+            if let Some(revision) = try_apply_file(&self.catalog, &mut write).await {
+                self.state
+                    .send_modify(|state| state.result = is_newest(state).then_some(revision));
+                break;
+            }
 
-                if self.catalog.known_leader(Duration::ZERO).await.is_some() {
-                    sleep(FOLLOW_AGAIN_AFTER).await;
-                } else {
-                    self.catalog.known_leader(FOLLOW_AGAIN_AFTER).await;
-                }
+            // Without a leader, the pause ends as soon as there is one.
+            let has_leader = self.catalog.known_leader(Duration::ZERO).await.is_some();
+            if has_leader {
+                sleep(FOLLOW_AGAIN_AFTER).await;
+            } else {
+                self.catalog.known_leader(FOLLOW_AGAIN_AFTER).await;
             }
         }
     }
@@ -182,8 +186,11 @@ async fn try_apply_file(handle: &CatalogHandle, write: &mut CatalogWrite) -> Opt
                 tracing::warn!(warning, "The settings file changes health checks");
             }
 
-            let revision = written.change_number.unwrap_or(written.revision);
-            tracing::info!(revision, "Catalog updated from the settings file of this peer");
+            let shown_revision = written.change_number.unwrap_or(written.revision);
+            tracing::info!(
+                revision = shown_revision,
+                "Catalog updated from the settings file of this peer"
+            );
             Some(Some(written.revision))
         }
         Ok(written) => Some(Some(written.revision)),

@@ -51,21 +51,24 @@ impl Readers {
         }
 
         let [before, after] = [before, after].map(|body| body.resolve().map(|read| read.catalog).unwrap_or_default());
-        let added = after
-            .key_levels()
-            .iter()
-            .filter(|(key, level)| before.key_levels().get(*key) < Some(level));
-        let mut misread = added.map(|(key, level)| (key, level.version(), self.below(*level)));
-        let Some((key, version, peers)) = misread.find(|(.., peers)| !peers.is_empty()) else {
-            return Ok(());
-        };
+        for (key, level) in after.key_levels() {
+            let is_added = before.key_levels().get(key).is_none_or(|previous| previous < level);
+            if !is_added {
+                continue;
+            }
 
-        let message = format!(
-            "{key} needs version {version}, and these peers would misread it: {}; upgrade them or shut them down \
-             first, and remove an elector that is gone with `evenkeel electors remove`",
-            peers.join(", ")
-        );
-        Err(CatalogWriteError::Conflict { message })
+            let outdated_peers = self.below(*level);
+            if !outdated_peers.is_empty() {
+                let message = format!(
+                    "{key} needs version {}, and these peers would misread it: {}; upgrade them or shut them down \
+                     first, and remove an elector that is gone with `evenkeel electors remove`",
+                    level.version(),
+                    outdated_peers.join(", ")
+                );
+                return Err(CatalogWriteError::Conflict { message });
+            }
+        }
+        Ok(())
     }
 
     /// Names the peers below a level. An unseen elector is taken for the last build of version 0.1.

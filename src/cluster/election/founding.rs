@@ -4,14 +4,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use evenkeel_core::model::PeerState;
+use evenkeel_core::model::{Electors, PeerState};
 use evenkeel_core::sys::{self, NameResolver};
 use tokio::time::timeout;
 
-use super::founders::Founders;
-use super::founders::FoundersError;
+use super::founders::{Founders, FoundersError, PeerAddress};
 use crate::context::PeerContext;
-use crate::gossip::Seed;
+use crate::gossip::{PeerRow, Seed};
 use crate::supervise::ChildSpec;
 
 /// Interval at which a new cluster looks again for its first electors, among the known peers and the addresses of the
@@ -31,32 +30,13 @@ pub fn founding_child(context: &PeerContext, founders: &Founders, seeds: &[Seed]
         Arc::default()
     };
 
-    let state = (context.clone(), founders.clone(), seeds, advertise);
-    ChildSpec::task("founding", state, |(context, founders, seeds, advertise)| async move {
+    let args = (context.clone(), founders.clone(), seeds, advertise);
+    ChildSpec::task("founding", args, |(context, founders, seeds, advertise)| async move {
         let mut resolver = SeedResolver::new();
-        let own = &context.own.id;
         while context.state.load().election.committed.is_none() {
-            let mut seeds = resolver.resolve(&seeds, sys::now()).await;
-            let state = context.state.load();
-
-            // A peer publishes its software after it has said whether it is transient.
-            let known = state
-                .peers
-                .iter()
-                .filter(|peer| peer.state == PeerState::Alive && peer.software.is_some());
-            let (transient, others): (Vec<_>, Vec<_>) = known.partition(|peer| peer.is_transient);
-
-            let is_transient = |address: &SocketAddr| transient.iter().any(|peer| peer.address == *address);
-            let had_seeds = !seeds.is_empty();
-            seeds.retain(|addresses| addresses.is_empty() || !addresses.iter().all(is_transient));
-
-            let others = others.into_iter().filter(|peer| peer.id != *own);
-            let others: Vec<_> = others.map(|peer| (&peer.id, peer.address)).collect();
-            let found = if had_seeds && seeds.is_empty() {
-                Err(FoundersError::Transient)
-            } else {
-                founders.electors((own, advertise), &seeds, &others)
-            };
+            let seed_addresses = resolver.resolve(&seeds, sys::now()).await;
+            let peers = Arc::clone(&context.state.load().peers);
+            let found = find_first_electors(&founders, (&context.own.id, advertise), seed_addresses, &peers);
 
             context.state.update_and_wake_if(|state| {
                 state.founding = found.as_ref().err().map(ToString::to_string);
@@ -66,7 +46,7 @@ pub fn founding_child(context: &PeerContext, founders: &Founders, seeds: &[Seed]
                 previous != Some(electors)
             });
 
-            let peers_changed = context.state.wait_for(|now| !Arc::ptr_eq(&now.peers, &state.peers));
+            let peers_changed = context.state.wait_for(|state| !Arc::ptr_eq(&state.peers, &peers));
             let _ = timeout(CHECK_INTERVAL, peers_changed).await;
         }
 
@@ -74,6 +54,36 @@ pub fn founding_child(context: &PeerContext, founders: &Founders, seeds: &[Seed]
         // There is nothing left to do, but a child that ends would be restarted.
         std::future::pending::<()>().await;
     })
+}
+
+/// Determines the first electors among the living peers that are not transient. `seeds` has the addresses of each seed.
+fn find_first_electors(
+    founders: &Founders,
+    own: PeerAddress<'_>,
+    mut seeds: Vec<Vec<SocketAddr>>,
+    peers: &[PeerRow],
+) -> Result<Electors, FoundersError> {
+    // A peer publishes its software after it has said whether it is transient.
+    let known = peers
+        .iter()
+        .filter(|peer| peer.state == PeerState::Alive && peer.software.is_some());
+    let (transient, permanent): (Vec<_>, Vec<_>) = known.partition(|peer| peer.is_transient);
+
+    // Seeds that lead only to transient peers do not count. One without addresses is not resolved yet.
+    let is_transient = |address: &SocketAddr| transient.iter().any(|peer| peer.address == *address);
+    let had_seeds = !seeds.is_empty();
+    seeds.retain(|addresses| addresses.is_empty() || !addresses.iter().all(is_transient));
+    if had_seeds && seeds.is_empty() {
+        return Err(FoundersError::Transient);
+    }
+
+    let (own_id, _) = own;
+    let others: Vec<_> = permanent
+        .into_iter()
+        .filter(|peer| peer.id != *own_id)
+        .map(|peer| (&peer.id, peer.address))
+        .collect();
+    founders.electors(own, &seeds, &others)
 }
 
 /// Resolves the names of seeds.

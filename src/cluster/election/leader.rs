@@ -126,11 +126,10 @@ impl Election {
         }
         leader.heartbeat_at = now.at + timing.heartbeat;
 
-        let newest = committed.as_ref().map(EntryHeader::newness);
-        let announces = leader.announced != newest || leader.number % u64::from(ANNOUNCED_EVERY) == 1;
-        if announces {
-            leader.announced = newest;
-        }
+        // Peers that are not electors get only some of the heartbeats, and each one with a new commit.
+        let newest_commit = committed.as_ref().map(EntryHeader::newness);
+        let is_for_all_peers = leader.announced != newest_commit || leader.number % u64::from(ANNOUNCED_EVERY) == 1;
+        leader.announced = newest_commit;
 
         let number = leader.number;
         let content = Message::Heartbeat {
@@ -144,9 +143,16 @@ impl Election {
         // Like the followers, the leader grants no votes after its heartbeat.
         self.held_until = now.at + self.ballots.latest.min_timeout.get();
 
-        let listeners = self.linked.iter().filter(|peer| announces && !electors.contains(peer));
-        let listeners: Vec<PeerId> = listeners.cloned().collect();
-        for to in electors.into_iter().chain(listeners) {
+        let non_electors: Vec<PeerId> = if is_for_all_peers {
+            self.linked
+                .iter()
+                .filter(|peer| !electors.contains(peer))
+                .cloned()
+                .collect()
+        } else {
+            Vec::new()
+        };
+        for to in electors.into_iter().chain(non_electors) {
             self.send(to, content.clone());
         }
     }
@@ -181,7 +187,7 @@ impl Election {
             return;
         }
 
-        let Some(&(_, answered)) = leader.sent.iter().find(|(sent, _)| *sent == number) else {
+        let Some(&(_, sent_at)) = leader.sent.iter().find(|(sent_number, _)| *sent_number == number) else {
             return;
         };
         if !leader.followers.contains_key(from) && leader.followers.len() >= PEERS_MAX {
@@ -189,11 +195,11 @@ impl Election {
         }
 
         let progress = leader.followers.entry(from.clone()).or_insert(FollowerProgress {
-            answered,
+            answered: sent_at,
             accepted,
             memory,
         });
-        progress.answered = progress.answered.max(answered);
+        progress.answered = progress.answered.max(sent_at);
         // A peer that lost its disk has lost its accepted value. Otherwise, responses may arrive in any order.
         progress.accepted = if memory == BallotMemory::Lost {
             EntryId::default()

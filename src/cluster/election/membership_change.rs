@@ -56,10 +56,10 @@ impl Election {
         let ElectionRole::Leader(leader) = &self.role else {
             return false;
         };
-        let silence = self.settings.timing.min_timeout.get();
-        let grace = (self.settings.timing.non_elector_heartbeat_interval() * 2).saturating_sub(silence);
+        let silence_max = self.settings.timing.min_timeout.get();
+        let non_elector_grace = (self.settings.timing.non_elector_heartbeat_interval() * 2).saturating_sub(silence_max);
 
-        let answered = quorum::moment_reached_by_quorum(electors, QuorumSize::Majority, |id| {
+        let majority_responded_at = quorum::moment_reached_by_quorum(electors, QuorumSize::Majority, |id| {
             if *id == self.settings.own {
                 return Some(now.boot_time());
             }
@@ -67,15 +67,15 @@ impl Election {
                 .followers
                 .get(id)
                 .filter(|progress| progress.memory == BallotMemory::Whole)?;
-            let is_elector = self.electors().is_some_and(|electors| electors.contains(id));
+            let is_elector = self.electors().is_some_and(|current| current.contains(id));
             Some(if is_elector {
                 progress.answered
             } else {
-                progress.answered.after(grace)
+                progress.answered.after(non_elector_grace)
             })
         });
 
-        answered.is_some_and(|answered| now.boot_time() <= answered.after(silence))
+        majority_responded_at.is_some_and(|time| now.boot_time() <= time.after(silence_max))
     }
 
     /// Removes an elector that is permanently lost, according to an operator. This peer cannot verify that. It is the

@@ -92,6 +92,7 @@ impl CatalogHandle {
         let id = write.id.clone();
         let mut perhaps_done = false;
         let mut last_error = CatalogWriteError::no_leader();
+        // The write fails earlier if no leader is found for some time.
         let mut leader_deadline = sys::now() + LEADER_WAIT;
 
         let written = loop {
@@ -357,31 +358,37 @@ impl CatalogHandle {
             return Some(desired);
         }
 
+        self.fetch_desired_from_peers(etag).await
+    }
+
+    /// Asks the linked peers, a few at a time, until one sends the desired state with this ETag.
+    async fn fetch_desired_from_peers(&self, etag: Etag) -> Option<JsonObject> {
         let link = self.context.link.as_ref()?;
         let mut peers = link
             .known()
             .peers
             .into_iter()
             .filter(|peer| peer.state == LinkState::Up);
-        let mut requests = JoinSet::new();
+
         let mut query_next_peer = |requests: &mut JoinSet<Option<JsonObject>>| {
             let Some(peer) = peers.next() else { return };
             let link = Arc::clone(link);
             requests.spawn(async move {
                 let bytes = link.call(&peer.id, &DesiredRequest(etag), DESIRED_LIMIT).await.ok()??;
-                let parse = move || {
+                let parse_and_verify = move || {
                     json::parse_object(&bytes)
                         .ok()
                         .filter(|desired| Etag::of(desired) == etag)
                 };
-                spawn_blocking(parse).await.ok()?
+                spawn_blocking(parse_and_verify).await.ok()?
             });
         };
 
+        let mut requests = JoinSet::new();
         for _ in 0..PARALLEL_REQUESTS_MAX {
             query_next_peer(&mut requests);
         }
-        let found = async {
+        let first_found = async {
             while let Some(answered) = requests.join_next().await {
                 if let Ok(Some(desired)) = answered {
                     return Some(desired);
@@ -390,7 +397,7 @@ impl CatalogHandle {
             }
             None
         };
-        timeout(DESIRED_LIMIT, found).await.ok()?
+        timeout(DESIRED_LIMIT, first_found).await.ok()?
     }
 
     /// Returns the ETags that these desired states have with their secrets hidden, by the ETag of the whole state.

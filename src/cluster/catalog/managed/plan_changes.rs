@@ -108,16 +108,20 @@ impl ManagedState {
         let mut plan = plan.clone();
         if plan.kind == PlanKind::Start {
             plan.node = new_node_id(&plan.pool, id);
-        } else if let Some((other, _)) = self.plans.iter().find(|(_, other)| other.node == plan.node) {
-            return conflict(format!("plan {other} for node \"{}\" has not ended", plan.node));
-        } else if plan.kind == PlanKind::Stop && self.started.contains_key(&plan.node) {
-            // The node may belong to a pool that users have removed.
         } else {
-            plan.written = Some(find_desired_placement(&plan.node, catalog)?);
+            if let Some((other_id, _)) = self.plans.iter().find(|(_, other)| other.node == plan.node) {
+                return conflict(format!("plan {other_id} for node \"{}\" has not ended", plan.node));
+            }
+
+            // Such a node is not looked up, because it may belong to a pool that users have removed.
+            let stops_started_node = plan.kind == PlanKind::Stop && self.started.contains_key(&plan.node);
+            if !stops_started_node {
+                plan.written = Some(find_desired_placement(&plan.node, catalog)?);
+            }
         }
 
-        let has_room = self.plans.len() < PLANS_MAX || self.end_one_abandoned_plan(id, write);
-        if !has_room {
+        // At the limit, an abandoned plan makes room for the new one.
+        if self.plans.len() >= PLANS_MAX && !self.end_one_abandoned_plan(id, write) {
             return conflict(format!("the limit of {PLANS_MAX} running plans is reached"));
         }
 

@@ -7,12 +7,12 @@ mod propose;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use evenkeel_core::model::{EntryHeader, Term};
+use evenkeel_core::model::{EntryHeader, Revision, Term};
 use evenkeel_core::sys::spawn_blocking;
 use tokio::sync::{mpsc, oneshot};
 
 use self::propose::{ProposalOutcome, ProposedValue, new_receipt, propose_first_catalog, propose_write};
-use super::applied::{CatalogSource, RejectedCatalog};
+use super::applied::{AppliedCatalog, CatalogSource, RejectedCatalog};
 use super::json::JsonObject;
 use super::outdated_peers::Readers;
 use super::read::{CommittedCatalog, LoadedCatalog, read_committed};
@@ -214,26 +214,23 @@ impl CatalogPart {
 
     /// Starts to read a newer committed catalog.
     fn start_reading_committed(&mut self, step: &mut Step<CatalogEvent>) {
-        let is_known = |slot| {
-            self.newest
-                .iter()
-                .map(|newest| &newest.slot)
-                .chain(&self.reading)
-                .any(|of| of == slot)
-        };
-        let committed = step
-            .state
-            .committed
+        let Some(committed) = &step.state.committed else { return };
+        let is_read = self
+            .newest
             .as_ref()
-            .filter(|committed| !is_known(&committed.entry));
-        let Some(CommittedValue { entry: slot, value }) = committed.cloned() else {
+            .is_some_and(|newest| newest.slot == committed.entry);
+        let is_being_read = self.reading.as_ref() == Some(&committed.entry);
+        if is_read || is_being_read {
             return;
-        };
+        }
+
+        let CommittedValue { entry: slot, value } = committed.clone();
         self.reading = Some(slot.clone());
         let file = self.setup.file_first.then(|| Arc::clone(&self.setup.desired));
         step.spawn(async move {
             let reading = {
-                let (slot, value) = (slot.clone(), Arc::clone(&value));
+                let slot = slot.clone();
+                let value = Arc::clone(&value);
                 spawn_blocking(move || read_committed(&slot, &value, file.as_deref())).await
             };
             // An unreadable value is not retried: this peer keeps the previous catalog.
@@ -269,27 +266,40 @@ impl CatalogPart {
             _ => return,
         }
         let Some(term) = self.leading else { return };
-        let elector = self.setup.elector.clone();
-        let Some(newest) = self.newest.clone() else {
-            // There is no committed value yet: propose the first catalog of the cluster.
-            if !matches!(step.state.election.leadership, Leadership::Own { first: true, .. }) {
-                return;
-            }
-            self.progress = WriteProgress::Making;
-            let (desired, own) = (Arc::clone(&self.setup.desired), self.context.own.id.clone());
-            let electors = step.state.election.electors.clone();
-            let founder = electors.filter(|electors| self.setup.default_electors && electors.len() == 1);
-            step.spawn(async move {
-                CatalogEvent::Made {
-                    term,
-                    made: propose_first_catalog(desired, own, founder, elector).await,
-                }
-            });
+
+        match self.newest.clone() {
+            Some(newest) => self.start_queued_write(newest, term, step),
+            None => self.start_first_catalog(term, step),
+        }
+    }
+
+    /// Proposes the first catalog, if this peer is the first leader of the cluster.
+    fn start_first_catalog(&mut self, term: Term, step: &mut Step<CatalogEvent>) {
+        if !matches!(step.state.election.leadership, Leadership::Own { first: true, .. }) {
             return;
-        };
+        }
+
+        self.progress = WriteProgress::Making;
+        let desired = Arc::clone(&self.setup.desired);
+        let own_id = self.context.own.id.clone();
+        let electors = step.state.election.electors.clone();
+        let founder = electors.filter(|electors| self.setup.default_electors && electors.len() == 1);
+        let proposing = propose_first_catalog(desired, own_id, founder, self.setup.elector.clone());
+        step.spawn(async move {
+            CatalogEvent::Made {
+                term,
+                made: proposing.await,
+            }
+        });
+    }
+
+    /// Proposes the undecided write again, or else the next one in the queue.
+    fn start_queued_write(&mut self, newest: CommittedCatalog, term: Term, step: &mut Step<CatalogEvent>) {
+        // The write must be based on the value that is being read.
         if self.reading.is_some() {
             return;
         }
+
         if self.writes.undecided().is_none() && self.writes.start_next().is_none() {
             self.progress = WriteProgress::Idle;
             return;
@@ -297,10 +307,11 @@ impl CatalogPart {
         let Some(write) = self.writes.undecided().cloned() else {
             return;
         };
+
         self.progress = WriteProgress::Making;
         let discovered = Arc::clone(&step.state.discovered);
         let readers = Readers::from_state(&step.state);
-        let proposing = propose_write(newest, write, discovered, readers, elector);
+        let proposing = propose_write(newest, write, discovered, readers, self.setup.elector.clone());
         step.spawn(async move {
             CatalogEvent::Made {
                 term,
@@ -372,21 +383,8 @@ impl CatalogPart {
                     value,
                     content: Ok(content),
                 });
-                let before = Arc::clone(&self.context.state.load().applied);
-                let is_by_file = matches!(before.source, CatalogSource::File { .. });
-                // The log has the numbers of the history, which leaves out the changes by the leader.
-                let revision = applied.change_number_at(revision);
-                if std::mem::take(&mut self.setup.file_first) && is_by_file && !is_of_file {
-                    tracing::debug!(%revision, "The settings file of this peer is newer than the saved catalog of the \
-                        cluster, which is not applied");
-                } else if applied.behind.is_none() {
-                    if before.last_change_number() != Some(revision) {
-                        tracing::info!(%revision, "Applied a revision of the catalog");
-                    }
-                    self.context.state.update(|state| state.apply_catalog(applied));
-                } else if let Some(behind) = applied.behind {
-                    self.reject_catalog(behind);
-                }
+
+                self.switch_to_catalog(applied, revision, is_of_file);
                 self.to_keep = Some(body);
             }
             Err(why) => {
@@ -399,6 +397,34 @@ impl CatalogPart {
             }
         }
         self.complete_write_if_committed();
+    }
+
+    /// Makes a committed catalog the one that this peer serves, unless it has errors or the settings file is about to
+    /// replace it. `is_of_file`: it has the same content as the file.
+    fn switch_to_catalog(&mut self, applied: AppliedCatalog, revision: Revision, is_of_file: bool) {
+        let before = Arc::clone(&self.context.state.load().applied);
+        // The log has the numbers of the history, which leaves out the changes by the leader.
+        let change_number = applied.change_number_at(revision);
+
+        // The file has priority only over the first catalog that is read.
+        let file_has_priority = std::mem::take(&mut self.setup.file_first);
+        let serves_file = matches!(before.source, CatalogSource::File { .. });
+        if file_has_priority && serves_file && !is_of_file {
+            tracing::debug!(
+                revision = %change_number,
+                "The settings file of this peer is newer than the saved catalog of the cluster, which is not applied"
+            );
+            return;
+        }
+        if let Some(rejected) = applied.behind {
+            self.reject_catalog(rejected);
+            return;
+        }
+
+        if before.last_change_number() != Some(change_number) {
+            tracing::info!(revision = %change_number, "Applied a revision of the catalog");
+        }
+        self.context.state.update(|state| state.apply_catalog(applied));
     }
 
     /// Saves desired states for rollbacks, one after the other, so that no task removes what a later one has saved.

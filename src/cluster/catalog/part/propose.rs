@@ -72,6 +72,7 @@ pub(super) async fn propose_write(
         Ok(content) => content,
         Err(error) => return ProposalOutcome::Refused(error),
     };
+
     let id = write.key().id.clone();
     match newest.value.outcomes.get(write.key()) {
         // The write was proposed before, but its result never arrived.
@@ -79,14 +80,14 @@ pub(super) async fn propose_write(
         Some(CompletedWrite::Other) => return ProposalOutcome::Refused(CatalogWriteError::OtherWrite { id }),
         None => {}
     }
-    let on = newest.slot.revision;
-    let Some(revision) = on.next() else {
-        return ProposalOutcome::Refused(CatalogWriteError::Unavailable {
-            message: "the maximum revision number is reached".to_owned(),
-        });
+
+    let base_revision = newest.slot.revision;
+    let Some(revision) = base_revision.next() else {
+        return unavailable("the maximum revision number is reached".to_owned());
     };
-    let making = {
-        let (body, write) = (Arc::clone(&body), Arc::clone(&write));
+    let effect = {
+        let body = Arc::clone(&body);
+        let write = Arc::clone(&write);
         spawn_blocking(move || {
             let effect = body.apply_write_with(write.write(), revision.get(), &discovered)?;
             if let WriteEffect::Changed { body: next, .. } = &effect {
@@ -96,7 +97,9 @@ pub(super) async fn propose_write(
         })
         .await
     };
-    let made = match making {
+
+    // Only a write that changes the catalog is proposed.
+    let local_outcome = match effect {
         Ok(Ok(WriteEffect::Changed {
             bytes,
             created,
@@ -113,7 +116,13 @@ pub(super) async fn propose_write(
                 resource_etag,
                 warnings,
             };
-            return propose_value(&elector, on, ClusterValue { outcomes, body: bytes }, proposed).await;
+            return propose_value(
+                &elector,
+                base_revision,
+                ClusterValue { outcomes, body: bytes },
+                proposed,
+            )
+            .await;
         }
         Ok(Ok(WriteEffect::Same {
             resource: resource_etag,
@@ -124,22 +133,21 @@ pub(super) async fn propose_write(
                 changed: false,
                 resource_etag,
                 warnings,
-                ..new_receipt(&newest, on, Some(etag), id)
+                ..new_receipt(&newest, base_revision, Some(etag), id)
             })
         }
         Ok(Err(error)) => ProposalOutcome::Refused(error),
         Err(error) => {
             tracing::error!(%error, "Internal error while checking a change of the catalog");
-            ProposalOutcome::Refused(CatalogWriteError::Unavailable {
-                message: "the change could not be checked because of an internal error; see the log of the leader"
-                    .to_owned(),
-            })
+            let message = "the change could not be checked because of an internal error; see the log of the leader";
+            unavailable(message.to_owned())
         }
     };
+
     // This result is based on the newest value that this peer has read. It is only valid if that is the newest value
     // of all: a new leader has accepted everything that its predecessor committed, but may not have read it yet.
     match query_leader_lease(&elector).await {
-        Some(authority) if authority.accepted == on => made,
+        Some(authority) if authority.accepted == base_revision => local_outcome,
         Some(_) => ProposalOutcome::Again,
         None => ProposalOutcome::NotLeading,
     }
@@ -153,19 +161,16 @@ pub(super) async fn propose_first_catalog(
     founder: Option<Electors>,
     elector: mpsc::Sender<ElectionRequest>,
 ) -> ProposalOutcome {
-    let first = move || {
+    let encode_body = move || {
         let mut first = CatalogBody::first((*desired).clone(), &own, sys::wall_now_ms());
         first.managed.target_electors = founder;
         first.encode()
     };
-    let body = match spawn_blocking(first).await {
+    let body = match spawn_blocking(encode_body).await {
         Ok(body) => body,
-        Err(error) => {
-            return ProposalOutcome::Refused(CatalogWriteError::Unavailable {
-                message: error.to_string(),
-            });
-        }
+        Err(error) => return unavailable(error.to_string()),
     };
+
     let value = ClusterValue {
         body,
         ..ClusterValue::default()
@@ -195,37 +200,32 @@ async fn propose_value(
     let encoded = spawn_blocking(move || value.encode()).await;
     let bytes = match encoded {
         Ok(Ok(bytes)) => bytes,
-        Ok(Err(error)) => {
-            return ProposalOutcome::Refused(CatalogWriteError::Unavailable {
-                message: error.to_string(),
-            });
-        }
-        Err(error) => {
-            return ProposalOutcome::Refused(CatalogWriteError::Unavailable {
-                message: error.to_string(),
-            });
-        }
+        Ok(Err(error)) => return unavailable(error.to_string()),
+        Err(error) => return unavailable(error.to_string()),
     };
+
     let (reply, accepted) = oneshot::channel();
-    if elector
-        .send(ElectionRequest::Propose {
-            on: base_revision,
-            bytes,
-            reply,
-        })
-        .await
-        .is_err()
-    {
+    let request = ElectionRequest::Propose {
+        on: base_revision,
+        bytes,
+        reply,
+    };
+    if elector.send(request).await.is_err() {
         return ProposalOutcome::Again;
     }
+
     match accepted.await {
         Ok(Ok(hash)) => ProposalOutcome::Proposed(proposed(hash)),
         Ok(Err(ElectionRequestError::Declined(ProposalError::NotLeading))) => ProposalOutcome::NotLeading,
-        Ok(Err(ElectionRequestError::Disk(error))) => ProposalOutcome::Refused(CatalogWriteError::Unavailable {
-            message: format!("the leader cannot write to its disk: {error}"),
-        }),
+        Ok(Err(ElectionRequestError::Disk(error))) => {
+            unavailable(format!("the leader cannot write to its disk: {error}"))
+        }
         Ok(Err(_)) | Err(_) => ProposalOutcome::Again,
     }
+}
+
+fn unavailable(message: String) -> ProposalOutcome {
+    ProposalOutcome::Refused(CatalogWriteError::Unavailable { message })
 }
 
 /// Creates the result of a write that changed the catalog, whose newest version is `newest`. The other fields have
