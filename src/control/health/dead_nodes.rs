@@ -31,34 +31,38 @@ pub fn dead_nodes_child(view: ViewCell) -> ChildSpec {
     ChildSpec::task("dead-nodes", view, |view| async move {
         let mut down: HashSet<NodeKey> = HashSet::new();
         let mut watched: HashSet<NodeKey> = HashSet::new();
-        let mut tasks = JoinSet::new();
+        let mut watchers = JoinSet::new();
         loop {
-            let now_view = view.load();
+            let current_view = view.load();
             let down_before = std::mem::take(&mut down);
-            for pool in now_view.pools() {
+            for pool in current_view.pools() {
                 // While all nodes are down, clients may connect to any of them. They must leave once they can.
-                let can_move =
+                let can_move_clients =
                     pool.settings().cut_when_down && pool.instances.iter().any(|node| node.is_usable() && works(node));
 
                 for node in pool.instances.iter().filter(|node| !works(node)) {
                     let is_down = node.state.verdict == Verdict::Down;
-                    let is_new = is_down && down.insert(node.key) && !down_before.contains(&node.key);
+                    let mut is_newly_down = false;
+                    if is_down && down.insert(node.key) {
+                        is_newly_down = !down_before.contains(&node.key);
+                    }
+
                     if node.live.in_flight() == 0 {
                         continue;
                     }
-                    if pool.settings().cut_when_down && is_down && (is_new || can_move) {
+                    if pool.settings().cut_when_down && is_down && (is_newly_down || can_move_clients) {
                         tokio::spawn(close_connections(view.clone(), Arc::clone(node)));
                     } else if watched.insert(node.key) {
-                        tasks.spawn(watch(view.clone(), Arc::clone(node)));
+                        watchers.spawn(watch(view.clone(), Arc::clone(node)));
                     }
                 }
             }
 
-            drop(now_view);
+            drop(current_view);
             sleep(SEARCH_INTERVAL).await;
-            while let Some(ended) = tasks.try_join_next() {
-                if let Ok(node) = ended {
-                    watched.remove(&node);
+            while let Some(ended) = watchers.try_join_next() {
+                if let Ok(key) = ended {
+                    watched.remove(&key);
                 }
             }
         }
@@ -107,19 +111,17 @@ async fn responds(node: &NodeView) -> bool {
     }
 
     for address in &node.addresses {
-        match timeout(
-            CONNECT_TIMEOUT,
-            sys::connect_to_node(&node.settings().address.host, *address),
-        )
-        .await
-        {
-            Err(_) => {}
-            Ok(Err(error))
-                if matches!(
-                    ProbeError::of_connect(&error),
-                    ProbeError::TimedOut(_) | ProbeError::Unreachable(_)
-                ) => {}
-            Ok(_) => return true,
+        let connecting = sys::connect_to_node(&node.settings().address.host, *address);
+        let is_silent = match timeout(CONNECT_TIMEOUT, connecting).await {
+            Ok(Ok(_stream)) => false,
+            Ok(Err(error)) => matches!(
+                ProbeError::of_connect(&error),
+                ProbeError::TimedOut(_) | ProbeError::Unreachable(_)
+            ),
+            Err(_elapsed) => true,
+        };
+        if !is_silent {
+            return true;
         }
     }
     false

@@ -266,44 +266,48 @@ impl NameSchedule {
             return AddressChange::Kept;
         };
 
-        let why = match lookup.map(|resolved| name.add_missing_addresses(resolved)) {
+        let answer = match lookup.map(|resolved| name.add_missing_addresses(resolved)) {
             Ok((resolved, _)) if resolved.addresses.is_empty() && resolved.instances.is_empty() => {
-                "no host in its SRV records has an address".to_owned()
+                Err("no host in its SRV records has an address".to_owned())
             }
-            Ok((resolved, _)) if name.is_family_newly_missing(&resolved.addresses) => {
-                // The response may be wrong: some name servers return no error when they fail.
+            Ok(answer) => Ok(answer),
+            Err(error) => Err(error.to_string()),
+        };
+        let (resolved, is_incomplete) = match answer {
+            Ok(answer) => answer,
+            Err(why) => {
                 self.schedule.set_due_time(index, now + AGAIN_AFTER_FAILURE);
-                return AddressChange::Kept;
-            }
-            Ok((resolved, is_incomplete)) => {
-                name.answered_at = Some(now);
-                name.valid_until = now + resolved.valid_for;
-                let again_by = if is_incomplete {
-                    now + AGAIN_AFTER_FAILURE
-                } else {
-                    name.valid_until
-                };
-                self.schedule.set_due_time(index, name.valid_until.min(again_by));
-
-                if resolved.addresses == name.addresses && resolved.instances == name.instances {
+                if !name.has_no_address() {
                     return AddressChange::Kept;
                 }
-                name.addresses = resolved.addresses;
-                name.instances = resolved.instances;
-                return AddressChange::Moved;
+                if name.restore_addresses(&self.saved) {
+                    return AddressChange::Moved;
+                }
+                return AddressChange::Nowhere(why);
             }
-            Err(error) => error.to_string(),
         };
 
-        self.schedule.set_due_time(index, now + AGAIN_AFTER_FAILURE);
-        if !name.has_no_address() {
+        if name.is_family_newly_missing(&resolved.addresses) {
+            // The response may be wrong: some name servers return no error when they fail.
+            self.schedule.set_due_time(index, now + AGAIN_AFTER_FAILURE);
             return AddressChange::Kept;
         }
-        if name.restore_addresses(&self.saved) {
-            AddressChange::Moved
+
+        name.answered_at = Some(now);
+        name.valid_until = now + resolved.valid_for;
+        let next_lookup = if is_incomplete {
+            name.valid_until.min(now + AGAIN_AFTER_FAILURE)
         } else {
-            AddressChange::Nowhere(why)
+            name.valid_until
+        };
+        self.schedule.set_due_time(index, next_lookup);
+
+        if resolved.addresses == name.addresses && resolved.instances == name.instances {
+            return AddressChange::Kept;
         }
+        name.addresses = resolved.addresses;
+        name.instances = resolved.instances;
+        AddressChange::Moved
     }
 
     /// Schedules a new query after one that ended without a result.
@@ -328,20 +332,16 @@ impl NameEntry {
             ..
         } = &mut resolved;
         let mut is_incomplete = false;
-        // Many names have no IPv6 address, and some name servers always fail to say so.
-        let mut add_known = |addresses: &mut Vec<IpAddr>, known: &[IpAddr]| {
-            is_incomplete |= machines::add_missing_family(addresses, known) || addresses.iter().all(IpAddr::is_ipv6);
-        };
 
         if partial_hosts.contains(&self.query.name) {
-            add_known(addresses, &self.addresses);
+            is_incomplete |= Self::restore_failed_family(addresses, &self.addresses);
         }
 
         for instance in instances.iter_mut() {
-            let known = self.instances.iter().find(|known| known.host == instance.host);
-            let known: &[IpAddr] = known.map_or(&[], |known| &known.addresses);
+            let previous = self.instances.iter().find(|previous| previous.host == instance.host);
+            let known: &[IpAddr] = previous.map_or(&[], |previous| &previous.addresses);
             if partial_hosts.contains(&instance.host) {
-                add_known(&mut instance.addresses, known);
+                is_incomplete |= Self::restore_failed_family(&mut instance.addresses, known);
             } else if instance.addresses.is_empty() {
                 instance.addresses = known.to_vec();
             }
@@ -349,6 +349,14 @@ impl NameEntry {
 
         instances.retain(|instance| !instance.addresses.is_empty());
         (resolved, is_incomplete)
+    }
+
+    /// Adds the known addresses of the family whose lookup has failed. Returns whether the host may have that family.
+    fn restore_failed_family(addresses: &mut Vec<IpAddr>, known: &[IpAddr]) -> bool {
+        let had_family = machines::add_missing_family(addresses, known);
+        // Many names have no IPv6 address, and some name servers always fail to say so.
+        let lacks_ipv4 = addresses.iter().all(IpAddr::is_ipv6);
+        had_family || lacks_ipv4
     }
 
     /// Returns whether a response has addresses of one family although the name had both, and is the first one to do

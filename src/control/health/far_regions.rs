@@ -30,34 +30,36 @@ pub fn far_regions_child(view: ViewCell, backend: CheckBackend) -> ChildSpec {
         "far-regions",
         (view, ManualChecker::new(backend)),
         |(cell, checker)| async move {
-            let mut known = HashSet::new();
+            let mut far_keys_before = HashSet::new();
             for round in (0..ROUNDS).cycle() {
                 sleep(RETRY_INTERVAL).await;
                 let view = cell.load();
                 let groups = far_nodes(&view);
-                let tested: HashSet<_> = groups.iter().flatten().map(|node| node.key).collect();
+                let far_keys: HashSet<_> = groups.iter().flatten().map(|node| node.key).collect();
 
                 for node in view.pools().flat_map(|pool| pool.instances.iter()) {
-                    if !tested.contains(&node.key) && !node.settings().is_carried {
+                    if !far_keys.contains(&node.key) && !node.settings().is_carried {
                         node.live.set_lacks_trunk(false);
                     }
                 }
 
                 let mut tests = JoinSet::new();
-                // A region that is new or back is tested at once.
-                let is_due = |nodes: &Vec<Arc<NodeView>>| {
-                    round == 0
-                        || nodes.iter().any(|node| node.live.lacks_trunk())
-                        || !nodes.iter().any(|node| known.contains(&node.key))
-                };
-                for nodes in groups.into_iter().filter(is_due) {
+                for nodes in groups {
+                    let is_unreachable = nodes.iter().any(|node| node.live.lacks_trunk());
+                    // A region that is new or back is tested at once.
+                    let is_new = !nodes.iter().any(|node| far_keys_before.contains(&node.key));
+                    let is_due = round == 0 || is_unreachable || is_new;
+                    if !is_due {
+                        continue;
+                    }
+
                     if tests.len() >= AT_ONCE_MAX {
                         tests.join_next().await;
                     }
                     tests.spawn(test_nodes(checker.clone(), Arc::clone(&view), nodes));
                 }
                 tests.join_all().await;
-                known = tested;
+                far_keys_before = far_keys;
             }
         },
     )

@@ -32,7 +32,8 @@ pub(super) fn machines_of_host(ips: &[IpAddr], port: u16, uses_ipv6: bool) -> Ve
 /// Returns the machines of a service with SRV records. Those with the best priority are the main ones, and all others
 /// are backups.
 pub(super) fn machines_of_service(instances: &[ServiceInstance], uses_ipv6: bool) -> Vec<Instance> {
-    let best = instances.iter().map(|instance| instance.priority).min();
+    let best_priority = instances.iter().map(|instance| instance.priority).min();
+    // Weights are scaled down only if one exceeds the maximum.
     let heaviest = instances
         .iter()
         .map(|instance| instance.weight)
@@ -40,7 +41,9 @@ pub(super) fn machines_of_service(instances: &[ServiceInstance], uses_ipv6: bool
         .unwrap_or_default()
         .max(Weight::MAX);
 
-    let machines = instances.iter().flat_map(|instance| {
+    let mut machines = Vec::new();
+    let mut lowest_addresses = HashSet::new();
+    for instance in instances {
         let scaled = u32::from(instance.weight) * u32::from(Weight::MAX) / u32::from(heaviest);
         // A weight of 0 means hardly any requests, but some.
         let weight = u16::try_from(scaled)
@@ -49,19 +52,23 @@ pub(super) fn machines_of_service(instances: &[ServiceInstance], uses_ipv6: bool
             .unwrap_or(Weight::DEFAULT);
         let rank = ServiceRank {
             weight,
-            backup: Some(instance.priority) != best,
+            backup: Some(instance.priority) != best_priority,
         };
-        let machines = machines_of_host(&instance.addresses, instance.port, uses_ipv6);
-        machines.into_iter().map(move |machine| Instance {
-            rank: Some(rank),
-            ..machine
-        })
-    });
 
-    let mut known = HashSet::new();
-    let machines = machines.filter(|machine| known.insert(machine.addresses.iter().min().copied()));
+        for machine in machines_of_host(&instance.addresses, instance.port, uses_ipv6) {
+            let is_new = lowest_addresses.insert(machine.addresses.iter().min().copied());
+            if is_new {
+                machines.push(Instance {
+                    rank: Some(rank),
+                    ..machine
+                });
+            }
+        }
+    }
+
     // Each host can have as many addresses as a name, but the view uses only this number.
-    machines.take(ADDRESSES_PER_NODE_MAX).collect()
+    machines.truncate(ADDRESSES_PER_NODE_MAX);
+    machines
 }
 
 /// Returns whether a name has addresses of both families, of which only one counts.

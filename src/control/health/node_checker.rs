@@ -113,32 +113,32 @@ impl NodeChecker {
     /// Guidelines, "Plugin Return Codes").
     async fn run_command(&self, name: &CommandName, target: &CheckTarget, within: Duration) -> ProbeReport {
         let began = sys::now();
-        let ended = match self.commands.get(name.as_str()) {
+        let result = match self.commands.get(name.as_str()) {
             None => Err(CommandError::Failed(format!(
                 "this peer has no [[command]] named \"{name}\""
             ))),
             Some(program) => {
                 let ip = target.address.ip().to_string();
                 let port = target.address.port().to_string();
-                let node = [
+                let environment = [
                     ("EVENKEEL_NODE", target.node.as_str()),
                     ("EVENKEEL_HOST", &ip),
                     ("EVENKEEL_PORT", &port),
                 ];
                 let timeout = program.timeout.min(within);
-                Program { timeout, ..program }.run_with(Vec::new(), &node).await
+                Program { timeout, ..program }.run_with(Vec::new(), &environment).await
             }
         };
 
-        let outcome = match ended {
+        let outcome = match result {
             // The command waits for a node that does not respond.
             Err(CommandError::TimedOut(_)) => Err(ProbeError::TimedOut(ProbePhase::Answer)),
             Err(CommandError::Failed(why)) => Err(ProbeError::Own(why)),
             Ok(ended) => {
                 let output = ended.first_stdout_line();
-                let output_or = |without: &str| {
+                let output_or = |fallback: &str| {
                     if output.is_empty() {
-                        without.to_owned()
+                        fallback.to_owned()
                     } else {
                         output.clone()
                     }

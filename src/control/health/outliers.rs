@@ -137,31 +137,31 @@ fn update_excluded_nodes(
             .collect();
     }
 
-    let finished = pool
+    let finished_requests = pool
         .instances
         .iter()
         .map(|node| node.live.counts.finished_and_failed_requests().0)
         .sum();
     if detectors
         .get(name)
-        .is_some_and(|detector| detector.needs_no_update(finished))
+        .is_some_and(|detector| detector.needs_no_update(finished_requests))
     {
         return Vec::new();
     }
 
-    let figures = collect_node_stats(pool, view);
+    let stats = collect_node_stats(pool, view);
     let now = sys::now();
-    let shares = detectors
+    let decisions = detectors
         .entry(name.clone())
         .or_default()
-        .update(&figures, is_busy(pool), now);
+        .update(&stats, is_busy(pool), now);
 
     let mut changed = Vec::new();
-    for (node, given) in pool.instances.iter().zip(shares) {
-        if node.live.set_excluded(given.excluded_until.is_some()) {
+    for (node, decision) in pool.instances.iter().zip(decisions) {
+        if node.live.set_excluded(decision.excluded_until.is_some()) {
             let id = &node.settings().id;
             let address = node.instance_address().map(tracing::field::display);
-            match given.excluded_until {
+            match decision.excluded_until {
                 Some(until) => tracing::warn!(
                     node = %id, address, pool = %name, seconds = until.saturating_duration_since(now).as_secs(),
                     "Node excluded from load balancing: it fails far more requests than the other nodes of its pool"
@@ -178,7 +178,7 @@ fn update_excluded_nodes(
             .settings()
             .strategy_in(view.region_of(node.settings()))
             .is_by_hash();
-        let share = if is_by_hash { 1.0 } else { given.share };
+        let share = if is_by_hash { 1.0 } else { decision.share };
         if (node.outlier_weight_factor() - share).abs() > f64::EPSILON {
             changed.push(view::Event::Share { node: node.key, share });
         }

@@ -97,20 +97,16 @@ impl PrimaryLog {
     }
 
     fn record_position(&mut self, timeline: u32, position: u64, now: Instant) {
-        if timeline != self.timeline {
-            let is_over = self
-                .latest
-                .is_none_or(|latest| now.saturating_duration_since(latest) > TIMELINE_LIFETIME);
-            if timeline < self.timeline && !is_over {
-                return;
-            }
-            *self = Self {
-                timeline,
-                ..Self::default()
-            };
+        let has_timeline_expired = self
+            .latest
+            .is_none_or(|latest| now.saturating_duration_since(latest) > TIMELINE_LIFETIME);
+        if timeline < self.timeline && !has_timeline_expired {
+            return;
         }
-        if self.positions.back().is_some_and(|(_, written)| *written > position) {
-            // A log never becomes shorter: this is a new database cluster.
+
+        // A log never becomes shorter, so a lower position is from a new database cluster.
+        let is_new_cluster = self.positions.back().is_some_and(|(_, written)| *written > position);
+        if timeline != self.timeline || is_new_cluster {
             *self = Self {
                 timeline,
                 ..Self::default()

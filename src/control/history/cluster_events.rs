@@ -102,20 +102,23 @@ impl ClusterEventDetector {
             let region = row.region.as_ref();
             let incarnation = row.incarnation;
             let lives = row.state != PeerState::Dead;
-            let before = self
+            let same_incarnation = self
                 .peers
                 .get(id)
                 .copied()
                 .filter(|previous| previous.incarnation == incarnation);
-            match (before, lives) {
+            if same_incarnation.is_none() {
+                if !lives && self.peers.contains_key(id) && !row.leaving {
+                    // The peer has just restarted and has not responded yet; its row is from the time before.
+                    continue;
+                }
                 // Transient peers come and go all day. Only the loss of one is an event.
-                (None, true) if !row.is_transient => events.push(self.start_event(id, region, incarnation, now_ms)),
-                // The peer has just restarted and has not responded yet; its row is from the time before.
-                (None, false) if self.peers.contains_key(id) && !row.leaving => continue,
-                _ => {}
+                if lives && !row.is_transient {
+                    events.push(self.start_event(id, region, incarnation, now_ms));
+                }
             }
 
-            let before = before.unwrap_or(ObservedPeer {
+            let before = same_incarnation.unwrap_or(ObservedPeer {
                 incarnation,
                 lives,
                 has_stopped: false,

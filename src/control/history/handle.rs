@@ -134,23 +134,24 @@ impl History {
             return std::future::pending().await;
         };
 
+        // Dropping this future drops `alive`, which stops the thread. The thread drops `ended` when it ends.
         let alive = Arc::new(());
         let (ended, has_ended) = oneshot::channel::<()>();
         let own = self.own.clone();
         let events = self.events.clone();
-        let shared = Arc::clone(disk);
-        let is_alive = Arc::downgrade(&alive);
+        let thread_disk = Arc::clone(disk);
+        let weak_alive = Arc::downgrade(&alive);
         let guard = WriterGuard::new(disk);
         sys::spawn_thread("history", move || {
             let _guards = (guard, ended);
             let writer = HistoryWriter::new(
                 own,
-                Arc::clone(&shared.store),
+                Arc::clone(&thread_disk.store),
                 events,
-                Arc::clone(&shared.counts),
-                shared.interval,
+                Arc::clone(&thread_disk.counts),
+                thread_disk.interval,
             );
-            shared.run_writer(writer, || is_alive.strong_count() > 0);
+            thread_disk.run_writer(writer, || weak_alive.strong_count() > 0);
         })?;
 
         let _ = has_ended.await;

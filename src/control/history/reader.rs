@@ -300,28 +300,27 @@ pub(super) fn compute_samples(
     };
     let interval_s = u32::try_from(interval_ms / 1_000).unwrap_or(u32::MAX);
 
-    let mut begin = range.start;
+    let mut current_begin = range.start;
     let mut nodes: BTreeMap<NodeId, SampleMerger> = BTreeMap::new();
     // The time of the last sample, and the seconds of the interval that samples cover so far.
     let mut last_at_ms = None;
     let mut covered_s = 0_u32;
-    let mut is_over = false;
+    let mut has_visitor_stopped = false;
 
     let mut gather = |sample: NodeSample| {
         let interval_begin = sample.at_ms / interval_ms * interval_ms;
-        if interval_begin != begin {
-            begin = interval_begin;
-            for gathered in std::mem::take(&mut nodes).into_values() {
-                if take(gathered.into_interval_sample(covered_s)).is_break() {
-                    is_over = true;
-                    return ControlFlow::Break(());
-                }
+        if interval_begin != current_begin {
+            current_begin = interval_begin;
+            if visit_merged_samples(std::mem::take(&mut nodes), covered_s, take).is_break() {
+                has_visitor_stopped = true;
+                return ControlFlow::Break(());
             }
             covered_s = 0;
         }
 
         // The samples of all nodes of one time follow each other, and have the same length.
-        if last_at_ms.replace(sample.at_ms) != Some(sample.at_ms) {
+        if last_at_ms != Some(sample.at_ms) {
+            last_at_ms = Some(sample.at_ms);
             covered_s = covered_s.saturating_add(sample.interval_s);
         }
 
@@ -342,23 +341,30 @@ pub(super) fn compute_samples(
         };
         scan_samples(store, &query, finer, NodeNameMode::Each, query.from_ms, &mut gather)?;
     }
-    if is_over {
-        return Ok(());
-    }
-
-    for gathered in nodes.into_values() {
-        if take(gathered.into_interval_sample(covered_s)).is_break() {
-            break;
-        }
+    if !has_visitor_stopped {
+        // No later sample ends the last interval.
+        let _ = visit_merged_samples(nodes, covered_s, take);
     }
     Ok(())
+}
+
+/// Calls `take` with the sample of each node for one interval, until it breaks.
+fn visit_merged_samples(
+    nodes: BTreeMap<NodeId, SampleMerger>,
+    covered_s: u32,
+    take: SampleVisitor<'_>,
+) -> ControlFlow<()> {
+    for merger in nodes.into_values() {
+        take(merger.into_interval_sample(covered_s))?;
+    }
+    ControlFlow::Continue(())
 }
 
 /// Reads the stored samples of a resolution. Records that cannot contain the requested node are not decompressed.
 fn scan_stored_samples(
     store: &HistoryStore,
     only: &HistoryFilter,
-    grain: SampleInterval,
+    interval: SampleInterval,
     names: NodeNameMode,
     range: Range<u64>,
     take: SampleVisitor<'_>,
@@ -367,19 +373,21 @@ fn scan_stored_samples(
     let until = key(range.end, &[]);
     // The time and the last node of the previous record.
     let mut previous_at_ms = 0;
-    let mut previous_last: Vec<u8> = Vec::new();
+    let mut previous_last_node: Vec<u8> = Vec::new();
 
-    store.scan(RecordSeries::Samples(grain), &from, &until, &mut |key, value| {
-        let Some((at_ms, last)) = read_key(key) else {
+    store.scan(RecordSeries::Samples(interval), &from, &until, &mut |key, value| {
+        let Some((at_ms, last_node)) = read_key(key) else {
             return ControlFlow::Continue(());
         };
-        let is_elsewhere = only.node.as_ref().is_some_and(|node| {
+        // The records of one time are sorted by node, and the key of each names its last one.
+        let lacks_node = only.node.as_ref().is_some_and(|node| {
             let node = node.as_str().as_bytes();
-            node > last || (previous_at_ms == at_ms && node <= previous_last.as_slice())
+            let is_in_earlier_record = previous_at_ms == at_ms && node <= previous_last_node.as_slice();
+            is_in_earlier_record || node > last_node
         });
         previous_at_ms = at_ms;
-        previous_last = last.to_vec();
-        if is_elsewhere {
+        previous_last_node = last_node.to_vec();
+        if lacks_node {
             return ControlFlow::Continue(());
         }
 

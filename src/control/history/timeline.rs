@@ -54,13 +54,12 @@ pub fn merge_events(
             .deduplication_key()
             .map(|(kind, name)| (kind, name.to_owned()));
         let with_same_id = by_id.get(&event.id).copied();
-        let same = with_same_id.or_else(|| {
-            let near = by_subject.get(subject.as_ref()?)?.iter().rev();
-            let mut near = near.take_while(|index| event.at_ms - merged[**index].event.at_ms <= NEAR_MS);
-            near.find(|index| !merged[**index].by.contains(&event.peer)).copied()
+        let duplicate = with_same_id.or_else(|| {
+            let with_same_subject = by_subject.get(subject.as_ref()?)?;
+            find_report_by_other_peers(&event, with_same_subject, &merged)
         });
 
-        if let Some(index) = same {
+        if let Some(index) = duplicate {
             let known = &mut merged[index];
             if event.id != known.event.id {
                 known.also.push(event.position());
@@ -82,12 +81,23 @@ pub fn merge_events(
         });
     }
 
-    merged.retain(|merged| after.is_none_or(|after| merged.position() > *after));
+    merged.retain(|item| after.is_none_or(|after| item.position() > *after));
     // Reports about the last events may follow on the next page, so these events wait for it, unless there are no
     // others.
-    let is_settled = |merged: &TimelineEvent| end.as_ref().is_none_or(|end| merged.event.at_ms + NEAR_MS <= end.at_ms);
-    let settled = merged.iter().take_while(|merged| is_settled(merged)).count();
-    first_page(merged, if settled > 0 { limit.min(settled) } else { limit }, end)
+    let is_settled = |item: &TimelineEvent| end.as_ref().is_none_or(|end| item.event.at_ms + NEAR_MS <= end.at_ms);
+    let settled = merged.iter().take_while(|item| is_settled(item)).count();
+    let page_length = if settled > 0 { limit.min(settled) } else { limit };
+    first_page(merged, page_length, end)
+}
+
+/// Returns the last of these indexes into `merged` at which only other peers reported something shortly before `event`.
+fn find_report_by_other_peers(event: &Event, indexes: &[usize], merged: &[TimelineEvent]) -> Option<usize> {
+    indexes
+        .iter()
+        .copied()
+        .rev()
+        .take_while(|&index| event.at_ms - merged[index].event.at_ms <= NEAR_MS)
+        .find(|&index| !merged[index].by.contains(&event.peer))
 }
 
 impl TimelineItem for TimelineEvent {

@@ -201,19 +201,20 @@ impl ClientTable {
     }
 
     fn add_list(&mut self, mut list: ClientList, change: u64) {
-        let known = self
+        let known_version = self
             .lists
             .get(&list.name)
             .map(|(known, _)| (known.value.read_ms, known.hash));
-        if change > 0
-            && let Some((known_ms, _)) = known
-        {
+        // A change made here replaces the known list even if this clock is behind.
+        let is_own = change > 0;
+        if is_own && let Some((known_ms, _)) = known_version {
             list.read_ms = list.read_ms.max(known_ms + 1);
         }
 
         // Each peer keeps its own first copy until one with a time arrives.
         let hash = if list.read_ms == 0 { 0 } else { hash(&list) };
-        if known < Some((list.read_ms, hash)) {
+        let is_newer = known_version.is_none_or(|known| known < (list.read_ms, hash));
+        if is_newer {
             let ranges = Arc::new(list.ranges.iter().copied().collect());
             let name = list.name.clone();
             let entry = Entry {

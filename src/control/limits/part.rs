@@ -97,11 +97,12 @@ impl LimitsHandle {
             let seconds = ban.as_secs();
             tracing::info!(%client, %route, seconds, others, "Banned a client that has exceeded a limit");
 
-            let ban = |offense: Offense| {
+            let to_ban = |offense: Offense| {
                 let reason = format!("exceeded a limit of route {}", offense.route);
                 new_ban(offense.client, offense.ban, reason)
             };
-            self.add(ClientUpdate::Bans(offenses.into_iter().map(ban).collect()), true);
+            let is_own = true;
+            self.add(ClientUpdate::Bans(offenses.into_iter().map(to_ban).collect()), is_own);
         }
     }
 
@@ -292,32 +293,34 @@ impl LimitsPart {
         let table = self.handle.lock_table();
         let now = step.now;
 
-        let living = || {
+        let living_rows = || {
             state
                 .peers
                 .iter()
                 .filter(|row| living_peers(std::slice::from_ref(row)).next().is_some())
         };
         self.sent.retain(|peer, sent| {
-            sent.sends_at.is_none() || living().any(|row| row.id == *peer && row.incarnation == sent.incarnation)
+            let is_sending = sent.sends_at.is_none();
+            is_sending || living_rows().any(|row| row.id == *peer && row.incarnation == sent.incarnation)
         });
         if table.is_empty() {
             return None;
         }
 
         let mut deadlines = Vec::new();
-        for row in living() {
-            let new = SentUpdates {
+        for row in living_rows() {
+            let nothing_sent = SentUpdates {
                 incarnation: row.incarnation,
                 change: None,
                 sends_at: Some(now),
                 pause: Duration::ZERO,
                 compares_at: now,
             };
-            let sent = self.sent.entry(row.id.clone()).or_insert(new);
+            let sent = self.sent.entry(row.id.clone()).or_insert(nothing_sent);
 
             let Some(sends_at) = sent.sends_at else { continue };
-            let due_at = if sent.change == Some(table.own_changes) {
+            let has_all_changes = sent.change == Some(table.own_changes);
+            let due_at = if has_all_changes {
                 sends_at.max(sent.compares_at)
             } else {
                 sends_at
@@ -336,7 +339,10 @@ impl LimitsPart {
 
             let handle = self.handle.clone();
             let peer = row.id.clone();
-            step.spawn(async move { Event::Sent(peer.clone(), handle.send_updates(&peer, after, compares).await) });
+            step.spawn(async move {
+                let arrived = handle.send_updates(&peer, after, compares).await;
+                Event::Sent(peer, arrived)
+            });
         }
         deadlines.into_iter().min()
     }

@@ -134,29 +134,37 @@ pub fn nodes_down(
     down: &[&NodeView],
     reason: impl Fn(&NodeView) -> String,
 ) -> Problem {
-    let all = pool
+    let enabled_count = pool
         .nodes
         .iter()
         .filter(|node| is_enabled(node) && node.settings().region.as_ref() == region)
         .count();
     let is_unknown = |node: &&NodeView| node.state.verdict == Verdict::Unknown;
-    let with_reason = |node: &&NodeView| match (reason(node), is_unknown(node)) {
-        (_, true) => format!("{} (unknown)", node.settings().id),
-        (reason, false) if reason.is_empty() => node.settings().id.to_string(),
-        (reason, false) => format!("{} ({reason})", node.settings().id),
+    let with_reason = |node: &&NodeView| {
+        let id = &node.settings().id;
+        let why = if is_unknown(node) {
+            "unknown".to_owned()
+        } else {
+            reason(node)
+        };
+        if why.is_empty() {
+            id.to_string()
+        } else {
+            format!("{id} ({why})")
+        }
     };
 
+    let state = if down.iter().any(is_unknown) {
+        "unavailable"
+    } else {
+        "down"
+    };
     let message = format!(
-        "{} of {} of {} {} {}: {}.",
+        "{} of {} of {} {} {state}: {}.",
         down.len(),
-        format_count(all, "node"),
+        format_count(enabled_count, "node"),
         place(&pool.settings().name, region),
         is_or_are(down),
-        if down.iter().any(is_unknown) {
-            "unavailable"
-        } else {
-            "down"
-        },
         join_names(down.iter().map(with_reason), down.len())
     );
     outage(ProblemCode::NodesMissing, message, pool, region, down)
@@ -232,12 +240,11 @@ fn draining_nodes(pool: &PoolView, managed: &ManagedState) -> Option<Problem> {
             .filter(|node| matches!(node.settings().admin, AdminState::Draining { .. }))
     };
     let progress = |node: &NodeView| {
-        let by = managed
-            .nodes
-            .get(&node.settings().id)
-            .filter(|drain| !drain.by.is_empty());
-        let by = by.map_or(String::new(), |drain| format!(", started by {}", drain.by));
-        Some(format_count(node.live.in_flight_everywhere(), "active request") + &by)
+        let requests = format_count(node.live.in_flight_everywhere(), "active request");
+        match managed.nodes.get(&node.settings().id) {
+            Some(drain) if !drain.by.is_empty() => Some(format!("{requests}, started by {}", drain.by)),
+            _ => Some(requests),
+        }
     };
 
     let problem = DRAINING.describe(pool, draining(), progress)?;
@@ -304,28 +311,29 @@ impl NodeTrouble {
         detail: impl Fn(&NodeView) -> Option<String>,
     ) -> Option<Problem> {
         let nodes = Vec::from_iter(nodes);
-        let name = &pool.settings().name;
-        let Self { one, many, .. } = self;
+        let pool_name = &pool.settings().name;
 
-        let with_detail = |node: &&NodeView| {
-            machine_name(node) + &detail(node).map(|detail| format!(" ({detail})")).unwrap_or_default()
+        let with_detail = |node: &NodeView| match detail(node) {
+            Some(text) => format!("{} ({text})", machine_name(node)),
+            None => machine_name(node),
         };
         let message = match nodes[..] {
             [] => return None,
             [node] => {
-                let detail = detail(node).map(|detail| format!(": {detail}")).unwrap_or_default();
-                format!("Node {} of pool {name} {one}{detail}.", machine_name(node))
+                let suffix = detail(node).map(|text| format!(": {text}")).unwrap_or_default();
+                let trouble = &self.one;
+                format!("Node {} of pool {pool_name} {trouble}{suffix}.", machine_name(node))
             }
             _ => {
-                let names = join_names(nodes.iter().map(with_detail), nodes.len());
-                format!("{} nodes of pool {name} {many}: {names}.", nodes.len())
+                let names = join_names(nodes.iter().copied().map(with_detail), nodes.len());
+                let trouble = &self.many;
+                format!("{} nodes of pool {pool_name} {trouble}: {names}.", nodes.len())
             }
         };
 
-        let of = nodes.into_iter().map(machine_name).collect();
         Some(Problem {
-            of,
-            ..Problem::new(self.code, message, self.advice).in_pool(name)
+            of: nodes.into_iter().map(machine_name).collect(),
+            ..Problem::new(self.code, message, self.advice).in_pool(pool_name)
         })
     }
 }

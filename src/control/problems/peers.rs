@@ -35,18 +35,18 @@ fn outdated_peers(state: &State) -> Option<Problem> {
         .key_levels()
         .iter()
         .filter(|(_, level)| levels.below(**level).next().is_some());
-    let first = misread.clone().next()?;
+    let first_misread = misread.clone().next()?;
 
     // A peer ignores the whole route if it does not know one of its keys.
-    let logins = catalog.routes().iter().filter(|route| route.needs_identity());
-    let logins: Vec<String> = logins.map(|route| format!("route \"{}\" ", route.name)).collect();
-    let of_login = misread.find(|(key, _)| logins.iter().any(|route| key.starts_with(route)));
-    let (code, effect) = match of_login {
+    let login_routes = catalog.routes().iter().filter(|route| route.needs_identity());
+    let login_prefixes: Vec<String> = login_routes.map(|route| format!("route \"{}\" ", route.name)).collect();
+    let misread_login = misread.find(|(key, _)| login_prefixes.iter().any(|prefix| key.starts_with(prefix)));
+    let (code, effect) = match misread_login {
         Some(_) => (ProblemCode::LoginsIgnored, ", so they may let everybody pass its login"),
         None => (ProblemCode::PeersOutdated, ""),
     };
 
-    let (key, level) = of_login.unwrap_or(first);
+    let (key, level) = misread_login.unwrap_or(first_misread);
     let peers: Vec<String> = levels.below(*level).map(PeerId::to_string).collect();
     let message = format!(
         "Peers of an earlier version misread {key}{effect}: {}.",
@@ -62,21 +62,21 @@ fn outdated_peers(state: &State) -> Option<Problem> {
 /// Finds the peers that should be running and are not: unreachable peers, and also electors that shut down cleanly,
 /// because their votes are missing.
 fn missing_peers(state: &State, started: Instant, now: Now) -> Option<Problem> {
-    let votes = |id: &PeerId| {
+    let is_elector = |id: &PeerId| {
         state
             .election
             .electors
             .as_ref()
             .is_some_and(|electors| electors.contains(id))
     };
-    let stopped = state
+    let dead_electors = state
         .peers
         .iter()
-        .filter(|row| row.state == PeerState::Dead && votes(&row.id));
+        .filter(|row| row.state == PeerState::Dead && is_elector(&row.id));
     let missing: BTreeSet<PeerId> = state
         .lost_peers(now.at)
         .into_iter()
-        .chain(stopped.map(|row| row.id.clone()))
+        .chain(dead_electors.map(|row| row.id.clone()))
         .collect();
     if missing.is_empty() {
         return None;
@@ -89,10 +89,10 @@ fn missing_peers(state: &State, started: Instant, now: Now) -> Option<Problem> {
         .map(|row| row.heard)
         .min();
     let mut problem = peers_missing(missing.iter().map(PeerId::to_string).collect());
-    if missing
+    let is_after_restart = missing
         .iter()
-        .all(|id| is_explained_by_restart(id, &state.peers, started, now.at))
-    {
+        .all(|id| is_explained_by_restart(id, &state.peers, started, now.at));
+    if is_after_restart {
         // It is a problem all the same: whoever waits for `evenkeel health` must not restart the next peer yet.
         problem.message = format!(
             "No contact with {} yet after a restart.",

@@ -83,22 +83,22 @@ impl CongestionController {
 
     /// Handles the other peer's receipt for a part of the transfer.
     pub(super) fn handle_receipt(&mut self, number: u32, now: Instant) {
-        let Some(sent) = self.in_flight.remove(&number) else {
+        let Some(sent_at) = self.in_flight.remove(&number) else {
             return;
         };
-        let took = now.saturating_duration_since(sent);
-        let soonest = self.soonest.map_or(took, |soonest| soonest.min(took));
-        self.soonest = Some(soonest);
+        let round_trip = now.saturating_duration_since(sent_at);
+        let shortest = self.soonest.map_or(round_trip, |shortest| shortest.min(round_trip));
+        self.soonest = Some(shortest);
 
         // While the window doubles, the parts that are already in flight make the queue twice as long.
         let queue_max = if self.is_new { QUEUE_MAX / 2 } else { QUEUE_MAX };
-        if took <= soonest + queue_max {
-            let more = if self.is_new { 1.0 } else { 1.0 / self.window };
-            self.window = (self.window + more).min(WINDOW_MAX);
-        } else if self
+        let may_shrink = self
             .shrank
-            .is_none_or(|shrank| now.saturating_duration_since(shrank) > took)
-        {
+            .is_none_or(|shrank_at| now.saturating_duration_since(shrank_at) > round_trip);
+        if round_trip <= shortest + queue_max {
+            let growth = if self.is_new { 1.0 } else { 1.0 / self.window };
+            self.window = (self.window + growth).min(WINDOW_MAX);
+        } else if may_shrink {
             self.is_new = false;
             self.shrank = Some(now);
             self.window = (self.window * 0.85).max(1.0);

@@ -148,9 +148,10 @@ pub(super) async fn measure_request(
     transfer: &TransferRequest,
     deadline: Instant,
 ) -> Result<Duration, TestConnectError> {
-    let refused = opened.refused.clone();
+    let tunnel_refusal = opened.refused.clone();
     let mut client = open_client(opened, None, deadline).await?;
-    let request = build_request(transfer, Method::HEAD, true, Empty::<Bytes>::new())?;
+    let is_forwarded_by_proxy = true;
+    let request = build_request(transfer, Method::HEAD, is_forwarded_by_proxy, Empty::<Bytes>::new())?;
     let began = sys::now();
     let answer = send_request(&mut client, request, deadline).await?;
     let took = sys::now().saturating_duration_since(began);
@@ -162,7 +163,7 @@ pub(super) async fn measure_request(
         server,
     };
     // The same status and `Server` header as for the tunnel show that the proxy has responded, not the target.
-    if refused == Some(as_refusal) {
+    if tunnel_refusal == Some(as_refusal) {
         return Err(TestConnectError::Target(format!(
             "the proxy responds with {}",
             status.as_u16()

@@ -43,14 +43,16 @@ pub(super) fn least_of_all(
             tied_weight = 0.0;
         }
 
+        // Only the candidates with the least cost take part in the draw.
         let mut weights = [0.0; AT_ONCE];
-        for ((slot, &cost), candidate) in weights.iter_mut().zip(&costs).zip(start..count) {
-            let weight = weight(candidate);
-            *slot = if cost <= least { weight } else { 0.0 };
+        for ((slot, &candidate_cost), candidate) in weights.iter_mut().zip(&costs).zip(start..count) {
+            let candidate_weight = weight(candidate);
+            *slot = if candidate_cost <= least { candidate_weight } else { 0.0 };
         }
         let batch_weight: f32 = weights.iter().sum();
         tied_weight += batch_weight;
 
+        // This batch wins against the earlier ones with its share of the weight of all tied candidates.
         let chance = rng.fraction() as f32 * tied_weight;
         if best.is_none() || chance < batch_weight {
             // The same random number also selects the candidate within this batch.

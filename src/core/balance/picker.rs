@@ -235,8 +235,8 @@ impl Picker {
                 .all(|(old, new)| old.is_equivalent_for(new, strategy))
     }
 
-    /// Picks a candidate and takes a slot at it, which the caller releases with [`PoolActivity::release_slot`]. `may`
-    /// decides by key and counters whether a candidate can be used. `hash`: the input of hashing strategies.
+    /// Picks a candidate and takes a slot at it, which the caller releases with [`PoolActivity::release_slot`].
+    /// `is_allowed` decides by key and counters if a candidate can be used. `hash`: the input of hashing strategies.
     pub fn pick(
         &self,
         pool: &PoolActivity,
@@ -363,23 +363,32 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
     ) -> Option<usize> {
         let drawn = table.draw(rng)?;
         let is_reduced = |index: usize| self.stats[index].quality < 1.0;
-        let cost = |index: usize| self.cost_if_available(index, cost);
-        let cost_of_others = |index: usize| if is_reduced(index) { f32::INFINITY } else { cost(index) };
+        let cost_of = |index: usize| self.cost_if_available(index, cost);
+        let cost_unless_reduced = |index: usize| {
+            if is_reduced(index) {
+                f32::INFINITY
+            } else {
+                cost_of(index)
+            }
+        };
 
-        let least = match scope {
-            ComparisonScope::Two => least_cost::least_of_drawn::<2>(table, rng, cost_of_others),
+        let best_unreduced = match scope {
+            ComparisonScope::Two => least_cost::least_of_drawn::<2>(table, rng, cost_unless_reduced),
             ComparisonScope::All if self.stats.len() > EXACT_MAX => {
-                least_cost::least_of_drawn::<DRAWS>(table, rng, cost_of_others)
+                least_cost::least_of_drawn::<DRAWS>(table, rng, cost_unless_reduced)
             }
-            ComparisonScope::All => {
-                least_cost::least_of_all(self.stats.len(), rng, |index| self.stats[index].share, cost_of_others)
-            }
+            ComparisonScope::All => least_cost::least_of_all(
+                self.stats.len(),
+                rng,
+                |index| self.stats[index].share,
+                cost_unless_reduced,
+            ),
         }?;
 
-        let picked = if is_reduced(drawn) && cost(drawn) <= cost(least) {
+        let picked = if is_reduced(drawn) && cost_of(drawn) <= cost_of(best_unreduced) {
             drawn
         } else {
-            least
+            best_unreduced
         };
         self.try_take_slot(picked).then_some(picked)
     }
@@ -397,15 +406,14 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
 
     /// Returns the best of all candidates that may be used and have a free slot.
     fn pick_least_of_all(&self, cost: PickCost, rng: &mut Rng) -> Result<usize, PickError> {
-        let mut full = false;
         for _ in 0..COMPARISONS_MAX {
-            full = false;
+            let mut is_any_full = false;
             let cost_of = |index: usize| {
                 let candidate = &self.stats[index];
                 let in_flight = candidate.live.slots_in_use();
                 let is_allowed = self.is_allowed(index);
                 let has_room = in_flight < candidate.live.slots_max(candidate.max_in_flight);
-                full |= is_allowed & !has_room;
+                is_any_full |= is_allowed & !has_room;
                 if is_allowed & has_room {
                     candidate.cost(cost, in_flight)
                 } else {
@@ -415,18 +423,18 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
             let least = least_cost::least_of_all(self.stats.len(), rng, |index| self.stats[index].share, cost_of);
 
             match least {
-                None => return Err(if full { PickError::Full } else { PickError::NoCandidate }),
+                None if is_any_full => return Err(PickError::Full),
+                None => return Err(PickError::NoCandidate),
                 Some(index) if self.try_take_slot(index) => return Ok(index),
                 // Another request took the last slot in between.
-                Some(_) => full = true,
+                Some(_) => {}
             }
         }
 
         // Other requests always take the best candidate first, so use the first available one.
         let start = rng.below(self.stats.len());
         let mut all = (start..self.stats.len()).chain(0..start);
-        all.find(|&index| self.try_take_slot(index))
-            .ok_or(if full { PickError::Full } else { PickError::NoCandidate })
+        all.find(|&index| self.try_take_slot(index)).ok_or(PickError::Full)
     }
 }
 

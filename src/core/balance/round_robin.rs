@@ -60,6 +60,7 @@ impl RoundRobinSchedule {
 )]
 fn slot_quotas(weights: &[f64]) -> Vec<usize> {
     let slots_max = SLOTS.max(2 * weights.len());
+    // Whole weights keep their exact ratio if it fits into the schedule.
     if weights.iter().all(|weight| weight.fract() == 0.0) {
         let whole: Vec<usize> = weights.iter().map(|&weight| weight as usize).collect();
         let divisor = whole.iter().copied().fold(0, greatest_common_divisor).max(1);
@@ -72,10 +73,11 @@ fn slot_quotas(weights: &[f64]) -> Vec<usize> {
     let ideal: Vec<f64> = weights.iter().map(|weight| weight / sum * slots_max as f64).collect();
     let mut quotas: Vec<usize> = ideal.iter().map(|&ideal| (ideal as usize).max(1)).collect();
 
-    let left = slots_max.saturating_sub(quotas.iter().sum());
+    // The slots that rounding down has left go to the largest remainders.
+    let spare_slots = slots_max.saturating_sub(quotas.iter().sum());
     let mut by_remainder: Vec<usize> = (0..ideal.len()).filter(|&i| ideal[i] >= 1.0).collect();
     by_remainder.sort_by(|&a, &b| ideal[b].fract().total_cmp(&ideal[a].fract()));
-    for i in by_remainder.into_iter().take(left) {
+    for i in by_remainder.into_iter().take(spare_slots) {
         quotas[i] += 1;
     }
     quotas

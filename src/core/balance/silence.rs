@@ -86,7 +86,7 @@ impl SilenceHistory {
     }
 
     /// Ends the suspicion, because the node has passed a health check. `last_response`: the last response before it.
-    /// Without a connection to the node (`was_reachable`), its silence says nothing about the time that it needs.
+    /// Unless the node `was_reachable`, its silence says nothing about the time that it needs.
     pub fn end_suspicion(&mut self, now: Instant, last_response: Option<Instant>, requests: u64, was_reachable: bool) {
         self.responded_at = self.last_response_to_request(last_response);
         self.passed_at = Some(now);
@@ -107,6 +107,7 @@ impl SilenceHistory {
                 self.false_alarm_at = Some(now);
             }
         } else if now.saturating_duration_since(silent_since) < FROZEN_MIN {
+            // The node was only slow, so the retries were needless. The next ones wait longer.
             if requests >= self.usual_until {
                 self.usual = Duration::ZERO;
                 self.usual_until = requests;

@@ -81,39 +81,40 @@ pub async fn resolve(host: &Host, names: &NameResolver) -> Result<Vec<IpAddr>, H
 
 /// Connects to the first of these addresses that accepts a connection, like [`connect`].
 pub async fn connect_to_any(addresses: Vec<IpAddr>, port: u16) -> Result<TcpStream, HostConnectError> {
-    let mut failed = HostConnectError {
+    let mut last_error = HostConnectError {
         ip: None,
         reason: "the host name has no IP address".to_owned(),
     };
-    let mut waiting = addresses.into_iter();
+    let mut untried = addresses.into_iter();
     let mut connecting = JoinSet::new();
 
     loop {
-        if let Some(ip) = waiting.next() {
+        if let Some(ip) = untried.next() {
             connecting.spawn(async move { (ip, TcpStream::connect((ip, port)).await) });
         }
 
-        let connected = connecting.join_next();
-        let connected = if waiting.as_slice().is_empty() {
-            connected.await
+        let next_attempt = connecting.join_next();
+        let finished = if untried.as_slice().is_empty() {
+            next_attempt.await
         } else {
-            match timeout(NEXT_ADDRESS_AFTER, connected).await {
-                Ok(connected) => connected,
-                Err(_) => continue,
+            match timeout(NEXT_ADDRESS_AFTER, next_attempt).await {
+                Ok(finished) => finished,
+                // The slow attempts go on while the next address is tried.
+                Err(_elapsed) => continue,
             }
         };
 
-        match connected {
+        match finished {
             Some(Ok((_, Ok(stream)))) => return Ok(stream),
             Some(Ok((ip, Err(error)))) => {
-                failed = HostConnectError {
+                last_error = HostConnectError {
                     ip: Some(ip),
                     reason: error.to_string(),
                 }
             }
             // The attempt panicked.
             Some(Err(_)) => {}
-            None => return Err(failed),
+            None => return Err(last_error),
         }
     }
 }

@@ -75,11 +75,15 @@ impl<T: Send + Sync + 'static> CachedDocument<T> {
     }
 
     /// Reads the document if the pause is over. A task does it, so that a client cannot cancel it by disconnecting.
-    fn start_reading<F>(&self, mut turn: OwnedMutexGuard<Instant>, read: impl FnOnce() -> F) -> Option<JoinHandle<()>>
+    fn start_reading<F>(
+        &self,
+        mut next_read_at: OwnedMutexGuard<Instant>,
+        read: impl FnOnce() -> F,
+    ) -> Option<JoinHandle<()>>
     where
         F: Future<Output = Result<T, String>> + Send + 'static,
     {
-        if sys::now() < *turn {
+        if sys::now() < *next_read_at {
             return None;
         }
 
@@ -99,9 +103,9 @@ impl<T: Send + Sync + 'static> CachedDocument<T> {
             }
 
             if had_document {
-                *turn = sys::now() + PAUSE;
+                *next_read_at = sys::now() + PAUSE;
             } else if result.is_err() {
-                *turn = sys::now() + PAUSE_WITHOUT_DOCUMENT;
+                *next_read_at = sys::now() + PAUSE_WITHOUT_DOCUMENT;
             }
             if let Ok(document) = result {
                 current.store(Some(Arc::new((Arc::new(document), sys::now()))));

@@ -163,19 +163,17 @@ impl PasswordChecker {
         let (sender, result) = oneshot::channel();
         // The thread continues if the client disconnects, so it holds the turn and counts the failure itself.
         let verify = move || {
-            let is_right = hash
-                .as_ref()
-                .or(NOBODY.as_ref())
-                .is_some_and(|hash| hash.is_of(&password));
-            let hash = if is_right { hash } else { None };
-            if hash.is_some() {
+            let compared_hash = hash.as_ref().or(NOBODY.as_ref());
+            let is_right = compared_hash.is_some_and(|compared| compared.is_of(&password));
+            let verified_hash = if is_right { hash } else { None };
+            if verified_hash.is_some() {
                 checker.remember(digest);
             } else {
                 checker.record_failure(client, LoginAttempt::Password(&name));
                 log_failure();
             }
             drop(turn);
-            let _ = sender.send(hash);
+            let _ = sender.send(verified_hash);
         };
 
         if self.0.is_for_clients {
@@ -274,6 +272,7 @@ impl PasswordChecker {
             }
         }
 
+        // Only one client that has failed waits at a time, so that guessing does not keep others from logging in.
         let _place = after_failure.acquire().await.ok()?;
         Arc::clone(turns).acquire_owned().await.ok()
     }

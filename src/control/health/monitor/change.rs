@@ -132,7 +132,7 @@ impl HealthMonitor {
     }
 
     fn add_node(&mut self, node: &Node, pool: &Pool, saved: SavedNodeState, now: Instant) {
-        let is_resumed = !saved.addresses.is_empty();
+        let has_saved_addresses = !saved.addresses.is_empty();
         let observed = ObservedNode::new(node, pool.observe);
         let index = self.insert_node(MonitoredNode::new(&node.id, &pool.name, observed, node.address.clone()));
         self.numbers.insert(node.id.clone(), index);
@@ -143,10 +143,10 @@ impl HealthMonitor {
             Vec::new()
         };
         let (name, addresses) = self.register_host_name(index, node, saved_addresses, now);
-        let watched = &mut self.nodes[index];
-        watched.addresses_changed = name.is_some() && !is_resumed && !addresses.is_empty();
-        watched.name = name;
-        watched.addresses = addresses;
+        let monitored = &mut self.nodes[index];
+        monitored.addresses_changed = name.is_some() && !has_saved_addresses && !addresses.is_empty();
+        monitored.name = name;
+        monitored.addresses = addresses;
 
         self.add_checks(index, checks_with_transport(node, pool), &saved.observation, now);
         self.queue_observation(index);
@@ -158,7 +158,8 @@ impl HealthMonitor {
         self.restore_machines(index, &saved.machines, now);
         self.update_address_problem(index, now);
         if let Some(address) = node.fixed_address() {
-            self.contest_addresses(index, &[address], false, now);
+            let has_moved = false;
+            self.contest_addresses(index, &[address], has_moved, now);
         }
     }
 

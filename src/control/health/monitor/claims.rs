@@ -63,39 +63,40 @@ impl HealthMonitor {
             return;
         }
 
-        for (number, other) in self.find_rivals(index, addresses) {
-            let takes_over = has_moved && self.nodes[other].pool == self.nodes[index].pool;
-            let is_lost = takes_over || self.names.is_expired(number, now);
-            if !is_lost && self.names.was_resolved_recently(number, now) {
+        for (rival_name, rival) in self.find_rivals(index, addresses) {
+            let takes_over = has_moved && self.nodes[rival].pool == self.nodes[index].pool;
+            let rival_loses = takes_over || self.names.is_expired(rival_name, now);
+            if !rival_loses && self.names.was_resolved_recently(rival_name, now) {
                 continue;
             }
 
-            let valid_until = if takes_over {
-                self.names.valid_until(number)
-            } else {
-                None
+            // After a takeover, responses may come from a cache until the old one has expired.
+            let confirmed_from = match self.names.valid_until(rival_name) {
+                Some(until) if takes_over => until.max(now) + CACHED_LONGER,
+                _ => now,
             };
-            let claim = |address: SocketAddr| AddressClaim {
-                address,
-                by: self.nodes[index].id.to_string(),
-                confirmed_from: valid_until.map_or(now, |until| until.max(now) + CACHED_LONGER),
-                state: if is_lost { State::Lost } else { State::Doubted },
-            };
-            let shared = self.nodes[other]
+            let contested = self.nodes[rival]
                 .addresses
                 .iter()
-                .copied()
                 .filter(|address| addresses.contains(address));
-            let claims: Vec<AddressClaim> = shared.map(claim).collect();
+            let claims: Vec<AddressClaim> = contested
+                .map(|&address| AddressClaim {
+                    address,
+                    by: self.nodes[index].id.to_string(),
+                    confirmed_from,
+                    state: if rival_loses { State::Lost } else { State::Doubted },
+                })
+                .collect();
 
-            let node = &mut self.nodes[other];
-            node.claims
+            let rival_node = &mut self.nodes[rival];
+            rival_node
+                .claims
                 .retain(|existing| claims.iter().all(|claim| claim.address != existing.address));
-            node.claims.extend(claims);
+            rival_node.claims.extend(claims);
 
-            self.names.resolve_now(number, now);
-            if is_lost {
-                self.remove_lost_addresses(other, now);
+            self.names.resolve_now(rival_name, now);
+            if rival_loses {
+                self.remove_lost_addresses(rival, now);
             }
         }
     }
@@ -140,7 +141,7 @@ impl HealthMonitor {
     /// Removes the addresses from a node that other nodes have now.
     pub(super) fn remove_lost_addresses(&mut self, index: usize, now: Instant) {
         let node = &mut self.nodes[index];
-        let (lost, left): (Vec<SocketAddr>, Vec<SocketAddr>) = node
+        let (lost, remaining): (Vec<SocketAddr>, Vec<SocketAddr>) = node
             .addresses
             .iter()
             .copied()
@@ -148,15 +149,15 @@ impl HealthMonitor {
         if lost.is_empty() {
             return;
         }
-        if !left.is_empty() {
-            node.addresses = left;
+        if !remaining.is_empty() {
+            node.addresses = remaining;
             node.addresses_changed = true;
             self.queue_observation(index);
             return;
         }
 
-        let lost = node.claims.iter().find(|claim| claim.state == State::Lost);
-        let why = lost.map_or_else(String::new, |claim| {
+        let lost_claim = node.claims.iter().find(|claim| claim.state == State::Lost);
+        let why = lost_claim.map_or_else(String::new, |claim| {
             format!(
                 "its address {} is now that of node \"{}\"; waiting for DNS to return its new address",
                 claim.address, claim.by

@@ -169,20 +169,23 @@ impl HealthMonitor {
         let node = &self.nodes[node_index];
         let port = node.address.port;
         let FamilyChoice {
-            uses_ipv6, candidates, ..
+            uses_ipv6,
+            candidates: trial_count,
+            ..
         } = node.expansion.family;
         let used = self.names.machines(name, port, uses_ipv6);
-        let mut others = self.names.machines(name, port, !uses_ipv6);
-        others.retain(|machine| !used.contains(machine));
-        if others.is_empty() || self.machine_count >= NODES_MAX {
+        let mut unused = self.names.machines(name, port, !uses_ipv6);
+        unused.retain(|machine| !used.contains(machine));
+        if unused.is_empty() || self.machine_count >= NODES_MAX {
             return;
         }
 
-        let machine = &others[candidates % others.len()];
-        let candidate = self.insert_machine(node_index, machine, &Observation::default(), true, now);
+        let machine = &unused[trial_count % unused.len()];
+        let is_candidate = true;
+        let candidate = self.insert_machine(node_index, machine, &Observation::default(), is_candidate, now);
         let family = &mut self.nodes[node_index].expansion.family;
         family.candidate = candidate;
-        family.candidates = candidates.wrapping_add(1);
+        family.candidates = trial_count.wrapping_add(1);
         family.tried_at = Some(now);
 
         let Some(candidate) = candidate else { return };

@@ -148,26 +148,26 @@ impl HealthMonitor {
         }
 
         let node = &self.nodes[index];
-        let keys: Vec<NodeKey> = machines
+        let resolved_keys: Vec<NodeKey> = machines
             .iter()
             .map(|machine| machine.key(&node.id, &node.address))
             .collect();
-        for (machine, key) in machines.iter().zip(&keys) {
+        for (machine, key) in machines.iter().zip(&resolved_keys) {
             let known = self.nodes[index]
                 .machines
                 .iter()
                 .copied()
-                .find(|known| self.nodes[*known].key == *key);
+                .find(|&number| self.nodes[number].key == *key);
             match known {
-                Some(known) => self.update_machine(known, machine),
+                Some(number) => self.update_machine(number, machine),
                 None => self.add_machine(index, machine, &Observation::default(), now),
             }
         }
 
-        for known in self.nodes[index].machines.clone() {
-            let known = &mut self.nodes[known];
-            if !keys.contains(&known.key)
-                && let Some(state) = &mut known.expansion.machine
+        for number in self.nodes[index].machines.clone() {
+            let monitored = &mut self.nodes[number];
+            if !resolved_keys.contains(&monitored.key)
+                && let Some(state) = &mut monitored.expansion.machine
             {
                 state.missing_since.get_or_insert(now);
             }
@@ -326,21 +326,22 @@ impl HealthMonitor {
         }
 
         let is_up = |number: &usize| matches!(self.vote(*number), Some(Health::Up | Health::Degraded));
-        let is_replaced = machines
+        let has_replacement = machines
             .iter()
             .any(|number| missing_since(number).is_none() && is_up(number));
         let is_observed = self.nodes[index].observed.is_observed_here(&self.members);
         let stays_for = missing_address_lifetime(is_observed);
-        let (gone, left): (Vec<usize>, Vec<usize>) = machines.iter().partition(|number| {
-            missing_since(number).is_some_and(|since| {
-                is_replaced
-                    || now.saturating_duration_since(since) >= stays_for
-                    || self.vote(**number) == Some(Health::Down)
-            })
-        });
+        let has_to_go = |number: &usize| {
+            let Some(since) = missing_since(number) else {
+                return false;
+            };
+            let has_expired = now.saturating_duration_since(since) >= stays_for;
+            has_replacement || has_expired || self.vote(*number) == Some(Health::Down)
+        };
+        let (gone, remaining): (Vec<usize>, Vec<usize>) = machines.iter().copied().partition(has_to_go);
 
         if !gone.is_empty() {
-            self.nodes[index].machines = left;
+            self.nodes[index].machines = remaining;
             self.nodes[index].addresses_changed = true;
             self.remove_nodes(&gone);
             self.queue_observation(index);

@@ -553,15 +553,16 @@ impl CheckState {
         }
 
         // Two peers could not connect, one after the other.
-        let gone = hinted && fault == CheckFailure::Hard;
+        let confirms_hint = hinted && fault == CheckFailure::Hard;
         // A node that was never up has no good results to outweigh this: one refused connection takes it down.
-        let known_dead = self.vote.is_none() && fault == CheckFailure::Hard;
-        let is_other = fault == CheckFailure::OtherServer;
-        if known_dead
-            || gone
-            || is_other
+        let is_dead_from_start = self.vote.is_none() && fault == CheckFailure::Hard;
+        let is_other_server = fault == CheckFailure::OtherServer;
+        let has_failed_enough = self.streak <= -i32::from(self.fall.get());
+        if is_dead_from_start
+            || confirms_hint
+            || is_other_server
             || self.suspected == Some(SuspicionCause::Gone)
-            || -self.streak >= i32::from(self.fall.get())
+            || has_failed_enough
         {
             self.mark_down(now);
         }

@@ -256,19 +256,21 @@ impl HistoryStore {
             }
         }
 
-        let bytes_max = disk_space.as_ref().map_or(self.keep.bytes_max, |disk_space| {
+        let size_limit = disk_space.as_ref().map_or(self.keep.bytes_max, |disk_space| {
             self.keep.bytes_max.min(disk_space.disk_bytes / 2)
         });
         // Leaves room for the records that are written until the next call.
-        let bytes_max = bytes_max.saturating_sub(2 * self.keep.window_bytes_max());
+        let bytes_max = size_limit.saturating_sub(2 * self.keep.window_bytes_max());
         let is_disk_short =
             disk_space.as_ref().is_ok_and(|disk_space| !disk_space.is_enough()) && windows.bytes() > bytes_max / 4;
 
-        let too_old = windows.first_expired_window(now_ms, &self.keep, |id, window| self.last_record_ms(id, window));
-        if let Some(id) = too_old {
+        let expired = windows.first_expired_window(now_ms, &self.keep, |id, window| self.last_record_ms(id, window));
+        if let Some(id) = expired {
             self.remove_window(&mut windows, id);
         }
-        while windows.bytes() > bytes_max || (is_disk_short && too_old.is_none()) {
+
+        // If the disk is short of space, each call removes something, but the loop runs at most once.
+        while windows.bytes() > bytes_max || (is_disk_short && expired.is_none()) {
             if windows.damaged_bytes > 0 {
                 self.prune_damaged_windows(&mut windows, 0);
             } else if let Some(id) = windows.find_window_to_remove() {

@@ -48,64 +48,65 @@ impl HistoryStore {
             self.move_window_aside(&mut windows, id);
         }
 
-        let saved = self.copy_readable_records(id, db);
+        let copied = self.copy_readable_records(id, db);
         let mut windows = self.lock();
         let path = self.window_path(id);
-        let saved = match saved {
-            Ok((new, saved)) if saved > 0 && !windows.by_id.contains_key(&id) => {
-                let window = Window {
-                    db: Some(Arc::new(new)),
-                    used: windows.turn,
-                    ..Window::default()
-                };
-                windows.by_id.insert(id, window);
-                saved
-            }
-            _ => {
-                if !windows.by_id.contains_key(&id) {
+        let mut recovered = 0;
+        if !windows.by_id.contains_key(&id) {
+            match copied {
+                Ok((copy, count)) if count > 0 => {
+                    let window = Window {
+                        db: Some(Arc::new(copy)),
+                        used: windows.turn,
+                        ..Window::default()
+                    };
+                    windows.by_id.insert(id, window);
+                    recovered = count;
+                }
+                _ => {
                     let _ = fs::remove_dir_all(path);
                 }
-                0
             }
-        };
+        }
 
-        let saved = format_count(saved, "record");
-        self.record_loss(format!("{}: {why}; recovered {saved}", describe_window(id)));
+        let records = format_count(recovered, "record");
+        self.record_loss(format!("{}: {why}; recovered {records}", describe_window(id)));
     }
 
     fn copy_readable_records(&self, id: WindowId, db: &Db) -> Result<(Db, u64), DbError> {
-        let new = Db::open(&self.window_path(id))?;
-        let mut saved = 0;
-        let mut failed = None;
-        let mut take = |key: &[u8], value: &[u8]| match new.put(key, value) {
+        let copy = Db::open(&self.window_path(id))?;
+        let mut count = 0;
+        let mut write_error = None;
+        let mut copy_record = |key: &[u8], value: &[u8]| match copy.put(key, value) {
             Ok(()) => {
-                saved += 1;
+                count += 1;
                 ControlFlow::Continue(())
             }
             Err(error) => {
-                failed = Some(error);
+                write_error = Some(error);
                 ControlFlow::Break(())
             }
         };
 
-        let mut last = None;
+        let mut last_copied = None;
         let forward = db.scan(&[], &[0xff; 9], &mut |key, value| {
-            last = Some(key.to_vec());
-            take(key, value)
+            last_copied = Some(key.to_vec());
+            copy_record(key, value)
         });
         if forward.is_err() {
+            // The records behind the damage can only be reached from the other end.
             let _ = db.scan_backwards(&mut |key, value| {
-                if last.as_deref().is_some_and(|last| key <= last) {
+                if last_copied.as_deref().is_some_and(|last_copied| key <= last_copied) {
                     ControlFlow::Break(())
                 } else {
-                    take(key, value)
+                    copy_record(key, value)
                 }
             });
         }
 
-        match failed {
+        match write_error {
             Some(error) => Err(error),
-            None => new.sync().map(|()| (new, saved)),
+            None => copy.sync().map(|()| (copy, count)),
         }
     }
 

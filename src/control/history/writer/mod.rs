@@ -223,6 +223,7 @@ impl HistoryWriter {
             return Ok(false);
         };
 
+        // `made_until` has five minutes first, then hours.
         let slot = usize::from(interval == SampleInterval::Hour);
         let complete_until = match finer.interval_ms() {
             // The finer samples from which these are computed have to exist first.
@@ -230,28 +231,28 @@ impl HistoryWriter {
             None => now_ms.saturating_sub(self.late_ms),
         };
         let end = complete_until / interval_ms * interval_ms;
-        let begin = match self.made_until[slot].filter(|until| *until <= end) {
-            Some(until) => until,
+        let pending_from = match self.made_until[slot] {
+            Some(until) if until <= end => until,
             // Not read from disk yet, or the clock was ahead and has been set back, so that the last interval is in the
             // future.
-            None => {
-                let last = self.store.last_key(RecordSeries::Samples(interval), end)?;
-                let stored_until = last.and_then(|key| Some(read_key(&key)?.0 + interval_ms));
+            _ => {
+                let last_key = self.store.last_key(RecordSeries::Samples(interval), end)?;
+                let stored_until = last_key.and_then(|key| Some(read_key(&key)?.0 + interval_ms));
                 stored_until.unwrap_or_default()
             }
         };
-        if begin >= end {
-            self.made_until[slot] = Some(begin);
+        if pending_from >= end {
+            self.made_until[slot] = Some(pending_from);
             return Ok(false);
         }
 
         // There may be a long gap without samples, because the peer was down.
-        let Some(first) = self.first_sample_ms(finer, begin, end)? else {
+        let Some(first_sample_ms) = self.first_sample_ms(finer, pending_from, end)? else {
             self.made_until[slot] = Some(end);
             return Ok(false);
         };
 
-        let begin = first / interval_ms * interval_ms;
+        let begin = first_sample_ms / interval_ms * interval_ms;
         let mut samples = Vec::new();
         reader::compute_samples(
             &self.store,

@@ -125,11 +125,10 @@ impl UseLedger {
             return 0;
         };
 
+        let queued = u32::try_from(pool.live.queue.len()).unwrap_or(u32::MAX);
         // Without a queue, a full node is the only sign of further demand.
-        let waiting = u32::try_from(pool.live.queue.len())
-            .unwrap_or(u32::MAX)
-            .max(node.is_full().into());
-        let here = before.with_load(node.live.slots_in_use(), waiting);
+        let waiting = if node.is_full() { queued.max(1) } else { queued };
+        let own_use = before.with_load(node.live.slots_in_use(), waiting);
 
         let of_peer = |peer: &PeerUse| peer.report.places.get(&node.key).copied();
         let mut uses: Vec<PlaceUse> = self
@@ -137,12 +136,12 @@ impl UseLedger {
             .values()
             .map(|peer| of_peer(peer).unwrap_or_default())
             .collect();
-        let position = self.others.keys().take_while(|peer| *peer < own).count();
-        uses.insert(position, here);
+        let own_position = self.others.keys().take_while(|peer| *peer < own).count();
+        uses.insert(own_position, own_use);
 
-        let here = divide(total.get(), &uses, position);
-        self.places.insert(node.key, here);
-        here.granted
+        let own_share = divide(total.get(), &uses, own_position);
+        self.places.insert(node.key, own_share);
+        own_share.granted
     }
 }
 

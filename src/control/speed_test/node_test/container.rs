@@ -115,23 +115,23 @@ impl NodeTestResults {
             (upload, MeasurementKind::Upload, SpeedTestStage::Upload),
         ] {
             let Some(target) = target else { continue };
-            let bytes = plan.size.bytes();
-            progress.send_progress(stage, 0, bytes);
+            let planned_bytes = plan.size.bytes();
+            progress.send_progress(stage, 0, planned_bytes);
             let is_halved = stage == SpeedTestStage::Download && upload.is_some();
             let left = deadline.saturating_duration_since(sys::now());
             let until = sys::now() + if is_halved { left / 2 } else { left };
 
-            let measured = match start_measurement(kind, target, bytes, until) {
+            let outcome = match start_measurement(kind, target, planned_bytes, until) {
                 Ok(measurement) => measurement.await,
                 Err(why) => Err(why),
             };
-            let measured = measured.and_then(|measured| match measured.status {
+            let outcome = outcome.and_then(|measured| match measured.status {
                 200..=299 => Ok(measured),
                 // A server responds only after it has received everything, so an upload that was cut off has no status.
                 0 if measured.is_cut && measured.bytes > 0 => Ok(measured),
                 status => Err(format!("the server responds with {status}")),
             });
-            match measured {
+            match outcome {
                 Ok(MeasurementResult {
                     bytes,
                     moved_ms,

@@ -54,30 +54,30 @@ impl NodeTestResults {
         let mut tried = Vec::new();
         for endpoint in &plan.testing.endpoints {
             let Some(address) = &endpoint.address else { continue };
-            let found = targets.allowed_address(address);
+            let allowed = targets.allowed_address(address);
             // The endpoint counts as failed until its result arrives.
-            let seen = LatencyResult::Failed(found.as_ref().err().cloned().unwrap_or_default());
+            let placeholder = LatencyResult::Failed(allowed.as_ref().err().cloned().unwrap_or_default());
             self.endpoints.push(EndpointResult {
                 endpoint: endpoint.to_string(),
-                found: seen,
+                found: placeholder,
             });
-            let Ok(target) = found else { continue };
+            let Ok(target) = allowed else { continue };
 
             tried.push(target);
             let path = path.clone();
-            let place = self.endpoints.len() - 1;
+            let index = self.endpoints.len() - 1;
             let transfer = TransferRequest::new(endpoint.path(0), address, target, &path, None);
-            timing.spawn(async move { (place, measure_latency(&path, target, Some(&transfer), until).await) });
+            timing.spawn(async move { (index, measure_latency(&path, target, Some(&transfer), until).await) });
         }
 
         let mut node_failure = None;
         let mut is_reached = false;
         while let Some(timed) = timing.join_next().await {
-            let Ok((place, found)) = timed else { continue };
-            is_reached |= found.is_ok();
-            self.endpoints[place].found = endpoint_result(&found);
-            if let Err(broken @ TestConnectError::Node(_)) = found {
-                node_failure = Some(broken.to_string());
+            let Ok((index, latency)) = timed else { continue };
+            is_reached |= latency.is_ok();
+            self.endpoints[index].found = endpoint_result(&latency);
+            if let Err(error @ TestConnectError::Node(_)) = latency {
+                node_failure = Some(error.to_string());
             }
         }
 

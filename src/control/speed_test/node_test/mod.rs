@@ -133,12 +133,12 @@ impl NodeTestResults {
             names: NameResolver::from_system_files(),
             addresses: HashMap::new(),
         };
-        let named = endpoints
+        let hosts = endpoints
             .iter()
             .chain(download)
             .chain(upload)
             .filter_map(SpeedTarget::host);
-        targets.resolve_hosts(named.cloned()).await;
+        targets.resolve_hosts(hosts.cloned()).await;
 
         progress.send_progress(SpeedTestStage::Latency, 0, 0);
         if plan.testing.way == SpeedTestPath::Container {
@@ -159,9 +159,10 @@ impl NodeTestResults {
             let left = deadline.saturating_duration_since(sys::now());
             let is_halved = stage == SpeedTestStage::Download && upload.is_some();
             let until = sys::now() + if is_halved { left / 2 } else { left };
-            let moved = run_transfer(plan, &path, &mut targets, target, stage, until, progress).await;
-            let (moved, why) = moved.unwrap_or_else(|why| (TransferStats::default(), Some(why)));
-            self.record_transfer(stage, moved, why);
+            match run_transfer(plan, &path, &mut targets, target, stage, until, progress).await {
+                Ok((stats, interruption)) => self.record_transfer(stage, stats, interruption),
+                Err(why) => self.record_transfer(stage, TransferStats::default(), Some(why)),
+            }
         }
         Ok(())
     }
@@ -271,11 +272,13 @@ fn resolve_redirect(
 ) -> Result<SpeedTarget, String> {
     let error_for = |why: &str| format!("cannot follow the redirect to {location:?}: {why}");
     let server = from.address.as_ref().unwrap_or(&plan.node.address);
-    let mut path = from.clone();
-    path.address = None;
-    let to = complete_url(&path.to_string(), server.tls, location);
-    let mut to: SpeedTarget = to.parse().map_err(|error| error_for(&format!("{error}")))?;
+    let mut path_only = from.clone();
+    path_only.address = None;
+    let url = complete_url(&path_only.to_string(), server.tls, location);
+    let mut to: SpeedTarget = url.parse().map_err(|error| error_for(&format!("{error}")))?;
+
     let Some(address) = to.address.as_ref().filter(|address| *address != server) else {
+        // The redirect stays on the same server.
         to.address.clone_from(&from.address);
         return Ok(to);
     };
@@ -289,13 +292,13 @@ fn resolve_redirect(
         upload,
         ..
     } = &plan.testing;
-    let named = endpoints
+    let mut configured_hosts = endpoints
         .iter()
         .chain(download)
         .chain(upload)
         .filter_map(SpeedTarget::host);
-    let is_named = named.into_iter().any(|host| *host == address.host);
-    if is_named || allowed.allows_redirect_to(&address.host) {
+    let is_configured = configured_hosts.any(|host| *host == address.host);
+    if is_configured || allowed.allows_redirect_to(&address.host) {
         Ok(to)
     } else {
         Err(error_for(

@@ -271,33 +271,34 @@ impl OutlierDetector {
     }
 
     /// Adds the new responses to the history of each node, and forgets what has expired.
-    fn update_histories(&mut self, figures: &[NodeStats<'_>], now: Instant) {
+    fn update_histories(&mut self, all_stats: &[NodeStats<'_>], now: Instant) {
         let elapsed = self
             .updated_at
             .replace(now)
             .map_or(Duration::ZERO, |before| now.saturating_duration_since(before));
-        let remaining = RESPONSES_KEPT / self.average_responses(figures).max(RESPONSES_KEPT);
+        let decay_min = RESPONSES_KEPT / self.average_responses(all_stats).max(RESPONSES_KEPT);
         // The same for all nodes, so that their responses of the same time are compared.
         let decay = 0.5_f64
             .powf(elapsed.as_secs_f64() / HALF_LIFE.as_secs_f64())
-            .max(remaining);
+            .max(decay_min);
 
-        for figures in figures {
-            let seen = (figures.finished, figures.failed);
+        for stats in all_stats {
+            let seen = (stats.finished, stats.failed);
             let record = self
                 .nodes
-                .entry(figures.node)
+                .entry(stats.node)
                 .or_insert_with(|| OutlierHistory::new(seen));
-            if figures.is_suspect {
+            if stats.is_suspect {
                 record.seen = seen;
                 continue;
             }
 
-            let new = record.add_responses(figures, decay);
-            self.total = self.total.add(new);
+            let new_responses = record.add_responses(stats, decay);
+            self.total = self.total.add(new_responses);
 
-            let is_idle_backup = figures.is_backup && record.recent.finished < BACKUP_RESPONSES_MIN;
-            if !figures.is_in_use || is_idle_backup || record.excluded_until.is_some_and(|until| until <= now) {
+            let is_idle_backup = stats.is_backup && record.recent.finished < BACKUP_RESPONSES_MIN;
+            let has_exclusion_ended = record.excluded_until.is_some_and(|until| until <= now);
+            if !stats.is_in_use || is_idle_backup || has_exclusion_ended {
                 record.reset(now);
             }
             let free_for = record.free_since.map(|since| now.saturating_duration_since(since));
@@ -307,8 +308,8 @@ impl OutlierDetector {
             }
         }
 
-        if self.nodes.len() > figures.len() {
-            let present: HashSet<NodeKey> = figures.iter().map(|figures| figures.node).collect();
+        if self.nodes.len() > all_stats.len() {
+            let present: HashSet<NodeKey> = all_stats.iter().map(|stats| stats.node).collect();
             self.nodes.retain(|node, _| present.contains(node));
         }
         for record in self.nodes.values_mut().filter(|record| record.failures_in_a_row == 0) {
@@ -318,13 +319,13 @@ impl OutlierDetector {
 
     /// Updates the counters and returns the new share of each node. `is_busy`: every node is needed, so none is
     /// excluded.
-    pub fn update(&mut self, figures: &[NodeStats<'_>], is_busy: bool, now: Instant) -> Vec<OutlierDecision> {
-        self.update_histories(figures, now);
+    pub fn update(&mut self, all_stats: &[NodeStats<'_>], is_busy: bool, now: Instant) -> Vec<OutlierDecision> {
+        self.update_histories(all_stats, now);
 
-        let is_compared = |figures: &&NodeStats<'_>| figures.is_in_use && !figures.is_suspect;
-        let mut in_use: Vec<&NodeStats<'_>> = figures.iter().filter(is_compared).collect();
+        let is_compared = |stats: &&NodeStats<'_>| stats.is_in_use && !stats.is_suspect;
+        let mut in_use: Vec<&NodeStats<'_>> = all_stats.iter().filter(is_compared).collect();
         self.exclude_outliers(&in_use, is_busy, now);
-        in_use.retain(|figures| !figures.is_backup);
+        in_use.retain(|stats| !stats.is_backup);
         self.update_shares(&in_use, now);
 
         let is_at_rest = |record: &OutlierHistory| {
@@ -333,15 +334,15 @@ impl OutlierDetector {
                 && record.free_since.is_none()
                 && record.slow_since.is_none()
         };
-        let finished = figures.iter().map(|figures| figures.finished).sum();
+        let finished = all_stats.iter().map(|stats| stats.finished).sum();
         self.rests_at = self.nodes.values().all(is_at_rest).then_some(finished);
 
-        figures
+        all_stats
             .iter()
-            .map(|figures| {
-                let record = self.nodes.get(&figures.node);
+            .map(|stats| {
+                let record = self.nodes.get(&stats.node);
                 OutlierDecision {
-                    node: figures.node,
+                    node: stats.node,
                     share: record.map_or(1.0, |record| record.share),
                     excluded_until: record.and_then(|record| record.excluded_until),
                 }
@@ -361,20 +362,20 @@ impl OutlierDetector {
     /// Excludes the nodes that fail far more than the others: at most a third of the nodes, but one of two, or the only
     /// one if there is a backup node.
     fn exclude_outliers(&mut self, in_use: &[&NodeStats<'_>], is_busy: bool, now: Instant) {
-        let count = in_use.iter().filter(|figures| !figures.is_backup).count();
-        let records = || in_use.iter().filter_map(|figures| self.nodes.get(&figures.node));
-        let mut serving = records().filter(|record| record.excluded_until.is_none()).peekable();
-        // An exclusion is useless if the remaining nodes fail too.
-        let are_others_failing = serving.peek().is_none() || serving.all(OutlierHistory::is_failing);
+        let main_node_count = in_use.iter().filter(|stats| !stats.is_backup).count();
+        let records = in_use.iter().filter_map(|stats| self.nodes.get(&stats.node));
+        let mut serving = records.filter(|record| record.excluded_until.is_none());
+        // An exclusion is useless if the remaining nodes fail too, or if none remains.
+        let are_others_failing = serving.all(OutlierHistory::is_failing);
         let excluded_max = if in_use.len() < 2 || is_busy || are_others_failing {
             0
         } else {
-            (count / 3).max(1)
+            (main_node_count / 3).max(1)
         };
 
         let mut excluded: Vec<(Instant, NodeKey)> = in_use
             .iter()
-            .filter_map(|figures| Some((self.nodes.get(&figures.node)?.excluded_until?, figures.node)))
+            .filter_map(|stats| Some((self.nodes.get(&stats.node)?.excluded_until?, stats.node)))
             .collect();
         // Nodes may have left the pool since, so that fewer exclusions are allowed.
         excluded.sort_unstable();
@@ -386,7 +387,7 @@ impl OutlierDetector {
         }
 
         let mut outliers: Vec<NodeKey> = self.find_outliers(in_use);
-        outliers.truncate(excluded_max - excluded.len().min(excluded_max));
+        outliers.truncate(excluded_max - excluded.len());
         for node in outliers {
             if let Some(record) = self.nodes.get_mut(&node) {
                 record.exclude(now);
@@ -396,34 +397,30 @@ impl OutlierDetector {
 
     /// Returns the nodes to exclude, the worst first.
     fn find_outliers(&self, in_use: &[&NodeStats<'_>]) -> Vec<NodeKey> {
-        let records = || in_use.iter().filter_map(|figures| self.nodes.get(&figures.node));
+        let records = || in_use.iter().filter_map(|stats| self.nodes.get(&stats.node));
         let serving = || records().filter(|record| record.excluded_until.is_none());
-        let all = serving().fold(ResponseCounts::default(), |sum, record| sum.add(record.recent));
+        let all_responses = serving().fold(ResponseCounts::default(), |sum, record| sum.add(record.recent));
 
         let rates: Vec<f64> = serving()
             .filter(|record| record.recent.finished >= RATE_RESPONSES)
             .map(|record| record.recent.failure_rate())
             .collect();
-        let limit = (rates.len() >= RATE_NODES).then(|| {
-            let mean = rates.iter().sum::<f64>() / rates.len() as f64;
-            let variance = rates.iter().map(|rate| (rate - mean).powi(2)).sum::<f64>() / rates.len() as f64;
-            mean + RATE_DEVIATIONS * variance.sqrt()
-        });
+        let rate_max = Self::usual_failure_rate_max(&rates);
 
         let is_outlier = |record: &OutlierHistory| {
             let ResponseCounts { finished, failed } = record.recent;
-            let other_nodes = all.subtract(record.recent);
-            let is_above = limit.is_some_and(|limit| record.recent.failure_rate() > limit)
+            let other_nodes = all_responses.subtract(record.recent);
+            let has_unusual_rate = rate_max.is_some_and(|limit| record.recent.failure_rate() > limit)
                 && finished >= RATE_RESPONSES
                 && failed >= RATE_FAILURES
                 && record.excess_failure_rate(other_nodes, ERRORS_EXCLUDED) >= RATE_EXCESS;
-            is_above || record.fails_beyond_chance(other_nodes, self.total)
+            has_unusual_rate || record.fails_beyond_chance(other_nodes, self.total)
         };
 
         let mut outliers: Vec<(f64, NodeKey)> = in_use
             .iter()
-            .filter(|figures| !figures.is_backup)
-            .filter_map(|figures| Some((figures.node, self.nodes.get(&figures.node)?)))
+            .filter(|stats| !stats.is_backup)
+            .filter_map(|stats| Some((stats.node, self.nodes.get(&stats.node)?)))
             .filter(|(_, record)| record.excluded_until.is_none() && is_outlier(record))
             .map(|(node, record)| (record.recent.failure_rate(), node))
             .collect();
@@ -431,28 +428,38 @@ impl OutlierDetector {
         outliers.into_iter().map(|(_, node)| node).collect()
     }
 
+    /// Returns the failure rate above which a node stands out from these; `None`: they are too few to tell.
+    fn usual_failure_rate_max(rates: &[f64]) -> Option<f64> {
+        if rates.len() < RATE_NODES {
+            return None;
+        }
+        let mean = rates.iter().sum::<f64>() / rates.len() as f64;
+        let variance = rates.iter().map(|rate| (rate - mean).powi(2)).sum::<f64>() / rates.len() as f64;
+        Some(mean + RATE_DEVIATIONS * variance.sqrt())
+    }
+
     /// Sets the share of each node by its failures and its response time.
     fn update_shares(&mut self, in_use: &[&NodeStats<'_>], now: Instant) {
         let recent = |node: &NodeKey| self.nodes.get(node).map(|record| record.recent).unwrap_or_default();
-        let all = in_use
+        let all_responses = in_use
             .iter()
-            .fold(ResponseCounts::default(), |sum, figures| sum.add(recent(&figures.node)));
+            .fold(ResponseCounts::default(), |sum, stats| sum.add(recent(&stats.node)));
 
         let mut times: BTreeMap<&RegionName, Vec<Duration>> = BTreeMap::new();
-        for figures in in_use {
-            times.entry(figures.region).or_default().extend(figures.response_time);
+        for stats in in_use {
+            times.entry(stats.region).or_default().extend(stats.response_time);
         }
         for region_times in times.values_mut() {
             region_times.sort_unstable();
         }
 
-        for figures in in_use {
-            let Some(record) = self.nodes.get_mut(&figures.node) else {
+        for stats in in_use {
+            let Some(record) = self.nodes.get_mut(&stats.node) else {
                 continue;
             };
 
-            let is_slow = figures.response_time.is_some_and(|time| {
-                median_without(&times[figures.region], time)
+            let is_slow = stats.response_time.is_some_and(|time| {
+                median_without(&times[stats.region], time)
                     .is_some_and(|usual| time > (usual * SLOW_TIMES).max(usual + SLOW_MORE))
             });
             record.slow_since = if is_slow { record.slow_since.or(Some(now)) } else { None };
@@ -460,7 +467,7 @@ impl OutlierDetector {
                 .slow_since
                 .is_some_and(|since| now.saturating_duration_since(since) >= SLOW_FOR);
 
-            let excess_failure_rate = record.excess_failure_rate(all.subtract(record.recent), ERRORS_SHARE);
+            let excess_failure_rate = record.excess_failure_rate(all_responses.subtract(record.recent), ERRORS_SHARE);
             let mut share = (1.0 - LOSS * excess_failure_rate).max(SHARE_MIN);
             if is_slow_for_long {
                 share *= SLOW_SHARE;

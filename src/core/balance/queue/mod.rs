@@ -366,14 +366,17 @@ impl QueueState {
     /// Gives a turn for this slot to the first request without one that may use it. The search begins at the ticket
     /// `from`, and ends with the requests before it.
     fn give_next_turn(&mut self, from: u64, offer: Option<SlotOffer>) -> Option<Waker> {
-        let first = if offer.is_some() {
+        let first_eligible = if offer.is_some() {
             self.skip_turns()
         } else {
             self.find_fresh()?
         };
 
-        let from = from.max(first);
-        let mut in_order = self.waiting.range(from..).chain(self.waiting.range(first..from));
+        let from = from.max(first_eligible);
+        let mut in_order = self
+            .waiting
+            .range(from..)
+            .chain(self.waiting.range(first_eligible..from));
         let next = in_order
             .find(|(_, waiter)| waiter.may_get_turn(offer))
             .map(|(&ticket, _)| ticket);
@@ -381,6 +384,7 @@ impl QueueState {
             return self.give_turn(next, offer);
         }
 
+        // No request got the slot. Those that have a turn may have tried before its release.
         if let Some(SlotOffer { number, .. }) = offer
             && self.turns > 0
         {
