@@ -114,12 +114,13 @@ fn parse_variable(name: &str, section: &str, key: &str, text: &str) -> Result<Do
     let mut reader = DocumentReader::for_file(None, &[]);
     reader.read(&root, ValueOrigin::Default, CatalogParts::read);
 
-    // These values are listed in the syntax of the file, which is also that of JSON.
+    // The reader lists a valid value in the syntax of the file, which for these keys is also that of JSON.
     let listed = reader.settings.iter().find(|setting| setting.origin == origin);
     if let Some(value) = listed.and_then(|setting| serde_json::from_str(&setting.value).ok()) {
         return Ok(ValueContent::from_json(&value, &origin).at(&origin));
     }
 
+    // The value is invalid. The errors have to name the variable instead of the key.
     for fault in &mut reader.faults.faults {
         fault.key = name.to_owned();
         fault.found = Some(shorten(text));

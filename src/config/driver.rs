@@ -87,7 +87,8 @@ pub(super) fn read_driver(s: &mut SectionReader<'_>, data_dir: &Path) -> Option<
     Some((name, DriverSettings::Exec(settings)))
 }
 
-/// Reads the keys for containers, which have this command and environment.
+/// Reads the keys for containers, which have this command and environment. Returns `None` if they are invalid, and
+/// `Some(None)` if they have no effect, as for a driver of another type.
 #[cfg(feature = "docker")]
 fn read_docker(
     s: &mut SectionReader<'_>,

@@ -181,7 +181,7 @@ impl<'p> Hosts<'p> {
             self.pool_of(route)
                 .is_some_and(|pool| protected.contains(&ReachedPool::Named(pool)))
         };
-        let hosts_of_pools = self
+        let hosts_of_protected_pools = self
             .routes
             .iter()
             .copied()
@@ -193,9 +193,10 @@ impl<'p> Hosts<'p> {
             listeners: Vec::new(),
             ..login.when.clone()
         };
+        let needs_login = |host: &HostPattern| own_hosts.iter().any(|own| matches_host(own, host));
         iter::once(&self.other_host)
-            .chain(hosts_of_pools)
-            .filter(|host| !own_hosts.iter().any(|own| matches_host(own, host)))
+            .chain(hosts_of_protected_pools)
+            .filter(|host| !needs_login(host))
             .find_map(|host| self.find_open_way(search, &any_host, host, &protected))
     }
 

@@ -172,11 +172,12 @@ fn warn_of_http_settings_for_tcp(reader: &mut DocumentReader, peer: &PeerSetting
         .listeners
         .iter()
         .partition(|listener| matches!(listener.protocol, Protocol::Http(_)));
-    let of_routes = peer.catalog.routes().iter().flat_map(|route| route.then.pools());
-    let mut seen: HashSet<&PoolName> = http.iter().map(|listener| &listener.pool).chain(of_routes).collect();
+    let route_pools = peer.catalog.routes().iter().flat_map(|route| route.then.pools());
+    let http_pools: HashSet<&PoolName> = http.iter().map(|listener| &listener.pool).chain(route_pools).collect();
 
+    let mut seen = HashSet::new();
     for listener in tcp {
-        if !seen.insert(&listener.pool) {
+        if http_pools.contains(&listener.pool) || !seen.insert(&listener.pool) {
             continue;
         }
         let Some(pool) = peer.catalog.pool(&listener.pool) else {

@@ -149,14 +149,15 @@ pub(super) fn warn_of_unused_sections(reader: &mut DocumentReader, peer: &PeerSe
         return;
     }
 
-    // Other drivers also keep track of nodes that somebody else has started.
-    let needs_pool = |name: &str| name.parse().is_ok_and(|name| is_unlocated(&name, peer));
+    // A driver that locates nodes is useful without a pool: it keeps track of nodes that somebody else has started.
+    let is_unlocated_driver = |name: &str| name.parse().is_ok_and(|name| is_unlocated(&name, peer));
     for (section, message) in USED_BY_CATALOG {
         let used = reader.referenced_in(section);
         let unused_keys: Vec<String> = reader
             .names_in(&[section])
             .into_iter()
-            .filter(|name| !used.contains(*name) && (section != "driver" || needs_pool(name)))
+            .filter(|name| !used.contains(*name))
+            .filter(|name| section != "driver" || is_unlocated_driver(name))
             .map(|name| format!("{section} \"{name}\""))
             .collect();
         for key in unused_keys {

@@ -298,16 +298,16 @@ impl Election {
             .max()
             .unwrap_or_default();
 
-        let (whole, lost): (Vec<_>, Vec<_>) = statuses.partition(|status| status.memory == BallotMemory::Whole);
-        let voter_entries = whole
+        let (voters, non_voters): (Vec<_>, Vec<_>) = statuses.partition(|status| status.memory == BallotMemory::Whole);
+        let voter_entries = voters
             .iter()
             .flat_map(|status| status.accepted.iter().chain(&status.committed));
 
-        // This peer, and others without votes, only have copies. Operators make voters forget a lost elector of the
-        // same value.
+        // This peer, and others without votes, only have copies. A copy is ignored if a voter has the same value,
+        // because an operator may have made the voters forget a lost elector that the copy still names.
         let is_known_to_voter =
             |entry: &EntryHeader| voter_entries.clone().any(|known| known.newness() == entry.newness());
-        let copies = lost
+        let copies = non_voters
             .iter()
             .filter_map(|status| status.committed.as_ref())
             .chain(&self.ballots.latest.committed);
@@ -337,7 +337,7 @@ impl Election {
 
         let statuses = &self.recovery.statuses;
         let allows_second_founding = !self.rules.is_enabled(SafetyRule::NoSecondFounding);
-        let is_new = |id: &PeerId| {
+        let is_ready_to_found = |id: &PeerId| {
             let Some(peer) = statuses.get(id) else { return false };
             let has_commit = peer.committed_id() > EntryId::default();
             peer.can_found_with(first_electors.hash()) || (allows_second_founding && has_commit)
@@ -346,7 +346,7 @@ impl Election {
         let without_status = self.linked.iter().filter(|id| !statuses.contains_key(*id));
         let missing: BTreeSet<PeerId> = first_electors
             .others(own)
-            .filter(|id| !is_new(id))
+            .filter(|id| !is_ready_to_found(id))
             .chain(without_status)
             .cloned()
             .collect();

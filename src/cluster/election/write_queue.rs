@@ -53,9 +53,11 @@ impl<W, R> WriteQueue<W, R> {
         let is_full = self.count_waiting_senders() >= WRITES_WAITING_MAX;
 
         if let Some(key) = &key {
-            let all = self.undecided.iter_mut().chain(&mut self.waiting);
-            let mut entries = all.filter_map(|entry| Some((entry.key.as_ref()?, &mut entry.senders)));
-            match entries.find(|(other_key, _)| other_key.id == key.id) {
+            let queued = self.undecided.iter_mut().chain(&mut self.waiting);
+            let with_same_id = queued
+                .filter_map(|entry| Some((entry.key.as_ref()?, &mut entry.senders)))
+                .find(|(other_key, _)| other_key.id == key.id);
+            match with_same_id {
                 Some((other_key, _)) if other_key != key => return EnqueueResult::Other(sender),
                 Some(_) if is_full => return EnqueueResult::Full(sender),
                 Some((_, senders)) => {

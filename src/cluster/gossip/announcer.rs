@@ -145,7 +145,7 @@ impl Announcer {
         has_changes
     }
 
-    /// Returns the reports about nodes that have changed, and whether the view has other nodes.
+    /// Returns the reports about nodes that have changed, and whether the view has other nodes than the last one.
     fn changed_reports(&mut self, view: &Arc<View>, now: Instant) -> (Vec<ChangedReport>, bool) {
         let is_full_check_due = self.full_check_at <= now;
         if is_full_check_due {
@@ -161,6 +161,7 @@ impl Announcer {
             self.withdraw_removed_nodes(view, &mut reports);
         }
 
+        // With the same nodes, both views have their pools in the same order. Without `before`, all nodes are checked.
         let checks_all_nodes = is_full_check_due || has_other_nodes;
         let mut seen_pools = seen.iter().flat_map(|seen| seen.pools());
         for pool in view.pools() {

@@ -66,12 +66,13 @@ pub(super) fn replace_rounded_counts(
     version: u64,
     exact: &ReceivedPages<ConnectionCount>,
 ) -> Vec<(NodeKey, u32)> {
-    let is_near = |exact: u32, rounded: u32| encode_count(exact).abs_diff(encode_count(rounded)) <= 1;
-    let named = rounded.iter().map(|&(node, rounded)| match exact.get(node) {
-        Some((ConnectionCount(exact), exact_version)) if exact_version > version || is_near(exact, rounded) => {
-            (node, exact)
-        }
-        _ => (node, rounded),
+    let is_near = |first: u32, second: u32| encode_count(first).abs_diff(encode_count(second)) <= 1;
+    let named = rounded.iter().map(|&(node, rounded_count)| {
+        let Some((ConnectionCount(exact_count), exact_version)) = exact.get(node) else {
+            return (node, rounded_count);
+        };
+        let is_current = exact_version > version || is_near(exact_count, rounded_count);
+        (node, if is_current { exact_count } else { rounded_count })
     });
 
     // The rounded load names the busiest nodes. If it has room for more, every other node was almost idle.

@@ -104,18 +104,23 @@ impl<V: PageValue> SentPages<V> {
         }
         pages.sort_by_key(|(_, repeated)| repeated.len());
 
-        let is_any_free = pages.first().is_some_and(|(_, repeated)| repeated.is_empty());
-        let mut selected = None;
-        for (page, repeated) in pages {
+        // The page with the fewest nodes to repeat is replaced.
+        let mut shortest_first = pages.into_iter();
+        let (selected, repeated) = shortest_first.next()?;
+        if repeated.is_empty() {
+            return Some((selected, nodes));
+        }
+        nodes.extend(repeated);
+
+        // No page was free, so this one also takes the nodes of other short pages.
+        for (_, repeated) in shortest_first {
             // Merging pages of about the same length repeats each value less often than merging any others.
-            let is_enough = selected.is_some() && (is_any_free || repeated.len() > nodes.len());
-            if is_enough || nodes.len() + repeated.len() > V::NODES_PER_PAGE_MAX {
+            if repeated.len() > nodes.len() || nodes.len() + repeated.len() > V::NODES_PER_PAGE_MAX {
                 break;
             }
             nodes.extend(repeated);
-            selected = selected.or(Some(page));
         }
-        Some((selected?, nodes))
+        Some((selected, nodes))
     }
 
     fn has_value_elsewhere(&self, node: NodeKey, page: u8) -> bool {

@@ -27,12 +27,12 @@ impl ChildSpec {
     pub fn part<P: Part>(context: &PeerContext, setup: P::Setup, inbox: Inbox<P::Event>) -> Self {
         let meter = Arc::new(ChildMeter::with_queue(inbox.counter()));
         let ownership = Arc::new(Mutex::new(()));
-        let state = (context.clone(), setup, inbox, ownership, Arc::clone(&meter));
+        let start_arguments = (context.clone(), setup, inbox, ownership, Arc::clone(&meter));
 
         Self::metered(
             P::NAME,
             meter,
-            state,
+            start_arguments,
             |(context, setup, inbox, ownership, meter)| async move {
                 // Waits until the previous start of the part and its writes have ended.
                 let ownership = Arc::new(ownership.lock_owned().await);
@@ -70,22 +70,22 @@ impl<P: Part> Runner<P> {
     /// Runs the part until it fails, and returns the reason.
     async fn run(mut self, state: StateCell) -> Result<(), String> {
         let mut changes = state.subscribe();
-        let mut event = None;
+        let mut waking_event = None;
         let mut busy = Duration::ZERO;
 
         loop {
             let began = sys::now();
             let state = Arc::clone(&changes.borrow_and_update());
-            let (deadline, events) = self.step(event, state, began)?;
-            self.meter.count_events(events);
+            let (deadline, event_count) = self.step(waking_event, state, began)?;
+            self.meter.count_events(event_count);
 
             busy += sys::now().saturating_duration_since(began);
-            if busy >= TIME_SLICE || events == STEP_EVENTS_MAX {
+            if busy >= TIME_SLICE || event_count == STEP_EVENTS_MAX {
                 busy = Duration::ZERO;
                 yield_now().await;
             }
 
-            event = tokio::select! {
+            waking_event = tokio::select! {
                 // The state comes first, so that no result of a lost term is taken.
                 biased;
                 _ = changes.changed() => None,

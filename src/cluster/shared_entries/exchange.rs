@@ -116,6 +116,7 @@ impl SharedEntries {
         }
         let own_result = if saves { self.save().await } else { Ok(()) };
 
+        // Lost peers and electors count as unreached, unless they respond.
         let electors = state
             .election
             .electors

@@ -51,10 +51,11 @@ fn warn_of_https_port(reader: &mut DocumentReader, catalog: &Catalog, listeners:
         .iter()
         .filter(|listener| matches!(listener.protocol, Protocol::Http(_)))
     {
+        // Behind a proxy, clients connect to the ports of that proxy.
+        let is_behind_proxy = !listener.trusted_proxies.is_empty();
         if listener.tls.is_some() {
             tls_ports.push(listener.address.port());
-        } else if listener.trusted_proxies.is_empty() {
-            // Behind a proxy, clients connect to the ports of that proxy.
+        } else if !is_behind_proxy {
             redirects_clients = true;
         }
     }

@@ -127,21 +127,19 @@ fn icmpv6(from: HardwareAddress, source: Ipv6Addr, group: Ipv6Addr, mut message:
     let source = source.octets();
     let group = group.octets();
 
-    let sum = checksum(&[&source[..], &group, &length, &[0, ICMPV6], &message].concat());
+    let pseudo_header = [&source[..], &group, &length, &[0, ICMPV6]].concat();
+    let sum = checksum(&[&pseudo_header[..], &message].concat());
     message[2..4].copy_from_slice(&sum.to_be_bytes());
 
-    let ethernet = [&[0x33, 0x33][..], &group[12..], &from.0, &IPV6.to_be_bytes()].concat();
-    // Receivers require the hop limit 255, which shows that no router has forwarded the message.
-    [
-        &ethernet[..],
-        &[0x60, 0, 0, 0],
-        &length,
-        &[ICMPV6, 255],
-        &source,
-        &group,
-        &message,
-    ]
-    .concat()
+    let multicast_prefix = [0x33, 0x33];
+    let ethernet_header = [&multicast_prefix[..], &group[12..], &from.0, &IPV6.to_be_bytes()].concat();
+
+    let version_and_flow = [0x60, 0, 0, 0];
+    // Receivers require this value, which shows that no router has forwarded the message.
+    let hop_limit = 255;
+    let ip_header = [&version_and_flow[..], &length, &[ICMPV6, hop_limit], &source, &group].concat();
+
+    [ethernet_header, ip_header, message].concat()
 }
 
 /// Returns the checksum of an even number of bytes (RFC 1071).

@@ -194,6 +194,7 @@ impl KernelAddress {
     ) -> Result<KernelObservation, HoldError> {
         let ip = self.settings.ip();
         let entries_with_ip = || addresses.iter().filter(|entry| entry.address.address() == ip);
+        // No peer sets such a long lifetime, so somebody else has added the address.
         if entries_with_ip().any(|entry| entry.lifetime > LIFETIME) {
             return Err(HoldError::Configured);
         }
@@ -217,7 +218,7 @@ impl KernelAddress {
             .as_ref()
             .is_some_and(|known| known.index == found.index && known.hardware() == hardware);
         if !is_known {
-            let ethernet = match ethernet {
+            let with_socket = match ethernet {
                 Some((hardware, link)) => {
                     let socket = open_frame_socket(ip, &link).map_err(|error| HoldError::Kernel(error.to_string()))?;
                     Some((hardware, socket))
@@ -226,7 +227,7 @@ impl KernelAddress {
             };
             self.interface = Some(Interface {
                 index: found.index,
-                ethernet,
+                ethernet: with_socket,
             });
         }
 
@@ -316,22 +317,17 @@ fn find_interface<'a>(
             .ok_or_else(|| HoldError::NoInterface(name.clone()));
     }
 
-    let fits = |own: &&InterfaceAddress| {
-        own.lifetime > LIFETIME
-            && (settings.address.contains(own.address.address()) || own.address.contains(settings.ip()))
-    };
-    let candidates = addresses.iter().filter(fits).filter_map(|own| {
-        let interface = all.iter().find(|interface| interface.index == own.interface)?;
-        let is_usable = !interface.flags.contains(InterfaceFlags::IFF_LOOPBACK);
-        is_usable.then_some((
-            own.address.contains(settings.ip()),
-            own.address.prefix_bits(),
-            interface,
-        ))
+    let candidates = addresses.iter().filter_map(|entry| {
+        let interface = all.iter().find(|interface| interface.index == entry.interface)?;
+        let is_loopback = interface.flags.contains(InterfaceFlags::IFF_LOOPBACK);
+        let is_floating = entry.lifetime <= LIFETIME;
+        let network = &entry.address;
+        let fits = network.contains(settings.ip()) || settings.address.contains(network.address());
+        (fits && !is_floating && !is_loopback).then_some((network, interface))
     });
 
-    let best = candidates.max_by_key(|(contains, prefix_bits, _)| (*contains, *prefix_bits));
-    best.map(|(.., interface)| interface).ok_or(HoldError::NoNetwork)
+    let best = candidates.max_by_key(|(network, _)| (network.contains(settings.ip()), network.prefix_bits()));
+    best.map(|(_, interface)| interface).ok_or(HoldError::NoNetwork)
 }
 
 /// Opens a socket that sends frames through an interface, and receives those about the address.

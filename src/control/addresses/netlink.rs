@@ -70,18 +70,23 @@ pub(super) fn remove_address(interface: u32, address: IpAddr) -> io::Result<()> 
 /// Sends a request, and returns the bodies of the responses.
 fn request(kind: u16, flags: u16, body: &[u8]) -> io::Result<Vec<Vec<u8>>> {
     let length = u32::try_from(HEADER_BYTES + body.len()).expect("the request is short");
-    let mut socket = open()?;
-    socket.send(
-        &[
-            &length.to_ne_bytes()[..],
-            &kind.to_ne_bytes(),
-            &(REQUEST | flags).to_ne_bytes(),
-            &[0; 8],
-            body,
-        ]
-        .concat(),
-    )?;
+    let sequence_and_port = [0; 8];
+    let message = [
+        &length.to_ne_bytes()[..],
+        &kind.to_ne_bytes(),
+        &(REQUEST | flags).to_ne_bytes(),
+        &sequence_and_port,
+        body,
+    ]
+    .concat();
 
+    let mut socket = open()?;
+    socket.send(&message)?;
+    read_responses(&mut socket)
+}
+
+/// Reads the bodies of the responses up to the last message, which has the result of the request.
+fn read_responses(socket: &mut impl Read) -> io::Result<Vec<Vec<u8>>> {
     let mut bodies = Vec::new();
     let mut datagram = vec![0; DATAGRAM_BYTES_MAX];
     loop {
@@ -157,12 +162,15 @@ fn decode_address(message: &[u8]) -> Option<InterfaceAddress> {
     let ip = <[u8; 4]>::try_from(octets)
         .map(IpAddr::from)
         .or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from));
-    let valid = find(libc::IFA_CACHEINFO).and_then(|lifetimes| lifetimes.get(4..)?.first_chunk().copied());
+
+    // The attribute begins with the preferred lifetime, and the valid one follows.
+    let valid_seconds = find(libc::IFA_CACHEINFO).and_then(|lifetimes| lifetimes.get(4..)?.first_chunk().copied());
+    let prefix_bits = fields[1];
 
     Some(InterfaceAddress {
         interface: u32::from_ne_bytes(*fields.last_chunk()?),
-        address: Cidr::new(ip.ok()?, fields[1])?,
-        lifetime: Duration::from_secs(valid.map_or(u32::MAX, u32::from_ne_bytes).into()),
+        address: Cidr::new(ip.ok()?, prefix_bits)?,
+        lifetime: Duration::from_secs(valid_seconds.map_or(u32::MAX, u32::from_ne_bytes).into()),
     })
 }
 

@@ -29,6 +29,13 @@ pub(super) fn evaluate(machine: &mut AlertMachine, inputs: &AlertInputs<'_>) -> 
     }
 }
 
+fn raised_subject(transition: &AlertTransition) -> Option<&AlertSubject> {
+    match transition {
+        AlertTransition::Raise { subject, .. } => Some(subject),
+        AlertTransition::Change { .. } | AlertTransition::Clear { .. } => None,
+    }
+}
+
 /// Returns the changes of alerts for the current conditions. At [`ALERTS_MAX`] alerts, no further ones are raised. The
 /// last places are for critical alerts first.
 fn find_changes(
@@ -42,17 +49,16 @@ fn find_changes(
 
     let (mut raises, other_transitions): (Vec<_>, Vec<_>) = transitions
         .into_iter()
-        .partition(|transition| matches!(transition, AlertTransition::Raise { .. }));
-    raises.sort_by_key(|raise| {
-        !matches!(raise, AlertTransition::Raise { subject, .. } if subject.condition.level() == AlertLevel::Critical)
-    });
+        .partition(|transition| raised_subject(transition).is_some());
+    let is_critical = |subject: &AlertSubject| subject.condition.level() == AlertLevel::Critical;
+    // Critical alerts come first.
+    raises.sort_by_key(|raise| !raised_subject(raise).is_some_and(is_critical));
 
     let mut transitions = other_transitions;
     let mut room = ALERTS_MAX.saturating_sub(alerts.len());
     for raise in raises {
         // An alert whose last end is not delivered to all receivers yet has a place already.
-        let is_listed = matches!(&raise, AlertTransition::Raise { subject, .. }
-            if alerts.contains_key(&subject.to_string()));
+        let is_listed = raised_subject(&raise).is_some_and(|subject| alerts.contains_key(&subject.to_string()));
         if is_listed {
             transitions.push(raise);
         } else if room > 0 {
@@ -78,7 +84,7 @@ fn clear_after(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> Duration {
 }
 
 fn catalog_changes(transition: AlertTransition, inputs: &AlertInputs<'_>) -> Vec<AlertChange> {
-    let notify = |subject: &AlertSubject| inputs.catalog.alerts(subject.pool.as_ref()).notify.clone();
+    let receivers_of = |subject: &AlertSubject| inputs.catalog.alerts(subject.pool.as_ref()).notify.clone();
     match transition {
         AlertTransition::Raise { subject, of } => {
             let policy = inputs.catalog.alerts(subject.pool.as_ref());
@@ -86,7 +92,7 @@ fn catalog_changes(transition: AlertTransition, inputs: &AlertInputs<'_>) -> Vec
             let switches = remedy == Some(Remedy::SwitchStrategy);
             vec![AlertChange::Raise {
                 alert: build_alert(&subject, of, inputs),
-                notify: notify(&subject),
+                notify: receivers_of(&subject),
                 remedy: if switches { None } else { remedy },
                 strategy: switches.then(|| policy.strategy.name().to_owned()),
             }]
@@ -104,7 +110,11 @@ fn catalog_changes(transition: AlertTransition, inputs: &AlertInputs<'_>) -> Vec
                 name,
                 begun,
                 alert,
-                notify: if must_notify { notify(&subject) } else { Vec::new() },
+                notify: if must_notify {
+                    receivers_of(&subject)
+                } else {
+                    Vec::new()
+                },
             }]
         }
         AlertTransition::Clear { name, begun } => {
@@ -134,7 +144,7 @@ fn catalog_changes(transition: AlertTransition, inputs: &AlertInputs<'_>) -> Vec
             let notify = if is_removed {
                 untold.clone()
             } else {
-                notify(&alert.subject)
+                receivers_of(&alert.subject)
             };
             vec![change, AlertChange::Clear { notify, name, begun }]
         }

@@ -80,29 +80,31 @@ pub(super) fn refresh_active_alerts(observed: &[ObservedCondition], inputs: &Ale
         .collect()
 }
 
+/// Returns the alert with the current values of its condition; `None` if they are unknown.
 fn refresh_alert(alert: &Alert, observed: &[ObservedCondition], inputs: &AlertInputs<'_>) -> Option<Alert> {
     if alert.subject.condition == AlertCondition::Unknown {
         return None;
     }
 
-    let observed: Vec<_> = observed
+    let conditions: Vec<_> = observed
         .iter()
-        .filter(|observed| observed.subject == alert.subject)
+        .filter(|condition| condition.subject == alert.subject)
         .collect();
-    let affected = |is_affected: fn(&ObservedCondition) -> bool| -> Vec<Affected> {
-        let affected = observed.iter().filter(|observed| is_affected(observed));
-        affected
-            .map(|observed| (observed.affected.clone(), observed.value))
+    let affected_where = |is_included: fn(&ObservedCondition) -> bool| -> Vec<Affected> {
+        conditions
+            .iter()
+            .filter(|condition| is_included(condition))
+            .map(|condition| (condition.affected.clone(), condition.value))
             .collect()
     };
 
-    let over = affected(|observed| observed.is_over);
+    let over = affected_where(|condition| condition.is_over);
     if !over.is_empty() {
         return Some(build_alert(&alert.subject, over, inputs));
     }
 
     // The alert continues for a while after its condition has ended, because the condition may return.
-    if observed.is_empty() {
+    if conditions.is_empty() {
         let summary = format!("{RECOVERING}{}", summarize_end(alert));
         return Some(Alert {
             value: None,
@@ -111,14 +113,14 @@ fn refresh_alert(alert: &Alert, observed: &[ObservedCondition], inputs: &AlertIn
         });
     }
 
-    let near = affected(|observed| observed.value.is_some());
+    let near = affected_where(|condition| condition.value.is_some());
     if near.is_empty() {
         return None;
     }
-    let now = build_alert(&alert.subject, near, inputs);
+    let refreshed = build_alert(&alert.subject, near, inputs);
     Some(Alert {
-        summary: format!("{RECOVERING}{}", now.summary),
-        ..now
+        summary: format!("{RECOVERING}{}", refreshed.summary),
+        ..refreshed
     })
 }
 

@@ -70,11 +70,11 @@ impl AlertMachine {
     fn find_raised(&mut self, over: &OverLimit<'_>, alerts: &ManagedAlerts, now: Instant) -> Vec<AlertTransition> {
         // While a whole node is down, its addresses are down too, and their time goes on. So one that stays down causes
         // an alert even if the others fail again and again.
-        let is_included = |(subject, affected): &(AlertSubject, String)| {
+        let is_address_of_down_node = |(subject, affected): &(AlertSubject, String)| {
             split_address_name(affected).is_some_and(|(node, _)| over.contains_key(&(subject.clone(), node.to_owned())))
         };
         self.over_since
-            .retain(|key, _| over.contains_key(key) || is_included(key));
+            .retain(|key, _| over.contains_key(key) || is_address_of_down_node(key));
 
         let mut lasting = BTreeSet::new();
         for (key, observed) in over {
@@ -107,8 +107,8 @@ impl AlertMachine {
     /// Returns the changes of active alerts that affect other nodes or peers than the catalog records.
     fn find_changed(&mut self, over: &OverLimit<'_>, alerts: &ManagedAlerts, now: Instant) -> Vec<AlertTransition> {
         let mut transitions = Vec::new();
+        let mut postponed = BTreeMap::new();
 
-        let mut changed = BTreeMap::new();
         for (name, alert) in alerts.iter().filter(|(_, alert)| alert.cleared_ms.is_none()) {
             let subject = &alert.alert.subject;
             let conditions: Vec<_> = over.values().filter(|observed| observed.subject == *subject).collect();
@@ -118,7 +118,7 @@ impl AlertMachine {
 
             let since = self.changed.get(name).copied().unwrap_or(now);
             if !affects_more_nodes(&alert.alert, &conditions) && now.saturating_duration_since(since) < CHANGED_FOR {
-                changed.insert(name.clone(), since);
+                postponed.insert(name.clone(), since);
                 continue;
             }
 
@@ -134,7 +134,7 @@ impl AlertMachine {
             });
         }
 
-        self.changed = changed;
+        self.changed = postponed;
         transitions
     }
 

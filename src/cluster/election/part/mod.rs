@@ -149,14 +149,16 @@ impl Part for Elector {
                     electors."
             );
         }
+
         let mut rng = Rng::new();
         let settings = ElectionSettings {
             own: context.own.id.clone(),
             timing,
         };
         let mut machine = Election::new(settings, stored.ballot, now(), &mut rng);
-        // Without a cluster, it has nobody to whom it could break a promise.
+        // A peer without files forgets its votes. That is harmless only without a cluster, where nobody relies on them.
         machine.never_votes = store.is_in_memory() && context.link.is_some();
+
         Ok(Self {
             machine,
             published: Arc::clone(&context.state.load().election),
@@ -230,20 +232,22 @@ impl Part for Elector {
             self.catch_up_at = step.now + CATCH_UP_INTERVAL;
             self.handle_event(Event::CatchUp, step);
         }
+
         self.resign_if_disk_hangs(step);
         self.publish_status();
-        // The change is on disk, and its status is published.
+
+        // A request to forget an elector gets its reply once the ballot is on disk and the status is published.
         let written = self.written;
         if let Some((_, reply)) = self.forgetting.take_if(|(number, _)| *number <= written) {
             send_reply(reply, Ok(()));
         }
-        // A step that is late shows a pause, so there is one long before each timeout.
-        let next = self.catch_up_at.min(step.now + self.timing.step_interval_max());
-        self.steps_at = self
-            .machine
-            .next_deadline()
-            .map_or(next, |at| at.min(next))
-            .max(step.now);
+
+        // Only a late step shows that this peer was paused, so steps are much more frequent than timeouts.
+        let mut next_step = self.catch_up_at.min(step.now + self.timing.step_interval_max());
+        if let Some(deadline) = self.machine.next_deadline() {
+            next_step = next_step.min(deadline);
+        }
+        self.steps_at = next_step.max(step.now);
         Some(self.steps_at)
     }
 }
@@ -276,7 +280,9 @@ impl Elector {
                 ElectorEvent::MarkedAsLinked
             });
         }
+
         self.machine.handle(event, now(), &mut self.rng);
+
         let mut result = Ok(());
         while let Some(output) = self.machine.poll_output() {
             match output {
@@ -314,8 +320,11 @@ impl Elector {
             (Leadership::Own { term, .. }, Leadership::Own { term: last_term, .. }) if *term == last_term => {}
             (Leadership::Own { term, .. }, _) => tracing::info!(%term, "This peer is the leader"),
         }
-        if let (Leadership::Own { first: true, .. }, false) = (leadership, self.damage.is_empty()) {
-            let (folder, ballot) = (self.store.folder().display(), self.put_aside.as_ref());
+
+        let has_created_cluster = matches!(leadership, Leadership::Own { first: true, .. });
+        if has_created_cluster && !self.damage.is_empty() {
+            let folder = self.store.folder().display();
+            let ballot = self.put_aside.as_ref();
             tracing::error!(
                 %folder,
                 damaged_ballot = ballot.map(|path| tracing::field::display(path.display())),
@@ -323,6 +332,7 @@ impl Elector {
                  catalogs stay in the folder until the next start of this peer."
             );
         }
+
         if !matches!(leadership, Leadership::Own { .. })
             && let Some((_, reply)) = self.changing.take()
         {
@@ -375,6 +385,7 @@ impl Elector {
     fn refresh_links(&mut self, step: &mut ElectorStep) {
         let Some(link) = &self.context.link else { return };
         let links = link.known().peers;
+
         let is_known = |peer: &PeerId| links.iter().any(|link| link.id == *peer);
         let forgotten: Vec<PeerId> = self
             .machine
@@ -386,16 +397,14 @@ impl Elector {
         for peer in forgotten {
             self.handle_event(Event::Unlinked(peer), step);
         }
+
         for link in links {
-            let is_up = link.state == LinkState::Up;
-            self.handle_event(
-                if is_up {
-                    Event::Linked(link.id)
-                } else {
-                    Event::Unlinked(link.id)
-                },
-                step,
-            );
+            let event = if link.state == LinkState::Up {
+                Event::Linked(link.id)
+            } else {
+                Event::Unlinked(link.id)
+            };
+            self.handle_event(event, step);
         }
     }
 
@@ -417,7 +426,18 @@ impl Elector {
         } else {
             sys::now()
         };
-        let strangers = self.machine.strangers();
+
+        let current_strangers = self.machine.strangers();
+        let published_strangers = before.strangers.iter().map(|(peer, cluster)| (peer, cluster));
+        let strangers = if current_strangers.iter().eq(published_strangers) {
+            Arc::clone(&before.strangers)
+        } else {
+            current_strangers
+                .iter()
+                .map(|(peer, cluster)| (peer.clone(), *cluster))
+                .collect()
+        };
+
         let status = ElectionStatus {
             leadership,
             since,
@@ -431,17 +451,7 @@ impl Elector {
             takes_changes: self.machine.accepts_changes(),
             disk_failing: self.disk_error.as_deref().map(Arc::from),
             damage: Arc::clone(&self.damage),
-            strangers: if strangers
-                .iter()
-                .eq(before.strangers.iter().map(|(peer, cluster)| (peer, cluster)))
-            {
-                Arc::clone(&before.strangers)
-            } else {
-                strangers
-                    .iter()
-                    .map(|(peer, cluster)| (peer.clone(), *cluster))
-                    .collect()
-            },
+            strangers,
         };
         if status != *before {
             self.publish(status);

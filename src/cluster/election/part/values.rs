@@ -13,7 +13,8 @@ use super::{Elector, ElectorEvent, ElectorStep, send_reply};
 use crate::election::completed_writes::ClusterValue;
 use crate::election::event::ElectorsChange;
 use crate::election::status::CommittedValue;
-use crate::link::PeerCall;
+use crate::election::store::{ElectionStore, ValuePin};
+use crate::link::{Link, PeerCall};
 use crate::wire::{Query, QueryResponse};
 
 /// Timeout for receiving a value from another peer. After it, the value is requested from the current leader at its
@@ -62,25 +63,16 @@ impl Elector {
         self.fetch.number += 1;
         let number = self.fetch.number;
         let store = Arc::clone(&self.store);
-        let (link, (canceler, canceled)) = (self.context.link.clone(), oneshot::channel());
+        let link = self.context.link.clone();
+
+        // Dropping the previous canceler ends the previous fetch.
+        let (canceler, canceled) = oneshot::channel();
         self.fetch.canceler = Some(canceler);
+
         step.spawn(async move {
-            let fetched = async {
-                let elsewhere = |error: &dyn std::fmt::Display| ValueFetchError::Elsewhere(error.to_string());
-                let link = link.ok_or_else(|| elsewhere(&"this peer has no connections to other peers"))?;
-                let bytes = link.call(&from, &ValueRequest(value), FETCH_LIMIT).await;
-                let bytes = bytes.map_err(|error| elsewhere(&error))?;
-                let bytes = bytes.ok_or_else(|| elsewhere(&"it does not have this catalog"))?;
-                if ValueHash::of(&bytes) != value {
-                    return Err(elsewhere(&"the catalog that it sent has a wrong checksum"));
-                }
-                let written = spawn_blocking(move || store.write(value, &bytes)).await;
-                written
-                    .map_err(|error| elsewhere(&error))?
-                    .map_err(ValueFetchError::Disk)
-            };
+            let fetch = fetch_and_store(link, store, value, from);
             tokio::select! {
-                fetched = fetched => Some(ElectorEvent::Task(ElectionTaskResult::Fetched { number, value, fetched })),
+                fetched = fetch => Some(ElectorEvent::Task(ElectionTaskResult::Fetched { number, value, fetched })),
                 _ = canceled => None,
             }
         });
@@ -105,6 +97,7 @@ impl Elector {
             return;
         }
         self.reading = None;
+
         match value {
             Ok(value) => {
                 self.is_unreadable = false;
@@ -113,6 +106,7 @@ impl Elector {
                     tracing::info!(?change, electors = ?entry.electors, "The electors have changed");
                     send_reply(reply, Ok(entry.electors.clone()));
                 }
+
                 if let Some(link) = &self.context.link {
                     link.set_cluster_id(entry.cluster);
                 }
@@ -129,19 +123,23 @@ impl Elector {
                     );
                 }
                 self.is_unreadable = true;
-                self.reading = Some(entry.clone());
-                let store = Arc::clone(&self.store);
-                step.spawn(async move {
-                    tokio::time::sleep(READ_AGAIN_AFTER).await;
-                    let hash = entry.hash;
-                    let value = spawn_blocking(move || store.read(hash)).await;
-                    ElectorEvent::Task(ElectionTaskResult::Read(
-                        entry,
-                        value.unwrap_or_else(|error| Err(error.to_string())),
-                    ))
-                });
+                self.read_again_later(entry, step);
             }
         }
+    }
+
+    fn read_again_later(&mut self, entry: EntryHeader, step: &mut ElectorStep) {
+        self.reading = Some(entry.clone());
+        let store = Arc::clone(&self.store);
+        step.spawn(async move {
+            tokio::time::sleep(READ_AGAIN_AFTER).await;
+            let hash = entry.hash;
+            let value = spawn_blocking(move || store.read(hash)).await;
+            ElectorEvent::Task(ElectionTaskResult::Read(
+                entry,
+                value.unwrap_or_else(|error| Err(error.to_string())),
+            ))
+        });
     }
 
     /// Removes values that are no longer needed, on a blocking thread.
@@ -165,6 +163,31 @@ fn is_applied(change: &ElectorsChange, electors: &Electors) -> bool {
         ElectorsChange::Add(peer) => electors.contains(peer),
         ElectorsChange::Remove(peer) => !electors.contains(peer),
     }
+}
+
+/// Requests a value from the peer `from`, checks it, and writes it to the disk.
+async fn fetch_and_store(
+    link: Option<Arc<dyn Link>>,
+    store: Arc<ElectionStore>,
+    hash: ValueHash,
+    from: PeerId,
+) -> Result<ValuePin, ValueFetchError> {
+    let failure = |reason: &str| ValueFetchError::Elsewhere(reason.to_owned());
+
+    let link = link.ok_or_else(|| failure("this peer has no connections to other peers"))?;
+    let bytes = link
+        .call(&from, &ValueRequest(hash), FETCH_LIMIT)
+        .await
+        .map_err(|error| failure(&error.to_string()))?
+        .ok_or_else(|| failure("it does not have this catalog"))?;
+    if ValueHash::of(&bytes) != hash {
+        return Err(failure("the catalog that it sent has a wrong checksum"));
+    }
+
+    spawn_blocking(move || store.write(hash, &bytes))
+        .await
+        .map_err(|error| failure(&error.to_string()))?
+        .map_err(ValueFetchError::Disk)
 }
 
 #[cfg(test)]

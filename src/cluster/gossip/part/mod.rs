@@ -127,7 +127,8 @@ impl Part for Gossip {
     type Event = Event;
 
     async fn start(context: PeerContext, (setup, memory): Self::Setup) -> Result<Self, String> {
-        let (now, settings) = (sys::now(), &setup.settings);
+        let now = sys::now();
+        let settings = &setup.settings;
         let own = ChitchatId::new(settings.id.as_str(), setup.incarnations.next(), settings.advertise);
         let transport = LinkTransport {
             link: Arc::clone(&setup.link),
@@ -138,6 +139,7 @@ impl Part for Gossip {
             timing: settings.timing,
             deserted: DesertedAddresses::default(),
         };
+
         // The first message already has the status, so that a restart does not seem to have ended.
         let state = context.state.load();
         let mut publisher = Publisher::new(settings.setup);
@@ -145,6 +147,7 @@ impl Part for Gossip {
         let values = publisher.texts().chain(static_values(settings)).collect();
         let chitchat = spawn_chitchat(chitchat_config(settings, own.clone()), values, &transport).await;
         let chitchat = chitchat.map_err(|error| error.to_string())?;
+
         let changed = Arc::new(Notify::new());
         let notify = Arc::clone(&changed);
         let listener = chitchat
@@ -152,12 +155,16 @@ impl Part for Gossip {
             .lock()
             .await
             .subscribe_event("", move |_| notify.notify_one());
+
+        // The new chitchat starts empty, so the values of other peers are forgotten and read again.
         let mut memory = memory.lock_owned().await;
         let forgotten = memory.reader.reset();
         memory.unsent.extend(forgotten);
-        context
-            .state
-            .update(|state| (state.speeds, state.containers) = Default::default());
+        context.state.update(|state| {
+            state.speeds = Arc::default();
+            state.containers = Arc::default();
+        });
+
         Ok(Self {
             announcer: Announcer::new(settings.timing.interval, now),
             publisher,
@@ -208,10 +215,12 @@ impl Part for Gossip {
             let names = self.names.clone();
             step.spawn(async move { Event::Resolved(name.clone(), names.resolve(&name.0).await) });
         }
+
         if self.tick_at <= now {
             self.tick(&step.state.peers, now);
             self.contact_all_if_transient(&step.state);
         }
+
         let announced = self
             .announcer
             .announce(&step.state, &self.context.view, &mut self.publisher, now);
@@ -220,22 +229,24 @@ impl Part for Gossip {
             // Some reports of other peers were about nodes that the view did not have.
             self.memory.reader.mark_for_reread();
         }
+
         if self.must_sync && self.sync_not_before <= now {
-            self.sync_not_before = now
-                + if step.state.peers.len() > PEERS_FEW {
-                    READ_PAUSE_MANY
-                } else {
-                    READ_PAUSE
-                };
-            self.must_sync = !self.sync_state(now);
+            let has_many_peers = step.state.peers.len() > PEERS_FEW;
+            let pause = if has_many_peers { READ_PAUSE_MANY } else { READ_PAUSE };
+            self.sync_not_before = now + pause;
+            let is_synced = self.sync_state(now);
+            self.must_sync = !is_synced;
         }
-        if !self.must_sync && !std::mem::replace(&mut self.is_listening, true) {
+
+        if !self.must_sync && !self.is_listening {
+            self.is_listening = true;
             let changed = Arc::clone(&self.changed);
             step.spawn(async move {
                 changed.notified().await;
                 Event::Changed
             });
         }
+
         let next = self.tick_at.min(self.announcer.next_due());
         Some(if self.must_sync {
             next.min(self.sync_not_before)
@@ -254,6 +265,15 @@ impl Drop for Gossip {
 impl Gossip {
     /// Runs once per interval, because phi may change its verdict without a changed key.
     fn tick(&mut self, peers: &[PeerRow], now: Instant) {
+        self.schedule_next_tick(now);
+        self.read_links(now);
+        self.contact_unmet_seeds(peers, now);
+        self.is_list_due = true;
+        self.must_sync = true;
+    }
+
+    /// Sets the time of the next tick, and records it if the current one is late.
+    fn schedule_next_tick(&mut self, now: Instant) {
         let interval = self.setup.settings.timing.interval;
         let late = now.saturating_duration_since(self.tick_at);
         if late > interval * LATE_INTERVALS {
@@ -263,11 +283,15 @@ impl Gossip {
             );
             self.memory.membership.record_late_timer(now);
         }
+
         self.tick_at = now + interval;
         self.memory
             .membership
             .expect_timer_by(self.tick_at + interval * LATE_INTERVALS);
-        self.is_list_due = true;
+    }
+
+    /// Takes over what the links know: distances, the cluster id and signs of life. Forgets links that are of no use.
+    fn read_links(&mut self, now: Instant) {
         let links = self.setup.link.known();
         let GossipMemory {
             membership,
@@ -275,24 +299,31 @@ impl Gossip {
             distances,
             unsent,
         } = &mut *self.memory;
+
         let measured = measure_distances(&links.peers, distances);
         if measured != *distances && unsent.is_empty() {
             distances.clone_from(&measured);
             unsent.push_back(view::Event::Distances(measured));
         }
+
         if let Some(cluster) = links.cluster_id {
             self.publisher.set_cluster_id(cluster);
             reader.set_cluster_id(cluster);
         }
+
         for link in links.peers {
             membership.update_received_datagrams(&link.id, link.datagrams_received, now);
             let is_up = link.state == LinkState::Up;
-            // Neither peer knew its cluster when they connected, or the other one does not come back.
-            if (is_up && reader.is_foreign_link(&link)) || (!is_up && reader.has_departed(&link.id)) {
+            // Such a link exists if neither peer knew its cluster when they connected.
+            let is_of_other_cluster = is_up && reader.is_foreign_link(&link);
+            let is_gone_for_good = !is_up && reader.has_departed(&link.id);
+            if is_of_other_cluster || is_gone_for_good {
                 self.setup.link.forget(&link.id);
             }
         }
-        self.must_sync = true;
+    }
+
+    fn contact_unmet_seeds(&mut self, peers: &[PeerRow], now: Instant) {
         let own = self.own.gossip_advertise_addr;
         let is_met = |address| {
             address == own
@@ -300,6 +331,7 @@ impl Gossip {
                     .iter()
                     .any(|peer| peer.address == address && peer.state != PeerState::Dead)
         };
+
         for address in self.seeds.take_due_addresses(now, is_met) {
             // If the loop has ended, the event `Ended` follows.
             let _ = self.chitchat.gossip(address);
@@ -353,7 +385,7 @@ fn measure_distances(links: &[PeerLink], known: &Distances) -> Distances {
 
 impl Gossip {
     fn on_link_event(&mut self, event: &LinkEvent, now: Instant) {
-        let (peer, linked) = match event {
+        let (peer, status) = match event {
             LinkEvent::Up { peer, .. } => (peer, LinkStatus::Up),
             LinkEvent::Lost {
                 peer,
@@ -375,7 +407,8 @@ impl Gossip {
             LinkEvent::Closed { .. } | LinkEvent::Refused { .. } => return,
             LinkEvent::Missed => return self.refresh_links(now),
         };
-        log_changes(&self.memory.membership.update_link(peer, linked, now));
+
+        log_changes(&self.memory.membership.update_link(peer, status, now));
         self.must_sync = true;
     }
 

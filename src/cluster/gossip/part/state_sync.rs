@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chitchat::ChitchatId;
-use evenkeel_core::model::{Member, Members, PeerId, PeerState};
+use evenkeel_core::model::{Member, Members, NodeKey, PeerId, PeerState};
 use evenkeel_core::view::Event;
 
 use super::super::peer_info::PeerRow;
-use super::super::reader::GossipUpdate;
+use super::super::reader::SpeedPage;
 use super::{Gossip, GossipMemory, log_changes};
 use crate::gossip::Seed;
 
@@ -25,70 +25,87 @@ impl Gossip {
         let Ok(mut chitchat) = chitchat.try_lock() else {
             return false;
         };
-        // They include this peer.
+
         let live: BTreeSet<ChitchatId> = chitchat.live_nodes().cloned().collect();
         // A peer counts as living only after several heartbeats.
         let is_starting = now.saturating_duration_since(self.started_at) < STARTING_TIME;
-        let known = if is_starting {
+        let peers_with_own = if is_starting {
             chitchat.node_states().len()
         } else {
             live.len()
         };
+        let other_peers = peers_with_own.saturating_sub(1);
         self.publisher
-            .write_changes(chitchat.self_node_state(), known.saturating_sub(1), now);
+            .write_changes(chitchat.self_node_state(), other_peers, now);
+
+        // Nothing more is read until the events of the last read are sent.
         if !self.send_to_view() {
             return false;
         }
-        let GossipMemory {
-            reader,
-            membership,
-            unsent,
-            ..
-        } = &mut *self.memory;
-        let GossipUpdate {
-            sightings,
-            events,
-            speeds,
-            containers,
-        } = reader.read(&self.own, chitchat.node_states(), &live, now);
-        log_changes(&membership.update_sightings(sightings, now));
-        membership.remove_peers(|of| reader.is_foreign(&of.id, of.incarnation) || reader.has_departed(&of.id));
-        let mut deserted: BTreeSet<SocketAddr> = reader.departed_addresses().collect();
-        let seeds = &self.setup.settings.seeds;
-        deserted.retain(|at| !self.seeds.leads_to(*at) && !seeds.contains(&Seed::Address(*at)));
-        membership
-            .peers()
-            .for_each(|peer| _ = deserted.remove(&peer.sighting.address));
-        self.deserted.store(Arc::new(deserted));
+
+        let GossipMemory { reader, membership, .. } = &mut *self.memory;
+        let update = reader.read(&self.own, chitchat.node_states(), &live, now);
+        log_changes(&membership.update_sightings(update.sightings, now));
+        membership.remove_peers(|peer| reader.is_foreign(&peer.id, peer.incarnation) || reader.has_departed(&peer.id));
         self.setup
             .counts
             .set_ignored_totals(reader.unreadable_values_total(), membership.ignored_peers_total());
-        let forgotten = events.iter().filter_map(|event| match event {
-            Event::Forgotten { observer } => Some(observer),
-            _ => None,
-        });
-        if forgotten.clone().next().is_some() || !speeds.is_empty() || !containers.is_empty() {
-            self.context.state.update(|state| {
-                let (results, reports) = (Arc::make_mut(&mut state.speeds), Arc::make_mut(&mut state.containers));
-                for peer in forgotten {
-                    results.forget(peer);
-                    reports.forget(peer);
-                }
-                speeds
-                    .into_iter()
-                    .for_each(|page| results.set_page(&page.observer, page.page, page.nodes));
-                containers
-                    .into_iter()
-                    .for_each(|(peer, key, nodes)| reports.set_list(&peer, &key, nodes));
-            });
-        }
-        unsent.extend(events);
+
+        self.deserted.store(Arc::new(self.find_deserted_addresses()));
+        self.publish_speeds_and_containers(&update.events, update.speeds, update.containers);
+        self.memory.unsent.extend(update.events);
+
         // Most reads find only new heartbeats.
-        let is_changed = membership.take_changed();
-        if std::mem::take(&mut self.is_list_due) || is_changed {
+        let is_changed = self.memory.membership.take_changed();
+        if self.is_list_due || is_changed {
+            self.is_list_due = false;
             self.publish_peers(is_changed);
         }
         self.send_to_view()
+    }
+
+    /// Returns the addresses of departed peers, except those of seeds and those that a known peer has now.
+    fn find_deserted_addresses(&self) -> BTreeSet<SocketAddr> {
+        let seeds = &self.setup.settings.seeds;
+        let is_seed = |address: SocketAddr| self.seeds.leads_to(address) || seeds.contains(&Seed::Address(address));
+
+        let departed = self.memory.reader.departed_addresses();
+        let mut deserted: BTreeSet<SocketAddr> = departed.filter(|address| !is_seed(*address)).collect();
+        for peer in self.memory.membership.peers() {
+            deserted.remove(&peer.sighting.address);
+        }
+        deserted
+    }
+
+    /// Publishes new speed test results and lists of containers, and removes those of the peers that `events` forget.
+    fn publish_speeds_and_containers(
+        &self,
+        events: &[Event],
+        speed_pages: Vec<SpeedPage>,
+        container_lists: Vec<(PeerId, String, BTreeSet<NodeKey>)>,
+    ) {
+        let forgets_peers = events.iter().any(|event| matches!(event, Event::Forgotten { .. }));
+        if !forgets_peers && speed_pages.is_empty() && container_lists.is_empty() {
+            return;
+        }
+
+        self.context.state.update(|state| {
+            let speeds = Arc::make_mut(&mut state.speeds);
+            let containers = Arc::make_mut(&mut state.containers);
+
+            for event in events {
+                if let Event::Forgotten { observer } = event {
+                    speeds.forget(observer);
+                    containers.forget(observer);
+                }
+            }
+            for page in speed_pages {
+                speeds.set_page(&page.observer, page.page, page.nodes);
+            }
+            for (peer, key, nodes) in container_lists {
+                containers.set_list(&peer, &key, nodes);
+            }
+        });
     }
 
     /// Sends the events about other peers to the view. Returns false if its queue is full.
@@ -145,8 +162,10 @@ impl Gossip {
                 }
             })
             .collect();
+
         let members = living_members(self.context.own.clone(), self.setup.settings.setup.is_transient, &rows);
         let members = members.with_guarded(self.guarded_peers(&rows));
+
         self.context.state.update_and_wake_if(|state| {
             state.levels = Arc::new(state.levels.updated(&rows, state.election.electors.as_ref()));
             state.peers = Arc::new(rows);

@@ -189,30 +189,31 @@ impl LinkMachine {
             MessageTarget::Address(address) => (self.peer_at(*address), *address),
         };
 
-        let linked = match id.and_then(|id| self.peers.get_mut(&id)) {
-            Some(peer) => {
-                if peer.outbox.push_evicting_oldest(channel, bytes) {
-                    peer.dropped += 1;
-                    self.counts.channels[channel as usize].dropped += 1;
-                }
-                peer.link.map(|(token, _)| token)
+        if let Some(peer) = id.and_then(|id| self.peers.get_mut(&id)) {
+            let has_evicted = peer.outbox.push_evicting_oldest(channel, bytes);
+            if has_evicted {
+                peer.dropped += 1;
+                self.counts.channels[channel as usize].dropped += 1;
             }
-            None => {
-                let dropped = match self.get_or_insert_target(address, now) {
-                    Some(target) if target.is_own(now) => return None,
-                    Some(target) => target.outbox.push_evicting_oldest(channel, bytes),
-                    None => true,
-                };
-                self.counts.channels[channel as usize].dropped += u64::from(dropped);
-                None
+            if let Some((token, _)) = peer.link {
+                return Some(token);
             }
-        };
-
-        if linked.is_none() {
-            self.keep_dialing(address, DIAL_TIME_AFTER_MESSAGE, now);
-            self.start_due_dials(now);
+        } else if let Some(target) = self.get_or_insert_target(address, now) {
+            if target.is_own(now) {
+                return None;
+            }
+            let has_evicted = target.outbox.push_evicting_oldest(channel, bytes);
+            if has_evicted {
+                self.counts.channels[channel as usize].dropped += 1;
+            }
+        } else {
+            // The table of addresses is full.
+            self.counts.channels[channel as usize].dropped += 1;
         }
-        linked
+
+        self.keep_dialing(address, DIAL_TIME_AFTER_MESSAGE, now);
+        self.start_due_dials(now);
+        None
     }
 
     /// Returns the next message for this connection; `Err` if it no longer carries messages.
@@ -363,7 +364,8 @@ impl LinkMachine {
             said_goodbye,
         }));
         if let CloseCause::Refused(reason) = cause {
-            self.record_refusal(reason, address, true, now);
+            let by_other = true;
+            self.record_refusal(reason, address, by_other, now);
         }
 
         if let Some(target) = self.get_or_insert_target(address, now) {

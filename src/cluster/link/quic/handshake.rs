@@ -141,7 +141,7 @@ async fn connect(shared: &QuicState, address: SocketAddr) -> Result<(Connection,
                 peer: None,
             }))
         }
-        // The other side has verified the certificate by now.
+        // The connection has ended. Its close reason shows whether the other side rejected the certificate.
         None => Err(connection.closed().await.into()),
     }
 }

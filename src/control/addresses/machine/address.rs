@@ -279,7 +279,8 @@ impl AddressMachine {
         match observation {
             KernelObservation::Interface { hardware, has_address } => {
                 let before = self.interface.replace(Ok(hardware));
-                if before.is_none() && has_address {
+                let is_left_by_earlier_process = before.is_none() && has_address;
+                if is_left_by_earlier_process {
                     self.stage = Stage::Held(Held::inherit(now));
                     self.term = 1;
                 } else if let Stage::Held(held) = &mut self.stage {
@@ -394,37 +395,28 @@ impl AddressMachine {
         let now = around.now.at;
         let can_take = self.claim().usable_pools.is_some() && !self.is_routing;
 
-        let terms = peers.other_claims(address).map(|(_, claim)| claim.term);
-        self.term = terms
-            .chain(self.announced.map(|(priority, _)| priority.term))
-            .fold(self.term, u32::max);
-
-        let mut is_reported = false;
-        for (_, claim) in peers.other_claims(address) {
-            let Some(holding) = &claim.holding else { continue };
-            let offer = holding
-                .handover
-                .as_ref()
-                .filter(|handover| handover.is_offered && handover.to == *peers.own);
-            if let Some(offer) = offer
-                && can_take
-                && claim.term == self.term
-            {
-                return Some(offer.cause);
-            }
-            is_reported = true;
+        self.term = self.latest_reported_term(peers);
+        if let Some((holder, _)) = self.announced {
+            self.term = self.term.max(holder.term);
         }
+
+        if can_take && let Some(cause) = self.find_offer(peers) {
+            return Some(cause);
+        }
+
+        let has_reported_holder = peers.other_claims(address).any(|(_, claim)| claim.holding.is_some());
 
         // A holder that is cut off cannot hand the address over. It releases it when a fitter peer announces it.
         let fitness = self.claim().priority(peers.own).fitness;
-        let is_fitter = can_take && !is_reported && self.announced.is_some_and(|(holder, _)| holder.fitness < fitness);
+        let is_fitter =
+            can_take && !has_reported_holder && self.announced.is_some_and(|(holder, _)| holder.fitness < fitness);
         if !is_fitter {
             self.fitter_since = None;
         } else if self.wait_as_fitter_peer(peers, now) {
             return Some(MoveCause::Nodes);
         }
 
-        if is_reported || self.announced.is_some() {
+        if has_reported_holder || self.announced.is_some() {
             // Until the first report of the holder has arrived, its kernel is a stranger.
             self.stage = Stage::Standby;
             self.stranger = None;
@@ -434,31 +426,71 @@ impl AddressMachine {
             return None;
         }
 
-        let Stage::Free { since, probes, probed } = &mut self.stage else {
+        if !matches!(self.stage, Stage::Free { .. }) {
             self.stage = Stage::Free {
                 since: now,
                 probes: 0,
                 probed: now,
             };
-            return self.wait_for_turn(around, effects);
+        }
+        self.probe_free_address(can_take, around, effects)
+    }
+
+    /// Returns the latest term among that of this peer and those in the reports of others.
+    fn latest_reported_term(&self, peers: &LivingPeers<'_>) -> u32 {
+        peers
+            .other_claims(self.ip())
+            .map(|(_, claim)| claim.term)
+            .fold(self.term, u32::max)
+    }
+
+    /// Returns the cause of the handover, if a holder in the current term offers the address to this peer.
+    fn find_offer(&self, peers: &LivingPeers<'_>) -> Option<MoveCause> {
+        peers
+            .other_claims(self.ip())
+            .filter(|(_, claim)| claim.term == self.term)
+            .filter_map(|(_, claim)| claim.holding.as_ref()?.handover.as_ref())
+            .find(|handover| handover.is_offered && handover.to == *peers.own)
+            .map(|handover| handover.cause)
+    }
+
+    /// Probes a free address if it is the turn of this peer. Returns the reason to take it if no probe got an answer.
+    fn probe_free_address(
+        &mut self,
+        can_take: bool,
+        around: &Surroundings<'_>,
+        effects: &mut Effects,
+    ) -> Option<MoveCause> {
+        let address = self.ip();
+        let peers = &around.peers;
+        let now = around.now.at;
+        let Stage::Free { since, probes, probed } = &mut self.stage else {
+            return None;
         };
 
         let is_chosen = peers.choose_taker(address) == Some(peers.own) || now >= *since + TAKER_WAIT_MAX;
         let waits_for_stranger = self.stranger.is_some_and(|(_, seen_at)| now < seen_at + STRANGER_PAUSE);
         if !can_take || !is_chosen || waits_for_stranger {
             *probes = 0;
-        } else if *probes == 0 || now >= *probed + PROBE_INTERVAL {
-            if *probes == PROBES {
-                return Some(if self.term == 0 {
-                    MoveCause::Start
-                } else {
-                    MoveCause::Failure
-                });
-            }
-            *probes += 1;
-            *probed = now;
-            effects.operations.push((address, KernelOperation::Probe));
+            return None;
         }
+
+        let waits_for_answer = *probes > 0 && now < *probed + PROBE_INTERVAL;
+        if waits_for_answer {
+            return None;
+        }
+        if *probes == PROBES {
+            let cause = if self.term == 0 {
+                MoveCause::Start
+            } else {
+                MoveCause::Failure
+            };
+            return Some(cause);
+        }
+
+        *probes += 1;
+        *probed = now;
+        effects.operations.push((address, KernelOperation::Probe));
         None
     }
 
@@ -485,9 +517,14 @@ impl AddressMachine {
 
         if let Some((handover, pauses_at)) = &mut held.handover {
             handover.is_offered = now >= *pauses_at + PAUSE_FOR;
-            let next = peers.successors(own.address).find(|(peer, _)| **peer == handover.to);
+
+            let next_holder = peers.successors(own.address).find(|(peer, _)| **peer == handover.to);
             let is_late = now >= *pauses_at + PAUSE_FOR + OFFER_FOR;
-            if !around.may_hand_over || next.is_none_or(|(_, claim)| is_late && claim.holding.is_none()) {
+            let has_failed = match next_holder {
+                Some((_, claim)) => is_late && claim.holding.is_none(),
+                None => true,
+            };
+            if !around.may_hand_over || has_failed {
                 held.handover = None;
                 held.better_since = None;
             }
@@ -500,9 +537,14 @@ impl AddressMachine {
             held.better_since = None;
             return;
         };
-        if cause == MoveCause::Shutdown || now >= *held.better_since.get_or_insert(now) + BETTER_FOR {
-            held.begin_handover(to, cause, now);
+
+        if cause != MoveCause::Shutdown {
+            let better_since = *held.better_since.get_or_insert(now);
+            if now < better_since + BETTER_FOR {
+                return;
+            }
         }
+        held.begin_handover(to, cause, now);
     }
 
     /// Renews the address, and keeps the network sending its clients to this machine.
@@ -512,42 +554,46 @@ impl AddressMachine {
         let now = around.now.at;
         let Stage::Held(held) = &mut self.stage else { return };
 
-        let is_due = |last: Option<Instant>| last.is_none_or(|at| now >= at + RENEWAL_INTERVAL);
-        if is_due(held.renewed) {
+        if is_repetition_due(held.renewed, now) {
             held.renewed = Some(now);
             effects.operations.push((address, KernelOperation::Set));
         }
 
-        let is_rival = |holding: &Holding| {
-            holding
-                .handover
-                .as_ref()
-                .is_none_or(|handover| handover.to != *peers.own)
-        };
-        let has_rival = peers
-            .other_claims(address)
-            .any(|(_, claim)| claim.holding.as_ref().is_some_and(is_rival));
+        let has_rival = has_rival_holder(peers, address);
+        self.catch_up_with_term(peers, has_rival, now);
+        self.reclaim_clients(has_rival, now, effects);
+        self.announce_if_due(around, effects);
+    }
 
-        // Others may know a later term whose holder is gone, or one of an earlier process of this peer. A living holder
-        // has time to show up first, because with its term this peer could win against it.
-        let latest = peers
-            .other_claims(address)
-            .map(|(_, claim)| claim.term)
-            .fold(self.term, u32::max);
+    /// Adopts a later term that others know: one whose holder is gone, or one of an earlier process of this peer.
+    fn catch_up_with_term(&mut self, peers: &LivingPeers<'_>, has_rival: bool, now: Instant) {
+        let latest = self.latest_reported_term(peers);
+        let Stage::Held(held) = &mut self.stage else { return };
+
         if latest > self.term && !has_rival {
             held.behind_since.get_or_insert(now);
         } else {
             held.behind_since = None;
         }
+
+        // A living holder has time to show up first, because with its term this peer could win against it.
         if held.behind_since.is_some_and(|since| now >= since + TAKER_WAIT_MAX) {
-            held.is_contested |= held.cause != MoveCause::Restart || self.term > 1;
+            let is_just_inherited = held.cause == MoveCause::Restart && self.term <= 1;
+            held.is_contested |= !is_just_inherited;
             self.term = latest;
         }
+    }
+
+    /// Announces and routes a contested address again, as soon as no rival holds it.
+    fn reclaim_clients(&mut self, has_rival: bool, now: Instant, effects: &mut Effects) {
+        let address = self.ip();
+        let Stage::Held(held) = &mut self.stage else { return };
 
         let expired_failure = held
             .reroute_failure
             .take_if(|(_, failed_at)| !has_rival && now >= *failed_at + OBSTACLE_FOR);
         held.is_contested |= has_rival || expired_failure.is_some();
+
         if held.is_contested && !has_rival && !self.is_routing {
             held.is_contested = false;
             held.announced = None;
@@ -557,15 +603,39 @@ impl AddressMachine {
                 self.is_routing = true;
             }
         }
+    }
 
-        if (now < held.announces_until || !around.is_heard) && is_due(held.announced) {
+    fn announce_if_due(&mut self, around: &Surroundings<'_>, effects: &mut Effects) {
+        let now = around.now.at;
+        let Stage::Held(held) = &mut self.stage else { return };
+
+        let is_announcing = now < held.announces_until || !around.is_heard;
+        if is_announcing && is_repetition_due(held.announced, now) {
             held.announced = Some(now);
             if !around.is_heard {
                 // This one may be lost too, and a peer that had the clients meanwhile may have forgotten that.
                 held.announces_until = held.announces_until.max(now + 2 * RENEWAL_INTERVAL);
             }
-            let priority = self.claim().priority(peers.own);
-            effects.operations.push((address, KernelOperation::Announce(priority)));
+            let priority = self.claim().priority(around.peers.own);
+            effects
+                .operations
+                .push((self.ip(), KernelOperation::Announce(priority)));
         }
     }
+}
+
+/// Returns true if another peer holds the address, and is not handing it over to this one.
+fn has_rival_holder(peers: &LivingPeers<'_>, address: IpAddr) -> bool {
+    peers
+        .other_claims(address)
+        .filter_map(|(_, claim)| claim.holding.as_ref())
+        .any(|holding| {
+            let next_holder = holding.handover.as_ref().map(|handover| &handover.to);
+            next_holder != Some(peers.own)
+        })
+}
+
+/// Returns true if it is time for the next renewal or announcement.
+fn is_repetition_due(last: Option<Instant>, now: Instant) -> bool {
+    last.is_none_or(|last| now >= last + RENEWAL_INTERVAL)
 }

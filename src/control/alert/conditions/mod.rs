@@ -468,8 +468,20 @@ pub(super) fn error_shares<'a>(
     let mut by_region: BTreeMap<Option<&RegionName>, Traffic> = BTreeMap::new();
     for (region, traffic) in &pool_traffic.regions {
         // Peers report nodes without a region in the region of the first living peer, which can change at any time.
-        let region = (!has_node_without_region || has_node_in(Some(region))).then_some(region);
+        let stands_for_no_region = has_node_without_region && !has_node_in(Some(region));
+        let region = if stands_for_no_region { None } else { Some(region) };
         *by_region.entry(region).or_default() += *traffic;
+    }
+
+    let mut shares = BTreeMap::new();
+    for (region, traffic) in by_region {
+        if traffic.errors >= ERRORS_MIN {
+            let share = ErrorShare {
+                percent: traffic.error_percent(),
+                are_rejections: false,
+            };
+            shares.insert(region, share);
+        }
     }
 
     // Clients that no node could take got an error too, but the nodes of no region caused it.
@@ -478,21 +490,15 @@ pub(super) fn error_shares<'a>(
         tries,
         errors: pool_traffic.turned_away,
     };
-
-    let responses = by_region.into_iter().map(|(region, traffic)| (region, traffic, false));
-    let mut shares: BTreeMap<Option<&RegionName>, ErrorShare> = BTreeMap::new();
-    for (region, traffic, are_rejections) in responses.chain([(None, rejected, true)]) {
-        let percent = traffic.error_percent();
-        if traffic.errors >= ERRORS_MIN && shares.get(&region).is_none_or(|share| share.percent < percent) {
-            shares.insert(
-                region,
-                ErrorShare {
-                    percent,
-                    are_rejections,
-                },
-            );
-        }
+    let percent = rejected.error_percent();
+    if rejected.errors >= ERRORS_MIN && shares.get(&None).is_none_or(|share| share.percent < percent) {
+        let share = ErrorShare {
+            percent,
+            are_rejections: true,
+        };
+        shares.insert(None, share);
     }
+
     shares
 }
 
@@ -546,12 +552,12 @@ fn evaluate_cluster(inputs: &AlertInputs<'_>, observed: &mut Vec<ObservedConditi
 
 /// Builds an alert from the nodes or peers that are affected now.
 pub(super) fn build_alert(subject: &AlertSubject, mut affected: Vec<Affected>, inputs: &AlertInputs<'_>) -> Alert {
-    let is_less_worse = matches!(subject.condition, AlertCondition::Speed | AlertCondition::HealthScore);
-    // Unknown values come last.
-    let unknown = if is_less_worse { f64::INFINITY } else { 0.0 };
+    let lower_is_worse = matches!(subject.condition, AlertCondition::Speed | AlertCondition::HealthScore);
+    // The worst value comes first, and unknown values come last.
+    let unknown = if lower_is_worse { f64::INFINITY } else { 0.0 };
     affected.sort_by(|(_, a), (_, b)| {
         let order = a.unwrap_or(unknown).total_cmp(&b.unwrap_or(unknown));
-        if is_less_worse { order } else { order.reverse() }
+        if lower_is_worse { order } else { order.reverse() }
     });
 
     let names = affected

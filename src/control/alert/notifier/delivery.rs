@@ -64,30 +64,25 @@ impl AlertRunner {
         };
 
         self.contacted.retain(|(name, begun, _)| {
-            let alerts = [&of_cluster, &self.own];
-            alerts
-                .iter()
-                .any(|alerts| alerts.get(name).is_some_and(|alert| alert.begun == *begun))
+            let is_in = |alerts: &ManagedAlerts| alerts.get(name).is_some_and(|alert| alert.begun == *begun);
+            is_in(&of_cluster) || is_in(&self.own)
         });
         self.done
             .retain(|due| is_still_due(&self.committed, due) || is_still_due(&self.own, due));
 
         let now_ms = sys::wall_now_ms();
         let alerts = of_cluster.iter().chain(&self.own);
-        let due: Vec<_> = alerts
+        let to_send: Vec<_> = alerts
             .flat_map(|(name, managed)| self.due_notifications(name, managed, now_ms))
             .collect();
 
-        self.tries
-            .retain(|tried, _| due.iter().any(|(due, _)| due == tried) || self.on_their_way.contains(tried));
-        self.failed_senders.retain(|receiver, _| {
-            due.iter()
-                .map(|(due, _)| due)
-                .chain(&self.on_their_way)
-                .any(|due| due.receiver == *receiver)
-        });
+        // Earlier failures matter only for notifications that are still to be delivered.
+        let undelivered: Vec<&DueNotification> = to_send.iter().map(|(due, _)| due).chain(&self.on_their_way).collect();
+        self.tries.retain(|tried, _| undelivered.contains(&tried));
+        self.failed_senders
+            .retain(|receiver, _| undelivered.iter().any(|due| due.receiver == *receiver));
 
-        for (due, notice) in due {
+        for (due, notice) in to_send {
             self.try_send(due, notice, step);
         }
     }
