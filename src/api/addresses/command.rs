@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use evenkeel_core::model::Cidr;
+use evenkeel_core::model::{Cidr, PeerId};
 use tokio::time::{sleep, timeout};
 
 use super::{AddressPeerResponse, FloatingAddressResponse, ListAddresses, MoveAddress, MoveResponse};
@@ -76,22 +76,9 @@ pub(crate) async fn move_and_wait(
     let MoveResponse { from, to, .. } = begun.read()?;
     report_progress(format_args!("Moving {address} from {from} to {to}"));
 
-    let wait_for_move = async {
-        loop {
-            sleep(MOVE_CHECK_INTERVAL).await;
-            let list = api.call(&ListAddresses {}).await?.read()?;
-            let Some(floating) = list.items.iter().find(|item| item.address == address) else {
-                return Ok::<_, CliError>(false);
-            };
-
-            let is_moving = |peer: &AddressPeerResponse| peer.state == "handing_over" || peer.state == "taking";
-            if !floating.peers.iter().any(is_moving) {
-                return Ok(floating.holder.as_ref() == Some(&to));
-            }
-        }
-    };
-
-    let has_moved = timeout(MOVE_MAX, wait_for_move).await.unwrap_or(Ok(false))?;
+    let has_moved = timeout(MOVE_MAX, wait_for_move(api, address, &to))
+        .await
+        .unwrap_or(Ok(false))?;
     if !has_moved {
         return Err(CliError::new(
             format_args!("{to} has not taken {address}"),
@@ -99,6 +86,22 @@ pub(crate) async fn move_and_wait(
         ));
     }
     Ok(begun)
+}
+
+/// Waits until no peer hands over or takes the address. Returns true if the peer `to` holds it then.
+async fn wait_for_move(api: &ApiConnection, address: IpAddr, to: &PeerId) -> Result<bool, CliError> {
+    loop {
+        sleep(MOVE_CHECK_INTERVAL).await;
+        let list = api.call(&ListAddresses {}).await?.read()?;
+        let Some(floating) = list.items.iter().find(|item| item.address == address) else {
+            return Ok(false);
+        };
+
+        let is_moving = |peer: &AddressPeerResponse| peer.state == "handing_over" || peer.state == "taking";
+        if !floating.peers.iter().any(is_moving) {
+            return Ok(floating.holder.as_ref() == Some(to));
+        }
+    }
 }
 
 const COLUMNS: [Column<FloatingAddressResponse>; 5] = [

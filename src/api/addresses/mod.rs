@@ -161,12 +161,15 @@ impl Operation for MoveAddress {
 
         let addresses = &call.handles.addresses;
         let context = call.handles.context();
-        let all = describe_addresses(&addresses.read_all(context).await.0);
-        let text = self
-            .address
-            .parse()
-            .map_or(self.address, |address: IpAddr| address.to_string());
-        let address = find_name("address", &text, all.iter().map(|floating| &floating.address))?;
+        let (reports, _) = addresses.read_all(context).await;
+        let all = describe_addresses(&reports);
+
+        // An IPv6 address has several spellings.
+        let canonical = match self.address.parse::<IpAddr>() {
+            Ok(address) => address.to_string(),
+            Err(_) => self.address,
+        };
+        let address = find_name("address", &canonical, all.iter().map(|floating| &floating.address))?;
         let holder = all
             .into_iter()
             .find(|floating| floating.address == address)

@@ -42,14 +42,22 @@ impl RestorePlan {
                 continue;
             }
 
-            match (secret.user_name(), known.get(secret.name.as_str())) {
-                (Some(user), None) => plan.added_users.push(user),
-                (Some(user), Some(known)) if known.expires_ms < secret.expires_ms => plan.removed_users.push(user),
-                (Some(user), Some(known)) if known.value != secret.value => plan.changed_users.push(user),
-                (None, known) if known.is_none_or(|known| known.precedence < secret.precedence) => {
-                    plan.certificates += usize::from(secret.name.starts_with(CERTIFICATE_PREFIX));
+            let existing = known.get(secret.name.as_str());
+            if let Some(user) = secret.user_name() {
+                match existing {
+                    None => plan.added_users.push(user),
+                    Some(existing) if existing.expires_ms < secret.expires_ms => plan.removed_users.push(user),
+                    Some(existing) if existing.value != secret.value => plan.changed_users.push(user),
+                    Some(_) => continue,
                 }
-                _ => continue,
+            } else {
+                let is_backup_preferred = existing.is_none_or(|existing| existing.precedence < secret.precedence);
+                if !is_backup_preferred {
+                    continue;
+                }
+                if secret.name.starts_with(CERTIFICATE_PREFIX) {
+                    plan.certificates += 1;
+                }
             }
             plan.secrets.push(secret.clone());
         }

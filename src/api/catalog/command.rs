@@ -79,11 +79,9 @@ pub(crate) async fn catalog(command: &CatalogCommand, color: bool) -> Result<(),
         CatalogCommand::Show(ShowArgs { toml: true, request }) => {
             let desired = request.api.call(&GetCatalog {}).await?.read_verbatim()?.desired;
             let hint = "`evenkeel catalog show` prints it as JSON.";
-            let text = toml::to_string(&desired);
-            request.print(
-                &Value::Null,
-                &text.map_err(|error| CliError::new(format_args!("The catalog has no form in TOML: {error}"), hint))?,
-            )
+            let text = toml::to_string(&desired)
+                .map_err(|error| CliError::new(format_args!("The catalog has no form in TOML: {error}"), hint))?;
+            request.print(&Value::Null, &text)
         }
         CatalogCommand::Show(ShowArgs { request, .. }) => {
             let reply = request.api.call(&GetCatalog {}).await?;

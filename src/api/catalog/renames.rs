@@ -17,13 +17,14 @@ fn describe_renamed_sites(current: &Catalog, next: &Catalog) -> Vec<String> {
     let next_sites = sites_by_host(next);
 
     let mut renamed = BTreeMap::new();
-    for (host, old) in sites_by_host(current) {
-        let keeps_name = next_sites.get(old) == Some(&old);
-        if let Some(new) = next_sites.get(host)
+    for (host, old_name) in sites_by_host(current) {
+        // The name of a site is its first host, so it can be looked up as a host too.
+        let keeps_name = next_sites.get(old_name) == Some(&old_name);
+        if let Some(new_name) = next_sites.get(host)
             && !keeps_name
-            && with_nodes.contains(old)
+            && with_nodes.contains(old_name)
         {
-            renamed.insert(old, new);
+            renamed.insert(old_name, new_name);
         }
     }
 

@@ -80,27 +80,26 @@ impl CertificateResponse {
     fn from_ordered(certificate: &OrderedCertificate, handles: &Handles, now_ms: u64) -> Self {
         let wanted = &certificate.wanted;
         let status = certificate.status_in_use();
+        let state = match status.issued {
+            None => "missing",
+            Some(_) if status.is_valid(now_ms) => "valid",
+            Some(_) => "expired",
+        };
+
         let (step, at_ms) = certificate.next_order();
+        let step_name = match step {
+            NextStep::Order => "order",
+            NextStep::Ask | NextStep::Renew => "renew",
+            NextStep::Retry => "retry",
+        };
 
         Self {
             names: wanted.names.iter().map(ToString::to_string).collect(),
             file_of: None,
             authority: status.issued.as_ref().and_then(|issued| issued.issuer.clone()),
-            state: match status.issued {
-                None => "missing",
-                Some(_) if status.is_valid(now_ms) => "valid",
-                Some(_) => "expired",
-            }
-            .to_owned(),
+            state: state.to_owned(),
             expires: status.issued.as_ref().map(|issued| rfc3339_from_ms(issued.expires_ms)),
-            next_step: Some(
-                match step {
-                    NextStep::Order => "order",
-                    NextStep::Ask | NextStep::Renew => "renew",
-                    NextStep::Retry => "retry",
-                }
-                .to_owned(),
-            ),
+            next_step: Some(step_name.to_owned()),
             next_step_at: (at_ms > now_ms).then(|| rfc3339_from_ms(at_ms)),
             error: certificate
                 .failure()

@@ -164,26 +164,8 @@ impl ApiCallError {
             }
         };
 
-        for InvalidSetting {
-            key,
-            found,
-            wrong,
-            allowed,
-            hint,
-        } in faults
-        {
-            message += &format!("\n\n{key}");
-            let details = [
-                ("found:", found),
-                ("wrong:", Some(wrong)),
-                ("allowed:", allowed),
-                ("hint:", hint),
-            ];
-            for (name, text) in details {
-                if let Some(text) = text {
-                    message += &format!("\n    {name:<9}{text}");
-                }
-            }
+        for fault in faults {
+            message += &describe_fault(fault);
         }
         if let Some(against) = &against {
             for candidate in &against.candidates {
@@ -215,6 +197,24 @@ impl ApiCallError {
         };
         CliError::new(message, hint)
     }
+}
+
+/// Formats an invalid setting as a further paragraph of an error message.
+fn describe_fault(fault: InvalidSetting) -> String {
+    let details = [
+        ("found:", fault.found),
+        ("wrong:", Some(fault.wrong)),
+        ("allowed:", fault.allowed),
+        ("hint:", fault.hint),
+    ];
+
+    let mut paragraph = format!("\n\n{}", fault.key);
+    for (name, text) in details {
+        if let Some(text) = text {
+            paragraph += &format!("\n    {name:<9}{text}");
+        }
+    }
+    paragraph
 }
 
 impl ApiRequest {
@@ -335,20 +335,25 @@ impl ApiConnection {
             return self.send_once(&request, route).await.map_err(convert);
         }
 
-        // Only a success settles an unknown outcome: an error of a later attempt says nothing about the first one.
         request
             .headers
             .push(("idempotency-key", IdempotencyId::random(&mut Rng::new()).to_string()));
         let mut last_error = String::new();
         for _ in 0..WRITE_ATTEMPTS_MAX {
-            match self.send_once(&request, route).await {
-                Err(error) if error.may_have_succeeded() || !last_error.is_empty() => {
-                    last_error = error
-                        .response()
-                        .map_or_else(|| convert(error).to_string(), |error| error.message);
-                }
-                result => return result.map_err(convert),
+            let error = match self.send_once(&request, route).await {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
+            };
+
+            // Only a success settles an unknown outcome: an error of a later attempt says nothing about the first one.
+            let is_first_attempt = last_error.is_empty();
+            if is_first_attempt && !error.may_have_succeeded() {
+                return Err(convert(error));
             }
+            last_error = match error.response() {
+                Some(response) => response.message,
+                None => convert(error).to_string(),
+            };
         }
 
         Err(CliError::new(

@@ -195,7 +195,9 @@ pub(crate) fn context(args: &ContextArgs, color: bool) -> Result<(), CliError> {
         Some(ContextCommand::Remove { name }) => {
             contexts.select(Some(name)).map_err(to_cli_error)?;
             contexts.context.remove(name);
-            contexts.current = contexts.current.filter(|current| current != name);
+            if contexts.current.as_ref() == Some(name) {
+                contexts.current = None;
+            }
             format!("Context {name} removed")
         }
     };

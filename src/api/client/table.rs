@@ -120,14 +120,9 @@ impl OutputTable {
     /// Formats the table, without spaces at the ends of the lines.
     fn to_text(&self) -> String {
         let mut table = self.table.clone();
+        // Hide optional columns from the right, until the rest fits.
         for index in self.optional_columns.iter().rev() {
-            let widths = table.column_max_content_widths();
-            let shown = widths
-                .iter()
-                .enumerate()
-                .filter(|(index, _)| table.column(*index).is_some_and(|column| !column.is_hidden()));
-            // Each column is followed by two spaces. With colors, this includes the last one.
-            let needed: usize = shown.map(|(_, width)| usize::from(*width) + 2).sum();
+            let needed = visible_width(&table);
             if self.width.is_none_or(|width| needed <= usize::from(width)) {
                 break;
             }
@@ -141,6 +136,15 @@ impl OutputTable {
         text.push('\n');
         text
     }
+}
+
+/// Returns the total width of the columns that are not hidden.
+fn visible_width(table: &comfy_table::Table) -> usize {
+    let is_visible = |index: usize| table.column(index).is_some_and(|column| !column.is_hidden());
+    let widths = table.column_max_content_widths();
+    let visible = widths.iter().enumerate().filter(|(index, _)| is_visible(*index));
+    // Each column is followed by two spaces. With colors, this includes the last one.
+    visible.map(|(_, width)| usize::from(*width) + 2).sum()
 }
 
 #[cfg(test)]

@@ -1,10 +1,12 @@
 //! Exit nodes by country, for clients of the systems that Evenkeel replaces.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
 
 use axum::http::StatusCode;
 use evenkeel_cluster::catalog::{JsonObject, ResourceKind};
-use evenkeel_core::model::{NodeId, RunState, Strategy};
+use evenkeel_core::model::{NodeId, RegionName, RunState, Strategy};
 use evenkeel_core::view::NodeView;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -13,7 +15,8 @@ use serde_json::{Value, json};
 use super::{CompatObject, pool_of_region};
 use crate::api::operation::write::find_resource_mut;
 use crate::api::operation::{
-    Admin, ApiError, ApiRoute, Call, NameText, Operation, find_name, find_pool, group_by_region, now_rfc3339, to_ms,
+    Admin, ApiError, ApiRoute, Call, NameText, Operation, PoolNode, find_name, find_pool, group_by_region, now_rfc3339,
+    to_ms,
 };
 
 /// Name of the node label with the address of a node in a Tailscale network.
@@ -58,46 +61,10 @@ impl Operation for GetStats {
         let pool = find_pool(&view, self.pool.as_deref())?;
 
         let mut countries = BTreeMap::new();
-        let mut turns: BTreeMap<_, u64> = BTreeMap::new();
+        let mut turns = BTreeMap::new();
         for (region, nodes) in group_by_region(&view, pool.as_ref()) {
-            let round_robin_nodes = nodes
-                .iter()
-                .filter(|(pool, _)| pool.settings().strategy_in(region) == Strategy::RoundRobin);
-            let counted =
-                round_robin_nodes.map(|(_, node)| node.live.counts.turns.load(std::sync::atomic::Ordering::Relaxed));
-            turns.insert(region, counted.sum());
-
-            let healthy: Vec<&NodeView> = nodes
-                .iter()
-                .map(|(_, node)| &***node)
-                .filter(|node| node.is_usable())
-                .collect();
-            let total: u32 = healthy.iter().map(|node| node.live.in_flight_everywhere()).sum();
-            #[expect(clippy::cast_precision_loss, reason = "fewer than 2^52 nodes")]
-            let average = if healthy.is_empty() {
-                0.0
-            } else {
-                f64::from(total) / healthy.len() as f64
-            };
-
-            let describe_node = |node: &&'_ NodeView| {
-                json!(CountryNodeResponse {
-                    id: &node.settings().id,
-                    server: server(node),
-                    connections: node.live.in_flight_everywhere(),
-                    tailscale_ip: label(node, TAILSCALE_IP),
-                    cpu_percent: node.usage.cpu_percent,
-                    health_score: node.health_score(),
-                })
-            };
-            let nodes: Vec<Value> = healthy.iter().map(describe_node).collect();
-            let country = json!({
-                "node_count": healthy.len(),
-                "total_connections": total,
-                "avg_connections_per_node": average,
-                "nodes": nodes,
-            });
-            countries.insert(region, country);
+            turns.insert(region, count_round_robin_turns(region, &nodes));
+            countries.insert(region, describe_country(&nodes));
         }
 
         let answer = json!({
@@ -111,6 +78,49 @@ impl Operation for GetStats {
         });
         Ok(CompatObject(answer))
     }
+}
+
+fn count_round_robin_turns(region: &RegionName, nodes: &[PoolNode<'_>]) -> u64 {
+    nodes
+        .iter()
+        .filter(|(pool, _)| pool.settings().strategy_in(region) == Strategy::RoundRobin)
+        .map(|(_, node)| node.live.counts.turns.load(Relaxed))
+        .sum()
+}
+
+/// Describes the usable nodes of a country, and their connections.
+fn describe_country(nodes: &[PoolNode<'_>]) -> Value {
+    let healthy: Vec<_> = nodes
+        .iter()
+        .map(|(_, node)| *node)
+        .filter(|node| node.is_usable())
+        .collect();
+    let total: u32 = healthy.iter().map(|node| node.live.in_flight_everywhere()).sum();
+    #[expect(clippy::cast_precision_loss, reason = "fewer than 2^52 nodes")]
+    let average = if healthy.is_empty() {
+        0.0
+    } else {
+        f64::from(total) / healthy.len() as f64
+    };
+
+    let descriptions: Vec<Value> = healthy.iter().map(|node| describe_node(node)).collect();
+    json!({
+        "node_count": healthy.len(),
+        "total_connections": total,
+        "avg_connections_per_node": average,
+        "nodes": descriptions,
+    })
+}
+
+fn describe_node(node: &NodeView) -> Value {
+    json!(CountryNodeResponse {
+        id: &node.settings().id,
+        server: server(node),
+        connections: node.live.in_flight_everywhere(),
+        tailscale_ip: label(node, TAILSCALE_IP),
+        cpu_percent: node.usage.cpu_percent,
+        health_score: node.health_score(),
+    })
 }
 
 /// Selects the node with the best score, and then with the fewest connections. Backups count only if there is no other.
@@ -138,13 +148,7 @@ impl Operation for GetBestNode {
             .iter()
             .map(|(_, node)| node)
             .filter(|node| node.is_usable())
-            .max_by(|a, b| {
-                let fewer_connections = || b.live.in_flight_everywhere().cmp(&a.live.in_flight_everywhere());
-                let backups_last = b.settings().backup.cmp(&a.settings().backup);
-                backups_last
-                    .then_with(|| a.health_score().total_cmp(&b.health_score()))
-                    .then_with(fewer_connections)
-            });
+            .max_by(|a, b| compare_quality(a, b));
         let Some(best) = best else {
             let message = format!("No healthy node is available in {region}");
             let hint = format!(
@@ -167,6 +171,14 @@ impl Operation for GetBestNode {
         });
         Ok(CompatObject(answer))
     }
+}
+
+/// The better node is the greater one: it is no backup, then has the higher score, then has fewer connections.
+fn compare_quality(a: &NodeView, b: &NodeView) -> Ordering {
+    let by_backup = b.settings().backup.cmp(&a.settings().backup);
+    by_backup
+        .then_with(|| a.health_score().total_cmp(&b.health_score()))
+        .then_with(|| b.live.in_flight_everywhere().cmp(&a.live.in_flight_everywhere()))
 }
 
 /// Describes a load-balancing strategy for users.

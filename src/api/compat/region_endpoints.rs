@@ -30,20 +30,14 @@ pub(crate) fn add_endpoint(
     address: &str,
     weight: Option<f64>,
 ) -> Result<String, ApiError> {
-    let nodes = list_resources(desired, ResourceKind::Node).into_iter();
-    let existing_ids: Vec<String> = nodes.map(|(id, ..)| id.to_owned()).collect();
-    let new_id = (1..)
-        .map(|number| format!("{region}-{number}"))
-        .find(|id| !existing_ids.contains(id))
-        .unwrap_or_default();
-
-    let replaced = match weight {
+    let new_id = unused_node_id(desired, region);
+    let replaced_weight = match weight {
         Some(weight) => set_region_weight(desired, region, weight)?,
         None => None,
     };
 
     let pools = resource_list_mut(desired, ResourceKind::Pool)?;
-    if pool == POOL && !pools.iter().any(|pool| pool["name"] == POOL) {
+    if pool == POOL && !pools.iter().any(|existing| existing["name"] == POOL) {
         pools.push(json!({ "name": POOL, "host": "node" }));
     }
 
@@ -63,15 +57,30 @@ pub(crate) fn add_endpoint(
     };
     let node = &mut nodes[index];
 
-    if let Some((weight, before)) = weight.zip(replaced) {
-        // An endpoint that is added again with another weight replaces its own weight.
-        let own = parse_weight(&node["labels"][WEIGHT]);
-        if own.is_none() || own != before.parse().ok() {
-            node["labels"][WEIGHT_BEFORE] = before.into();
-        }
-        node["labels"][WEIGHT] = json!(weight).to_string().into();
+    if let Some((weight, before)) = weight.zip(replaced_weight) {
+        record_weight_change(&mut node["labels"], weight, before);
     }
     Ok(node["id"].as_str().unwrap_or_default().to_owned())
+}
+
+fn unused_node_id(desired: &JsonObject, region: &str) -> String {
+    let nodes = list_resources(desired, ResourceKind::Node).into_iter();
+    let existing_ids: Vec<String> = nodes.map(|(id, ..)| id.to_owned()).collect();
+    (1..)
+        .map(|number| format!("{region}-{number}"))
+        .find(|id| !existing_ids.contains(id))
+        .unwrap_or_default()
+}
+
+/// Notes in the labels of an endpoint that it has changed the weight of its region, so that its removal can undo that.
+fn record_weight_change(labels: &mut Value, weight: f64, before: String) {
+    // If the endpoint had set the previous weight too, the one to restore is still the weight before that.
+    let own_weight = parse_weight(&labels[WEIGHT]);
+    let replaces_own_weight = own_weight.is_some() && own_weight == before.parse().ok();
+    if !replaces_own_weight {
+        labels[WEIGHT_BEFORE] = before.into();
+    }
+    labels[WEIGHT] = json!(weight).to_string().into();
 }
 
 /// Returns true if the address of a node in the catalog is this one, although it may be written in another way:
@@ -168,12 +177,14 @@ fn restore_region_weight(desired: &mut JsonObject, region: &str, labels: &Value)
     };
 
     match serde_json::from_str::<Value>(before) {
-        Ok(before) => {
-            settings.insert("weight".to_owned(), before);
+        Ok(earlier_weight) => {
+            settings.insert("weight".to_owned(), earlier_weight);
         }
+        // The label is `NO_WEIGHT` or `NO_REGION`.
         Err(_) => {
             settings.shift_remove("weight");
-            if before == NO_REGION && settings.len() == 1 {
+            let has_only_name = settings.len() == 1;
+            if before == NO_REGION && has_only_name {
                 regions.remove(index);
             }
         }

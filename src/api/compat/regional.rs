@@ -233,13 +233,11 @@ impl Operation for AddRegionEndpoint {
 
         let change = |desired: &mut JsonObject| {
             let id = add_endpoint(desired, &pool, region.as_str(), &endpoint.to_string(), weight)?;
-            let regions = desired.get(ResourceKind::Region.key()).and_then(Value::as_array);
-            let settings =
-                regions.and_then(|regions| regions.iter().find(|existing| existing["name"] == region.as_str()));
-            let weight = settings.and_then(|settings| settings["weight"].as_f64()).unwrap_or(1.0);
-            Ok((id, weight, is_pool_used(&pool, &call.handles, desired)))
+            let new_weight = region_weight(desired, region.as_str()).unwrap_or(1.0);
+            let has_traffic = is_pool_used(&pool, &call.handles, desired);
+            Ok((id, new_weight, has_traffic))
         };
-        let (mut written, (id, weight, has_traffic)) =
+        let (mut written, (id, new_weight, has_traffic)) =
             call.write_headers()?.edit_catalog(&call.handles, change).await?;
 
         if !has_traffic {
@@ -253,13 +251,20 @@ impl Operation for AddRegionEndpoint {
         let answer = json!({
             "region": region,
             "endpoint": endpoint,
-            "weight": weight,
+            "weight": new_weight,
             "node": id,
             "revision": written.revision,
             "warnings": written.warnings,
         });
         Ok(CompatObject(answer))
     }
+}
+
+/// Returns the weight of a region, if the catalog sets one.
+fn region_weight(desired: &JsonObject, region: &str) -> Option<f64> {
+    let regions = desired.get(ResourceKind::Region.key())?.as_array()?;
+    let settings = regions.iter().find(|settings| settings["name"] == region)?;
+    settings["weight"].as_f64()
 }
 
 #[derive(Deserialize, JsonSchema)]

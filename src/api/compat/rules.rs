@@ -108,17 +108,20 @@ impl RuleCondition {
     /// `protocol = "tcp"`, a rule has to name the listener, and no condition may need HTTP requests.
     fn describe_missing_requests(&self, listeners: &[BoundListener]) -> Option<String> {
         let selected = self.select_listeners(listeners);
-        // Without one, the rule is for listeners of other peers.
+        // If the rule selects no listener here, it is for those of other peers.
         let first = selected.first()?;
 
+        let names_listeners = self.listener.is_some();
         let needs_http = self.source_device.is_some() || (self.domain.is_some() && !self.is_for_proxies(listeners));
-        if needs_http && self.listener.is_some() && selected.iter().any(is_proxy) {
+        if needs_http && names_listeners && selected.iter().any(is_proxy) {
             let hint = "Create a rule that names only proxy listeners, and has no \"source_device\".";
             return Some(format!(
                 "The rule has no effect at listeners with protocol = \"proxy\". {hint}"
             ));
         }
-        if selected.iter().any(is_http) || (self.listener.is_some() && !needs_http) {
+
+        let works_for_tcp = names_listeners && !needs_http;
+        if selected.iter().any(is_http) || works_for_tcp {
             return None;
         }
 
@@ -189,9 +192,10 @@ impl Operation for CreateRule {
 
         // The name depends on the existing routes, so the write cannot be made idempotent.
         let mut headers = call.write_headers()?.reject_conditions_and_key()?;
-        let existing = routes.get(id.as_str());
-        if let Some(route) = existing {
-            headers = headers.with_if_match(Etag::of(route));
+        let mut mode = PutMode::Create;
+        if let Some(existing) = routes.get(id.as_str()) {
+            headers = headers.with_if_match(Etag::of(existing));
+            mode = PutMode::Replace;
         }
         let change = CatalogChange::Put {
             name: ResourceName {
@@ -200,11 +204,7 @@ impl Operation for CreateRule {
             },
             pool: None,
             content,
-            mode: if existing.is_some() {
-                PutMode::Replace
-            } else {
-                PutMode::Create
-            },
+            mode,
         };
 
         let mut written = headers

@@ -55,10 +55,12 @@ fn find_scaled_pool(handles: &Handles, region: &RegionName) -> Result<String, Ap
     let applied = handles.catalog.applied();
     let view = handles.view.load();
     let has_node = |pool: &&Pool| pool.nodes.iter().any(|node| view.region_of(node) == region);
-    let is_scaled_there = |pool: &&Pool| match pool.scaling.as_ref().map(|scaling| &scaling.regions) {
-        Some(Some(named)) => named.contains(region),
-        Some(None) => has_node(pool),
-        None => false,
+    let is_scaled_there = |pool: &&Pool| {
+        let Some(scaling) = &pool.scaling else { return false };
+        match &scaling.regions {
+            Some(regions) => regions.contains(region),
+            None => has_node(pool),
+        }
     };
 
     let pools = || applied.catalog.pools().iter();

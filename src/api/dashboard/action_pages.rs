@@ -150,9 +150,7 @@ pub(crate) async fn start(
         .filter(|subject| subject.len() <= SUBJECT_BYTES_MAX);
     let subject = subject.ok_or_else(|| missing_subject_error(action))?.to_owned();
 
-    let id = form
-        .get(ID_FIELD)
-        .filter(|id| id.len() <= 64 && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-'));
+    let id = form.get(ID_FIELD).filter(|id| is_valid_run_id(id));
     let Some(id) = id.map(str::to_owned) else {
         return Err(PageError::bad_request(
             "The form is not complete",
@@ -177,12 +175,7 @@ pub(crate) async fn start(
             form,
         };
         let running = tokio::spawn(async move {
-            let failed = |PageError { message, hint, .. }| ActionOutcome {
-                is_done: false,
-                message,
-                details: vec![hint],
-            };
-            let outcome = (action.perform)(&input).await.unwrap_or_else(failed);
+            let outcome = (action.perform)(&input).await.unwrap_or_else(failed_outcome);
             input.dashboard.runs.set_outcome(&input.id, outcome);
         });
         // The action continues if it takes longer.
@@ -190,6 +183,18 @@ pub(crate) async fn start(
     }
 
     Ok(Redirect::to(&format!("/ui/runs/{id}")).into_response())
+}
+
+fn is_valid_run_id(id: &str) -> bool {
+    id.len() <= 64 && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+}
+
+fn failed_outcome(error: PageError) -> ActionOutcome {
+    ActionOutcome {
+        is_done: false,
+        message: error.message,
+        details: vec![error.hint],
+    }
 }
 
 /// `GET /ui/runs/{id}`: the result of an action.

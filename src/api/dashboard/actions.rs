@@ -57,25 +57,25 @@ impl SubjectKind {
     /// Returns the regions that the form for this subject offers. For a pool, these are the regions in which it is
     /// scaled, even those without a node. For a region, these are the others.
     pub(crate) fn selectable_regions<'v>(self, subject: &str, view: &'v View) -> Vec<&'v str> {
-        let pool = view
-            .pools()
-            .find(|pool| self == Self::Pool && pool.settings().name.as_str() == subject);
-        let scaled = pool.and_then(|pool| pool.settings().scaling.as_ref()?.regions.as_ref());
-
-        let mut regions: Vec<&str> = match scaled {
-            Some(regions) => regions.iter().map(RegionName::as_str).collect(),
-            None => {
-                let pools = view
-                    .pools()
-                    .filter(|other| pool.is_none_or(|pool| pool.settings().name == other.settings().name));
-                let regions = pools
-                    .flat_map(|pool| &pool.nodes)
-                    .map(|node| view.region_of(node.settings()).as_str());
-                regions
-                    .filter(|region| self != Self::Region || *region != subject)
-                    .collect()
-            }
+        let subject_pool = match self {
+            Self::Pool => view.pools().find(|pool| pool.settings().name.as_str() == subject),
+            _ => None,
         };
+        let scaled_regions = subject_pool.and_then(|pool| pool.settings().scaling.as_ref()?.regions.as_ref());
+
+        let mut regions: Vec<&str> = if let Some(scaled_regions) = scaled_regions {
+            scaled_regions.iter().map(RegionName::as_str).collect()
+        } else {
+            let pools = match subject_pool {
+                Some(pool) => vec![pool],
+                None => view.pools().collect(),
+            };
+            let nodes = pools.into_iter().flat_map(|pool| &pool.nodes);
+            nodes.map(|node| view.region_of(node.settings()).as_str()).collect()
+        };
+        if self == Self::Region {
+            regions.retain(|region| *region != subject);
+        }
 
         regions.sort_unstable();
         regions.dedup();

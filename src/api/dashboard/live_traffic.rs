@@ -20,7 +20,20 @@ const WINDOW: Duration = Duration::from_secs(15);
 /// The time for the first rates after a page was opened.
 const FIRST_WINDOW: Duration = Duration::from_millis(500);
 
-type CounterReading = (Instant, Arc<[PeerCounters]>);
+/// The counters of all peers at one time.
+#[derive(Clone, Debug)]
+struct CounterReading {
+    time: Instant,
+    counters: Arc<[PeerCounters]>,
+}
+
+impl CounterReading {
+    async fn read(handles: &Handles) -> Self {
+        let time = sys::now();
+        let counters = read_counters(handles, CounterSelection::default()).await.items.into();
+        Self { time, counters }
+    }
+}
 
 /// Requests per second.
 #[derive(Debug)]
@@ -46,26 +59,23 @@ impl LiveTraffic {
 
 /// Reads the counters of all peers, and compares them with those of an earlier result.
 pub(super) async fn load(handles: Handles, previous: Option<Arc<LiveTraffic>>) -> LiveTraffic {
-    let read = async || {
-        let read_at = sys::now();
-        let counters = read_counters(&handles, CounterSelection::default()).await;
-        (read_at, counters.items.into())
-    };
-
-    let recent = previous
+    let recent_starts = previous
         .map(|previous| previous.starts.clone())
-        .filter(|[_, next]| sys::now() < next.0 + 2 * WINDOW);
-    let [start, next] = match recent {
+        .filter(|[_, next_start]| sys::now() < next_start.time + 2 * WINDOW);
+    let [start, next_start] = match recent_starts {
         Some(starts) => starts,
         None => {
-            let first: CounterReading = read().await;
+            let first = CounterReading::read(&handles).await;
             sleep(FIRST_WINDOW).await;
             [first.clone(), first]
         }
     };
 
-    let (now, (reports, _)) = tokio::join!(read(), handles.addresses.read_all(handles.context()));
-    let readings = [&*start.1, &*now.1];
+    let (latest, (address_reports, _)) = tokio::join!(
+        CounterReading::read(&handles),
+        handles.addresses.read_all(handles.context())
+    );
+    let readings = [&*start.counters, &*latest.counters];
     let flows = |counters: &RequestCounters| {
         counters
             .regions
@@ -78,11 +88,12 @@ pub(super) async fn load(handles: Handles, previous: Option<Arc<LiveTraffic>>) -
         sites: rates(readings, |counters| counters.sites.clone()),
         site_errors: rates(readings, |counters| counters.site_errors.clone()),
         flows: rates(readings, flows),
-        addresses: describe_addresses(&reports),
-        starts: if now.0 < next.0 + WINDOW {
-            [start, next]
+        addresses: describe_addresses(&address_reports),
+        // The next start takes over as soon as it is a whole window old.
+        starts: if latest.time < next_start.time + WINDOW {
+            [start, next_start]
         } else {
-            [next, now]
+            [next_start, latest]
         },
     }
 }

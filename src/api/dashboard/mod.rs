@@ -125,8 +125,8 @@ impl Dashboard {
         let path = target.split('?').next().unwrap_or_default();
         let mut record = ChangeRecord::begin(&O::ROUTE.method, path, caller, *client);
 
-        let etag = etag.and_then(|etag| HeaderValue::from_str(&format!("\"{etag}\"")).ok());
-        let headers = etag.map(|etag| (header::IF_MATCH, etag)).into_iter().collect();
+        let if_match = etag.and_then(|etag| HeaderValue::from_str(&format!("\"{etag}\"")).ok());
+        let headers = if_match.map(|value| (header::IF_MATCH, value)).into_iter().collect();
         let mut call = Call::new(self.api.clone(), Some(caller.clone()), *client, headers);
 
         let running = async {
@@ -134,13 +134,20 @@ impl Dashboard {
                 return Err(ApiError::unknown_path(path, &[]));
             }
             caller.require(O::ROUTE.access)?;
-            let limit = O::ROUTE.stream_type.map_or(REQUEST_TIMEOUT, |_| STREAM_TIMEOUT);
+            let limit = if O::ROUTE.stream_type.is_some() {
+                STREAM_TIMEOUT
+            } else {
+                REQUEST_TIMEOUT
+            };
             let timed_out = |_| ApiError::from_status(&O::ROUTE.method, StatusCode::SERVICE_UNAVAILABLE);
             timeout(limit, operation.run(&mut call)).await.map_err(timed_out)?
         };
         let result = running.await.map_err(PageError::from);
 
-        let status = result.as_ref().map_or_else(|error| error.status, |_| call.status);
+        let status = match &result {
+            Ok(_) => call.status,
+            Err(error) => error.status,
+        };
         if let Some(record) = &mut record {
             record.status = Some(status.as_u16());
         }

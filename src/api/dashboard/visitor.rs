@@ -87,26 +87,27 @@ pub(crate) async fn require_login(
     };
 
     let gate = &dashboard.gate;
-    let session = if gate.needs_no_login() {
+    let cookie_id = if gate.needs_no_login() {
         None
     } else {
         session_id(fields, &dashboard.handles.id)
     };
-    let session = session.and_then(|id| Some((gate.find_session_user(id, usage)?, id)));
+    let session = cookie_id.and_then(|id| Some((gate.find_session_user(id, usage)?, id)));
+
+    // The token of forms is bound to `identity`.
     let (caller, identity, login) = match session {
         Some((caller, id)) => (caller, id.to_owned(), LoginKind::Session),
         None if gate.needs_no_login() || fields.contains_key(header::AUTHORIZATION) => {
-            match gate.authenticate(fields, client).await {
-                Ok(caller) => {
-                    let identity = caller
-                        .user
-                        .as_ref()
-                        .map_or_else(String::new, |user| format!("user {user}"));
-                    (caller, identity, LoginKind::Header)
-                }
+            let caller = match gate.authenticate(fields, client).await {
+                Ok(caller) => caller,
                 Err(error) if error.is_unauthenticated() => return Ok(login::redirect_to_login(&request)),
                 Err(error) => return Err(error.into()),
-            }
+            };
+            let identity = match &caller.user {
+                Some(user) => format!("user {user}"),
+                None => String::new(),
+            };
+            (caller, identity, LoginKind::Header)
         }
         None => return Ok(login::redirect_to_login(&request)),
     };

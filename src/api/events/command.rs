@@ -59,33 +59,36 @@ async fn print_new_events(request: &RequestArgs, operation: FollowEvents) -> Res
             stream.headers.push((LAST_EVENT_ID, last_id.clone()));
         }
 
-        let mut id = last_id.clone();
+        let mut pending_id = last_id.clone();
         let on_line = |line: &str| {
             match line.split_once(": ") {
-                Some(("id", value)) => value.clone_into(&mut id),
-                Some(("data", data)) => {
-                    let text =
-                        |event: EventResponse| format!("{}  {}  {}\n", event.at, event.happened.kind, event.summary);
-                    // A line is incomplete if the connection breaks.
-                    let Ok(event) = serde_json::from_str(data) else {
-                        return Ok(());
-                    };
-                    request.print_reply(&Reply::new(event), text)?;
-                }
+                Some(("id", id)) => id.clone_into(&mut pending_id),
+                Some(("data", data)) => print_event(request, data)?,
                 // An empty line ends an event, which then counts as received.
-                _ if line.is_empty() => last_id.clone_from(&id),
+                _ if line.is_empty() => last_id.clone_from(&pending_id),
                 _ => {}
             }
             Ok(())
         };
 
-        if let Err(error) = request.api.follow(&stream, on_line).await?
-            && (last_id.is_empty() || !is_temporary(&error))
-        {
-            return Err(error.into_cli_error(&request.api, FollowEvents::ROUTE.path));
+        let stream_result = request.api.follow(&stream, on_line).await?;
+        if let Err(error) = stream_result {
+            let can_resume = !last_id.is_empty() && is_temporary(&error);
+            if !can_resume {
+                return Err(error.into_cli_error(&request.api, FollowEvents::ROUTE.path));
+            }
         }
         sleep(PAUSE).await;
     }
+}
+
+fn print_event(request: &RequestArgs, data: &str) -> Result<(), CliError> {
+    // A line is incomplete if the connection breaks.
+    let Ok(json) = serde_json::from_str(data) else {
+        return Ok(());
+    };
+    let to_text = |event: EventResponse| format!("{}  {}  {}\n", event.at, event.happened.kind, event.summary);
+    request.print_reply(&Reply::new(json), to_text)
 }
 
 /// Returns true if the same request may succeed later, for example because the peer has too many event streams or

@@ -72,17 +72,7 @@ impl Operation for FollowEvents {
             return Ok(Json(self.run(&mut call).await?).into_response());
         }
 
-        let HistoryScope { since, until, .. } = &self.events.scope;
-        if since.is_some() || until.is_some() || call.page != PageRequest::default() {
-            let name = if since.is_some() {
-                "since"
-            } else if until.is_some() {
-                "until"
-            } else if call.page.after.is_some() {
-                "after"
-            } else {
-                "limit"
-            };
+        if let Some(name) = find_list_parameter(&self.events.scope, &call.page) {
             return Err(ApiError::unknown_parameter(name, &["kind", "node", "pool", "region"]));
         }
         let only = self.events.to_query(&call)?.only;
@@ -115,6 +105,21 @@ impl Operation for FollowEvents {
                 .stream_to_client(handles, only, last_event_id, caller, out)
                 .await;
         }))
+    }
+}
+
+/// Returns the name of a given parameter that only lists have, and streams do not.
+fn find_list_parameter(scope: &HistoryScope, page: &PageRequest) -> Option<&'static str> {
+    if scope.since.is_some() {
+        Some("since")
+    } else if scope.until.is_some() {
+        Some("until")
+    } else if page.after.is_some() {
+        Some("after")
+    } else if *page != PageRequest::default() {
+        Some("limit")
+    } else {
+        None
     }
 }
 

@@ -55,6 +55,9 @@ async fn load_events(handles: Handles, only: HistoryFilter, period: Range<u64>) 
 
 /// Reads the latest events of a period with the function `read_page`, which returns a page of the history and the peers
 /// that did not respond.
+///
+/// The history is read from old to new. If the period has too many pages, a binary search finds a later start from
+/// which enough events remain to fill the list.
 async fn read_latest_events<P>(
     read_page: impl Fn(HistoryQuery) -> P,
     only: HistoryFilter,
@@ -72,7 +75,7 @@ where
         only,
     };
     let mut list = EventList::default();
-    // The list has to begin in this period: before it, there are too many events to read, and after it too few.
+    // The possible starts: an earlier one has too many events to read, and a later one too few.
     let mut search = period;
     let mut pages = 0;
 
@@ -88,13 +91,13 @@ where
 
         query.after = next;
         match &query.after {
-            // The list has the latest events, so it continues in the later half of the rest.
+            // The start was too early: the end is still not reached.
             Some(last) if pages >= PAGES_MAX && last.at_ms < search.end => {
                 search.start = last.at_ms;
                 list.left_out += std::mem::take(&mut list.events).len();
                 list.has_unread = true;
             }
-            // Too many events were skipped, for example because most of them happened early in the period.
+            // The start was too late: the list is not full, and earlier events were skipped.
             None if list.events.len() < EVENTS_MAX && query.from_ms > search.start + 1 => {
                 search.end = query.from_ms;
                 list.events.clear();
@@ -103,6 +106,7 @@ where
             None => break,
         }
 
+        // Begin again in the middle of the possible starts.
         query.from_ms = search.start.midpoint(search.end).max(search.start + 1);
         query.after = None;
         pages = 0;

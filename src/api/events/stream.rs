@@ -58,20 +58,23 @@ impl EventBroadcaster {
     async fn poll_peers(&self, handles: &Handles, sender: &broadcast::Sender<Arc<TimelineEvent>>, began_ms: u64) {
         // Events before the start are not sent, but those that happen during the first poll are.
         let mut news_from_ms = began_ms;
-        let mut latest = BTreeMap::new();
+        let mut seen = BTreeMap::new();
         loop {
             let now_ms = sys::wall_now_ms();
             for event in latest_events(handles).await {
                 let mut is_unknown = true;
                 for TimelinePosition { at_ms, name } in event.places() {
-                    is_unknown &= latest.insert(name, at_ms).is_none();
+                    let was_seen = seen.insert(name, at_ms).is_some();
+                    if was_seen {
+                        is_unknown = false;
+                    }
                 }
                 if is_unknown && event.event.at_ms >= news_from_ms {
                     let _ = sender.send(Arc::new(event));
                 }
             }
 
-            latest.retain(|_, at_ms| *at_ms + 2 * LATE_MAX_MS > now_ms);
+            seen.retain(|_, at_ms| *at_ms + 2 * LATE_MAX_MS > now_ms);
             // From the second poll on, every event that is not known yet is new, even if it happened earlier.
             news_from_ms = 0;
 
@@ -118,9 +121,11 @@ impl EventBroadcaster {
                 for event in page.items {
                     already_sent.extend(event.places().map(|place| place.name));
                     let event = visible_event(&caller, event);
-                    if !event.places().any(|place| resumed_from.was_delivered(&place))
-                        && out.send(format_event(event, &mut position)).await.is_err()
-                    {
+                    let was_delivered = event.places().any(|place| resumed_from.was_delivered(&place));
+                    if was_delivered {
+                        continue;
+                    }
+                    if out.send(format_event(event, &mut position)).await.is_err() {
                         return;
                     }
                 }
@@ -137,13 +142,17 @@ impl EventBroadcaster {
         // If the users in the settings change, the stream ends; clients that still have access reconnect.
         while caller.is_still_valid() && sys::now() < until {
             let part = match timeout(POLL_INTERVAL, live.recv()).await {
-                Ok(Ok(event)) if event.places().any(|place| already_sent.contains(&place.name)) => continue,
-                Ok(Ok(event)) if !only.has(&event.event) => continue,
-                Ok(Ok(event)) => format_event(visible_event(&caller, TimelineEvent::clone(&event)), &mut position),
+                Ok(Ok(event)) => {
+                    let is_duplicate = event.places().any(|place| already_sent.contains(&place.name));
+                    if is_duplicate || !only.has(&event.event) {
+                        continue;
+                    }
+                    format_event(visible_event(&caller, TimelineEvent::clone(&event)), &mut position)
+                }
                 // The client was too slow, or the peer shuts down. The client reconnects with its last id.
                 Ok(Err(_)) => return,
-                Err(_) if sys::now() < last_sent + KEEP_ALIVE_INTERVAL => continue,
-                Err(_) => Bytes::from_static(b": nothing new\n\n"),
+                Err(_timeout) if sys::now() < last_sent + KEEP_ALIVE_INTERVAL => continue,
+                Err(_timeout) => Bytes::from_static(b": nothing new\n\n"),
             };
 
             if !caller.is_still_valid() || out.send(part).await.is_err() {

@@ -159,19 +159,28 @@ fn describe_missing_certificate(
         .iter()
         .find(|listener| listener.name == answer.listener)?;
 
-    let host_of = |url: &str| Some(encode_url(url).parse::<Uri>().ok()?.host()?.to_ascii_lowercase());
-    let host = match &answer.end {
-        _ if listener.tls.is_some() => question.server_name.as_deref()?.to_owned(),
-        ExplainedAction::Redirect(_, to) if url_scheme(to).is_secure() && listener.trusted_proxies.is_empty() => {
-            host_of(to).filter(|host| url.and_then(host_of).as_ref() == Some(host))?
-        }
-        _ => return None,
+    let host = if listener.tls.is_some() {
+        question.server_name.as_deref()?.to_owned()
+    } else if let ExplainedAction::Redirect(_, location) = &answer.end
+        && url_scheme(location).is_secure()
+        && listener.trusted_proxies.is_empty()
+    {
+        common_host(url?, location)?
+    } else {
+        return None;
     };
 
     let imported = handles.certificates.imports().site_names();
     let catalog = handles.catalog.applied().catalog.with_imported_names(&imported);
     let reason = status.settings.describe_missing_certificate(&catalog, &host)?;
     Some(format!("HTTPS fails, because {reason}"))
+}
+
+/// Returns the host of two URLs in lowercase, if both have the same.
+fn common_host(first_url: &str, second_url: &str) -> Option<String> {
+    let host_of = |url: &str| Some(encode_url(url).parse::<Uri>().ok()?.host()?.to_ascii_lowercase());
+    let host = host_of(first_url)?;
+    (host == host_of(second_url)?).then_some(host)
 }
 
 /// Returns the name that the client requests in its TLS handshake: the given one, or else the host of an HTTPS URL.

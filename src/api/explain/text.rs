@@ -180,24 +180,25 @@ fn describe_forwarding(forward: &Forwarding, picked: Option<&CandidateResponse>)
         ..
     } = forward;
 
-    let is_elsewhere = home != node && picked.is_some_and(|picked| !regions.contains(&picked.region));
-    let regions = Vec::from_iter(regions.iter().map(RegionName::as_str)).join(", then ");
-    let searched = if regions.is_empty() {
+    let is_by_affinity = home == node;
+    let is_elsewhere = !is_by_affinity && picked.is_some_and(|picked| !regions.contains(&picked.region));
+    let region_order = Vec::from_iter(regions.iter().map(RegionName::as_str)).join(", then ");
+    let searched = if region_order.is_empty() {
         String::new()
     } else if is_elsewhere {
-        format!(", trying regions {regions}, then all others")
+        format!(", trying regions {region_order}, then all others")
     } else {
-        format!(", trying regions {regions}")
+        format!(", trying regions {region_order}")
     };
 
     let fallback = fallback
         .as_ref()
         .map_or(String::new(), |pool| format!("; on failure, fallback to pool {pool}"));
-    let through = picked.and_then(|node| node.through.as_ref());
-    let through = through.map_or(String::new(), |peer| format!(", through peer {peer}"));
+    let relay = picked.and_then(|node| node.through.as_ref());
+    let through = relay.map_or(String::new(), |peer| format!(", through peer {peer}"));
 
-    let node = match (node, forward.none_because.as_ref().and_then(Open::known)) {
-        (Some(id), _) if home == node => &format!("node {id}, by session affinity"),
+    let outcome = match (node, forward.none_because.as_ref().and_then(Open::known)) {
+        (Some(id), _) if is_by_affinity => &format!("node {id}, by session affinity"),
         (Some(id), _) => &format!("node {id} this time"),
         (None, Some(UnavailableError::Full)) => "all nodes are full, so it waits",
         (None, Some(UnavailableError::NoPrimary)) => "no node accepts writes, so it waits for one",
@@ -207,7 +208,7 @@ fn describe_forwarding(forward: &Forwarding, picked: Option<&CandidateResponse>)
 
     let role = role.as_ref().map_or(String::new(), |role| format!(" (role {role})"));
     let how = if forward.passthrough { " without decrypting" } else { "" };
-    format!("forwards to pool {pool}{role}{how}{searched}: {node}{through}{fallback}")
+    format!("forwards to pool {pool}{role}{how}{searched}: {outcome}{through}{fallback}")
 }
 
 #[cfg(test)]

@@ -157,7 +157,7 @@ impl fmt::Display for PlanResponse {
     }
 }
 
-/// Asks the leader for a plan.
+/// Asks the leader to begin or to resolve a plan. If one has begun, the status of the response is 202.
 pub(crate) async fn request_plan(call: &mut Call, action: OperationAction) -> Result<PlanResponse, ApiError> {
     let headers = call.write_headers()?;
     if headers.is_keyed {

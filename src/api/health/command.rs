@@ -175,8 +175,7 @@ fn components_text(components: &[ChildStatus], color: bool) -> String {
     )
 }
 
-/// Formats the state of the cluster in one line; empty for a peer without a cluster. `leader` has the electors. The
-/// peer counts only those that it has met since its start and not forgotten.
+/// Formats the state of the cluster in one line; empty for a peer without a cluster.
 fn cluster_line(cluster: Option<&ClusterResponse>, leader: &LeaderResponse) -> String {
     let Some(ClusterResponse {
         name: Some(name),
@@ -188,19 +187,22 @@ fn cluster_line(cluster: Option<&ClusterResponse>, leader: &LeaderResponse) -> S
         return String::new();
     };
 
-    let counts = peers.by_state().map(|(state, count)| (state.name(), count));
-    let unknown = leader.electors.iter().filter(|elector| elector.state.is_none()).count();
-    let counts = counts.into_iter().chain([("unreachable", unknown)]);
-    let counts: Vec<String> = counts
+    // The peer counts only those that it has met since its start and not forgotten, so other electors are added.
+    let known_peers = peers.by_state().map(|(state, count)| (state.name(), count));
+    let unknown_electors = leader.electors.iter().filter(|elector| elector.state.is_none()).count();
+    let counts: Vec<String> = known_peers
+        .into_iter()
+        .chain([("unreachable", unknown_electors)])
         .filter(|(_, count)| *count > 0)
         .map(|(state, count)| format!("{count} {state}"))
         .collect();
 
-    let doubtful = match join_values(doubtful) {
-        doubtful if doubtful.is_empty() => doubtful,
-        doubtful => format!("; doubtful: {doubtful}"),
+    let doubtful_note = if doubtful.is_empty() {
+        String::new()
+    } else {
+        format!("; doubtful: {}", join_values(doubtful))
     };
-    format!("  cluster {name}: peers {}{doubtful}\n", counts.join(", "))
+    format!("  cluster {name}: peers {}{doubtful_note}\n", counts.join(", "))
 }
 
 /// Formats the leader and the catalog revision in one line, with warnings below it.

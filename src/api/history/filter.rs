@@ -35,21 +35,22 @@ pub(crate) struct HistoryScope {
 }
 
 impl HistoryScope {
-    /// Creates the query for a page. Without `since`, the period is the last `since_ms`.
-    pub(crate) fn to_query(&self, call: &Call, kind: HistoryKind, since_ms: u64) -> Result<HistoryQuery, ApiError> {
+    /// Creates the query for a page. Without `since`, the period is the last `default_period_ms`.
+    pub(crate) fn to_query(
+        &self,
+        call: &Call,
+        kind: HistoryKind,
+        default_period_ms: u64,
+    ) -> Result<HistoryQuery, ApiError> {
         let now_ms = sys::wall_now_ms();
-        let parse_bound = |name: &str, text: &Option<TimeText>| {
-            let hint = "Use a time such as 2026-11-21T03:00:00Z, milliseconds since 1970, or -2h for two hours ago.";
-            let invalid =
-                |text, why| ApiError::bad_query(format!("Invalid value {text:?} for \"{name}\": {why}"), hint);
-            text.as_deref()
-                .map(|text| parse_time(text, now_ms).map_err(|why| invalid(text.to_owned(), why)))
-                .transpose()
+        let until_ms = match self.until.as_deref() {
+            Some(text) => parse_time_parameter("until", text, now_ms)?,
+            None => now_ms + AHEAD_MS,
         };
-
-        let until_ms = parse_bound("until", &self.until)?.unwrap_or(now_ms + AHEAD_MS);
-        let from_ms =
-            parse_bound("since", &self.since)?.unwrap_or_else(|| until_ms.min(now_ms).saturating_sub(since_ms));
+        let from_ms = match self.since.as_deref() {
+            Some(text) => parse_time_parameter("since", text, now_ms)?,
+            None => until_ms.min(now_ms).saturating_sub(default_period_ms),
+        };
         if from_ms >= until_ms {
             let message = format!(
                 "The start time {} is not before the end time {}",
@@ -122,6 +123,12 @@ impl HistoryScope {
             format!("No {items}{period} match{filters}")
         }
     }
+}
+
+fn parse_time_parameter(name: &str, text: &str, now_ms: u64) -> Result<u64, ApiError> {
+    let hint = "Use a time such as 2026-11-21T03:00:00Z, milliseconds since 1970, or -2h for two hours ago.";
+    parse_time(text, now_ms)
+        .map_err(|why| ApiError::bad_query(format!("Invalid value {text:?} for \"{name}\": {why}"), hint))
 }
 
 /// Creates the response with a page of the history.

@@ -62,6 +62,7 @@ impl Operation for ListSamples {
     type Response = ListResponse<SampleResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        // `Events` is a placeholder: the real kind needs the resolution, which depends on the period of the query.
         let mut query = self.scope.to_query(call, HistoryKind::Events, SINCE_MS)?;
         let resolution = parse_resolution(&call.handles, self.resolution.as_deref(), &query)?;
         query.what = HistoryKind::Samples(resolution);

@@ -75,7 +75,7 @@ pub(crate) async fn register(args: &RegisterArgs) -> Result<(), CliError> {
         .api
         .load_address_and_credentials()
         .map_err(|error| CliError::new(error.message, error.hint))?;
-    if let Err((error, Some(status))) = args.renew(false).await
+    if let Err((error, Some(status))) = args.renew(LeaseState::Serving).await
         && status.is_client_error()
     {
         return Err(error);
@@ -119,15 +119,23 @@ pub(crate) async fn register(args: &RegisterArgs) -> Result<(), CliError> {
 
     // An app without a handler ends by the signal that it was asked to end with.
     let is_stopped = early_exit.is_none() && status.signal() == Some(Signal::TERM.as_raw());
-    let code = status
-        .code()
-        .or(status.signal().map(|signal| 128 + signal))
-        .and_then(|code| code.try_into().ok());
     if status.success() || is_stopped {
         Ok(())
     } else {
-        Err(CliError::Reported(code.unwrap_or(1)))
+        Err(CliError::Reported(exit_code(status)))
     }
+}
+
+/// Returns the exit code that a shell reports for this status.
+fn exit_code(status: ExitStatus) -> u8 {
+    let code = status.code().or(status.signal().map(|signal| 128 + signal));
+    code.and_then(|code| code.try_into().ok()).unwrap_or(1)
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LeaseState {
+    Serving,
+    Draining,
 }
 
 impl RegisterArgs {
@@ -147,7 +155,7 @@ impl RegisterArgs {
     async fn keep_registered(&self) {
         let mut has_worked = None;
         loop {
-            let result = self.renew(false).await;
+            let result = self.renew(LeaseState::Serving).await;
             let has_changed = has_worked != Some(result.is_ok());
             has_worked = Some(result.is_ok());
             match &result {
@@ -175,7 +183,7 @@ impl RegisterArgs {
     /// Waits until no peer has a request at the node.
     async fn drain(&self) {
         loop {
-            if let Ok(reply) = self.renew(true).await
+            if let Ok(reply) = self.renew(LeaseState::Draining).await
                 && let Ok(lease) = reply.read()
                 && lease.active_requests == Some(0)
             {
@@ -185,7 +193,7 @@ impl RegisterArgs {
         }
     }
 
-    async fn renew(&self, draining: bool) -> Result<Reply<LeaseResponse>, (CliError, Option<StatusCode>)> {
+    async fn renew(&self, state: LeaseState) -> Result<Reply<LeaseResponse>, (CliError, Option<StatusCode>)> {
         let operation = RegisterInstance {
             pool: self.pool.to_string(),
             port: self.port,
@@ -193,7 +201,7 @@ impl RegisterArgs {
             weight: self.weight,
             region: self.region.clone(),
             ttl: Some(format!("{}ms", self.ttl.as_millis())),
-            draining,
+            draining: state == LeaseState::Draining,
         };
         self.call(&operation).await
     }

@@ -31,39 +31,32 @@ fn write_listeners(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeRes
         page.write_metric(*metric, values)?;
     }
 
-    let with_calls = listeners
-        .iter()
-        .filter(|listener| listener.counts.grpc_calls.iter().any(|calls| calls.load(Relaxed) > 0));
-    let calls = with_calls.flat_map(|listener| {
-        let by_code = listener.counts.grpc_calls.iter().enumerate();
-        by_code.filter_map(|(code, calls)| {
-            Some((
-                [listener.name.as_str(), GrpcStatus::name_of(code)?],
-                calls.load(Relaxed),
-            ))
-        })
-    });
+    let mut calls = Vec::new();
+    for listener in listeners.iter() {
+        let calls_by_code = &listener.counts.grpc_calls;
+        if calls_by_code.iter().all(|count| count.load(Relaxed) == 0) {
+            continue;
+        }
+        for (code, count) in calls_by_code.iter().enumerate() {
+            if let Some(status) = GrpcStatus::name_of(code) {
+                calls.push(([listener.name.as_str(), status], count.load(Relaxed)));
+            }
+        }
+    }
     page.write_metric(metrics::LISTENER_GRPC_CALLS, calls)?;
 
-    let failures: Vec<_> = listeners
-        .iter()
-        .flat_map(|listener| {
-            listener
-                .failures
-                .all()
-                .map(move |(name, count)| (listener, name, count))
-        })
-        .collect();
-    let timeouts = failures.iter().filter_map(|(listener, name, value)| {
-        Some(([listener.name.as_str(), name.strip_prefix("timeouts_")?], *value))
-    });
+    let mut timeouts = Vec::new();
+    let mut other_failures = Vec::new();
+    for listener in listeners.iter() {
+        for (kind, count) in listener.failures.all() {
+            match kind.strip_prefix("timeouts_") {
+                Some(timeout) => timeouts.push(([listener.name.as_str(), timeout], count)),
+                None => other_failures.push(([listener.name.as_str(), kind], count)),
+            }
+        }
+    }
     page.write_metric(metrics::TIMEOUTS, timeouts)?;
-
-    let other_failures = failures.iter().filter(|(_, name, _)| !name.starts_with("timeouts_"));
-    page.write_metric(
-        metrics::FAILURES,
-        other_failures.map(|(listener, kind, value)| ([listener.name.as_str(), *kind], *value)),
-    )
+    page.write_metric(metrics::FAILURES, other_failures)
 }
 
 fn write_logs_and_traces(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {

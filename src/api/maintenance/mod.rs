@@ -187,17 +187,16 @@ fn resolve_host(handles: &Handles, text: &str) -> Result<(String, Vec<String>), 
     };
     let host = canonical_host(catalog, text).ok_or_else(unknown)?;
 
-    let has_host = |route: &&Route| {
-        route
-            .when
-            .hosts
-            .iter()
-            .any(|pattern| matches_pattern(pattern.as_str().as_bytes(), host.as_bytes(), true))
-    };
-    let of_host: Vec<&Route> = catalog.routes().iter().filter(has_host).collect();
-    let is_own = |route: &&Route| route.site.as_ref().is_some_and(|site| site.as_str() == host);
-    let mut of_site = of_host.iter().copied().filter(is_own);
-    if of_site.any(|route| route.then.dashboard.is_some()) {
+    let host_routes: Vec<&Route> = catalog
+        .routes()
+        .iter()
+        .filter(|route| names_host(route, &host))
+        .collect();
+    let is_of_site = |route: &Route| route.site.as_ref().is_some_and(|site| site.as_str() == host);
+    let shows_dashboard = host_routes
+        .iter()
+        .any(|route| is_of_site(route) && route.then.dashboard.is_some());
+    if shows_dashboard {
         let hint = "It stays available, so that you can end the maintenance of other sites.";
         return Err(ApiError::new(
             StatusCode::CONFLICT,
@@ -206,11 +205,11 @@ fn resolve_host(handles: &Handles, text: &str) -> Result<(String, Vec<String>), 
             hint,
         ));
     }
-    if !of_host.is_empty() {
+    if !host_routes.is_empty() {
         return Ok((host, Vec::new()));
     }
 
-    // Without sites, a listener or a route for all hosts may serve any name.
+    // A listener with a pool may serve any name, and so may a route for all hosts if there are no sites.
     let has_sites = catalog.routes().iter().any(|route| route.site.is_some());
     if has_sites && handles.listeners.now().iter().all(|listener| listener.pool.is_none()) {
         return Err(unknown());
@@ -218,6 +217,12 @@ fn resolve_host(handles: &Handles, text: &str) -> Result<(String, Vec<String>), 
 
     let warning = format!("No site or route names {host}. Check its spelling.");
     Ok((host, vec![warning]))
+}
+
+fn names_host(route: &Route, host: &str) -> bool {
+    let ignore_case = true;
+    let mut patterns = route.when.hosts.iter();
+    patterns.any(|pattern| matches_pattern(pattern.as_str().as_bytes(), host.as_bytes(), ignore_case))
 }
 
 /// Returns the first host of the site that has this host, or else the host in lower case; `None`: it is no host.

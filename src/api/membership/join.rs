@@ -67,7 +67,7 @@ pub(crate) struct JoinArgs {
 pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
     let machine = args.machine.read_state().await?;
     let mut file = args.machine.read_settings(&machine)?;
-    // A peer with a `[cluster]` may be in that of the invitation already.
+    // Check before the invitation is used. A peer with a `[cluster]` is checked later: it may be a member already.
     if !machine.has_cluster {
         check_that_nothing_is_lost(args, &machine)?;
     }
@@ -230,11 +230,12 @@ fn write_settings(
         file.set("peer", "region", region.as_str());
     }
 
-    let has_address = args.address.listen.is_some_and(|listen| !listen.ip().is_unspecified())
+    // A peer that would not find its address by itself advertises the one at which the inviter saw it.
+    let knows_own_address = args.address.listen.is_some_and(|listen| !listen.ip().is_unspecified())
         || file.text("cluster", "advertise").is_some()
         || sys::outgoing_address(details.seen_at) == Some(details.seen_at);
     let mut address = args.address.clone();
-    if address.advertise.is_none() && !has_address {
+    if address.advertise.is_none() && !knows_own_address {
         address.advertise = Some(details.seen_at);
     }
     address.write(file, machine.has_cluster, details.seen_at)?;

@@ -43,7 +43,7 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), CliError> {
     }
 
     let mut file = args.machine.read_settings(&machine)?;
-    // It may have the last copy.
+    // Without another running peer, this one may have the last copy of the data.
     let keeps_data = machine.others.is_empty();
     let consequence = if keeps_data {
         "keeps its catalog and users"

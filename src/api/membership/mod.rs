@@ -108,8 +108,10 @@ impl Operation for GetMachine {
 
         let has_secrets = handles.shared_entries.table().has_saved_entries();
         // A transient peer has no copy of anything.
-        let is_ordinary = |id: &&PeerId| state.peers.iter().all(|row| row.id != **id || !row.is_transient);
+        let is_transient = |id: &PeerId| state.peers.iter().any(|row| row.id == *id && row.is_transient);
+        let is_permanent = |id: &&PeerId| !is_transient(id);
         let keepers = handles.shared_entries.keepers().unwrap_or_default();
+        let is_only_keeper = keepers.iter().filter(is_permanent).all(|peer| *peer == handles.id);
 
         Ok(MachineResponse {
             id: handles.id.clone(),
@@ -123,13 +125,13 @@ impl Operation for GetMachine {
             has_cluster: handles.cluster.is_some(),
             founds_alone,
             has_data: !state.applied.desired().is_empty() || has_secrets || !handles.limits.bans().is_empty(),
-            has_only_secrets: has_secrets && keepers.iter().filter(is_ordinary).all(|peer| *peer == handles.id),
+            has_only_secrets: has_secrets && is_only_keeper,
             adds_electors: state
                 .applied
                 .managed()
                 .is_some_and(|managed| managed.target_electors.is_some()),
-            others: living_peers(&state.peers).filter(is_ordinary).cloned().collect(),
-            dead: handles.dead_peers().iter().filter(is_ordinary).cloned().collect(),
+            others: living_peers(&state.peers).filter(is_permanent).cloned().collect(),
+            dead: handles.dead_peers().iter().filter(is_permanent).cloned().collect(),
             held_addresses: handles
                 .addresses
                 .list()

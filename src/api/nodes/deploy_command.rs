@@ -184,7 +184,7 @@ impl DeployArgs {
             .collect::<Result<_, _>>()?;
         nodes.retain(|node| self.nodes.is_empty() || self.is_named(node));
 
-        // A refusal in the middle would leave the pool with two versions.
+        // Check the variables of all nodes now: an error in the middle would leave the pool with two versions.
         for node in &nodes {
             variables(node)?;
         }
@@ -281,11 +281,13 @@ impl DeployArgs {
             return Ok(None);
         };
 
-        // After a failure, these are still drained too.
-        let is_same_server = |other: &&NodeResponse| {
-            other.pool != node.pool && is_same_program(node, other) && (is_enabled(other) || !is_enabled(node))
-        };
-        let taken = Vec::from_iter([node].into_iter().chain(nodes.iter().filter(is_same_server)));
+        // A failed deployment leaves the node drained in all pools, so then drained nodes are included too.
+        let includes_drained = !is_enabled(node);
+        let in_other_pools = nodes
+            .iter()
+            .filter(|other| other.pool != node.pool && is_same_program(node, other));
+        let mut taken = vec![node];
+        taken.extend(in_other_pools.filter(|other| is_enabled(other) || includes_drained));
         self.keep_last_nodes(&taken, &nodes)?;
 
         let are_applied = self.start_drains(node, &taken, deployment, report).await?;
@@ -453,7 +455,7 @@ impl DeployArgs {
                 "",
             )),
             Err(error) => {
-                // The node is as it was.
+                // The command has not changed the node, so it can serve again if it did before the drain.
                 if is_enabled(node) {
                     self.undrain(deployment).await?;
                 }
@@ -469,40 +471,50 @@ impl DeployArgs {
     /// Waits until checks that begin from now on pass, and the cluster counts all drained nodes as healthy. The
     /// first one is the node of this pool.
     async fn wait_until_healthy(&self, deployment: &mut Deployment, has_checks: bool) -> Result<(), CliError> {
-        let ids = deployment.drained.clone();
-        let Some(id) = ids.first() else { return Ok(()) };
+        let Some(id) = deployment.drained.first().cloned() else {
+            return Ok(());
+        };
         let deadline = sys::now() + self.check_timeout;
         let mut good_rounds = 0;
 
         loop {
-            // A discovered node is unknown while its container restarts, and the peer may restart too.
-            let round = async {
-                let results = self.check_now(id).await?;
-                deployment.warn_of_redirect(&results);
-
-                let nodes = self.list_nodes().await?;
-                let not_up = ids
-                    .iter()
-                    .find(|id| !nodes.iter().any(|node| node.id == **id && is_healthy(node)));
-                let check_failure = if has_checks { find_failure(&results) } else { None };
-                let not_up = not_up.map(|id| format!("the regular checks have not found {id} up yet"));
-                Ok(check_failure.or(not_up))
-            };
-            let failure = round.await.unwrap_or_else(|error: CliError| Some(error.to_string()));
-
-            good_rounds = if failure.is_none() { good_rounds + 1 } else { 0 };
-            match failure {
-                None if good_rounds == GOOD_ROUNDS => return Ok(()),
-                Some(why) if sys::now() >= deadline => {
+            match self.check_health(&id, deployment, has_checks).await {
+                Ok(()) => good_rounds += 1,
+                Err(_) if sys::now() < deadline => good_rounds = 0,
+                Err(why) => {
                     let waited = format_duration(self.check_timeout);
                     return Err(CliError::new(
                         format_args!("Node {id} is not healthy after {waited}: {why}"),
                         "",
                     ));
                 }
-                _ => sleep(CHECK_INTERVAL).await,
+            }
+
+            if good_rounds == GOOD_ROUNDS {
+                return Ok(());
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Checks the node `id` once, and looks up the state of all drained nodes. The error says why this round is not
+    /// good. That includes errors of the API: a discovered node is unknown while its container restarts, and the peer
+    /// may restart too.
+    async fn check_health(&self, id: &NodeId, deployment: &mut Deployment, has_checks: bool) -> Result<(), String> {
+        let results = self.check_now(id).await.map_err(|error| error.to_string())?;
+        deployment.warn_of_redirect(&results);
+        let nodes = self.list_nodes().await.map_err(|error| error.to_string())?;
+
+        if has_checks && let Some(failure) = find_failure(&results) {
+            return Err(failure);
+        }
+        for drained in &deployment.drained {
+            let is_up = nodes.iter().any(|node| node.id == *drained && is_healthy(node));
+            if !is_up {
+                return Err(format!("the regular checks have not found {drained} up yet"));
             }
         }
+        Ok(())
     }
 }
 

@@ -82,22 +82,18 @@ pub(super) async fn wait_until_drained(
     let began = sys::now();
     let is_terminal = io::stderr().is_terminal() && !request.json;
 
-    let progress = loop {
+    let last_state = loop {
         let reply = request.api.call(&GetNode { node: node.to_owned() }).await?;
-        let Some(progress) = reply.read()?.shown.drain else {
-            if let Some(error) = missing_drain_error(is_applied, began.elapsed()) {
-                return Err(error);
+        if let Some(progress) = reply.read()?.shown.drain {
+            is_applied = true;
+            if is_terminal {
+                let _ = write!(io::stderr(), "\r\x1b[K{}", progress_line(&progress));
             }
-            sleep(POLL_INTERVAL).await;
-            continue;
-        };
-        is_applied = true;
-
-        if is_terminal {
-            let _ = write!(io::stderr(), "\r\x1b[K{}", progress_line(&progress));
-        }
-        if is_drain_finished(&progress, began.elapsed()) {
-            break (progress, reply.json_of("drain"));
+            if is_drain_finished(&progress, began.elapsed()) {
+                break (progress, reply.json_of("drain"));
+            }
+        } else if let Some(error) = missing_drain_error(is_applied, began.elapsed()) {
+            return Err(error);
         }
         sleep(POLL_INTERVAL).await;
     };
@@ -105,7 +101,7 @@ pub(super) async fn wait_until_drained(
     if is_terminal {
         let _ = writeln!(io::stderr());
     }
-    Ok(progress)
+    Ok(last_state)
 }
 
 /// Returns the error if the contacted peer does not drain the node after `evenkeel drain` has waited for the time

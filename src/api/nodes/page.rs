@@ -139,13 +139,6 @@ fn facts(view: &View, pool: &PoolView, node: &NodeView, source: &SourceResponse)
 }
 
 fn check_table(observations: &[PeerObservation], node: &NodeView) -> Markup {
-    let why_ignored = |seen: &PeerObservation| match (seen.fresh, seen.near, seen.doubtful) {
-        (false, ..) => "no, it is old",
-        (_, false, _) if node.settings().address.host.socket_path().is_some() => "no, the peer has its own socket",
-        (_, false, _) => "no, the peer is in another region",
-        (.., true) => "no, the peer contradicts the others",
-        _ => "yes",
-    };
     let latency_ms = |seen: &PeerObservation| seen.heard.latency.map(|latency| latency.as_secs_f64() * 1_000.0);
 
     html! {
@@ -165,7 +158,7 @@ fn check_table(observations: &[PeerObservation], node: &NodeView) -> Markup {
                                     (seen.heard.vote.map_or("not checked", Health::name))
                                     @if seen.heard.ejected { ", avoids the node" }
                                 }
-                                td { (why_ignored(seen)) }
+                                td { (describe_whether_counted(seen, node)) }
                                 td.number {
                                     (format_measurement(latency_ms(seen), "ms"))
                                 }
@@ -176,6 +169,22 @@ fn check_table(observations: &[PeerObservation], node: &NodeView) -> Markup {
                 }
             }
         }
+    }
+}
+
+/// Says whether the observation of a peer counts for the health of the node, and why not.
+fn describe_whether_counted(seen: &PeerObservation, node: &NodeView) -> &'static str {
+    let is_socket = node.settings().address.host.socket_path().is_some();
+    if !seen.fresh {
+        "no, it is old"
+    } else if !seen.near && is_socket {
+        "no, the peer has its own socket"
+    } else if !seen.near {
+        "no, the peer is in another region"
+    } else if seen.doubtful {
+        "no, the peer contradicts the others"
+    } else {
+        "yes"
     }
 }
 
