@@ -65,10 +65,8 @@ impl CatalogSetup {
     /// Returns the setup of an empty catalog with all its files in one folder, for the tests of all crates.
     #[doc(hidden)]
     pub fn in_folder(folder: &std::path::Path, elector: mpsc::Sender<ElectionRequest>) -> Self {
-        let (store, versions) = (
-            Arc::new(ElectionStore::new(folder.to_owned())),
-            VersionStore::new(folder.to_owned()),
-        );
+        let store = Arc::new(ElectionStore::new(folder.to_owned()));
+        let versions = VersionStore::new(folder.to_owned());
         Self {
             desired: Arc::default(),
             default_electors: true,
@@ -174,10 +172,10 @@ impl Part for CatalogPart {
     fn advance(&mut self, step: &mut Step<CatalogEvent>) -> Option<Instant> {
         self.save_next_version(step);
         self.start_next_write(step);
-        if let WriteProgress::Again(at) = self.progress {
-            (at > step.now).then_some(at)
-        } else {
-            None
+
+        match self.progress {
+            WriteProgress::Again(retry_at) if retry_at > step.now => Some(retry_at),
+            _ => None,
         }
     }
 }
@@ -198,6 +196,7 @@ impl CatalogPart {
     fn fail_all_writes(&mut self) {
         let id = self.writes.undecided().map(|write| write.key().id.clone());
         let is_begun = matches!(self.progress, WriteProgress::Making | WriteProgress::Proposed(_));
+
         let (undecided, waiting) = self.writes.remove_all();
         for reply in undecided {
             let error = match &id {
@@ -206,9 +205,10 @@ impl CatalogPart {
             };
             send_reply(reply, Err(error));
         }
-        waiting
-            .into_iter()
-            .for_each(|reply| send_reply(reply, Err(CatalogWriteError::NotLeading)));
+        for reply in waiting {
+            send_reply(reply, Err(CatalogWriteError::NotLeading));
+        }
+
         self.progress = WriteProgress::Idle;
     }
 
@@ -240,14 +240,21 @@ impl CatalogPart {
 
     fn enqueue_write(&mut self, request: WriteRequest) {
         let WriteRequest { write, term, reply } = request;
-        let leading = self.leading.filter(|leading| term.is_none_or(|term| term == *leading));
-        let (Some(_), Some(newest)) = (leading, &self.newest) else {
+        let leads_in_term = self
+            .leading
+            .is_some_and(|leading| term.is_none_or(|term| term == leading));
+        if !leads_in_term {
+            return send_reply(reply, Err(CatalogWriteError::NotLeading));
+        }
+        let Some(newest) = &self.newest else {
             return send_reply(reply, Err(CatalogWriteError::NotLeading));
         };
+
         let key = write.key().clone();
+        let completed = &newest.value.outcomes;
         match self
             .writes
-            .enqueue(Some(key.clone()), Arc::new(write), reply, &newest.value.outcomes)
+            .enqueue(Some(key.clone()), Arc::new(write), reply, completed)
         {
             EnqueueResult::Waits => {}
             EnqueueResult::Done(revision, reply) => {
@@ -262,7 +269,7 @@ impl CatalogPart {
     fn start_next_write(&mut self, step: &mut Step<CatalogEvent>) {
         match self.progress {
             WriteProgress::Idle => {}
-            WriteProgress::Again(at) if at <= step.now => {}
+            WriteProgress::Again(retry_at) if retry_at <= step.now => {}
             _ => return,
         }
         let Some(term) = self.leading else { return };
@@ -348,6 +355,7 @@ impl CatalogPart {
         if newest.slot.hash != proposed.hash {
             return;
         }
+
         let Some(write) = &proposed.write else {
             self.progress = WriteProgress::Idle;
             return;
@@ -359,10 +367,9 @@ impl CatalogPart {
 
     fn complete_write(&mut self, outcome: &Result<WriteReceipt, CatalogWriteError>) {
         self.progress = WriteProgress::Idle;
-        self.writes
-            .finish_undecided()
-            .into_iter()
-            .for_each(|reply| send_reply(reply, outcome.clone()));
+        for reply in self.writes.finish_undecided() {
+            send_reply(reply, outcome.clone());
+        }
     }
 
     /// Applies a committed catalog if it can be read. Otherwise this peer keeps the previous one.
@@ -433,11 +440,12 @@ impl CatalogPart {
             return;
         }
         let Some(body) = self.to_keep.take() else { return };
+
         self.is_keeping = true;
         let versions = self.setup.versions.clone();
         step.write(move || {
-            let named = body.history.iter().map(|record| record.etag).collect();
-            CatalogEvent::Saved(versions.save_and_prune(&named))
+            let etags_in_history = body.history.iter().map(|record| record.etag).collect();
+            CatalogEvent::Saved(versions.save_and_prune(&etags_in_history))
         });
     }
 

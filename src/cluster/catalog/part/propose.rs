@@ -85,6 +85,7 @@ pub(super) async fn propose_write(
     let Some(revision) = base_revision.next() else {
         return unavailable("the maximum revision number is reached".to_owned());
     };
+
     let effect = {
         let body = Arc::clone(&body);
         let write = Arc::clone(&write);
@@ -109,6 +110,8 @@ pub(super) async fn propose_write(
         })) => {
             let mut outcomes = newest.value.outcomes.clone();
             outcomes.push(write.key().clone(), revision);
+            let value = ClusterValue { outcomes, body: bytes };
+
             let proposed = |hash| ProposedValue {
                 hash,
                 write: Some(write),
@@ -116,13 +119,7 @@ pub(super) async fn propose_write(
                 resource_etag,
                 warnings,
             };
-            return propose_value(
-                &elector,
-                base_revision,
-                ClusterValue { outcomes, body: bytes },
-                proposed,
-            )
-            .await;
+            return propose_value(&elector, base_revision, value, proposed).await;
         }
         Ok(Ok(WriteEffect::Same {
             resource: resource_etag,
@@ -147,7 +144,7 @@ pub(super) async fn propose_write(
     // This result is based on the newest value that this peer has read. It is only valid if that is the newest value
     // of all: a new leader has accepted everything that its predecessor committed, but may not have read it yet.
     match query_leader_lease(&elector).await {
-        Some(authority) if authority.accepted == base_revision => local_outcome,
+        Some(lease) if lease.accepted == base_revision => local_outcome,
         Some(_) => ProposalOutcome::Again,
         None => ProposalOutcome::NotLeading,
     }
@@ -186,9 +183,9 @@ pub(super) async fn propose_first_catalog(
 }
 
 async fn query_leader_lease(elector: &mpsc::Sender<ElectionRequest>) -> Option<LeaderLease> {
-    let (reply, authority) = oneshot::channel();
+    let (reply, lease) = oneshot::channel();
     elector.send(ElectionRequest::Authority(reply)).await.ok()?;
-    authority.await.ok()?
+    lease.await.ok()?
 }
 
 async fn propose_value(
@@ -236,13 +233,12 @@ pub(super) fn new_receipt(
     etag: Option<Etag>,
     id: IdempotencyId,
 ) -> WriteReceipt {
+    let content = newest.content.as_ref().ok();
+    let change_number = content.map(|content| content.body.change_number_at(revision.get()));
+
     WriteReceipt {
         revision: revision.get(),
-        change_number: newest
-            .content
-            .as_ref()
-            .ok()
-            .map(|content| content.body.change_number_at(revision.get())),
+        change_number,
         etag,
         changed: true,
         created: false,
