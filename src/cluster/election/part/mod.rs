@@ -56,6 +56,7 @@ pub fn election_child(
             .state
             .update(|state| state.founders = Some(Electors::alone(context.own.id.clone())));
     }
+
     let inbox = Inbox::default().with(messages, ElectorEvent::Message);
     let requests = inbox.add_queue(REQUESTS_MAX, ElectorEvent::Request);
     (requests, ChildSpec::part::<Elector>(context, (timing, store), inbox))
@@ -119,14 +120,14 @@ type ElectorStep = Step<ElectorEvent>;
 
 impl Elector {
     fn other_founders_have_no_pools(&self, peers: &[PeerRow]) -> bool {
-        let is_empty = |id: &PeerId| {
+        let has_no_pools = |id: &PeerId| {
             peers
                 .iter()
-                .any(|row| row.id == *id && row.setup.is_some_and(|of| !of.has_pools))
+                .any(|row| row.id == *id && row.setup.is_some_and(|setup| !setup.has_pools))
         };
         self.founders
             .as_ref()
-            .is_some_and(|founders| founders.others(&self.context.own.id).all(is_empty))
+            .is_some_and(|founders| founders.others(&self.context.own.id).all(has_no_pools))
     }
 }
 
@@ -193,10 +194,12 @@ impl Part for Elector {
         if step.now > self.steps_at + self.timing.pause_min() {
             self.handle_event(Event::Paused, step);
         }
+
         let is_first_step = std::mem::take(&mut self.is_first_step);
         if is_first_step && let Some(entry) = self.machine.committed().cloned() {
             self.start_read(entry, step);
         }
+
         if is_first_step || self.founders != step.state.founders {
             self.founders.clone_from(&step.state.founders);
             self.handle_event(Event::FirstElectors(self.founders.clone()), step);
@@ -204,6 +207,7 @@ impl Part for Elector {
         if self.machine.committed().is_none() && self.other_founders_have_no_pools(&step.state.peers) {
             self.handle_event(Event::NoFounderHasPools, step);
         }
+
         if is_first_step && let Some(link) = &self.context.link {
             step.spawn(link.events().into_next(ElectorEvent::Link));
             self.refresh_links(step);
@@ -225,7 +229,11 @@ impl Part for Elector {
 
     /// Runs after all waiting messages, so that a late heartbeat still counts.
     fn advance(&mut self, step: &mut ElectorStep) -> Option<Instant> {
-        if self.machine.next_deadline().is_some_and(|at| at <= sys::now()) {
+        if self
+            .machine
+            .next_deadline()
+            .is_some_and(|deadline| deadline <= sys::now())
+        {
             self.handle_event(Event::DeadlineReached, step);
         }
         if self.catch_up_at <= step.now {
@@ -346,13 +354,8 @@ impl Elector {
         match ElectionMessage::decode(&received.bytes) {
             Ok(message) => {
                 self.log_heartbeat_if_rejected(&received.from, &message);
-                self.handle_event(
-                    Event::Received {
-                        from: received.from.clone(),
-                        message,
-                    },
-                    step,
-                );
+                let from = received.from.clone();
+                self.handle_event(Event::Received { from, message }, step);
             }
             Err(error) => {
                 tracing::debug!(peer = %received.from, %error, "Cannot decode an election message from another peer");
@@ -365,8 +368,9 @@ impl Elector {
         let is_late = matches!(message.content, Message::Heartbeat { .. }) && message.term < self.machine.term();
         let rejected = (from.clone(), message.term);
         if is_late && self.last_rejected.as_ref() != Some(&rejected) {
-            let (of, now) = (message.term, self.machine.term());
-            tracing::warn!(peer = %from, term = %of, own_term = %now, "Rejected a heartbeat from an earlier term");
+            let term = message.term;
+            let own_term = self.machine.term();
+            tracing::warn!(peer = %from, %term, %own_term, "Rejected a heartbeat from an earlier term");
             self.last_rejected = Some(rejected);
         }
     }
@@ -477,10 +481,9 @@ impl Drop for Elector {
     fn drop(&mut self) {
         let before = Arc::clone(&self.published);
         if before.leadership != Leadership::Nobody {
-            let (leadership, since) = (Leadership::Nobody, sys::now());
             let status = ElectionStatus {
-                leadership,
-                since,
+                leadership: Leadership::Nobody,
+                since: sys::now(),
                 takes_changes: false,
                 ..(*before).clone()
             };

@@ -90,7 +90,10 @@ impl Elector {
                 send_reply(reply, Err(ProposalError::Undecided.into()));
             }
             ElectionRequest::Forget { peer, reply } => match self.try_handle_event(Event::Forget(peer), step) {
-                Ok(()) => self.forgetting = Some((self.machine.pending_ballot_number().unwrap_or_default(), reply)),
+                Ok(()) => {
+                    let ballot_number = self.machine.pending_ballot_number().unwrap_or_default();
+                    self.forgetting = Some((ballot_number, reply));
+                }
                 Err(declined) => send_reply(reply, Err(declined.into())),
             },
             ElectionRequest::Authority(reply) => send_reply(reply, self.machine.leader_lease(now())),

@@ -37,72 +37,16 @@ pub(super) enum ElectionTaskResult {
 
 impl Elector {
     pub(super) fn on_task_result(&mut self, done: ElectionTaskResult, step: &mut ElectorStep) {
-        match &done {
-            ElectionTaskResult::Persisted(..) => self.ballot_write_began = None,
-            ElectionTaskResult::Stored { .. } => self.value_write_began = None,
-            ElectionTaskResult::Fetched { .. } | ElectionTaskResult::Read(..) | ElectionTaskResult::Kept => {}
-        }
         match done {
-            ElectionTaskResult::Persisted(number, Ok(())) => {
-                self.clear_disk_error();
-                self.written = number;
-                self.handle_event(Event::Persisted(number), step);
-                self.clean_up_values(step);
-            }
-            ElectionTaskResult::Persisted(number, Err(error)) => {
-                self.record_disk_error(error);
-                self.handle_event(Event::PersistFailed(number), step);
-                // The ballot is written again and may still succeed, so neither result would be correct.
-                self.forgetting = None;
-            }
-            ElectionTaskResult::Stored {
-                reply,
-                stored: Err(error),
-                ..
-            } => {
-                self.record_disk_error(error.clone());
-                send_reply(reply, Err(ElectionRequestError::Disk(error)));
-                self.handle_event(Event::Resign, step);
-            }
+            ElectionTaskResult::Persisted(number, result) => self.on_ballot_persisted(number, result, step),
             ElectionTaskResult::Stored {
                 on,
                 hash,
                 reply,
-                stored: Ok(pin),
-            } => {
-                self.clear_disk_error();
-                self.new_pins.push(pin);
-                let proposed = self.try_handle_event(Event::Propose { on, value: hash }, step);
-                send_reply(reply, proposed.map(|()| hash).map_err(ElectionRequestError::from));
-                self.clean_up_values(step);
-            }
-            ElectionTaskResult::Fetched {
-                value,
-                fetched: Ok(pin),
-                ..
-            } => {
-                self.clear_disk_error();
-                self.new_pins.push(pin);
-                self.handle_event(Event::Fetched(value), step);
-                self.clean_up_values(step);
-            }
-            // Another fetch has replaced this one.
-            ElectionTaskResult::Fetched { number, .. } if number != self.fetch.number => {}
-            ElectionTaskResult::Fetched {
-                value,
-                fetched: Err(ValueFetchError::Elsewhere(error)),
-                ..
-            } => {
-                tracing::debug!(?value, error, "Cannot fetch a catalog from another peer; trying again");
-                self.handle_event(Event::FetchFailed(value), step);
-            }
-            ElectionTaskResult::Fetched {
-                value,
-                fetched: Err(ValueFetchError::Disk(error)),
-                ..
-            } => {
-                self.record_disk_error(error);
-                self.handle_event(Event::FetchUnwritten(value), step);
+                stored,
+            } => self.on_value_stored(on, hash, reply, stored, step),
+            ElectionTaskResult::Fetched { number, value, fetched } => {
+                self.on_value_fetched(number, value, fetched, step);
             }
             ElectionTaskResult::Read(entry, value) => self.on_value_read(entry, value, step),
             ElectionTaskResult::Kept => {
@@ -112,16 +56,88 @@ impl Elector {
         }
     }
 
+    fn on_ballot_persisted(&mut self, number: u64, result: Result<(), String>, step: &mut ElectorStep) {
+        self.ballot_write_began = None;
+
+        match result {
+            Ok(()) => {
+                self.clear_disk_error();
+                self.written = number;
+                self.handle_event(Event::Persisted(number), step);
+                self.clean_up_values(step);
+            }
+            Err(error) => {
+                self.record_disk_error(error);
+                self.handle_event(Event::PersistFailed(number), step);
+                // The ballot is written again and may still succeed, so neither result would be correct.
+                self.forgetting = None;
+            }
+        }
+    }
+
+    /// Proposes a value that was made from the revision `on`, or resigns if the value could not be written.
+    fn on_value_stored(
+        &mut self,
+        on: Revision,
+        hash: ValueHash,
+        reply: oneshot::Sender<Result<ValueHash, ElectionRequestError>>,
+        stored: Result<ValuePin, String>,
+        step: &mut ElectorStep,
+    ) {
+        self.value_write_began = None;
+
+        match stored {
+            Ok(pin) => {
+                self.clear_disk_error();
+                self.new_pins.push(pin);
+                let proposed = self.try_handle_event(Event::Propose { on, value: hash }, step);
+                send_reply(reply, proposed.map(|()| hash).map_err(ElectionRequestError::from));
+                self.clean_up_values(step);
+            }
+            Err(error) => {
+                self.record_disk_error(error.clone());
+                send_reply(reply, Err(ElectionRequestError::Disk(error)));
+                self.handle_event(Event::Resign, step);
+            }
+        }
+    }
+
+    fn on_value_fetched(
+        &mut self,
+        number: u64,
+        value: ValueHash,
+        fetched: Result<ValuePin, ValueFetchError>,
+        step: &mut ElectorStep,
+    ) {
+        match fetched {
+            Ok(pin) => {
+                self.clear_disk_error();
+                self.new_pins.push(pin);
+                self.handle_event(Event::Fetched(value), step);
+                self.clean_up_values(step);
+            }
+            // Another fetch has replaced this one.
+            Err(_) if number != self.fetch.number => {}
+            Err(ValueFetchError::Elsewhere(error)) => {
+                tracing::debug!(?value, error, "Cannot fetch a catalog from another peer; trying again");
+                self.handle_event(Event::FetchFailed(value), step);
+            }
+            Err(ValueFetchError::Disk(error)) => {
+                self.record_disk_error(error);
+                self.handle_event(Event::FetchUnwritten(value), step);
+            }
+        }
+    }
+
     /// Resigns if a write does not end. A disk that hangs reports no error, and without it this leader can commit
     /// nothing.
     pub(super) fn resign_if_disk_hangs(&mut self, step: &mut ElectorStep) {
         let now = step.now;
         let is_late = |began: &mut Instant| now.saturating_duration_since(*began) >= WRITE_TIME_MAX;
-        let (ballot, value) = (
-            self.ballot_write_began.take_if(is_late),
-            self.value_write_began.take_if(is_late),
-        );
-        if ballot.or(value).is_some() {
+        let late_ballot = self.ballot_write_began.take_if(is_late);
+        let late_value = self.value_write_began.take_if(is_late);
+
+        if late_ballot.is_some() || late_value.is_some() {
             self.record_disk_error(format!("a write has not ended after {} s", WRITE_TIME_MAX.as_secs()));
             self.handle_event(Event::Resign, step);
         }

@@ -101,8 +101,9 @@ impl Elector {
         match value {
             Ok(value) => {
                 self.is_unreadable = false;
-                if let Some((change, reply)) = self.changing.take_if(|(change, _)| is_applied(change, &entry.electors))
-                {
+
+                let finished_change = self.changing.take_if(|(change, _)| is_applied(change, &entry.electors));
+                if let Some((change, reply)) = finished_change {
                     tracing::info!(?change, electors = ?entry.electors, "The electors have changed");
                     send_reply(reply, Ok(entry.electors.clone()));
                 }
@@ -134,27 +135,28 @@ impl Elector {
         step.spawn(async move {
             tokio::time::sleep(READ_AGAIN_AFTER).await;
             let hash = entry.hash;
-            let value = spawn_blocking(move || store.read(hash)).await;
-            ElectorEvent::Task(ElectionTaskResult::Read(
-                entry,
-                value.unwrap_or_else(|error| Err(error.to_string())),
-            ))
+            let joined = spawn_blocking(move || store.read(hash)).await;
+            let value = joined.unwrap_or_else(|error| Err(error.to_string()));
+            ElectorEvent::Task(ElectionTaskResult::Read(entry, value))
         });
     }
 
     /// Removes values that are no longer needed, on a blocking thread.
     pub(super) fn clean_up_values(&mut self, step: &mut ElectorStep) {
         let values = self.machine.values_to_keep();
-        if !self.is_cleaning && (values != self.kept_values || !self.new_pins.is_empty()) {
-            self.kept_values.clone_from(&values);
-            self.new_pins.clear();
-            self.is_cleaning = true;
-            let store = Arc::clone(&self.store);
-            step.write(move || {
-                store.remove_other_values(&values);
-                ElectorEvent::Task(ElectionTaskResult::Kept)
-            });
+        let is_clean = values == self.kept_values && self.new_pins.is_empty();
+        if self.is_cleaning || is_clean {
+            return;
         }
+
+        self.kept_values.clone_from(&values);
+        self.new_pins.clear();
+        self.is_cleaning = true;
+        let store = Arc::clone(&self.store);
+        step.write(move || {
+            store.remove_other_values(&values);
+            ElectorEvent::Task(ElectionTaskResult::Kept)
+        });
     }
 }
 
