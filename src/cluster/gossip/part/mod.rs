@@ -62,19 +62,15 @@ pub struct GossipSetup {
 /// Returns the child that gossips with the other peers.
 pub fn gossip_child(context: &PeerContext, setup: GossipSetup) -> ChildSpec {
     let membership = OtherPeerStates::new(context.own.id.clone(), setup.settings.timing.detection_time());
-    let (reader, distances, unsent) = Default::default();
     let memory = GossipMemory {
         membership,
-        reader,
-        distances,
-        unsent,
+        reader: GossipReader::default(),
+        distances: Distances::new(),
+        unsent: VecDeque::new(),
     };
-    ChildSpec::part::<Gossip>(
-        context,
-        (Arc::new(setup), Arc::new(Mutex::new(memory))),
-        Inbox::default(),
-    )
-    .critical()
+
+    let part_setup = (Arc::new(setup), Arc::new(Mutex::new(memory)));
+    ChildSpec::part::<Gossip>(context, part_setup, Inbox::default()).critical()
 }
 
 /// The knowledge about other peers with which a restarted part continues.
@@ -202,7 +198,10 @@ impl Part for Gossip {
                 self.on_link_event(&event, step.now);
                 step.spawn(events.into_next(Event::Link));
             }
-            Event::Changed => (self.must_sync, self.is_listening) = (true, false),
+            Event::Changed => {
+                self.must_sync = true;
+                self.is_listening = false;
+            }
             Event::Resolved(name, answer) => self.seeds.record_lookup(&name, &answer, step.now),
             Event::Ended(Ok(())) => step.fail("the loop of gossip ended".to_owned()),
             Event::Ended(Err(error)) => step.fail(format!("the loop of gossip ended: {error:#}")),
@@ -247,12 +246,11 @@ impl Part for Gossip {
             });
         }
 
-        let next = self.tick_at.min(self.announcer.next_due());
-        Some(if self.must_sync {
-            next.min(self.sync_not_before)
-        } else {
-            next
-        })
+        let mut next_step = self.tick_at.min(self.announcer.next_due());
+        if self.must_sync {
+            next_step = next_step.min(self.sync_not_before);
+        }
+        Some(next_step)
     }
 }
 
@@ -344,15 +342,12 @@ impl Gossip {
         if !self.setup.settings.setup.is_transient {
             return;
         }
+
         let links = self.setup.link.known().peers;
-        let is_due = |row: &&PeerRow| state.report.is_leaving || links.iter().all(|link| link.id != row.id);
-        for row in state
-            .peers
-            .iter()
-            .filter(|row| row.state != PeerState::Dead)
-            .filter(is_due)
-        {
-            let _ = self.chitchat.gossip(row.address);
+        for row in state.peers.iter().filter(|row| row.state != PeerState::Dead) {
+            if state.report.is_leaving || links.iter().all(|link| link.id != row.id) {
+                let _ = self.chitchat.gossip(row.address);
+            }
         }
     }
 }
@@ -370,13 +365,15 @@ fn log_changes(changes: &[PeerStateChange]) {
 /// keeps the one in `known`, because its nodes may outlive its peers.
 fn measure_distances(links: &[PeerLink], known: &Distances) -> Distances {
     let mut measured: Distances = BTreeMap::new();
-    for (region, rtt) in links.iter().filter_map(|link| Some((&link.region, link.min_rtt?))) {
+    for link in links {
+        let Some(rtt) = link.min_rtt else { continue };
         let distance = Duration::new(rtt.as_secs(), rtt.subsec_millis() * 1_000_000);
         measured
-            .entry(region.clone())
+            .entry(link.region.clone())
             .and_modify(|least| *least = distance.min(*least))
             .or_insert(distance);
     }
+
     for (region, distance) in links.iter().filter_map(|link| known.get_key_value(&link.region)) {
         measured.entry(region.clone()).or_insert(*distance);
     }

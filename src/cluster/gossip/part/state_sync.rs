@@ -181,13 +181,17 @@ impl Gossip {
 /// Returns this peer and all others that are not dead, have published their region and are not shutting down.
 fn living_members(own: Member, is_transient: bool, rows: &[PeerRow]) -> Members {
     let living = || rows.iter().filter(|row| row.state != PeerState::Dead && !row.leaving);
-    let transient = living()
-        .filter(|row| row.is_transient)
-        .map(|row| &row.id)
-        .chain(is_transient.then_some(&own.id));
+
     // A peer of an earlier release counts on all others to check their share of the nodes.
-    let has_earlier = living().any(|row| row.software.is_some() && row.setup.is_none());
-    let transient = transient.filter(|_| !has_earlier).cloned().collect();
+    let has_earlier_release = living().any(|row| row.software.is_some() && row.setup.is_none());
+    let mut transient = BTreeSet::new();
+    if !has_earlier_release {
+        transient.extend(living().filter(|row| row.is_transient).map(|row| row.id.clone()));
+        if is_transient {
+            transient.insert(own.id.clone());
+        }
+    }
+
     let others = living().filter_map(|row| {
         Some(Member {
             id: row.id.clone(),
