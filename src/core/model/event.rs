@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use super::alert::Alert;
 use super::drill::{DrillEvent, DrillOutcome};
 use super::id::{NodeId, PeerId, PoolName, RegionName, ServerId};
-use super::plan_id::PlanId;
 use super::observation::Verdict;
 use super::plan::{PlanKind, PlanOutcome, PlanStep, PlanStepRecord, ServerCandidate};
+use super::plan_id::PlanId;
 use super::verdict_change::VerdictChange;
 
 /// The reason why traffic is shifted away from a region.

@@ -194,7 +194,10 @@ impl View {
 
     /// Returns whether this view was built from `catalog`.
     pub fn is_of(&self, catalog: &Catalog) -> bool {
-        self.pools.iter().map(|pool| pool.settings().as_ref()).eq(catalog.pools())
+        self.pools
+            .iter()
+            .map(|pool| pool.settings().as_ref())
+            .eq(catalog.pools())
             && self.routes.written == catalog.routes()
             && self
                 .regions
