@@ -113,13 +113,13 @@ impl ViewWriter {
             .map(|due| due.max(self.not_before))
     }
 
-    /// Returns true if the new view has another catalog or other roles of database servers.
+    /// Returns true if the new view has another catalog, other instances or deadlines, or other roles of databases.
     fn publish_next_view(&mut self, now: Instant) -> bool {
         let old = self.cell.load();
         let changes = std::mem::take(&mut self.changes);
         self.publish_at = None;
         let new = Arc::new(old.with_changes(changes, now));
-        let has_new_catalog_or_roles = self.cell.store(Arc::clone(&new));
+        let has_new_structure = self.cell.store(Arc::clone(&new));
 
         if new.limits_regions() {
             // Without delay, because all nodes of a region may have failed.
@@ -135,6 +135,6 @@ impl ViewWriter {
         self.not_before = now + PACE_MIN.max(build_time * BUILD_SHARE);
         self.detail_delay = (build_time * DETAIL_SHARE).clamp(DETAIL_DELAY_MIN, DETAIL_DELAY_MAX);
         self.view = new;
-        has_new_catalog_or_roles
+        has_new_structure
     }
 }
