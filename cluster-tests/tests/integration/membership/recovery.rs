@@ -50,11 +50,12 @@ impl Recipe {
                 arguments.extend(["--listen", &address]);
             }
 
-            let printed = machine
-                .run(&arguments, &self.invitation)
-                .unwrap_or_else(|error| panic!("{line}: {error}"));
-            if arguments[0] == "invite" {
-                self.invitation = printed;
+            match machine.run(&arguments, &self.invitation) {
+                Ok(printed) if arguments[0] == "invite" => self.invitation = printed,
+                Ok(_) => {}
+                // The page names this case: machines may be lost before the leader has finished adding them.
+                Err(error) if command.starts_with("electors add") && error.contains("is already an elector") => {}
+                Err(error) => panic!("{line}: {error}"),
             }
         }
     }
