@@ -147,7 +147,12 @@ fn calls_stay_in_their_region_and_go_to_the_nearest_one_when_its_instances_are_k
             let outcomes = load.stop();
             routes(&outcomes);
             assert_eq!(routes(outcomes.iter().filter(|of| of.ended < killing)), only(before));
-            assert_eq!(routes(outcomes.iter().filter(|of| of.sent > dead)), only(after));
+            let later = || outcomes.iter().filter(|outcome| outcome.sent > dead);
+            let detours: Vec<_> = later()
+                .filter(|outcome| routes([*outcome]) != only(after))
+                .map(|outcome| (outcome.sent - dead, outcome.took()))
+                .collect();
+            assert_eq!(routes(later()), only(after), "sent after, and took: {detours:.0?}");
             report::figure(
                 "longest call",
                 format!("{:.0?}", outcomes.iter().map(Outcome::took).max().unwrap()),
