@@ -81,19 +81,20 @@ impl Endpoint {
 
         let caller = head.extensions.get().cloned();
         let client = ApiClient::from_extensions(&head.extensions);
-        let status = StatusCode::from_u16(self.route.statuses[0]).unwrap_or_default();
+        let default_status = StatusCode::from_u16(self.route.statuses[0]).unwrap_or_default();
         let call = Call {
-            status,
+            status: default_status,
             ..Call::new(api, caller, client, head.headers)
         };
 
-        // If a write has several errors, that of its headers comes first.
+        // If a write fails and also has invalid headers, the client gets the error about the headers.
         let header_error = match call.write_headers() {
             Err(error) if !head.method.is_safe() => Some(error),
             _ => None,
         };
         let responding = async {
-            let (fields, page) = layout.read(path.0.into_iter().next(), &head.uri, &body.unwrap_or_default())?;
+            let path_parameter = path.0.into_iter().next();
+            let (fields, page) = layout.read(path_parameter, &head.uri, &body.unwrap_or_default())?;
             (self.responder)(layout, fields, Call { page, ..call })?.await
         };
         responding.await.map_err(|error| header_error.unwrap_or(error))

@@ -58,6 +58,7 @@ impl InputLayout {
         Self::from_schema(route, schema(&mut settings.into_generator()).to_value())
     }
 
+    /// Creates the layout by assigning each field in the schema of an operation to the path, the query or the body.
     pub(crate) fn from_schema(route: &ApiRoute, mut schema: Value) -> Self {
         let mut fields = schema["properties"]
             .as_object()
@@ -72,23 +73,13 @@ impl InputLayout {
         };
 
         let may_have_body = [Method::POST, Method::PUT].contains(&route.method);
-        let (body_fields, mut query): (JsonObject, JsonObject) =
+        let (body_fields, query_fields): (JsonObject, JsonObject) =
             fields.partition(|(name, _)| may_have_body && !route.query.contains(&name.as_str()));
-        if route.has_body_in_query {
-            let as_name =
-                |field: &Value| json!({ "description": field["description"], "type": "string", "pattern": NAME });
-            query.extend(body_fields.iter().map(|(name, field)| (name.clone(), as_name(field))));
-        }
-        for parameter in query.values_mut() {
-            simplify_parameter(parameter);
-        }
-        if route.is_paged {
-            query.extend(PageRequest::parameters());
-        }
+        let query = Self::query_schemas(route, query_fields, &body_fields);
 
-        let mut required = schema["required"].as_array().cloned().unwrap_or_default();
-        required.retain(|name| name.as_str().is_some_and(|name| body_fields.contains_key(name)));
-        let needs_body = !required.is_empty();
+        let mut required_in_body = schema["required"].as_array().cloned().unwrap_or_default();
+        required_in_body.retain(|name| name.as_str().is_some_and(|name| body_fields.contains_key(name)));
+        let needs_body = !required_in_body.is_empty();
 
         // The body is either the value of the field `BODY`, or an object with all of `body_fields`.
         let is_whole_body = body_fields.contains_key(BODY);
@@ -101,7 +92,7 @@ impl InputLayout {
             None
         } else {
             schema["properties"] = body_fields.into();
-            schema["required"] = required.into();
+            schema["required"] = required_in_body.into();
             Some(schema)
         };
 
@@ -115,6 +106,27 @@ impl InputLayout {
         }
     }
 
+    /// Returns the schemas of all query parameters: the fields in `query`, and the parameters that the route adds.
+    fn query_schemas(route: &ApiRoute, mut query: JsonObject, body_fields: &JsonObject) -> JsonObject {
+        if route.has_body_in_query {
+            // The body fields of such a route all hold names.
+            let to_name_schema =
+                |field: &Value| json!({ "description": field["description"], "type": "string", "pattern": NAME });
+            query.extend(
+                body_fields
+                    .iter()
+                    .map(|(name, field)| (name.clone(), to_name_schema(field))),
+            );
+        }
+        for parameter in query.values_mut() {
+            simplify_parameter(parameter);
+        }
+        if route.is_paged {
+            query.extend(PageRequest::parameters());
+        }
+        query
+    }
+
     /// Returns the fields in a request as one JSON object, and the requested page.
     pub(crate) fn read(&self, path: Option<String>, uri: &Uri, body: &Bytes) -> Result<(Value, PageRequest), ApiError> {
         let mut fields = self.read_query(uri)?;
@@ -124,21 +136,10 @@ impl InputLayout {
             PageRequest::default()
         };
 
+        // An empty body is skipped, unless the body is one required field: then parsing reports the error.
         let reads_body = !body.is_empty() || (self.is_whole_body && self.needs_body);
         if reads_body && let Some(schema) = &self.body {
-            let object = parse_object(body)?;
-            if self.is_whole_body {
-                fields.insert(BODY.to_owned(), object.into());
-            } else if let Some(name) = object.keys().find(|name| schema["properties"].get(name).is_none()) {
-                return Err(ApiError::bad_body(describe_unknown_field(name, name, Some(schema))));
-            } else {
-                for (name, value) in object {
-                    // A `null` in the body does not replace the query parameter of the same name.
-                    if !value.is_null() || !self.query.contains_key(&name) {
-                        fields.insert(name, value);
-                    }
-                }
-            }
+            self.add_body_fields(&mut fields, parse_object(body)?, schema)?;
         }
 
         if let Some(name) = &self.path
@@ -147,6 +148,26 @@ impl InputLayout {
             fields.insert(name.clone(), value.into());
         }
         Ok((fields.into(), page))
+    }
+
+    /// Adds the body of a request to `fields`. Returns an error for a field that `schema` does not have.
+    fn add_body_fields(&self, fields: &mut JsonObject, body: JsonObject, schema: &Value) -> Result<(), ApiError> {
+        if self.is_whole_body {
+            fields.insert(BODY.to_owned(), body.into());
+            return Ok(());
+        }
+        if let Some(name) = body.keys().find(|name| schema["properties"].get(name).is_none()) {
+            return Err(ApiError::bad_body(describe_unknown_field(name, name, Some(schema))));
+        }
+
+        for (name, value) in body {
+            // A `null` in the body does not replace the query parameter of the same name.
+            let keeps_query_value = value.is_null() && self.query.contains_key(&name);
+            if !keeps_query_value {
+                fields.insert(name, value);
+            }
+        }
+        Ok(())
     }
 
     /// Rejects parameters that are unknown, repeated or empty: a script with an unset variable must get an error, and
@@ -198,12 +219,13 @@ impl InputLayout {
                 .is_some_and(|body| body["properties"].get(name).is_some())
     }
 
+    /// Converts an error from deserializing `fields` to an API error about a query parameter or about the body.
     fn describe_error(&self, fields: &Value, error: &serde_path_to_error::Error<serde_json::Error>) -> ApiError {
-        let path = Vec::from_iter(error.path());
+        let error_path = Vec::from_iter(error.path());
         let reason = error.inner().to_string();
-        let name = match path.first() {
+        let name = match error_path.first() {
             Some(field) => field.to_string(),
-            // The message about a missing field has its name.
+            // For a missing field, the path is empty, and serde names the field in its message: "missing field `pool`".
             None => reason.split('`').nth(1).unwrap_or_default().to_owned(),
         };
 
@@ -217,17 +239,13 @@ impl InputLayout {
             };
         }
 
-        let (body, path) = if self.is_whole_body {
-            (&fields[BODY], path.get(1..))
+        let (body, path_in_body) = if self.is_whole_body {
+            // The first segment is the field `BODY`, which the client did not write.
+            (&fields[BODY], error_path.get(1..).unwrap_or_default())
         } else {
-            (fields, path.get(..))
+            (fields, error_path.as_slice())
         };
-        ApiError::bad_body(describe_body_error(
-            body,
-            self.body.as_ref(),
-            path.unwrap_or_default(),
-            &reason,
-        ))
+        ApiError::bad_body(describe_body_error(body, self.body.as_ref(), path_in_body, &reason))
     }
 
     /// Returns the target and the body of the request for an operation.
@@ -236,26 +254,30 @@ impl InputLayout {
         Self::new(&O::ROUTE, O::json_schema).write(operation.path(), fields)
     }
 
+    /// Returns the target (path and query) and the body of a request with these fields. `path` may have one
+    /// placeholder, as in `/api/v1/pools/{pool}`.
     fn write(&self, path: &str, mut fields: JsonObject) -> (String, Option<Value>) {
         let encode = |value: &Value| percent_encode(&value.as_str().map_or_else(|| value.to_string(), str::to_owned));
         fields.retain(|_, value| !value.is_null());
 
-        let parameter = self.path.as_ref().and_then(|name| fields.shift_remove(name));
-        let mut target = match (path.split_once('{'), path.split_once('}'), parameter) {
-            (Some((before, _)), Some((_, after)), Some(value)) => format!("{before}{}{after}?", encode(&value)),
-            _ => format!("{path}?"),
+        let path_parameter = self.path.as_ref().and_then(|name| fields.shift_remove(name));
+        let mut target = match (path.split_once('{'), path.split_once('}'), path_parameter) {
+            (Some((before, _)), Some((_, after)), Some(value)) => format!("{before}{}{after}", encode(&value)),
+            _ => path.to_owned(),
         };
 
+        let mut separator = '?';
         for name in self.query.keys().filter(|name| !self.is_in_body(name)) {
             let Some(value) = fields.shift_remove(name) else {
                 continue;
             };
-            for value in value.as_array().map_or(std::slice::from_ref(&value), Vec::as_slice) {
-                target += &format!("{name}={}&", encode(value));
+            // An array repeats its parameter: `name=a&name=b`.
+            let items = value.as_array().map_or(std::slice::from_ref(&value), Vec::as_slice);
+            for item in items {
+                target += &format!("{separator}{name}={}", encode(item));
+                separator = '&';
             }
         }
-        // It ends in `?` or `&`.
-        target.pop();
 
         let body = if self.body.is_none() {
             None

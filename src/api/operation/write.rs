@@ -1,7 +1,7 @@
 //! Common part of all writes: the author, conditions, the idempotency key, and the response.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::body::Bytes;
 use axum::http::{HeaderMap, StatusCode, header};
@@ -55,29 +55,34 @@ pub(crate) struct WriteHeaders {
 }
 
 impl WriteHeaders {
-    /// Reads the headers of a write. Without an authenticated user, the client can send a name.
-    pub(crate) fn from_headers(fields: &HeaderMap, caller: Option<&Caller>, from: ApiClient) -> Result<Self, ApiError> {
-        // `evenkeel` leaves out letters that a header cannot have, which may be the whole name.
-        let claimed_name = single_header(fields, USER)?.filter(|name| !name.trim().is_empty());
+    /// Reads the headers of a write. The author is the authenticated user, or else the name in the header `USER`, or
+    /// else the address of the client.
+    pub(crate) fn from_headers(
+        headers: &HeaderMap,
+        caller: Option<&Caller>,
+        client: ApiClient,
+    ) -> Result<Self, ApiError> {
+        // The name can be blank, because the command line client removes characters that are invalid in a header.
+        let claimed_name = single_header(headers, USER)?.filter(|name| !name.trim().is_empty());
         let user = caller.and_then(|caller| caller.user.as_ref());
         let by = match (user, claimed_name) {
             (Some(user), _) => Author::new(user.as_str()),
             (None, Some(name)) => Author::new(name),
-            (None, None) => Author::new(&from.to_string()),
+            (None, None) => Author::new(&client.to_string()),
         };
 
-        let key = single_header(fields, IDEMPOTENCY_KEY)?;
+        let key = single_header(headers, IDEMPOTENCY_KEY)?;
         let is_keyed = key.is_some();
         let id = match key {
             None => IdempotencyId::random(&mut Rng::new()),
-            Some(id) => id
+            Some(key) => key
                 .parse()
                 .map_err(|error: evenkeel_cluster::election::IdempotencyIdError| {
                     ApiError::bad_header(IDEMPOTENCY_KEY, error.to_string(), "Use a UUID, for example.")
                 })?,
         };
 
-        let (if_match, mode) = Self::read_conditions(fields)?;
+        let (if_match, mode) = Self::read_conditions(headers)?;
         Ok(Self {
             by,
             id,
@@ -184,8 +189,8 @@ impl WriteHeaders {
             .map(|(_, written)| written)
     }
 
-    /// Sends a change like [`WriteHeaders::write`], and also returns the revision in the log of the election. The
-    /// result has the revision number that users see.
+    /// Sends a change like [`WriteHeaders::write`]. Returns the internal revision in the log of the election, and the
+    /// receipt, whose `revision` is the number that users see.
     pub(crate) async fn write_with_log_revision(
         self,
         handles: &Handles,
@@ -199,7 +204,7 @@ impl WriteHeaders {
             mode,
             ..
         } = self;
-        let changes_desired = change.is_of_desired();
+        let changes_desired_state = change.is_of_desired();
         if mode == PutMode::Create && !matches!(change, CatalogChange::Put { .. }) {
             return Err(ApiError::bad_header(
                 "if-none-match",
@@ -226,34 +231,37 @@ impl WriteHeaders {
             at_ms: sys::wall_now_ms(),
         };
 
-        let mut written = handles
+        let mut receipt = handles
             .catalog_file
             .write_after_file(write)
             .await
             .map_err(|why| error_context.to_api_error(why, handles))?;
 
+        // `catalog_after` is `None` if the view of this peer did not catch up in time.
         let (view, catalog_after) = wait_for_current_view(handles).await;
-        let log_revision = written.revision;
-        written.revision = match written.change_number.take() {
+        let log_revision = receipt.revision;
+
+        // The receipt comes from the leader, and must be adapted to this peer and to what the author may see.
+        receipt.revision = match receipt.change_number.take() {
             Some(number) => number,
-            None => revision_shown_to_users(&written, &handles.catalog.applied()),
+            None => revision_shown_to_users(&receipt, &handles.catalog.applied()),
         };
-        written.applied = written.applied && catalog_after.is_some();
-        if !sees_secrets && written.etag.is_some() {
-            written.etag = catalog_after.as_deref().map(visible_etag);
+        receipt.applied = receipt.applied && catalog_after.is_some();
+        if !sees_secrets && receipt.etag.is_some() {
+            receipt.etag = catalog_after.as_deref().map(visible_etag);
         }
 
-        // The leader does not know the listeners and the settings file of this peer.
-        written.warnings.extend(listener_warnings(handles, &view));
-        if changes_desired && let Some(applied) = catalog_after {
+        // The leader cannot give these warnings: they depend on the listeners and the settings file of this peer.
+        receipt.warnings.extend(listener_warnings(handles, &view));
+        if changes_desired_state && let Some(applied) = catalog_after {
             let warnings = handles.catalog_warnings(&applied.catalog);
-            written.warnings.extend(warnings.iter().map(ToString::to_string));
+            receipt.warnings.extend(warnings.iter().map(ToString::to_string));
         }
-        if handles.catalog_file.is_followed && changes_desired && written.changed {
-            written.warnings.push(FOLLOWS_FILE.to_owned());
+        if handles.catalog_file.is_followed && changes_desired_state && receipt.changed {
+            receipt.warnings.push(FOLLOWS_FILE.to_owned());
         }
 
-        Ok((log_revision, written))
+        Ok((log_revision, receipt))
     }
 }
 
@@ -466,22 +474,22 @@ const RETRY_TIME_MAX: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 impl WriteHeaders {
-    /// Applies the function `change` to the current desired state of the catalog, and writes the result. Returns the
-    /// outcome of the write, and the value that `change` returned.
+    /// Applies the function `change` to the current desired state of the catalog, and writes the result. Retries if
+    /// another write came first. Returns the receipt of the write, and the value that `change` returned.
     pub(crate) async fn edit_catalog<T>(
         self,
         handles: &Handles,
         change: impl Fn(&mut JsonObject) -> Result<T, ApiError>,
     ) -> Result<(WriteReceipt, T), ApiError> {
         let headers = self.reject_conditions_and_key()?;
-        let until = sys::now() + RETRY_TIME_MAX;
+        let deadline = sys::now() + RETRY_TIME_MAX;
 
         loop {
             let applied = handles.catalog.applied();
             let mut desired = applied.desired().clone();
             let result = change(&mut desired)?;
             let etag = match &applied.source {
-                // The first committed catalog has the same content, and so the same etag.
+                // Nothing is committed yet. The first commit will have the content of the file, and so the same ETag.
                 CatalogSource::File { desired } => Etag::of(desired),
                 CatalogSource::Committed { etag, .. } => *etag,
             };
@@ -489,22 +497,32 @@ impl WriteHeaders {
             let attempt = headers.with_if_match(etag);
             match attempt.write(handles, CatalogChange::Apply { desired }).await {
                 Err(error) if error.is_catalog_changed() => {
-                    while Arc::ptr_eq(&applied, &handles.catalog.applied()) && sys::now() < until {
-                        sleep(CHECK_INTERVAL).await;
-                    }
-                    if sys::now() >= until {
-                        let message = "The catalog kept changing during the request";
-                        return Err(ApiError::unavailable(
-                            ServerErrorCode::ChangedByOthers,
-                            message,
-                            "Nothing was changed. Send the request again in a second.",
-                        ));
-                    }
+                    Self::wait_for_newer_catalog(handles, &applied, deadline).await?;
                 }
                 Err(error) => return Err(error.without_idempotency_key()),
                 Ok(written) => return Ok((written, result)),
             }
         }
+    }
+
+    /// Waits until this peer has applied a newer catalog than `outdated`. Returns an error once `deadline` has passed.
+    async fn wait_for_newer_catalog(
+        handles: &Handles,
+        outdated: &Arc<AppliedCatalog>,
+        deadline: Instant,
+    ) -> Result<(), ApiError> {
+        while Arc::ptr_eq(outdated, &handles.catalog.applied()) && sys::now() < deadline {
+            sleep(CHECK_INTERVAL).await;
+        }
+        if sys::now() >= deadline {
+            let message = "The catalog kept changing during the request";
+            return Err(ApiError::unavailable(
+                ServerErrorCode::ChangedByOthers,
+                message,
+                "Nothing was changed. Send the request again in a second.",
+            ));
+        }
+        Ok(())
     }
 }
 

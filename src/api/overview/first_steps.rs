@@ -26,16 +26,20 @@ pub(crate) fn is_empty(handles: &Handles) -> bool {
     has_no_nodes && routes.all(|entry| matches!(entry.route.then.end, Some(FinalAction::Answer(_))))
 }
 
-/// Shows what to write for the listeners of this peer.
+/// Shows a new user how to add servers, with an example for each pool that the listeners of this peer name.
 pub(crate) fn first_steps(handles: &Handles) -> Markup {
     let listeners = handles.listeners.now();
-    let pools = listeners.iter().filter(|listener| !listener.pool.is_none());
-    let pools: BTreeSet<&str> = pools.map(|listener| listener.pool.as_str()).collect();
-    let pool = |name: &str| format!("[[pool]]\nname = \"{name}\"\nnodes = [\"10.0.1.10:8000\", \"10.0.1.11:8000\"]\n");
-    let lines = if pools.is_empty() {
+    let pool_names: BTreeSet<&str> = listeners
+        .iter()
+        .filter(|listener| !listener.pool.is_none())
+        .map(|listener| listener.pool.as_str())
+        .collect();
+    let example_pool =
+        |name: &str| format!("[[pool]]\nname = \"{name}\"\nnodes = [\"10.0.1.10:8000\", \"10.0.1.11:8000\"]\n");
+    let example = if pool_names.is_empty() {
         SITE.to_owned()
     } else {
-        Vec::from_iter(pools.into_iter().map(pool)).join("\n")
+        Vec::from_iter(pool_names.into_iter().map(example_pool)).join("\n")
     };
 
     html! {
@@ -43,11 +47,11 @@ pub(crate) fn first_steps(handles: &Handles) -> Markup {
         p { "Evenkeel is running, but has no servers to send requests to." }
         @if handles.catalog_file.is_followed {
             p { "Write their addresses into the settings file of this peer, in place of its pools and routes:" }
-            pre tabindex="0" { (lines) }
+            pre tabindex="0" { (example) }
         } @else {
             p { "Write their addresses into a file " code { "catalog.toml" } " (the package has one in "
                 code { "/etc/evenkeel" } "):" }
-            pre tabindex="0" { (lines) }
+            pre tabindex="0" { (example) }
             p { "Then run this command in its folder, on any one machine. All peers get the change." }
             pre tabindex="0" { "sudo evenkeel apply catalog.toml" }
         }

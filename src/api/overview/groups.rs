@@ -60,7 +60,7 @@ pub(crate) fn region_rows(view: &View, problems: &[Problem], traffic: &NodeTraff
     let mut rows: BTreeMap<String, NodeGroup> = BTreeMap::new();
     for node in view.pools().flat_map(|pool| &pool.nodes) {
         let region = view.region_of(node.settings()).as_str();
-        // Most nodes are in a region that is in the map already.
+        // Unlike `entry`, this allocates the name once for each region, and not for each node.
         if !rows.contains_key(region) {
             rows.insert(region.to_owned(), NodeGroup::default());
         }
@@ -69,8 +69,8 @@ pub(crate) fn region_rows(view: &View, problems: &[Problem], traffic: &NodeTraff
         row.total += 1;
         row.usable += usize::from(node.is_usable());
         row.in_flight += node.live.in_flight_everywhere();
-        if let Some(&of_node) = traffic.get(&node.settings().id) {
-            row.traffic = Some(row.traffic.map_or(of_node, |sum| sum.plus(of_node)));
+        if let Some(&node_traffic) = traffic.get(&node.settings().id) {
+            row.traffic = Some(row.traffic.map_or(node_traffic, |sum| sum.plus(node_traffic)));
         }
     }
 

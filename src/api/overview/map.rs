@@ -44,26 +44,28 @@ impl Flow {
     }
 }
 
-/// Draws the cluster. `regions` are those that have nodes.
+/// Draws a card for each region that has peers or nodes, and arrows for the traffic between the cards. `regions` lists
+/// the regions with nodes.
 pub(crate) fn cluster_map(list: &PeerList<'_>, regions: &[NodeGroup], traffic: Option<&LiveTraffic>) -> Markup {
-    let of_peers = list
+    let peer_regions = list
         .peers
         .iter()
         .filter_map(|peer| peer.region.as_ref())
         .map(RegionName::as_str);
-    let names: BTreeSet<&str> = of_peers
+    let all_names: BTreeSet<&str> = peer_regions
         .chain(regions.iter().map(|region| region.name.as_str()))
         .collect();
-    let left_out = names.len().saturating_sub(REGIONS_MAX);
-    let names = Vec::from_iter(names.into_iter().take(REGIONS_MAX));
+    let left_out = all_names.len().saturating_sub(REGIONS_MAX);
+    let names = Vec::from_iter(all_names.into_iter().take(REGIONS_MAX));
 
     let flows = traffic.map_or_else(Vec::new, |traffic| flows_between_cards(traffic, &names));
-    let unheld = traffic
+    let unheld_addresses = traffic
         .iter()
         .flat_map(|traffic| &traffic.addresses)
         .filter(|floating| floating.holder.is_none());
 
-    let [arrows_above, arrows_below] = [true, false].map(|is_above| arrows(&flows, names.len(), is_above));
+    let arrows_above = arrows(&flows, names.len(), true);
+    let arrows_below = arrows(&flows, names.len(), false);
 
     html! {
         section.map.row[names.len() <= ROW_MAX] aria-labelledby="cluster" data-pending[traffic.is_none()] {
@@ -83,7 +85,7 @@ pub(crate) fn cluster_map(list: &PeerList<'_>, regions: &[NodeGroup], traffic: O
             (arrows_below)
             @if left_out > 0 { p.quiet { "And " (left_out) " more regions." } }
             @if list.leader.leader.is_none() { p.warning { "! There is no leader." } }
-            @for floating in unheld { p.critical { "\u{2715} No peer holds " (floating.address) "." } }
+            @for floating in unheld_addresses { p.critical { "\u{2715} No peer holds " (floating.address) "." } }
         }
     }
 }
@@ -121,23 +123,23 @@ fn region_head(name: &str, nodes: Option<&NodeGroup>) -> Markup {
     }
 }
 
-/// Shows the peers of a region. The leader, the holders of addresses and missing peers are never left out.
+/// Shows up to `PEERS_MAX` peers of a region. The leader, holders of floating addresses and missing peers come first.
 fn peer_chips(list: &PeerList<'_>, region: &str, traffic: Option<&LiveTraffic>) -> Markup {
-    let addresses = |peer: &PeerResponse| {
-        let all = traffic.iter().flat_map(|traffic| &traffic.addresses);
-        Vec::from_iter(
-            all.filter(|floating| floating.holder.is_some() && floating.holder == peer.id)
-                .map(|floating| floating.address),
-        )
-    };
-
     let mut peers = Vec::from_iter(
         list.peers
             .iter()
             .filter(|peer| peer.region.as_ref().is_some_and(|name| name.as_str() == region)),
     );
-    let is_plain =
-        |peer: &PeerResponse| peer.state == PeerState::Alive && !list.is_leader(peer) && addresses(peer).is_empty();
+    let held_addresses = |peer: &PeerResponse| {
+        let floating_addresses = traffic.iter().flat_map(|traffic| &traffic.addresses);
+        let held = floating_addresses.filter(|floating| floating.holder.is_some() && floating.holder == peer.id);
+        Vec::from_iter(held.map(|floating| floating.address))
+    };
+
+    let is_plain = |peer: &PeerResponse| {
+        peer.state == PeerState::Alive && !list.is_leader(peer) && held_addresses(peer).is_empty()
+    };
+    // Plain peers come last. Comparing the lengths of names puts `lb-9` before `lb-10`.
     peers.sort_by_key(|peer| (is_plain(peer), peer.page_key().len(), &peer.id));
 
     html! {
@@ -149,7 +151,9 @@ fn peer_chips(list: &PeerList<'_>, region: &str, traffic: Option<&LiveTraffic>) 
                     a href=(format!("/ui/peers#peer-{}", peer.page_key())) { (peer.page_key()) }
                     " " span.(if class == "ok" { "hidden" } else { class }) { (word) }
                     @if list.is_leader(peer) { " " span.badge.empty { "leader" } }
-                    @for address in addresses(peer) { " " span.badge.healthy { span.hidden { "holds " } (address) } }
+                    @for address in held_addresses(peer) {
+                        " " span.badge.healthy { span.hidden { "holds " } (address) }
+                    }
                 }
             }
             @if peers.len() > PEERS_MAX { li.quiet { "and " (peers.len() - PEERS_MAX) " more" } }
@@ -175,38 +179,69 @@ fn flow_lines(flows: &[Flow], card: usize, names: &[&str]) -> Markup {
     }
 }
 
-/// Draws the flows to the right above the cards, or those to the left below them. Positions are percentages, so that
-/// they follow the cards at any width while the labels keep their size.
+/// Draws one band of arrows: those that point right, above the cards (`is_above`), or those that point left, below
+/// the cards. Draws no arrows if the cards need more than one row.
 fn arrows(flows: &[Flow], cards: usize, is_above: bool) -> Markup {
-    let is_drawn = |flow: &&Flow| cards <= ROW_MAX && flow.from != flow.to && (flow.from < flow.to) == is_above;
-    let drawn = Vec::from_iter(flows.iter().filter(is_drawn));
-    let height_of = |flow: &Flow| ARROW_HEIGHT + (flow.from.abs_diff(flow.to) - 1) * ARROW_STEP;
-    let height = drawn
+    let fits_one_row = cards <= ROW_MAX;
+    let is_in_band = |flow: &Flow| {
+        if is_above {
+            flow.from < flow.to
+        } else {
+            flow.from > flow.to
+        }
+    };
+    let drawn = Vec::from_iter(flows.iter().filter(|flow| fits_one_row && is_in_band(flow)));
+    let band_height = drawn
         .iter()
-        .map(|flow| height_of(flow) + LABEL_HEIGHT)
+        .map(|flow| arc_height(flow) + LABEL_HEIGHT)
         .max()
         .unwrap_or_default();
 
     html! {
-        svg.arrows width="100%" height=(height) aria-hidden="true" {
-            @for flow in drawn {
-                // Longer arrows end nearer to the middle of a card, so that no two of them meet.
-                @let inset = 0.3 / flow.from.abs_diff(flow.to) as f64;
-                @let percent = |position: f64| 100.0 * position / cards as f64;
-                @let left = percent(flow.from.min(flow.to) as f64 + 0.5 + inset);
-                @let right = percent(flow.from.max(flow.to) as f64 + 0.5 - inset);
-                @let top = if is_above { height - height_of(flow) } else { 0 };
-                @let label = if is_above { top - 7 } else { height_of(flow) + 16 };
-                svg x=(format!("{left:.1}%")) y=(top) width=(format!("{:.1}%", right - left)) height=(height_of(flow))
-                    viewBox="0 0 100 30" preserveAspectRatio="none" {
-                    path.flow d=(if is_above { "M0 30C0 -10 100 -10 100 30" } else { "M100 0C100 40 0 40 0 0" }) {}
-                }
-                svg x=(format!("{:.1}%", if is_above { right } else { left })) y=(if is_above { height } else { 0 }) {
-                    path d=(if is_above { "M1 0l-9 -6l9 -5z" } else { "M-1 0l9 6l-9 5z" }) {}
-                }
-                text x=(format!("{:.1}%", (left + right) / 2.0)) y=(label) { (flow.rate_text()) }
-            }
+        svg.arrows width="100%" height=(band_height) aria-hidden="true" {
+            @for flow in drawn { (arrow(flow, cards, band_height)) }
         }
+    }
+}
+
+/// Returns the height in pixels of the arc between two different cards.
+fn arc_height(flow: &Flow) -> usize {
+    let cards_between = flow.from.abs_diff(flow.to) - 1;
+    ARROW_HEIGHT + cards_between * ARROW_STEP
+}
+
+/// Draws the arc, the tip and the label of one arrow. Horizontal positions are percentages, so that they follow the
+/// cards at any width while the label keeps its size.
+fn arrow(flow: &Flow, cards: usize, band_height: usize) -> Markup {
+    let middle_of = |card: usize| card as f64 + 0.5;
+    let percent = |card_widths: f64| 100.0 * card_widths / cards as f64;
+    // Longer arrows end nearer to the middle of a card, so that no two of them meet.
+    let inset = 0.3 / flow.from.abs_diff(flow.to) as f64;
+    let left = percent(middle_of(flow.from.min(flow.to)) + inset);
+    let right = percent(middle_of(flow.from.max(flow.to)) - inset);
+
+    let is_above_cards = flow.from < flow.to;
+    let height = arc_height(flow);
+    let arc_y = if is_above_cards { band_height - height } else { 0 };
+    let label_y = if is_above_cards { arc_y - 7 } else { height + 16 };
+    let (tip_x, tip_y) = if is_above_cards {
+        (right, band_height)
+    } else {
+        (left, 0)
+    };
+    let (arc_shape, tip_shape) = if is_above_cards {
+        ("M0 30C0 -10 100 -10 100 30", "M1 0l-9 -6l9 -5z")
+    } else {
+        ("M100 0C100 40 0 40 0 0", "M-1 0l9 6l-9 5z")
+    };
+
+    html! {
+        svg x=(format!("{left:.1}%")) y=(arc_y) width=(format!("{:.1}%", right - left)) height=(height)
+            viewBox="0 0 100 30" preserveAspectRatio="none" {
+            path.flow d=(arc_shape) {}
+        }
+        svg x=(format!("{tip_x:.1}%")) y=(tip_y) { path d=(tip_shape) {} }
+        text x=(format!("{:.1}%", (left + right) / 2.0)) y=(label_y) { (flow.rate_text()) }
     }
 }
 

@@ -36,7 +36,7 @@ pub(crate) async fn show(page: PageContext) -> Response {
     let peers = all_peers(&dashboard.handles);
 
     if is_empty(&dashboard.handles) {
-        // The first steps solve the problems of missing pools and nodes.
+        // The setup guide explains how to add pools and nodes, so their absence is not listed as a problem.
         problems.retain(|problem| {
             !matches!(
                 problem.code,
@@ -51,17 +51,17 @@ pub(crate) async fn show(page: PageContext) -> Response {
         return page.respond_with_live_page("Overview", &content);
     }
 
-    let (live, plots, events, traffic) = tokio::join!(
+    let (live_traffic, plots, events, node_traffic) = tokio::join!(
         dashboard.live_traffic_if_loaded(),
         dashboard.traffic_if_loaded(HistoryFilter::default(), TimeRange::default()),
         dashboard.events_if_loaded(HistoryFilter::default(), TimeRange::default()),
         dashboard.node_traffic_if_loaded(None),
     );
-    let traffic = traffic.unwrap_or_default();
+    let node_traffic = node_traffic.unwrap_or_default();
 
     let cards = problem_cards(&problems);
     let sites = all_sites(&dashboard.handles);
-    let regions = region_rows(&view, &problems, &traffic);
+    let regions = region_rows(&view, &problems, &node_traffic);
     let peers = PeerList {
         peers: &peers,
         leader: &leader,
@@ -71,13 +71,13 @@ pub(crate) async fn show(page: PageContext) -> Response {
         h1.hidden { "Overview" }
         (banner(ShownHealth::from_problems(&problems), &cards))
         div { (problem_list(&cards, *now_ms)) }
-        (cluster_map(&peers, &regions, live.as_deref()))
-        @if !sites.is_empty() { (site_table(sites, live.as_deref())) }
+        (cluster_map(&peers, &regions, live_traffic.as_deref()))
+        @if !sites.is_empty() { (site_table(sites, live_traffic.as_deref())) }
         section aria-labelledby="traffic" {
             h2 #traffic { "Traffic of the last hour" }
             (traffic_plots(plots.as_deref(), &TimeRange::default().bounds(*now_ms)))
         }
-        (group_table("Pool", &pool_rows(&view, &traffic)))
+        (group_table("Pool", &pool_rows(&view, &node_traffic)))
         @if regions.len() > 1 { (group_table("Region", &regions)) }
         p.quiet { "Requests, errors and response times are averages of up to a minute, over all peers." }
         (peer_table(&peers))
@@ -98,25 +98,25 @@ impl Dashboard {
 /// Says in one line whether all is well.
 fn banner(health: ShownHealth, cards: &[ProblemCard<'_>]) -> Markup {
     let status = health.status;
-    let (class, symbol, word) = health.class_symbol_word();
+    let (health_class, symbol, word) = health.class_symbol_word();
     let count = |severity: Severity| cards.iter().filter(|card| card.problem.severity == severity).count();
     let critical = count(Severity::Critical);
     let warnings = count(Severity::Warning);
 
     let asks_for_action =
         |card: &ProblemCard<'_>| matches!(card.problem.code, ProblemCode::CatalogWarning | ProblemCode::RestartDue);
-    let problems = critical + warnings;
+    let problem_count = critical + warnings;
     let text = match status {
         HealthStatus::Unhealthy => "Requests may fail. See below.".to_owned(),
         HealthStatus::Healthy if cards.is_empty() => "All nodes and peers are up.".to_owned(),
-        HealthStatus::Healthy if problems == 0 && !cards.iter().any(asks_for_action) => {
+        HealthStatus::Healthy if problem_count == 0 && !cards.iter().any(asks_for_action) => {
             "Nothing needs to be repaired.".to_owned()
         }
-        _ => describe_problem_counts(problems, critical),
+        _ => describe_problem_counts(problem_count, critical),
     };
 
-    // The color is that of the worst card.
-    let class = if critical > 0 { "unhealthy" } else { class };
+    // A critical problem gives the banner the color of "unhealthy", even if the health status is better.
+    let class = if critical > 0 { "unhealthy" } else { health_class };
     html! {
         p.banner.(class) { span.symbol aria-hidden="true" { (symbol) } " " strong { (word) "." } " " (text) }
     }

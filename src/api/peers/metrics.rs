@@ -18,36 +18,36 @@ pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> 
     write_trunks(&handles.trunk_statuses(), page)
 }
 
+/// Writes the metrics of the connections to other peers. Without a cluster, the metrics have no samples.
 fn write_links(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
-    let counts = handles.cluster.as_ref().map(|cluster| cluster.link.known().counts);
-    let counts = counts.iter();
-    let refused = counts.clone().flat_map(|counts| {
+    let link_counts = handles.cluster.as_ref().map(|cluster| cluster.link.known().counts);
+    let refused = link_counts.iter().flat_map(|counts| {
         let faults = RejectReason::ALL.into_iter().filter(|reason| reason.is_fault());
         faults.map(|reason| ([reason.name()], counts.refused(reason)))
     });
     page.write_metric(metrics::LINK_REFUSED, refused)?;
 
-    let of_links: [MetricReader<LinkCounts, u64>; 3] = [
+    let link_metrics: [MetricReader<LinkCounts, u64>; 3] = [
         (metrics::LINK_DIALS, |counts| counts.dials),
         (metrics::LINK_DIALS_FAILED, |counts| counts.dials_failed),
         (metrics::LINK_LOST, |counts| counts.losses),
     ];
-    for (metric, read) in of_links {
-        page.write_single(metric, counts.clone().map(read))?;
+    for (metric, read) in link_metrics {
+        page.write_single(metric, link_counts.iter().map(read))?;
     }
 
-    let channels = counts.flat_map(|counts| {
+    let channels = link_counts.iter().flat_map(|counts| {
         Channel::ALL
             .into_iter()
             .map(|channel| (channel.name(), counts.of(channel)))
     });
-    let of_channels: [MetricReader<ChannelCounts, u64>; 4] = [
+    let channel_metrics: [MetricReader<ChannelCounts, u64>; 4] = [
         (metrics::LINK_SENT, |counts| counts.sent),
         (metrics::LINK_SENT_BYTES, |counts| counts.bytes_sent),
         (metrics::LINK_RECEIVED, |counts| counts.received),
         (metrics::LINK_RECEIVED_BYTES, |counts| counts.bytes_received),
     ];
-    for (metric, read) in of_channels {
+    for (metric, read) in channel_metrics {
         page.write_metric(metric, channels.clone().map(|(name, counts)| ([name], read(counts))))?;
     }
 
@@ -82,34 +82,32 @@ fn write_trunks(trunks: &[TrunkStatus], page: &mut MetricsWriter<'_>) -> EncodeR
     Ok(())
 }
 
+/// Writes the number of peers in each state, and the gossip metrics, which have no samples without a cluster.
 fn write_gossip(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     let by_state = PeerCounts::from_handles(handles).by_state();
     page.write_metric(metrics::PEERS, by_state.map(|(state, peers)| ([state.name()], peers)))?;
 
-    let counted = handles.cluster.as_ref().map(|cluster| cluster.gossip.read());
-    let of_gossip: [MetricReader<GossipCounts, u64>; 6] = [
-        (metrics::GOSSIP_SENT, |counted| counted.messages_sent),
-        (metrics::GOSSIP_SENT_BYTES, |counted| counted.bytes_sent),
-        (metrics::GOSSIP_RECEIVED, |counted| counted.messages_received),
-        (metrics::GOSSIP_RECEIVED_BYTES, |counted| counted.bytes_received),
-        (metrics::GOSSIP_OVER_BUDGET, |counted| counted.over_budget),
-        (metrics::GOSSIP_PEERS_REFUSED, |counted| counted.peers_refused),
+    let counts = handles.cluster.as_ref().map(|cluster| cluster.gossip.read());
+    let gossip_metrics: [MetricReader<GossipCounts, u64>; 6] = [
+        (metrics::GOSSIP_SENT, |counts| counts.messages_sent),
+        (metrics::GOSSIP_SENT_BYTES, |counts| counts.bytes_sent),
+        (metrics::GOSSIP_RECEIVED, |counts| counts.messages_received),
+        (metrics::GOSSIP_RECEIVED_BYTES, |counts| counts.bytes_received),
+        (metrics::GOSSIP_OVER_BUDGET, |counts| counts.over_budget),
+        (metrics::GOSSIP_PEERS_REFUSED, |counts| counts.peers_refused),
     ];
-    for (metric, read) in of_gossip {
-        page.write_single(metric, counted.iter().map(read))?;
+    for (metric, read) in gossip_metrics {
+        page.write_single(metric, counts.iter().map(read))?;
     }
 
-    let unreadable = counted.iter().flat_map(|counted| {
-        [
-            (["message"], counted.unreadable),
-            (["value"], counted.values_unreadable),
-        ]
-    });
+    let unreadable = counts
+        .iter()
+        .flat_map(|counts| [(["message"], counts.unreadable), (["value"], counts.values_unreadable)]);
     page.write_metric(metrics::GOSSIP_UNREADABLE, unreadable)?;
 
-    let refused = counted
+    let refused = counts
         .iter()
-        .flat_map(|counted| [(["message"], counted.refused), (["part"], counted.left_out)]);
+        .flat_map(|counts| [(["message"], counts.refused), (["part"], counts.left_out)]);
     page.write_metric(metrics::GOSSIP_REFUSED, refused)?;
 
     let dropped = handles.cluster.as_ref().map(|_| handles.view.load().dropped_reports());

@@ -145,12 +145,13 @@ pub(crate) async fn show(page: PageContext) -> Response {
     page.respond_with_live_page("Peers", &content)
 }
 
+/// Shows the card of a peer: its state, advice if it is not connected, and its details.
 fn peer_section(list: &PeerList<'_>, peer: &PeerResponse, now_ms: u64) -> Markup {
     let key = peer.page_key();
     let name = peer.name();
-    let own = list.peers.iter().find(|peer| peer.this);
-    let dashboard = match own {
-        Some(own) if !peer.this => dashboard_address(peer, own),
+    let this_peer = list.peers.iter().find(|listed| listed.this);
+    let dashboard_url = match this_peer {
+        Some(this_peer) if !peer.this => dashboard_address(peer, this_peer),
         _ => None,
     };
     let row = |name: &str, value: &dyn std::fmt::Display| html! { div { dt { (name) } dd { (value) } } };
@@ -158,26 +159,7 @@ fn peer_section(list: &PeerList<'_>, peer: &PeerResponse, now_ms: u64) -> Markup
     html! {
         section.card #{ "peer-" (key) } data-key=(key) {
             h2 { (name) " " (peer_state(peer)) }
-            @if peer.state == PeerState::Suspect {
-                p {
-                    "The connection to it broke, or its heartbeats stopped. This peer tries to reconnect. If this "
-                    "lasts longer than a few seconds, check the network between the machines."
-                }
-            }
-            @if peer.state == PeerState::Dead {
-                p {
-                    "This peer has not heard from it"
-                    @if let Some(ms) = peer.last_heard_ms {
-                        " for " strong { (elapsed_time(now_ms.saturating_sub(ms), now_ms)) }
-                    }
-                    ". Check on its machine whether it runs (" code { "systemctl status evenkeel" } "), "
-                    "and whether the machines reach each other at the address below."
-                }
-            }
-            @if let Some(refused) = &peer.refused {
-                p { "The connection was refused by " (if refused.by == "this" { "this peer" } else { "the other peer" })
-                    ": " (replace_underscores(&refused.reason)) ". " (refused.hint) }
-            }
+            (connection_advice(peer, now_ms))
             dl {
                 (row("Role", &match (list.is_leader(peer), list.is_elector(peer)) {
                     (true, _) => "leader",
@@ -193,12 +175,38 @@ fn peer_section(list: &PeerList<'_>, peer: &PeerResponse, now_ms: u64) -> Markup
                 @if let Some(revision) = peer.catalog_version { (row("Catalog revision", &revision)) }
                 @if let Some(software) = &peer.software { (row("Program", software)) }
             }
-            @if let Some(address) = dashboard {
+            @if let Some(address) = dashboard_url {
                 p { a href=(format!("{address}/ui/")) { "Open the dashboard of " (name) } }
             }
             @if peer.doubtful {
                 p.warning { "! Its health votes do not count, because they contradict most other peers." }
             }
+        }
+    }
+}
+
+/// Explains why a peer is suspect, dead or refused, and what to check. Shows nothing for other peers.
+fn connection_advice(peer: &PeerResponse, now_ms: u64) -> Markup {
+    html! {
+        @if peer.state == PeerState::Suspect {
+            p {
+                "The connection to it broke, or its heartbeats stopped. This peer tries to reconnect. If this "
+                "lasts longer than a few seconds, check the network between the machines."
+            }
+        }
+        @if peer.state == PeerState::Dead {
+            p {
+                "This peer has not heard from it"
+                @if let Some(ms) = peer.last_heard_ms {
+                    " for " strong { (elapsed_time(now_ms.saturating_sub(ms), now_ms)) }
+                }
+                ". Check on its machine whether it runs (" code { "systemctl status evenkeel" } "), "
+                "and whether the machines reach each other at the address below."
+            }
+        }
+        @if let Some(refused) = &peer.refused {
+            p { "The connection was refused by " (if refused.by == "this" { "this peer" } else { "the other peer" })
+                ": " (replace_underscores(&refused.reason)) ". " (refused.hint) }
         }
     }
 }

@@ -48,22 +48,23 @@ pub(crate) fn pools_table(pools: &[PoolResponse], color: bool) -> String {
 pub(crate) fn require_pool(pools: &[PoolResponse], name: &str) -> Result<(), CliError> {
     /// Maximum number of pool names in a hint.
     const NAMES_SHOWN_MAX: usize = 20;
-    if pools.iter().all(|pool| pool.name.as_str() != name) {
-        let names: Vec<String> = pools.iter().map(|pool| pool.name.to_string()).collect();
-        let hint = match names.len() {
-            0 => "This peer has no pools.".to_owned(),
-            1..=NAMES_SHOWN_MAX => format!("Pools of this peer: {}", names.join(", ")),
-            many => {
-                let first = names[..NAMES_SHOWN_MAX].join(", ");
-                format!("`evenkeel pools` lists all {many} pools, starting with {first}")
-            }
-        };
-        return Err(CliError::new(
-            format_args!("Pool {name:?} does not exist on this peer"),
-            hint,
-        ));
+    if pools.iter().any(|pool| pool.name.as_str() == name) {
+        return Ok(());
     }
-    Ok(())
+
+    let names: Vec<String> = pools.iter().map(|pool| pool.name.to_string()).collect();
+    let hint = match names.len() {
+        0 => "This peer has no pools.".to_owned(),
+        1..=NAMES_SHOWN_MAX => format!("Pools of this peer: {}", names.join(", ")),
+        many => {
+            let first = names[..NAMES_SHOWN_MAX].join(", ");
+            format!("`evenkeel pools` lists all {many} pools, starting with {first}")
+        }
+    };
+    Err(CliError::new(
+        format_args!("Pool {name:?} does not exist on this peer"),
+        hint,
+    ))
 }
 
 #[cfg(test)]

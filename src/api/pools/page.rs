@@ -2,12 +2,12 @@
 
 use axum::extract::Path;
 use axum::response::Response;
-use evenkeel_cluster::catalog::ManagedShift;
+use evenkeel_cluster::catalog::{AppliedCatalog, ManagedShift};
 use evenkeel_control::history::HistoryFilter;
 use evenkeel_control::problems::OtherRegionsStatus;
-use evenkeel_core::model::RegionName;
+use evenkeel_core::model::{Region, RegionName};
 use evenkeel_core::sys;
-use evenkeel_core::view::{PoolView, RegionLoad};
+use evenkeel_core::view::{PoolView, RegionLoad, View};
 use maud::{Markup, html};
 
 use super::find_pool_view;
@@ -78,62 +78,85 @@ fn pool_facts(pool: &PoolView, handles: &Handles) -> Markup {
 pub(crate) async fn show_region(page: PageContext, Path(name): Path<String>) -> Result<Response, PageError> {
     let PageContext { dashboard, query, .. } = &page;
     let view = dashboard.handles.view.load();
+    let applied = dashboard.handles.catalog.applied();
+    let region = find_region(&view, &applied, &name)?;
+    let settings = view.regions().get(&region);
+    let shift = applied.managed().and_then(|managed| managed.shifts.get(&region));
+
+    // The capacity is infinite if none is configured. The page then shows no load.
+    let load = view
+        .region_loads(sys::now())
+        .remove(&region)
+        .filter(|load| load.capacity.is_finite());
+    let other_regions = OtherRegionsStatus::from_view(&view, &region);
+    let history_filter = HistoryFilter {
+        region: Some(region),
+        ..HistoryFilter::default()
+    };
+    let node_filter = NodeFilter {
+        region: Some(name.clone()),
+        ..NodeFilter::from_query(query)
+    };
+
+    let content = html! {
+        h1 { "Region " (name) }
+        @if let Some(shift) = shift { (shift_notice(shift, other_regions)) }
+        @if let Some(load) = &load { (load_notice(load, other_regions)) }
+        (region_facts(settings, load.as_ref()))
+        (region_action_buttons(&page, &name, shift.is_some(), other_regions == OtherRegionsStatus::Usable))
+        (page.history_and_nodes(history_filter, &node_filter).await)
+    };
+    Ok(page.respond_with_live_page(&format!("Region {name}"), &content))
+}
+
+/// Returns the region with this name, if it has nodes, settings or a traffic shift.
+fn find_region(view: &View, applied: &AppliedCatalog, name: &str) -> Result<RegionName, ApiError> {
     let regions_of_nodes = || {
         view.pools()
             .flat_map(|pool| &pool.nodes)
             .map(|node| view.region_of(node.settings()))
     };
-    let parsed_name = name.parse::<RegionName>().ok();
-    let settings = parsed_name.as_ref().and_then(|region| view.regions().get(region));
-    let applied = dashboard.handles.catalog.applied();
-    let shift = parsed_name
-        .as_ref()
-        .and_then(|region| applied.managed()?.shifts.get(region));
+    if let Some(region) = regions_of_nodes().find(|region| region.as_str() == name) {
+        return Ok(region.clone());
+    }
 
-    let region = if let Some(region) = regions_of_nodes().find(|region| region.as_str() == name) {
-        region.clone()
-    } else if let Some(settings) = settings {
-        settings.name.clone()
-    } else if shift.is_some()
-        && let Some(region) = &parsed_name
-    {
-        // A shift lasts longer than the last node of its region.
-        region.clone()
-    } else {
-        return Err(ApiError::unknown("region", &name, regions_of_nodes().map(RegionName::as_str)).into());
-    };
+    if let Ok(region) = name.parse::<RegionName>() {
+        let has_settings = view.regions().get(&region).is_some();
+        // A shift remains after the last node of its region is removed.
+        let is_shifted = applied
+            .managed()
+            .is_some_and(|managed| managed.shifts.contains_key(&region));
+        if has_settings || is_shifted {
+            return Ok(region);
+        }
+    }
+    Err(ApiError::unknown(
+        "region",
+        name,
+        regions_of_nodes().map(RegionName::as_str),
+    ))
+}
 
-    let load = view
-        .region_loads(sys::now())
-        .remove(&region)
-        .filter(|load| load.capacity.is_finite());
-    let others = OtherRegionsStatus::from_view(&view, &region);
-    let only = HistoryFilter {
-        region: Some(region),
-        ..HistoryFilter::default()
-    };
-    let filter = NodeFilter {
-        region: Some(name.clone()),
-        ..NodeFilter::from_query(query)
-    };
+/// Shows the demand and the capacity of a region, and the regions that get its traffic next.
+fn region_facts(settings: Option<&Region>, load: Option<&RegionLoad>) -> Markup {
+    let full_capacity = settings
+        .and_then(|region| region.capacity)
+        .map(|capacity| f64::from(capacity.0.get()));
     let preferred: Vec<&str> = settings
         .map(|region| region.prefer.iter().map(RegionName::as_str).collect())
         .unwrap_or_default();
 
-    let content = html! {
-        h1 { "Region " (name) }
-        @if let Some(shift) = shift { (shift_notice(shift, others)) }
-        @if let Some(load) = &load { (load_notice(load, others)) }
+    html! {
         dl.facts {
-            @if let Some(load) = &load {
+            @if let Some(load) = load {
                 div { dt { "Requests of its clients" } dd { (format_measurement(Some(load.demand), "requests/s")) } }
             }
-            @if let Some(capacity) = settings.and_then(|region| region.capacity) {
+            @if let Some(full_capacity) = full_capacity {
                 div {
                     dt { "Capacity" }
                     dd {
-                        (format_measurement(Some(capacity.0.get().into()), "requests/s"))
-                        @if let Some(load) = load.filter(|load| load.capacity < f64::from(capacity.0.get())) {
+                        (format_measurement(Some(full_capacity), "requests/s"))
+                        @if let Some(load) = load.filter(|load| load.capacity < full_capacity) {
                             " with all nodes, " (format_measurement(Some(load.capacity), "requests/s"))
                             " with the usable ones"
                         }
@@ -142,10 +165,7 @@ pub(crate) async fn show_region(page: PageContext, Path(name): Path<String>) -> 
             }
             @if !preferred.is_empty() { div { dt { "Traffic goes next to" } dd { (preferred.join(", ")) } } }
         }
-        (region_action_buttons(&page, &name, shift.is_some(), others == OtherRegionsStatus::Usable))
-        (page.history_and_nodes(only, &filter).await)
-    };
-    Ok(page.respond_with_live_page(&format!("Region {name}"), &content))
+    }
 }
 
 /// Says whether the region can serve the requests of its clients, and where the others go.

@@ -8,7 +8,7 @@ use evenkeel_control::alert::ActiveAlert;
 use evenkeel_control::problems::{self, Now, Problem, ProblemCode, StartTimes};
 use evenkeel_core::model::{AlertCondition, NodeId};
 use evenkeel_core::sys;
-use evenkeel_core::view::View;
+use evenkeel_core::view::{PoolView, View};
 use tokio::time::sleep;
 
 use super::own::{self, is_serving};
@@ -106,24 +106,17 @@ impl Problems {
     }
 }
 
+/// Returns all problems that this peer sees now, including those that it knows only from `alerts`.
 fn find_problems(handles: &Handles, alerts: &[ActiveAlert], now: Now) -> Vec<Problem> {
     let view = handles.view.load();
     let state = handles.state();
-    let nothing = ManagedState::default();
-    let managed = state.applied.managed().unwrap_or(&nothing);
+    let empty_state = ManagedState::default();
+    let managed = state.applied.managed().unwrap_or(&empty_state);
 
     let mut found = Vec::from_iter(own::not_ready(handles));
     found.extend(own::pool_outages(handles, &view, managed));
     for pool in view.pools() {
-        let is_pool_down = !is_serving(pool);
-        for mut problem in problems::node_problems(&view, pool, managed, now) {
-            // If the whole pool is down, that alone is the reason for the health status.
-            if is_pool_down {
-                problem.health = None;
-            }
-            found.push(problem);
-        }
-        found.extend(problems::pool_full(pool));
+        found.extend(pool_problems(&view, pool, managed, now));
     }
     found.extend(own::listener_problems(handles, &view, now));
     found.extend(providers::provider_problems(handles));
@@ -134,14 +127,17 @@ fn find_problems(handles: &Handles, alerts: &[ActiveAlert], now: Now) -> Vec<Pro
             found.push(problems::no_leader(&state, now));
         }
         let links = cluster.link.known().peers;
-        let farthest = links.iter().filter_map(|link| Some((link.min_rtt?, &link.id))).max();
-        found.extend(problems::unsuitable_preset(cluster.preset, &state.peers, farthest));
+        let round_trips = links.iter().filter_map(|link| Some((link.min_rtt?, &link.id)));
+        let farthest_peer = round_trips.max();
+        found.extend(problems::unsuitable_preset(cluster.preset, &state.peers, farthest_peer));
     }
 
     if !handles.listeners.now().is_empty() {
-        let cluster = handles.cluster.as_ref();
-        let obstacle = |peer: &_| cluster.and_then(|cluster| cluster.trunks.as_ref()?.obstacle(&*cluster.link, peer));
-        found.extend(problems::trunk_problems(&view, &handles.trunk_statuses(), obstacle));
+        let obstacle_to = |peer: &_| {
+            let cluster = handles.cluster.as_ref()?;
+            cluster.trunks.as_ref()?.obstacle(&*cluster.link, peer)
+        };
+        found.extend(problems::trunk_problems(&view, &handles.trunk_statuses(), obstacle_to));
     }
 
     found.extend(handles.disk_error().map(|error| problems::disk_failing(&error)));
@@ -154,13 +150,34 @@ fn find_problems(handles: &Handles, alerts: &[ActiveAlert], now: Now) -> Vec<Pro
     found.extend(setup::setup_problems(handles, &view));
     found.extend(problems::region_problems(&view, managed, now.at));
 
-    for alert in alerts {
-        let is_reported = alert.mark_reported(&mut found);
-        if !is_reported && !is_known_here(alert, &view) {
-            found.extend(alert.to_problem(now.ms_at(handles.started)));
+    merge_alerts(&mut found, alerts, &view, now.ms_at(handles.started));
+    found
+}
+
+/// Returns the problems of the nodes in a pool, and one more if the pool is full.
+fn pool_problems(view: &View, pool: &PoolView, managed: &ManagedState, now: Now) -> Vec<Problem> {
+    let is_pool_down = !is_serving(pool);
+    let mut pool_problems = problems::node_problems(view, pool, managed, now);
+    if is_pool_down {
+        // The outage of the pool determines the health status, so its nodes must not count as further reasons.
+        for problem in &mut pool_problems {
+            problem.health = None;
         }
     }
-    found
+    pool_problems.extend(problems::pool_full(pool));
+    pool_problems
+}
+
+/// Attaches each alert to the problems that it reports. An alert that matches no problem becomes a new problem, unless
+/// this peer can tell that its condition has ended. `started_ms` is the start time of this peer.
+fn merge_alerts(problems: &mut Vec<Problem>, alerts: &[ActiveAlert], view: &View, started_ms: u64) {
+    for alert in alerts {
+        let matches_problem = alert.mark_reported(problems);
+        if matches_problem || is_known_here(alert, view) {
+            continue;
+        }
+        problems.extend(alert.to_problem(started_ms));
+    }
 }
 
 /// Returns true if this peer knows the condition of an alert itself, and sees its end before the alert does.

@@ -89,30 +89,36 @@ pub(crate) fn pool_outages(handles: &Handles, view: &View, managed: &ManagedStat
     outages.collect()
 }
 
-/// Returns whether clients of this peer may need the nodes of a pool. Of a peer without listeners, this is always true,
-/// because the listeners of other peers are not known.
+/// Returns true if a listener, a route or the DNS server of this peer may send clients to the nodes of a pool.
 fn is_in_use(pool: &PoolView, handles: &Handles, view: &View) -> bool {
     let name = &pool.settings().name;
     let routes = view.routes();
     let listeners = handles.listeners.now();
+    if listeners.is_empty() {
+        // Listeners of other peers may use the pool, and this peer does not know them.
+        return true;
+    }
 
-    let is_covered = |listener: &BoundListener| match listener.protocol {
+    let routes_take_all_traffic = |listener: &BoundListener| match listener.protocol {
         "http" | "https" => routes.covers_listener(&listener.name),
         _ => routes.covers_tcp_listener(&listener.name),
     };
-    let is_named = |then: &Actions| {
-        then.pools().any(|named| named == name)
-            || then
-                .node()
-                .is_some_and(|id| pool.nodes.iter().any(|node| node.settings().id == *id))
-    };
+    let listener_uses_pool = |listener: &BoundListener| listener.pool == *name && !routes_take_all_traffic(listener);
 
-    listeners.is_empty()
-        || listeners
+    listeners.iter().any(listener_uses_pool)
+        || routes
+            .entries()
             .iter()
-            .any(|listener| listener.pool == *name && !is_covered(listener))
-        || routes.entries().iter().any(|entry| is_named(&entry.route.then))
+            .any(|entry| targets_pool(&entry.route.then, pool))
         || handles.dns.as_ref().is_some_and(|dns| dns.uses_pool(name))
+}
+
+/// Returns true if the actions of a route name the pool or one of its nodes.
+fn targets_pool(actions: &Actions, pool: &PoolView) -> bool {
+    actions.pools().any(|name| *name == pool.settings().name)
+        || actions
+            .node()
+            .is_some_and(|id| pool.nodes.iter().any(|node| node.settings().id == *id))
 }
 
 /// Describes the listeners that cannot serve their clients, and the pools that this peer cannot connect to.
@@ -172,8 +178,8 @@ fn missing_addresses(handles: &Handles, listeners: &[BoundListener]) -> Vec<Prob
 
 /// Describes why listeners with the role `writer` have no primary to forward to.
 fn missing_primaries(listeners: &[BoundListener], view: &View, now: Now) -> Vec<Problem> {
-    let mut found = Vec::new();
-    let mut checked_pools = BTreeSet::new();
+    let mut primary_problems = Vec::new();
+    let mut pools_with_role_check = BTreeSet::new();
     let writers = listeners
         .iter()
         .filter(|listener| listener.role == Some(ListenerRole::Writer));
@@ -184,13 +190,13 @@ fn missing_primaries(listeners: &[BoundListener], view: &View, now: Now) -> Vec<
                 message,
                 "Add this health check to the pool.",
             );
-            found.push(of_listener(listener, problem.in_pool(&listener.pool)));
+            primary_problems.push(of_listener(listener, problem.in_pool(&listener.pool)));
         } else {
-            checked_pools.insert(&listener.pool);
+            pools_with_role_check.insert(&listener.pool);
         }
     }
 
-    let pools = checked_pools.into_iter().filter_map(|name| view.pool(name));
+    let pools = pools_with_role_check.into_iter().filter_map(|name| view.pool(name));
     for pool in pools.filter(|pool| pool.primary().is_none()) {
         let rivals: Vec<String> = pool
             .rival_primaries()
@@ -198,12 +204,12 @@ fn missing_primaries(listeners: &[BoundListener], view: &View, now: Now) -> Vec<
             .map(|node| node.settings().id.to_string())
             .collect();
         if rivals.is_empty() {
-            found.push(problems::no_primary(pool, now));
+            primary_problems.push(problems::no_primary(pool, now));
         } else {
-            found.push(problems::rival_primaries(&pool.settings().name, rivals));
+            primary_problems.push(problems::rival_primaries(&pool.settings().name, rivals));
         }
     }
-    found
+    primary_problems
 }
 
 fn missing_tls_profiles(handles: &Handles, view: &View) -> Vec<Problem> {

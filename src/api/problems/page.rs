@@ -30,7 +30,8 @@ pub(crate) fn problem_cards(problems: &[Problem]) -> Vec<ProblemCard<'_>> {
     cards
 }
 
-/// Shows the cards. With their keys, the script of an open page finds them again, and the reader keeps the focus.
+/// Shows a card for each problem. When the page refreshes, its script matches old and new elements by `data-key`, so
+/// that the focus stays in place.
 pub(crate) fn problem_list(cards: &[ProblemCard<'_>], now_ms: u64) -> Markup {
     html! {
         @if !cards.is_empty() {
@@ -83,29 +84,30 @@ fn severity_class_symbol_word(severity: Severity) -> (&'static str, &'static str
 /// Returns the path and the title of the page that shows the cause of a problem.
 fn page_about_cause(problem: &Problem) -> (String, String) {
     let page = |path: &str, title: &str| (path.to_owned(), title.to_owned());
-    let named =
+    let page_of_item =
         |path: &str, kind: &str, name: &str| (format!("{path}{}", percent_encode(name)), format!("{kind} {name}"));
     let is_about_nodes = matches!(
         problem.code,
         ProblemCode::NodesMissing | ProblemCode::NodesFull | ProblemCode::NodesDraining
     );
 
-    match (problem.code, &problem.of[..], &problem.pool, &problem.region) {
-        (_, [node], ..) if is_about_nodes => named("/ui/nodes/", "Node", node),
+    let affected_names = problem.of.as_slice();
+    match (problem.code, affected_names, &problem.pool, &problem.region) {
+        (_, [node], ..) if is_about_nodes => page_of_item("/ui/nodes/", "Node", node),
         (ProblemCode::NodesMissing, _, Some(pool), Some(region)) => page(
             &link("/ui/nodes", &[("pool", pool.as_str()), ("region", region.as_str())]),
             "These nodes",
         ),
-        (ProblemCode::PeersMissing, [peer], ..) => named("/ui/peers#peer-", "Peer", peer),
+        (ProblemCode::PeersMissing, [peer], ..) => page_of_item("/ui/peers#peer-", "Peer", peer),
         (ProblemCode::CertificateLate | ProblemCode::CertificateExpired, ..) => {
             page("/ui/certificates", "Certificates")
         }
-        (ProblemCode::Maintenance, ..) => named("/ui/sites/", "Site", &problem.name),
+        (ProblemCode::Maintenance, ..) => page_of_item("/ui/sites/", "Site", &problem.name),
         (ProblemCode::Starting, ..) => page("/ui/nodes", "Nodes"),
         (ProblemCode::ListenerWithoutPool, ..) => page("/ui/listeners", "Listeners"),
         (ProblemCode::CatalogWarning | ProblemCode::LoginWithoutUsers, ..) => page("/ui/routes", "Routes"),
-        (_, _, Some(pool), _) => named("/ui/pools/", "Pool", pool.as_str()),
-        (_, _, None, Some(region)) => named("/ui/regions/", "Region", region.as_str()),
+        (_, _, Some(pool), _) => page_of_item("/ui/pools/", "Pool", pool.as_str()),
+        (_, _, None, Some(region)) => page_of_item("/ui/regions/", "Region", region.as_str()),
         (ProblemCode::Alert, ..) => page("/ui/events", "Events"),
         _ => page("/ui/peers", "Peers"),
     }

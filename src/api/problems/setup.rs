@@ -52,15 +52,16 @@ fn describe_warning(Warning { key, message, .. }: &Warning) -> Problem {
     }
 }
 
-/// Describes the logins with passwords that admit none of the users who have one.
+/// Returns a problem for each route and proxy listener where nobody can log in: it requires a password, but none of
+/// the users that it allows has a password.
 fn logins_without_users(handles: &Handles, view: &View) -> Vec<Problem> {
     let Some(status) = handles.settings.load_full() else {
         return Vec::new();
     };
     let listeners = &status.settings.proxy.listeners;
-    let users_of = |kind| LazyCell::new(move || handles.users.list(kind).unwrap_or_default());
-    let site_users = users_of(UserKind::Site);
-    let proxy_users = users_of(UserKind::Proxy);
+    let load_lazily = |kind| LazyCell::new(move || handles.users.list(kind).unwrap_or_default());
+    let site_users = load_lazily(UserKind::Site);
+    let proxy_users = load_lazily(UserKind::Proxy);
     let mut found = Vec::new();
 
     let has_http = listeners

@@ -54,35 +54,38 @@ impl Operation for GetForecast {
 
         let now_ms = sys::wall_now_ms();
         // Two weeks of hourly samples show the daily pattern; a day of five-minute samples shows the current trend.
-        let of_region = |hours: u64, resolution| HistoryQuery {
+        let query_last_hours = |past_hours: u64, resolution| HistoryQuery {
             only: HistoryFilter {
                 region: Some(region.clone()),
                 ..HistoryFilter::default()
             },
             ..query_with_largest_page(
                 HistoryKind::Regions(resolution),
-                now_ms.saturating_sub(hours * HOUR_MS),
+                now_ms.saturating_sub(past_hours * HOUR_MS),
                 now_ms,
             )
         };
-        let (days, missing_peers) = region_samples(&call.handles, of_region(14 * 24, Resolution::Hour)).await;
-        let (today, _) = region_samples(&call.handles, of_region(24, Resolution::FiveMinutes)).await;
+        let (hourly_samples, missing_peers) =
+            region_samples(&call.handles, query_last_hours(14 * 24, Resolution::Hour)).await;
+        let (recent_samples, _) = region_samples(&call.handles, query_last_hours(24, Resolution::FiveMinutes)).await;
 
         let view = call.handles.view.load();
+        // This peer cannot see whether other peers store a history, so any ordinary peer that responded counts.
         let may_others_have_history = view
             .members()
             .ordinary()
             .any(|member| member != view.members().own() && !missing_peers.contains(&member.id));
         let has_history = call.handles.history.counts().is_some() || may_others_have_history;
 
-        let found = spawn_blocking(move || {
-            let forecast_of = |metric| forecast_metric(&days, &today, has_history, metric, hours, now_ms);
+        let forecasting = spawn_blocking(move || {
+            let forecast_of =
+                |metric| forecast_metric(&hourly_samples, &recent_samples, has_history, metric, hours, now_ms);
             (
                 forecast_of(SeriesMetric::Connections),
                 forecast_of(SeriesMetric::RequestsPerSecond),
             )
         });
-        let (connections, requests_per_second) = found.await.map_err(report_error)?;
+        let (connections, requests_per_second) = forecasting.await.map_err(report_error)?;
 
         Ok(ForecastResponse {
             country: region.clone(),
@@ -96,33 +99,26 @@ impl Operation for GetForecast {
     }
 }
 
-/// Forecasts a metric from its daily pattern if the history has enough days, and otherwise from the trend of the last
-/// day. If there is no forecast, the result has the reason. `has_history`: a peer may store a history, so there will be
-/// values.
+/// Forecasts a metric for the next `hours`: from the daily pattern in `hourly_samples` if there is one, and otherwise
+/// from the trend in `recent_samples`. If there is no forecast, the result has the reason. `has_history` is true if
+/// some peer may store a history.
 fn forecast_metric(
-    days: &[NodeSample],
-    today: &[NodeSample],
+    hourly_samples: &[NodeSample],
+    recent_samples: &[NodeSample],
     has_history: bool,
     metric: SeriesMetric,
     hours: u64,
     now_ms: u64,
 ) -> MetricForecast {
     const FIVE_MINUTES_MS: u64 = HOUR_MS / 12;
-    let forecast_from = |samples: &[NodeSample], step_ms: u64| {
-        let series = TimeSeries::from_samples(samples, metric, step_ms, now_ms)?;
-        let behind_ms = now_ms.saturating_sub(series.last_at_ms);
-        // The forecast ends at the end of the requested period, even if the last sample is older than now.
-        let steps = (hours * HOUR_MS + behind_ms).div_ceil(step_ms);
-        let steps = usize::try_from(steps).unwrap_or(usize::MAX).min(1_000);
-        Some(forecast(&series, steps))
-    };
 
-    let result = if let Some(Ok(from_days)) = forecast_from(days, HOUR_MS)
-        && from_days.is_daily
+    let result = if let Some(series) = TimeSeries::from_samples(hourly_samples, metric, HOUR_MS, now_ms)
+        && let Ok(long_term) = forecast_hours(&series, HOUR_MS, hours, now_ms)
+        && long_term.is_daily
     {
-        Ok(from_days)
-    } else if let Some(from_today) = forecast_from(today, FIVE_MINUTES_MS) {
-        from_today
+        Ok(long_term)
+    } else if let Some(series) = TimeSeries::from_samples(recent_samples, metric, FIVE_MINUTES_MS, now_ms) {
+        forecast_hours(&series, FIVE_MINUTES_MS, hours, now_ms)
     } else if has_history {
         Err(ForecastError::TooFewValues {
             values: 0,
@@ -141,6 +137,14 @@ fn forecast_metric(
             reason: error.to_string(),
         },
     }
+}
+
+/// Forecasts a series from its last value, which may be in the past, until `hours` after `now_ms`.
+fn forecast_hours(series: &TimeSeries, step_ms: u64, hours: u64, now_ms: u64) -> Result<Forecast, ForecastError> {
+    const STEPS_MAX: usize = 1_000;
+    let behind_ms = now_ms.saturating_sub(series.last_at_ms);
+    let steps = (hours * HOUR_MS + behind_ms).div_ceil(step_ms);
+    forecast(series, usize::try_from(steps).unwrap_or(usize::MAX).min(STEPS_MAX))
 }
 
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]

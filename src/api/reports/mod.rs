@@ -63,10 +63,10 @@ impl Operation for GetReport {
 /// Returns metrics with shorter intervals for the nodes that have too few values in `samples` for a trend, because they
 /// are new or were measured only for a short time.
 async fn fetch_samples_for_short_trends(handles: &Handles, samples: &[NodeSample], until_ms: u64) -> Vec<NodeSample> {
-    let mut finer: Vec<NodeSample> = Vec::new();
-    let mut lacking = nodes_lacking_values(samples);
+    let mut finer_samples: Vec<NodeSample> = Vec::new();
+    let mut sparse_nodes = nodes_lacking_values(samples);
     // The report omits nodes that no longer exist.
-    lacking.retain(|node| handles.view.load().node(node).is_some());
+    sparse_nodes.retain(|node| handles.view.load().node(node).is_some());
 
     // Each round reads a finer resolution for the nodes that still lack values.
     for (resolution, step_s) in [
@@ -74,24 +74,24 @@ async fn fetch_samples_for_short_trends(handles: &Handles, samples: &[NodeSample
         (Resolution::FiveMinutes, 300),
         (Resolution::Measured, 0),
     ] {
-        let of_lacking = |sample: &&NodeSample| lacking.contains(&sample.node) && sample.latency_ms.is_some();
-        let usable: Vec<&NodeSample> = samples.iter().chain(&finer).filter(of_lacking).collect();
-        // Only the period in which these nodes were measured is read.
-        let begin = usable.iter().map(|sample| sample.at_ms).min();
-        let end = usable
+        let latency_samples: Vec<&NodeSample> = samples
             .iter()
-            .map(|sample| sample.at_ms + u64::from(sample.interval_s) * 1_000)
-            .max();
-        let (Some(begin), Some(end)) = (begin, end) else { break };
+            .chain(&finer_samples)
+            .filter(|sample| sparse_nodes.contains(&sample.node) && sample.latency_ms.is_some())
+            .collect();
+        let Some((begin_ms, end_ms)) = covered_period(&latency_samples) else {
+            break;
+        };
 
-        let has_this_resolution = usable.iter().all(|sample| sample.interval_s <= step_s);
-        if has_this_resolution {
+        let is_already_this_fine = latency_samples.iter().all(|sample| sample.interval_s <= step_s);
+        if is_already_this_fine {
             continue;
         }
 
+        // A query can select one node or all nodes.
         let only = HistoryFilter {
-            node: if lacking.len() == 1 {
-                lacking.first().cloned()
+            node: if sparse_nodes.len() == 1 {
+                sparse_nodes.first().cloned()
             } else {
                 None
             },
@@ -99,40 +99,46 @@ async fn fetch_samples_for_short_trends(handles: &Handles, samples: &[NodeSample
         };
         let query = HistoryQuery {
             only,
-            ..query_with_largest_page(HistoryKind::Samples(resolution), begin, end.min(until_ms))
+            ..query_with_largest_page(HistoryKind::Samples(resolution), begin_ms, end_ms.min(until_ms))
         };
-        let (mut found, _) = self::samples(handles, query).await;
+        let (mut fetched, _) = self::samples(handles, query).await;
 
-        // For these nodes, the new samples replace those of the previous round.
-        found.retain(|sample| lacking.contains(&sample.node));
-        finer.retain(|sample| !lacking.contains(&sample.node));
-        lacking = nodes_lacking_values(&found);
-        finer.append(&mut found);
+        // For the sparse nodes, the fetched samples replace those of the previous round.
+        fetched.retain(|sample| sparse_nodes.contains(&sample.node));
+        finer_samples.retain(|sample| !sparse_nodes.contains(&sample.node));
+        sparse_nodes = nodes_lacking_values(&fetched);
+        finer_samples.append(&mut fetched);
     }
-    finer
+    finer_samples
 }
 
+/// Returns the begin and the end, in milliseconds, of the period that the samples cover; `None` without samples.
+fn covered_period(samples: &[&NodeSample]) -> Option<(u64, u64)> {
+    let begin_ms = samples.iter().map(|sample| sample.at_ms).min()?;
+    let end_ms = samples
+        .iter()
+        .map(|sample| sample.at_ms + u64::from(sample.interval_s) * 1_000)
+        .max()?;
+    Some((begin_ms, end_ms))
+}
+
+/// Builds the report of the last `hours`. Also returns the peers whose samples or stored speed tests are missing.
 pub(crate) async fn build_report(handles: &Handles, hours: Option<u16>) -> Result<(Report, Vec<PeerId>), ApiError> {
     let hours = hours.map_or(HOURS_DEFAULT, u64::from);
     let until_ms = sys::wall_now_ms();
     let from_ms = until_ms.saturating_sub(hours * HOUR_MS);
-    let ((samples, missing), (events, _), (mut speed_tests, _), (past, missing_for_tests)) = tokio::join!(
+    let ((samples, missing), (events, _), (mut speed_tests, _), (stored_tests, missing_for_tests)) = tokio::join!(
         fetch_report_samples(handles, from_ms, until_ms),
         ended_plans(handles, from_ms, until_ms),
         handles.speed_tests.all_results(None),
         past_speed_tests(handles, from_ms, until_ms),
     );
     let finer = fetch_samples_for_short_trends(handles, &samples, until_ms).await;
-    let missing = missing
-        .into_iter()
-        .chain(missing_for_tests)
-        .collect::<BTreeSet<_>>()
-        .into_iter()
-        .collect();
+    let missing_peers: BTreeSet<PeerId> = missing.into_iter().chain(missing_for_tests).collect();
 
     // Recent tests are in memory, and older ones on disk. A trend needs more than the latest test.
-    let existing: HashSet<String> = speed_tests.iter().map(|test| test.id.clone()).collect();
-    speed_tests.extend(past.into_iter().filter(|test| !existing.contains(&test.id)));
+    let recent_ids: HashSet<String> = speed_tests.iter().map(|test| test.id.clone()).collect();
+    speed_tests.extend(stored_tests.into_iter().filter(|test| !recent_ids.contains(&test.id)));
     speed_tests.retain(|test| test.at_ms >= from_ms);
     speed_tests.sort_by_key(|test| test.at_ms);
 
@@ -147,7 +153,7 @@ pub(crate) async fn build_report(handles: &Handles, hours: Option<u16>) -> Resul
             events: &events,
         })
     });
-    Ok((report.await.map_err(report_error)?, missing))
+    Ok((report.await.map_err(report_error)?, Vec::from_iter(missing_peers)))
 }
 
 fn reported_nodes(handles: &Handles) -> Vec<ReportedNode> {

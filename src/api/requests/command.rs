@@ -64,26 +64,26 @@ async fn print_new_requests(args: &RequestArgs, latest: &ListRequests) -> Result
         count: Some(REQUESTS_MAX),
         ..latest.clone()
     };
-    let earlier = args.api.call(&all).await?;
+    let backlog = args.api.call(&all).await?;
     let mut reply = args.api.call(latest).await?;
 
-    // Of the requests that exist already, only the latest ones are printed.
-    let key = |item: &Value| (item["at_ms"].as_u64(), item["id"].to_string());
-    let items = |reply: &Reply<_>| reply.json["items"].as_array().cloned().unwrap_or_default();
-    let mut seen: BTreeSet<_> = items(&earlier).iter().map(key).collect();
-    for item in items(&reply) {
-        seen.remove(&key(&item));
+    // Each poll returns the whole backlog again. Skip it, except for the latest requests, which the first pass prints.
+    let mut keys_to_skip: BTreeSet<_> = request_items(&backlog).iter().map(request_key).collect();
+    for item in request_items(&reply) {
+        keys_to_skip.remove(&request_key(&item));
     }
 
     let mut last_warning = None;
     loop {
-        for item in items(&reply).into_iter().rev() {
-            if seen.insert(key(&item)) {
+        for item in request_items(&reply).into_iter().rev() {
+            let is_new = keys_to_skip.insert(request_key(&item));
+            if is_new {
                 args.print_reply(&Reply::new(item), |request| request_text(&request))?;
             }
         }
-        while seen.len() > REMEMBERED_MAX {
-            seen.pop_first();
+        // Keys sort by time, so this forgets the oldest requests.
+        while keys_to_skip.len() > REMEMBERED_MAX {
+            keys_to_skip.pop_first();
         }
 
         sleep(POLL_INTERVAL).await;
@@ -103,6 +103,16 @@ async fn print_new_requests(args: &RequestArgs, latest: &ListRequests) -> Result
         }
         last_warning = warning;
     }
+}
+
+/// Returns the requests in a reply as JSON, the newest first.
+fn request_items<T>(reply: &Reply<T>) -> Vec<Value> {
+    reply.json["items"].as_array().cloned().unwrap_or_default()
+}
+
+/// Returns the time and the id of a request, which together identify it.
+fn request_key(item: &Value) -> (Option<u64>, String) {
+    (item["at_ms"].as_u64(), item["id"].to_string())
 }
 
 /// Formats a request: one line that names it, its cause, and a line for each attempt.

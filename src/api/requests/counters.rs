@@ -53,18 +53,18 @@ pub(crate) fn rates<K: Ord>(
     select: impl Fn(&RequestCounters) -> BTreeMap<K, u64>,
 ) -> BTreeMap<K, f64> {
     let mut rates = BTreeMap::new();
-    for PeerCounters { peer, counters: now } in later {
-        let before = earlier
-            .iter()
-            .find(|reading| reading.peer == *peer && reading.counters.uptime_s < now.uptime_s);
-        let Some(PeerCounters { counters: before, .. }) = before else {
+    for PeerCounters { peer, counters } in later {
+        let is_same_run =
+            |reading: &&PeerCounters| reading.peer == *peer && reading.counters.uptime_s < counters.uptime_s;
+        let Some(previous) = earlier.iter().find(is_same_run) else {
             continue;
         };
 
-        let counts_before = select(before);
-        for (key, count) in select(now) {
-            let new = count.saturating_sub(counts_before.get(&key).copied().unwrap_or_default());
-            *rates.entry(key).or_default() += new as f64 / (now.uptime_s - before.uptime_s);
+        let elapsed_s = counters.uptime_s - previous.counters.uptime_s;
+        let previous_counts = select(&previous.counters);
+        for (key, count) in select(counters) {
+            let increase = count.saturating_sub(previous_counts.get(&key).copied().unwrap_or_default());
+            *rates.entry(key).or_default() += increase as f64 / elapsed_s;
         }
     }
     rates

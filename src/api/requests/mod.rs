@@ -121,7 +121,7 @@ impl Operation for ListRequests {
     type Response = ListResponse<RequestResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let invalid = |text: &str| ApiError::bad_parameter("status", text, "Use a status such as 502, or 5xx.");
+        let invalid_status = |text: &str| ApiError::bad_parameter("status", text, "Use a status such as 502, or 5xx.");
         let applied = call.handles.catalog.applied();
         let site_or_host = |text: String| match site_with_host(applied.catalog.routes(), &text) {
             Some(site) => site.to_string(),
@@ -134,22 +134,22 @@ impl Operation for ListRequests {
             client: self.client,
             statuses: self
                 .status
-                .map(|text| parse_statuses(&text).ok_or_else(|| invalid(&text)))
+                .map(|text| parse_statuses(&text).ok_or_else(|| invalid_status(&text)))
                 .transpose()?,
             count: self.count.unwrap_or(COUNT_DEFAULT).into(),
         };
-        let (found, missing) = call.handles.failed_requests(&filter).await;
+        let (requests_by_peer, missing_peers) = call.handles.failed_requests(&filter).await;
 
-        let listed = found.into_iter().flat_map(|(peer, requests)| {
-            let describe = move |request: FailedRequest| RequestResponse {
+        let mut listed = Vec::new();
+        for (peer, requests) in requests_by_peer {
+            listed.extend(requests.into_iter().map(|request| RequestResponse {
                 peer: peer.clone(),
                 at: rfc3339_from_ms(request.at_ms),
                 request,
-            };
-            requests.into_iter().map(describe)
-        });
-        let latest = select_latest(listed.collect(), filter.count, |listed| &listed.request);
-        Ok(ListResponse::new(latest, None, missing))
+            }));
+        }
+        let latest = select_latest(listed, filter.count, |listed| &listed.request);
+        Ok(ListResponse::new(latest, None, missing_peers))
     }
 }
 

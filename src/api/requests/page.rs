@@ -58,20 +58,16 @@ pub(crate) async fn show(page: PageContext) -> Result<Response, PageError> {
 pub(crate) async fn request_table(page: &PageContext, filter: ListRequests) -> Markup {
     let dashboard = page.dashboard.clone();
     let visitor = page.visitor.clone();
-    let key = format!("{filter:?}");
+    let cache_key = format!("{filter:?}");
     let load = |_| async move { dashboard.call(&visitor, filter, None).await };
 
-    let Some(list) = page
-        .dashboard
-        .requests
-        .get(&key, MAX_AGE, Dashboard::PATIENCE, load)
-        .await
-    else {
+    let cache = &page.dashboard.requests;
+    let Some(result) = cache.get(&cache_key, MAX_AGE, Dashboard::PATIENCE, load).await else {
         return pending_notice("requests");
     };
     let ListResponse {
         items, missing_peers, ..
-    } = match &*list {
+    } = match &*result {
         Ok(list) => list,
         Err(error) => return html! { p.warning { "! " (error.message) ". " (error.hint) } },
     };

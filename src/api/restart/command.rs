@@ -51,19 +51,19 @@ fn restarted_text(begun: &RestartResponse) -> String {
     }
 }
 
-/// Asks the peer to restart, again and again while other peers do. Returns the response.
+/// Asks the peer to restart, and returns its response. Retries for up to `TURN_MAX` while another peer is restarting.
 async fn request_restart(api: &ApiConnection, operation: &Restart) -> Result<Reply<RestartResponse>, CliError> {
     let began = sys::now();
-    let mut has_waited = false;
+    let mut has_announced_wait = false;
 
     loop {
         let error = match api.try_call(operation).await {
             Ok(reply) => return Ok(reply),
             Err(error) => error,
         };
-        let Some(ErrorResponse { message, .. }) = error.response().filter(|error| error.code == "peer_restarting")
-        else {
-            return Err(error.into_cli_error(api, Restart::ROUTE.path));
+        let message = match error.response() {
+            Some(ErrorResponse { code, message, .. }) if code == "peer_restarting" => message,
+            _ => return Err(error.into_cli_error(api, Restart::ROUTE.path)),
         };
 
         if began.elapsed() >= TURN_MAX {
@@ -72,8 +72,8 @@ async fn request_restart(api: &ApiConnection, operation: &Restart) -> Result<Rep
                 "Check `evenkeel peers`. With --force, this peer restarts at the same time.",
             ));
         }
-        if !has_waited {
-            has_waited = true;
+        if !has_announced_wait {
+            has_announced_wait = true;
             report_progress(format_args!(
                 "{message}. Waiting up to {} minutes; --force restarts at the same time.",
                 TURN_MAX.as_secs() / 60
@@ -83,34 +83,44 @@ async fn request_restart(api: &ApiConnection, operation: &Restart) -> Result<Rep
     }
 }
 
-/// Waits until the new process accepts connections. `begun`: the response to the request.
+/// Waits up to `START_MAX` until the new process accepts connections. `begun` is the response to the restart request.
 async fn wait_restarted(api: &ApiConnection, begun: &RestartResponse) -> Result<(), CliError> {
-    let ended = async {
-        loop {
-            // Between the two processes, nobody responds for a moment.
-            let response = api.try_call(&GetRestart {}).await.map(|reply| reply.read().ok());
-            if let Some(new_api) = moved_api(begun, &response) {
-                if accepts_connections(api, new_api).await {
-                    return Ok(());
-                }
-            } else if let Err(error @ ApiCallError::Rejected(..)) = response {
-                return Err(error.into_cli_error(api, GetRestart::ROUTE.path));
-            } else if let Ok(Some(status)) = &response
-                && let Some(result) = restart_result(begun, status)
-            {
-                return result;
-            }
-            sleep(START_INTERVAL).await;
-        }
-    };
+    timeout(START_MAX, poll_until_restart_ends(api, begun))
+        .await
+        .unwrap_or_else(|_| {
+            let address = begun.new_api.clone().unwrap_or_else(|| api.to_string());
+            Err(CliError::new(
+                format_args!("It is not known whether the peer has restarted: its API does not respond at {address}"),
+                "See the log of the peer. If the settings of its API have changed, check the new address.",
+            ))
+        })
+}
 
-    timeout(START_MAX, ended).await.unwrap_or_else(|_| {
-        let address = begun.new_api.clone().unwrap_or_else(|| api.to_string());
-        Err(CliError::new(
-            format_args!("It is not known whether the peer has restarted: its API does not respond at {address}"),
-            "See the log of the peer. If the settings of its API have changed, check the new address.",
-        ))
-    })
+/// Polls the API until the restart has succeeded or failed.
+async fn poll_until_restart_ends(api: &ApiConnection, begun: &RestartResponse) -> Result<(), CliError> {
+    loop {
+        let response = api.try_call(&GetRestart {}).await.map(|reply| reply.read().ok());
+        if let Some(new_api) = moved_api(begun, &response) {
+            // The old address is closed, so only the new address can show that the new process runs.
+            if accepts_connections(api, new_api).await {
+                return Ok(());
+            }
+        } else {
+            match response {
+                Ok(Some(status)) => {
+                    if let Some(result) = restart_result(begun, &status) {
+                        return result;
+                    }
+                }
+                Err(error @ ApiCallError::Rejected(..)) => {
+                    return Err(error.into_cli_error(api, GetRestart::ROUTE.path));
+                }
+                // The response is unreadable or missing. Between the two processes, nobody responds for a moment.
+                Ok(None) | Err(_) => {}
+            }
+        }
+        sleep(START_INTERVAL).await;
+    }
 }
 
 /// Returns the new address of the API once the old process has closed the previous one, which it does when the new

@@ -53,34 +53,38 @@ impl Actor for ApiActor {
     type State = ApiTask;
     type Arguments = (Handles, BoundApi, runtime::Handle);
 
+    /// Starts the accept loop and the background tasks of the API, and a task that tells the actor when the loop ends.
     async fn pre_start(
         &self,
         myself: ActorRef<AcceptLoopEnded>,
-        (handles, bound, service): Self::Arguments,
+        (handles, bound, runtime): Self::Arguments,
     ) -> Result<ApiTask, ActorProcessingErr> {
         let listener = {
             // A socket must be registered on the runtime that uses it.
-            let _on_service = service.enter();
+            let _runtime_guard = runtime.enter();
             bound.to_listener()?
         };
 
         let limiter = Arc::clone(&handles.limits.limiter);
-        let gate = Authenticator::new(Arc::clone(bound.settings()), Arc::clone(&limiter));
+        let authenticator = Authenticator::new(Arc::clone(bound.settings()), Arc::clone(&limiter));
         let problems = Problems::new(handles);
 
         let mut background = JoinSet::new();
-        background.spawn_on(problems.clone().keep_updated(), &service);
+        background.spawn_on(problems.clone().keep_updated(), &runtime);
         let api = ApiState::new(problems, bound.shown_settings(), bound.restart_cell());
         #[cfg(feature = "dashboard")]
-        background.spawn_on(super::dashboard_site::serve_sites(api.clone(), gate.clone()), &service);
+        background.spawn_on(
+            super::dashboard_site::serve_sites(api.clone(), authenticator.clone()),
+            &runtime,
+        );
 
-        let router = create_router(api, gate);
+        let router = create_router(api, authenticator);
         let (stop, stopped) = watch::channel(());
-        let serving = service.spawn(serve(listener, router, limiter, stopped));
+        let serving = runtime.spawn(serve(listener, router, limiter, stopped));
         let accept_loop = serving.abort_handle();
         let watcher = tokio::spawn(async move {
             let _ = serving.await;
-            // Fails if the actor has ended, which is then what stopped the loop.
+            // Sending fails only if the actor has ended. In that case the actor itself stopped the loop.
             let _ = myself.send_message(AcceptLoopEnded);
         });
 

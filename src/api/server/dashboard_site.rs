@@ -20,7 +20,7 @@ use crate::api::pages;
 const REQUESTS_MAX: usize = 64;
 const PAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Takes the requests of the workers until it is dropped.
+/// Responds to the requests that proxy workers pass on from sites that show the dashboard. Runs until it is dropped.
 pub(super) async fn serve_sites(api: ApiState, gate: Authenticator) {
     let (queue, mut requests) = mpsc::channel(REQUESTS_MAX);
     api.problems.handles().dashboard.store(Some(queue.into()));
@@ -28,12 +28,13 @@ pub(super) async fn serve_sites(api: ApiState, gate: Authenticator) {
     let mut router = None;
     let mut running = JoinSet::new();
     while let Some(DashboardRequest { request, user, reply }) = requests.recv().await {
+        // Finished tasks must not count toward the limit.
         while running.try_join_next().is_some() {}
         if running.len() >= REQUESTS_MAX {
             running.join_next().await;
         }
 
-        // Most peers have no such site.
+        // The router is built on the first request, because most peers have no site with the dashboard.
         let router: &Router = router.get_or_insert_with(|| {
             let dashboard = Dashboard::new(api.clone(), gate.clone(), &pages::ACTIONS);
             pages_of_site(pages::pages(), dashboard).layer(from_fn(finish_response))
@@ -45,8 +46,9 @@ pub(super) async fn serve_sites(api: ApiState, gate: Authenticator) {
         running.spawn(async move {
             let Ok(response) = responding.await;
             let (head, body) = response.into_parts();
-            // Without a response, the worker sends 503. It no longer waits if its client has disconnected.
+            // If the body cannot be read, `reply` is dropped, and the worker responds with 503.
             if let Ok(body) = to_bytes(body, PAGE_BYTES_MAX).await {
+                // Sending fails if the client has disconnected, because the worker then stops waiting.
                 let _ = reply.send(Response::from_parts(head, body));
             }
         });

@@ -55,18 +55,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringStream<S> {
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
+    /// Shuts down the write side. If the client is still sending, discards its data until the client closes the
+    /// connection or `LINGER_TIMEOUT` expires.
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if this.timer.is_none() {
+        if let Some(timer) = &mut this.timer {
+            // An earlier poll has shut down the write side. Check the timer before reading: endless reads use up
+            // tokio's cooperative budget of the task, and a timer that is polled after them would never fire.
+            if timer.as_mut().poll(cx).is_ready() {
+                return Poll::Ready(Ok(()));
+            }
+        } else {
             ready!(Pin::new(&mut this.stream).poll_shutdown(cx))?;
-        }
-
-        // The timer comes first: a client that sends without a pause uses up the budget of the task, and then the timer
-        // could not fire.
-        if let Some(timer) = &mut this.timer
-            && timer.as_mut().poll(cx).is_ready()
-        {
-            return Poll::Ready(Ok(()));
         }
 
         let mut bytes = [0; READ_BYTES];
@@ -82,7 +82,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringStream<S> {
                 Poll::Pending => {
                     return match &mut this.timer {
                         Some(timer) => timer.as_mut().poll(cx).map(Ok),
-                        // The client is idle.
+                        // The client has sent nothing since the shutdown, so there is no reason to wait.
                         None => Poll::Ready(Ok(())),
                     };
                 }

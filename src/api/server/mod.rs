@@ -124,29 +124,10 @@ pub(crate) fn bind_inherited(settings: &ApiSettings, inherited: &mut SharedSocke
             };
 
             listener.set_nonblocking(true)?;
-            let address = listener.local_addr()?;
-            (ApiSocket::Ip(listener), ListenAddress::Ip(address))
+            let bound_address = listener.local_addr()?;
+            (ApiSocket::Ip(listener), ListenAddress::Ip(bound_address))
         }
-        ListenAddress::Unix(path) => {
-            let inherited = inherited.take_unix(path);
-            let is_shared = AtomicBool::new(inherited.is_some());
-            let listener = match inherited {
-                Some(listener) => listener,
-                None => {
-                    remove_stale_socket(path)?;
-                    StdUnixListener::bind(path)?
-                }
-            };
-
-            sys::exclude_api_socket(path);
-            let path = SocketPath {
-                path: Arc::clone(path),
-                is_shared,
-            };
-            listener.set_nonblocking(true)?;
-            fs::set_permissions(&path.path, Permissions::from_mode(SOCKET_MODE))?;
-            (ApiSocket::Unix(listener, path), settings.listen().clone())
-        }
+        ListenAddress::Unix(path) => (bind_unix(path, inherited)?, settings.listen().clone()),
     };
 
     Ok(BoundApi {
@@ -154,6 +135,29 @@ pub(crate) fn bind_inherited(settings: &ApiSettings, inherited: &mut SharedSocke
         listen,
         ..BoundApi::without_socket(settings)
     })
+}
+
+/// Returns the inherited Unix socket at `path`, or binds a new one.
+fn bind_unix(path: &Arc<Path>, inherited: &mut SharedSockets) -> io::Result<ApiSocket> {
+    let inherited_listener = inherited.take_unix(path);
+    let is_shared = AtomicBool::new(inherited_listener.is_some());
+    let listener = match inherited_listener {
+        Some(listener) => listener,
+        None => {
+            remove_stale_socket(path)?;
+            StdUnixListener::bind(path)?
+        }
+    };
+
+    sys::exclude_api_socket(path);
+    // If a step below fails, dropping this guard removes a newly created socket file.
+    let path_guard = SocketPath {
+        path: Arc::clone(path),
+        is_shared,
+    };
+    listener.set_nonblocking(true)?;
+    fs::set_permissions(&path_guard.path, Permissions::from_mode(SOCKET_MODE))?;
+    Ok(ApiSocket::Unix(listener, path_guard))
 }
 
 /// Removes the socket that a killed process left behind. Keeps a socket on which a process still listens, and files of
@@ -355,24 +359,24 @@ pub(crate) async fn serve(listener: ApiListener, router: Router, limiter: Arc<Li
         status: LIMITED_STATUS_DEFAULT,
         policy: LimitPolicy::default(),
     };
-    let places = Arc::new(Semaphore::new(API_CONNECTIONS_MAX));
+    let connection_slots = Arc::new(Semaphore::new(API_CONNECTIONS_MAX));
     // Dropping this future also closes all connections.
     let mut connections = JoinSet::new();
 
     loop {
-        // More clients wait in the backlog of the socket.
+        // While all slots are taken, new clients wait in the backlog of the socket.
         let next_client = async {
-            let place = Arc::clone(&places).acquire_owned().await;
-            (listener.accept().await, place)
+            let slot = Arc::clone(&connection_slots).acquire_owned().await;
+            (listener.accept().await, slot)
         };
         tokio::select! {
-            (result, place) = next_client => match result {
+            (result, slot) = next_client => match result {
                 Ok(accepted) => {
-                    let Some(permit) = accepted.acquire_permit(&limiter, &limit_per_client) else { continue };
+                    let Some(client_permit) = accepted.acquire_permit(&limiter, &limit_per_client) else { continue };
                     let tls = listener.settings.load().tls().cloned();
                     let connection = serve_connection(accepted, tls, router.clone(), stop.clone());
                     connections.spawn(async move {
-                        let _permits = (place, permit);
+                        let _permits = (slot, client_permit);
                         connection.await;
                     });
                 }
@@ -381,6 +385,7 @@ pub(crate) async fn serve(listener: ApiListener, router: Router, limiter: Arc<Li
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             },
+            // Frees the tasks of closed connections.
             Some(_) = connections.join_next() => {}
             _ = stop.changed() => break,
         }

@@ -54,7 +54,9 @@ pub(crate) fn router_for_program(handles: &Handles, bound: &BoundApi) -> Router 
     }))
 }
 
-/// The socket for commands has a router of its own, so that not even `Allow` tells others of its operations.
+/// Returns a router that passes each request to one of two inner routers. Clients of the command socket
+/// (`ApiClient::Owner`) get all operations. Other clients get a router without the operations of that socket, so that
+/// not even an `Allow` header reveals them.
 fn route_by_socket(endpoints: fn() -> Vec<Endpoint>, api: ApiState, gate: Authenticator) -> Router {
     let pages = Router::new();
     #[cfg(feature = "dashboard")]
@@ -64,22 +66,22 @@ fn route_by_socket(endpoints: fn() -> Vec<Endpoint>, api: ApiState, gate: Authen
         dashboard::Dashboard::new(api.clone(), gate.clone(), &pages::ACTIONS),
     );
 
-    let public = endpoints()
+    let public_endpoints = endpoints()
         .into_iter()
         .filter(|endpoint| endpoint.route.access != RequiredAccess::CommandSocket);
-    let public = route_requests(public, pages.clone(), &api, &gate);
-    let of_owner = Arc::new(OnceLock::new());
+    let public_router = route_requests(public_endpoints, pages.clone(), &api, &gate);
+    let owner_router = Arc::new(OnceLock::new());
 
-    let choose = move |request: Request| match ApiClient::from_extensions(request.extensions()) {
-        ApiClient::Owner => of_owner
+    let dispatch = move |request: Request| match ApiClient::from_extensions(request.extensions()) {
+        ApiClient::Owner => owner_router
             .get_or_init(|| route_requests(endpoints(), pages, &api, &gate))
             .clone()
             .oneshot(request),
-        _ => public.oneshot(request),
+        _ => public_router.oneshot(request),
     };
 
-    // The `Allow` header is added only when a response leaves the inner router.
-    Router::new().fallback(choose).layer(from_fn(finish_response))
+    // `finish_response` needs the `Allow` header, which axum adds only when a response leaves an inner router.
+    Router::new().fallback(dispatch).layer(from_fn(finish_response))
 }
 
 fn route_requests(
