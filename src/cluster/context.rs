@@ -105,7 +105,9 @@ impl PeerContext {
         let peer = peer.clone();
 
         async move {
-            match context.link.as_ref()?.call(&peer, &request, limit).await {
+            let link = context.link.as_ref()?;
+            match link.call(&peer, &request, limit).await {
+                // Without a direct link, try a relay below.
                 Err(CallError::Link(PeerRequestError::NotLinked)) => {}
                 response => return response.ok(),
             }
@@ -124,7 +126,8 @@ impl PeerContext {
         }
     }
 
-    /// Asks linked peers in turn to pass on a request, until one takes it; `None`: the request had no effect.
+    /// Asks linked peers in turn to forward a request, beginning with a random peer. Returns the response or
+    /// the error that ended the attempts, or `None` if no peer took the request, so that it had no effect.
     pub(crate) async fn call_any<C: PeerCall>(
         &self,
         request: &C,
@@ -132,7 +135,8 @@ impl PeerContext {
     ) -> Option<Result<C::Response, CallError>> {
         let link = self.link.as_ref()?;
 
-        // Gossip notices a partition before the link does. A request that is sent into one has an unknown outcome.
+        // Skip peers that gossip reports as failing, even if their link is still up: gossip notices a partition first.
+        // A request to such a peer could time out, and nobody would know whether it was executed.
         let mut peers = link.known().peers;
         let state = self.state.load();
         let is_failing = |id: &PeerId| {
@@ -144,9 +148,11 @@ impl PeerContext {
         peers.retain(|peer| peer.state == LinkState::Up && !is_failing(&peer.id));
 
         let first = Rng::new().below(peers.len().max(1));
-        for peer in peers.iter().cycle().skip(first).take(FORWARDERS_MAX.min(peers.len())) {
+        let attempts = FORWARDERS_MAX.min(peers.len());
+        for peer in peers.iter().cycle().skip(first).take(attempts) {
             match link.call(&peer.id, request, limit).await {
-                Err(CallError::Link(error)) if CallError::Link(error).had_no_effect() => {}
+                // This peer did not take the request, so it is safe to ask the next peer.
+                Err(error @ CallError::Link(_)) if error.had_no_effect() => {}
                 response => return Some(response),
             }
         }
@@ -181,9 +187,11 @@ impl PeerContext {
         calls.map(|(peer, call)| async move { (peer, call.await) }).collect()
     }
 
-    /// Sends a request to all peers for which the function `is_asked` returns true. The future `own_response` responds
-    /// for this one. Peers that were shut down are left out, except while they restart, because they still serve their
-    /// clients. Dead ones cost no time.
+    /// Sends a request to all peers that `is_asked` selects. Returns the responses, and the peers that did not respond.
+    /// The response of this peer comes from `own_response`.
+    ///
+    /// Dead peers count as missing without being called. Peers that were shut down are left out, unless they are
+    /// restarting and so still serve their clients.
     pub async fn call_all<C: PeerCall + Clone + Send + Sync + 'static>(
         &self,
         request: &C,

@@ -133,6 +133,7 @@ pub fn drain_start_times_child(context: &PeerContext) -> ChildSpec {
 type RespondersByDrain = HashMap<(NodeKey, Revision), HashSet<PeerId>>;
 
 /// Asks the living peers that are not in `responders` yet when the drains began, and sends the times to the view.
+/// A drain is identified by its node and by `begun`, the revision of the catalog that started it.
 async fn query_start_times(
     context: &PeerContext,
     drains: &[(NodeId, NodeKey, Revision)],
@@ -153,9 +154,9 @@ async fn query_start_times(
 
     for (key, begun, mut calls) in calls_by_drain {
         while let Some(called) = calls.join_next().await {
-            let Ok((peer, Some(response))) = called else { continue };
-            // A peer that has not applied this drain yet is asked again in the next round.
-            let Some(status) = response.filter(|status| status.begun == begun) else {
+            let Ok((peer, response)) = called else { continue };
+            // A peer that did not respond, or has not applied this drain yet, is asked again in the next round.
+            let Some(status) = response.flatten().filter(|status| status.begun == begun) else {
                 continue;
             };
             responders.entry((key, begun)).or_default().insert(peer);

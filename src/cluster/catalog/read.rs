@@ -35,8 +35,10 @@ pub(super) struct LoadedCatalog {
     pub(super) is_of_file: bool,
 }
 
-/// Reads a catalog that the cluster has committed. If it has errors, the result has them in [`AppliedCatalog::behind`].
-/// Blocks.
+/// Parses a committed catalog, and compares it with `file`, the desired state in the settings file. Blocks the thread.
+///
+/// Fails only if the value cannot be parsed. Invalid settings result in an empty catalog, with the errors in
+/// [`AppliedCatalog::behind`].
 pub(super) fn read_committed(
     slot: &EntryHeader,
     value: &ClusterValue,

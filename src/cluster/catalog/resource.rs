@@ -167,24 +167,26 @@ pub(super) fn put_resource(
     let kind = name.kind;
     check_or_add_name(&mut content, name)?;
 
-    let existing = find_resource(desired, name).map(|(pool, resource)| (pool.map(str::to_owned), resource.clone()));
+    let (previous_pool, existing) = match find_resource(desired, name) {
+        Some((pool, resource)) => (pool.map(str::to_owned), Some(resource.clone())),
+        None => (None, None),
+    };
     match (&existing, mode) {
         (Some(_), PutMode::Create) => return Err(ResourceError::Exists(name.clone())),
         (None, PutMode::Replace) => return Err(ResourceError::NothingToReplace(name.clone())),
         _ => {}
     }
 
-    let nodes = ResourceKind::Node.key();
+    let nodes_key = ResourceKind::Node.key();
     if kind == ResourceKind::Pool
-        && !content.contains_key(nodes)
-        && let Some(existing_nodes) = existing.as_ref().and_then(|(_, resource)| resource.get(nodes))
+        && !content.contains_key(nodes_key)
+        && let Some(existing_nodes) = existing.as_ref().and_then(|resource| resource.get(nodes_key))
     {
-        content.insert(nodes.to_owned(), existing_nodes.clone());
+        content.insert(nodes_key.to_owned(), existing_nodes.clone());
     }
 
     let parent = if kind == ResourceKind::Node {
-        let previous_pool = existing.as_ref().and_then(|(pool, _)| pool.as_deref());
-        prepare_pool_for_node(desired, name, pool, previous_pool)?
+        prepare_pool_for_node(desired, name, pool, previous_pool.as_deref())?
     } else {
         desired
     };
@@ -246,30 +248,31 @@ fn replace_or_append(parent: &mut JsonObject, name: &ResourceName, content: Json
 
 /// Deletes a resource from the catalog. A pool is deleted with its nodes.
 pub(super) fn delete_resource(desired: &mut JsonObject, name: &ResourceName) -> Result<(), ResourceError> {
+    // Nodes are listed in their pools, and all other resources at the top level.
+    let parents: Vec<&mut JsonObject> = if name.kind == ResourceKind::Node {
+        let pools = desired.get_mut(ResourceKind::Pool.key()).and_then(Value::as_array_mut);
+        pools.into_iter().flatten().filter_map(Value::as_object_mut).collect()
+    } else {
+        vec![desired]
+    };
+
     let key = name.kind.key();
-    let remove = |parent: &mut JsonObject| {
-        let list = parent.get_mut(key).and_then(Value::as_array_mut)?;
-        let index = list.iter().position(|resource| has_name(resource, name))?;
+    for parent in parents {
+        let Some(list) = parent.get_mut(key).and_then(Value::as_array_mut) else {
+            continue;
+        };
+        let Some(index) = list.iter().position(|resource| has_name(resource, name)) else {
+            continue;
+        };
+
         list.remove(index);
         // Remove the empty list, as if it had never existed.
         if list.is_empty() {
             parent.shift_remove(key);
         }
-        Some(())
-    };
-
-    let removed = match name.kind {
-        ResourceKind::Node => {
-            let pools = desired
-                .get_mut(ResourceKind::Pool.key())
-                .and_then(Value::as_array_mut)
-                .into_iter()
-                .flatten();
-            pools.filter_map(Value::as_object_mut).find_map(remove)
-        }
-        _ => remove(desired),
-    };
-    removed.ok_or_else(|| ResourceError::NotFound(name.clone()))
+        return Ok(());
+    }
+    Err(ResourceError::NotFound(name.clone()))
 }
 
 fn has_name(resource: &Value, name: &ResourceName) -> bool {

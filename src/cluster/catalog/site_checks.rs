@@ -21,10 +21,10 @@ pub fn leave_out_new_keys(desired: &mut JsonObject, stored: &JsonObject) -> Opti
         let Some(name) = text(pool, "name") else { continue };
         let Some(site) = text(pool, "site") else { continue };
 
-        let is_stored = stored_pools
+        let is_key_stored = stored_pools
             .get(name)
             .is_some_and(|stored| has_key(stored, FORWARDED_PROTO));
-        if is_stored || !has_key(pool, FORWARDED_PROTO) {
+        if is_key_stored || !has_key(pool, FORWARDED_PROTO) {
             continue;
         }
 
@@ -32,17 +32,19 @@ pub fn leave_out_new_keys(desired: &mut JsonObject, stored: &JsonObject) -> Opti
 
         let checks = match pool.get_mut("health") {
             Some(Value::Array(checks)) => checks.iter_mut().collect(),
-            check => Vec::from_iter(check),
+            Some(single_check) => vec![single_check],
+            None => Vec::new(),
         };
         for check in checks.into_iter().filter_map(Value::as_object_mut) {
             check.retain(|key, _| key != FORWARDED_PROTO);
         }
     }
 
+    // Without affected sites, there is no warning.
+    let site_names = name_sites(&sites)?;
     Some(format!(
-        "the health checks of {} do not send X-Forwarded-Proto yet, because not all peers are known to run version \
-         0.3; apply the file again when they do",
-        name_sites(&sites)?
+        "the health checks of {site_names} do not send X-Forwarded-Proto yet, because not all peers are known to run \
+         version 0.3; apply the file again when they do"
     ))
 }
 
@@ -62,10 +64,11 @@ pub fn describe_changed_checks(desired: &JsonObject, stored: &JsonObject) -> Opt
         }
     }
 
+    // Without affected sites, there is no warning.
+    let site_names = name_sites(&sites)?;
     Some(format!(
-        "the health checks of {} change: they get Host and X-Forwarded-Proto like the requests of clients; to check \
-         without these headers, write health_like_requests = false in the [[site]]",
-        name_sites(&sites)?
+        "the health checks of {site_names} change: they get Host and X-Forwarded-Proto like the requests of clients; \
+         to check without these headers, write health_like_requests = false in the [[site]]"
     ))
 }
 

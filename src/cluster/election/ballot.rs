@@ -159,7 +159,7 @@ impl Ballot {
         Ok(bytes)
     }
 
-    /// Decodes the content of a file.
+    /// Decodes a ballot file, which consists of `MAGIC`, the length of the body, its checksum, and the body.
     pub fn decode(file: &[u8]) -> Result<Self, BallotError> {
         let Some((head, body)) = file.split_at_checked(HEAD_BYTES) else {
             return Err(BallotError::Length(file.len()));
@@ -167,10 +167,13 @@ impl Ballot {
         if !head.starts_with(&MAGIC) {
             return Err(BallotError::Foreign);
         }
-        if body.len() > BALLOT_BYTES_MAX || head[8..12] != u32::try_from(body.len()).unwrap_or(0).to_be_bytes() {
+
+        let (stored_length, stored_checksum) = head[MAGIC.len()..].split_at(size_of::<u32>());
+        let actual_length = u32::try_from(body.len()).unwrap_or(0).to_be_bytes();
+        if body.len() > BALLOT_BYTES_MAX || *stored_length != actual_length {
             return Err(BallotError::Length(file.len()));
         }
-        if head[12..] != checksum(body) {
+        if *stored_checksum != checksum(body) {
             return Err(BallotError::Checksum);
         }
 

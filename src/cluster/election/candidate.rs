@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use evenkeel_core::model::bounds::ELECTORS_MAX;
-use evenkeel_core::model::{ElectorsHash, EntryId, MinElectionTimeout, PeerId, Term};
+use evenkeel_core::model::{Electors, ElectorsHash, EntryId, MinElectionTimeout, PeerId, Term};
 use evenkeel_core::sys::Rng;
 
 use crate::election::ballot::Vote;
@@ -26,6 +26,22 @@ pub(super) struct CandidateState {
     /// True if a voter already has the term of this campaign or a later one.
     is_behind: bool,
     pub(super) give_up_at: Instant,
+}
+
+impl CandidateState {
+    /// Returns the earliest time at which a quorum could grant its votes, or `None` if too many electors have refused.
+    /// An elector that has not responded counts as willing now.
+    fn earliest_quorum_at(&self, electors: &Electors, need: QuorumSize, now: Instant) -> Option<Instant> {
+        let grants_at = |id: &PeerId| match self.responses.get(id) {
+            Some(CollectedVote::Yes) | None => Some(now),
+            Some(CollectedVote::Later(at)) => Some(*at),
+            Some(CollectedVote::No) => None,
+        };
+
+        // `moment_reached_by_quorum` picks the quorum with the latest times. `Reverse` makes it pick the earliest.
+        let Reverse(quorum_at) = quorum::moment_reached_by_quorum(electors, need, |id| grants_at(id).map(Reverse))?;
+        Some(quorum_at)
+    }
 }
 
 /// The response of a voter, with the voter's term.
@@ -123,6 +139,7 @@ impl Election {
         self.count_votes(now, rng);
     }
 
+    /// Records the response of a voter to the current round of the campaign, and counts the votes again.
     pub(super) fn on_vote_response(&mut self, from: &PeerId, response: VoteResponse, now: ClockReading, rng: &mut Rng) {
         let VoteResponse {
             term,
@@ -146,7 +163,11 @@ impl Election {
             return self.forget_leader_and_schedule_campaign(now.at + delay);
         }
 
-        candidate.is_behind |= term >= campaign_term && result == VoteResult::Refused;
+        let voter_has_reached_term = term >= campaign_term;
+        if voter_has_reached_term && result == VoteResult::Refused {
+            candidate.is_behind = true;
+        }
+
         let vote = match result {
             VoteResult::Granted => CollectedVote::Yes,
             VoteResult::Refused | VoteResult::Forgotten => CollectedVote::No,
@@ -171,6 +192,8 @@ impl Election {
         self.count_votes(now, rng);
     }
 
+    /// Acts on the votes so far: a won pre-vote starts the vote, a won vote makes this peer the leader, and a lost
+    /// round schedules the next campaign.
     fn count_votes(&mut self, now: ClockReading, rng: &mut Rng) {
         let need = self.required_quorum();
         let Some(electors) = self.ballots.latest.electors().cloned() else {
@@ -197,17 +220,9 @@ impl Election {
             }
             (VoteOutcome::Won, VotePhase::Vote) => self.become_leader(now, rng),
             (VoteOutcome::Lost, _) => {
-                // Compute the earliest time at which enough voters could grant their vote, including those that have
-                // already granted it.
-                let earliest_quorum =
-                    quorum::moment_reached_by_quorum(&electors, need, |id| match candidate.responses.get(id) {
-                        Some(CollectedVote::Yes) | None => Some(Reverse(now.at)),
-                        Some(CollectedVote::Later(at)) => Some(Reverse(*at)),
-                        Some(CollectedVote::No) => None,
-                    });
                 let retries_soon = candidate.phase == VotePhase::Vote || candidate.is_behind;
-                let campaign_at = match earliest_quorum {
-                    Some(Reverse(quorum_at)) => quorum_at,
+                let campaign_at = match candidate.earliest_quorum_at(&electors, need, now.at) {
+                    Some(quorum_at) => quorum_at,
                     None if retries_soon => now.at + self.random_retry_delay(rng),
                     None => now.at + self.random_election_timeout(rng),
                 };

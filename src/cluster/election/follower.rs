@@ -129,13 +129,15 @@ impl Election {
     ) {
         // Stop fetching from a previous leader, which may never respond.
         let is_followed = self.followed_leader().is_some_and(|leader| leader.id == *from);
-        if !is_followed {
-            self.fetching.take_if(|(_, source)| source != from);
+        let fetches_elsewhere = self.fetching.as_ref().is_some_and(|(_, source)| source != from);
+        if !is_followed && fetches_elsewhere {
+            self.fetching = None;
         }
 
-        let silence = min_timeout.max(self.settings.timing.min_timeout);
-        self.ballots.latest.min_timeout = silence;
-        self.held_until = now.at + silence.get();
+        // The lease of the leader relies on this peer granting no votes for some time after each heartbeat.
+        let time_without_votes = min_timeout.max(self.settings.timing.min_timeout);
+        self.ballots.latest.min_timeout = time_without_votes;
+        self.held_until = now.at + time_without_votes.get();
 
         // Peers that do not vote hear from the leader less often.
         let delay = if self.may_campaign() {
@@ -178,13 +180,15 @@ impl Election {
         let proposed = leader.heartbeat.proposed.clone();
         let committed = leader.heartbeat.committed.clone();
 
-        let is_whole = self.memory() == BallotMemory::Whole;
+        let remembers_votes = self.memory() == BallotMemory::Whole;
         if let Some(entry) = proposed
-            && is_whole
+            && remembers_votes
             && entry.stamp == self.term()
             && entry.newness() > self.ballots.latest.accepted_entry_id()
         {
-            if !self.has_or_fetch(entry.hash, &leader_id) {
+            let is_on_disk = self.has_or_fetch(entry.hash, &leader_id);
+            if !is_on_disk {
+                // This function runs again when the value arrives.
                 return;
             }
             self.ballots.latest.accepted = Some(entry);
@@ -228,8 +232,8 @@ impl Election {
     pub(super) fn on_reported_commit(&mut self, from: &PeerId, entry: EntryHeader, now: ClockReading, rng: &mut Rng) {
         let is_member = match self.cluster() {
             Some(cluster) => cluster == entry.cluster,
-            // A new peer, or one that lost its disk, joins the cluster as it would with a heartbeat. It waits for one
-            // first, because there may be another cluster with the same key.
+            // A new peer, or a peer that lost its disk, joins the cluster of the entry. Another cluster may use the
+            // same key, so the peer first waits until `silent_until` for the heartbeat of a leader.
             None => {
                 self.memory() == BallotMemory::Lost
                     && now.at >= self.silent_until

@@ -33,27 +33,39 @@ pub fn founding_child(context: &PeerContext, founders: &Founders, seeds: &[Seed]
     let args = (context.clone(), founders.clone(), seeds, advertise);
     ChildSpec::task("founding", args, |(context, founders, seeds, advertise)| async move {
         let mut resolver = SeedResolver::new();
-        while context.state.load().election.committed.is_none() {
-            let seed_addresses = resolver.resolve(&seeds, sys::now()).await;
-            let peers = Arc::clone(&context.state.load().peers);
-            let found = find_first_electors(&founders, (&context.own.id, advertise), seed_addresses, &peers);
-
-            context.state.update_and_wake_if(|state| {
-                state.founding = found.as_ref().err().map(ToString::to_string);
-                // A list that was found once is not withdrawn.
-                let Ok(electors) = found else { return false };
-                let previous = state.founders.replace(electors.clone());
-                previous != Some(electors)
-            });
-
-            let peers_changed = context.state.wait_for(|state| !Arc::ptr_eq(&state.peers, &peers));
-            let _ = timeout(CHECK_INTERVAL, peers_changed).await;
-        }
-
-        context.state.update(|state| state.founding = None);
+        track_first_electors(&mut resolver, &context, &founders, &seeds, advertise).await;
         // There is nothing left to do, but a child that ends would be restarted.
         std::future::pending::<()>().await;
     })
+}
+
+/// Keeps the first electors in the state up to date, until the cluster has committed a value. While they cannot be
+/// determined, `state.founding` has the reason.
+async fn track_first_electors(
+    resolver: &mut SeedResolver,
+    context: &PeerContext,
+    founders: &Founders,
+    seeds: &[Seed],
+    advertise: SocketAddr,
+) {
+    while context.state.load().election.committed.is_none() {
+        let seed_addresses = resolver.resolve(seeds, sys::now()).await;
+        let peers = Arc::clone(&context.state.load().peers);
+        let first_electors = find_first_electors(founders, (&context.own.id, advertise), seed_addresses, &peers);
+
+        context.state.update_and_wake_if(|state| {
+            state.founding = first_electors.as_ref().err().map(ToString::to_string);
+            // After an error, the previous electors stay. Only a new list wakes the readers of the state.
+            let Ok(electors) = first_electors else { return false };
+            let previous = state.founders.replace(electors.clone());
+            previous != Some(electors)
+        });
+
+        let peers_changed = context.state.wait_for(|state| !Arc::ptr_eq(&state.peers, &peers));
+        let _ = timeout(CHECK_INTERVAL, peers_changed).await;
+    }
+
+    context.state.update(|state| state.founding = None);
 }
 
 /// Determines the first electors among the living peers that are not transient. `seeds` has the addresses of each seed.
@@ -63,16 +75,17 @@ fn find_first_electors(
     mut seeds: Vec<Vec<SocketAddr>>,
     peers: &[PeerRow],
 ) -> Result<Electors, FoundersError> {
-    // A peer publishes its software after it has said whether it is transient.
-    let known = peers
+    // `is_transient` is only reliable once `software` is set, because a peer publishes them in this order.
+    let living_peers = peers
         .iter()
         .filter(|peer| peer.state == PeerState::Alive && peer.software.is_some());
-    let (transient, permanent): (Vec<_>, Vec<_>) = known.partition(|peer| peer.is_transient);
+    let (transient, permanent): (Vec<_>, Vec<_>) = living_peers.partition(|peer| peer.is_transient);
 
-    // Seeds that lead only to transient peers do not count. One without addresses is not resolved yet.
+    // Seeds that lead only to transient peers do not count. A seed without addresses may still be resolved.
     let is_transient = |address: &SocketAddr| transient.iter().any(|peer| peer.address == *address);
+    let is_transient_seed = |addresses: &[SocketAddr]| !addresses.is_empty() && addresses.iter().all(is_transient);
     let had_seeds = !seeds.is_empty();
-    seeds.retain(|addresses| addresses.is_empty() || !addresses.iter().all(is_transient));
+    seeds.retain(|addresses| !is_transient_seed(addresses));
     if had_seeds && seeds.is_empty() {
         return Err(FoundersError::Transient);
     }

@@ -128,7 +128,9 @@ impl Election {
 
         // Peers that are not electors get only some of the heartbeats, and each one with a new commit.
         let newest_commit = committed.as_ref().map(EntryHeader::newness);
-        let is_for_all_peers = leader.announced != newest_commit || leader.number % u64::from(ANNOUNCED_EVERY) == 1;
+        let has_new_commit = leader.announced != newest_commit;
+        let is_announcement_due = leader.number % u64::from(ANNOUNCED_EVERY) == 1;
+        let is_for_all_peers = has_new_commit || is_announcement_due;
         leader.announced = newest_commit;
 
         let number = leader.number;
@@ -157,6 +159,7 @@ impl Election {
         }
     }
 
+    /// Records which heartbeat a follower has received, and which value it has accepted.
     pub(super) fn on_heartbeat_response(
         &mut self,
         from: &PeerId,
@@ -176,8 +179,8 @@ impl Election {
         };
 
         if term > self.ballots.latest.term {
-            // The peer has a later term and cannot follow this leader. After an election in a later term, it can follow
-            // the new one.
+            // The peer cannot follow a leader of an earlier term. Step down, so that a new election reaches the term of
+            // the peer. A peer that has lost its ballot cannot force an election.
             if memory == BallotMemory::Whole {
                 self.adopt_term(term, now, rng);
             }
@@ -188,6 +191,7 @@ impl Election {
         }
 
         let Some(&(_, sent_at)) = leader.sent.iter().find(|(sent_number, _)| *sent_number == number) else {
+            // The heartbeat is too old to show that the peer still follows this leader.
             return;
         };
         if !leader.followers.contains_key(from) && leader.followers.len() >= PEERS_MAX {
@@ -212,21 +216,24 @@ impl Election {
     /// Commits the proposed value if enough electors have it on disk.
     pub(super) fn commit_if_accepted(&mut self) {
         let need = self.required_quorum();
-        let durable = self.ballots.durable().accepted_entry_id();
+        let own_accepted_id = self.ballots.durable().accepted_entry_id();
         let ElectionRole::Leader(leader) = &mut self.role else {
             return;
         };
         let Some(undecided) = &leader.undecided else { return };
 
-        let newness = undecided.newness();
+        let proposed_id = undecided.newness();
         let outcome = quorum::count_votes(&undecided.electors, need, |id| {
-            let accepted = match leader.followers.get(id) {
-                _ if *id == self.settings.own => durable,
-                Some(progress) if progress.memory == BallotMemory::Whole => progress.accepted,
-                _ => EntryId::default(),
+            let accepted_id = if *id == self.settings.own {
+                own_accepted_id
+            } else {
+                match leader.followers.get(id) {
+                    Some(progress) if progress.memory == BallotMemory::Whole => progress.accepted,
+                    _ => EntryId::default(),
+                }
             };
             // Only this leader proposes in this term, so an equal position means the same value.
-            if accepted >= newness {
+            if accepted_id >= proposed_id {
                 quorum::ElectorVote::Yes
             } else {
                 quorum::ElectorVote::Silent
@@ -234,7 +241,7 @@ impl Election {
         });
 
         // Only tests disable this rule.
-        let commits_alone = !self.rules.is_enabled(SafetyRule::AcceptedMayBeLost) && durable >= newness;
+        let commits_alone = !self.rules.is_enabled(SafetyRule::AcceptedMayBeLost) && own_accepted_id >= proposed_id;
         if outcome == VoteOutcome::Won || commits_alone {
             leader.has_committed = true;
             self.ballots.latest.committed = leader.undecided.take();
@@ -269,9 +276,9 @@ impl Election {
         });
     }
 
-    /// Returns the header of the entry after the committed one with revision `on`, with the same value and electors;
-    /// `None` before the first value.
-    pub(super) fn next_entry(&self, on: Revision) -> Result<Option<EntryHeader>, ProposalError> {
+    /// Returns the header on which the next proposal builds: a copy of the committed header with the next revision, or
+    /// `None` if the cluster has no value yet. Fails if this peer cannot propose now, or `base_revision` is outdated.
+    pub(super) fn next_entry(&self, base_revision: Revision) -> Result<Option<EntryHeader>, ProposalError> {
         let ElectionRole::Leader(leader) = &self.role else {
             return Err(ProposalError::NotLeading);
         };
@@ -280,7 +287,7 @@ impl Election {
         }
 
         let Some(accepted) = &self.ballots.latest.accepted else {
-            return if on == Revision::ZERO {
+            return if base_revision == Revision::ZERO {
                 Ok(None)
             } else {
                 Err(ProposalError::Outdated)
@@ -289,7 +296,7 @@ impl Election {
         if !leader.has_committed {
             return Err(ProposalError::NotLeading);
         }
-        if accepted.revision != on {
+        if accepted.revision != base_revision {
             return Err(ProposalError::Outdated);
         }
 

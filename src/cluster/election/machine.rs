@@ -147,14 +147,16 @@ impl Election {
                 self.on_ballot_persisted(now, rng);
             }
             Event::PersistFailed(number) => {
-                // Without a disk, this leader can commit nothing, so another one should be elected.
-                if self.ballots.on_write_failed(number, now.at + WRITE_AGAIN_AFTER) {
+                let was_current_write = self.ballots.on_write_failed(number, now.at + WRITE_AGAIN_AFTER);
+                if was_current_write {
+                    // Without a disk, this leader can commit nothing, so another one should be elected.
                     self.resign(now, rng);
                 }
             }
             Event::Fetched(value) => self.on_fetched(value, now, rng),
             Event::FetchFailed(value) => {
-                if self.end_fetch(value) {
+                let was_current_fetch = self.end_fetch(value);
+                if was_current_fetch {
                     self.fetch_paused = true;
                 }
             }
@@ -196,8 +198,13 @@ impl Election {
         [role, recovery, self.ballots.retry_at].into_iter().flatten().min()
     }
 
+    /// Passes a message to its handler, unless it comes from this peer itself or from another cluster.
     fn receive(&mut self, from: &PeerId, message: ElectionMessage, now: ClockReading, rng: &mut Rng) {
-        if *from == self.settings.own || self.report_if_stranger(from, message.cluster) {
+        if *from == self.settings.own {
+            return;
+        }
+        let is_from_other_cluster = self.report_if_stranger(from, message.cluster);
+        if is_from_other_cluster {
             return;
         }
 
@@ -279,12 +286,14 @@ impl Election {
                 };
                 self.on_heartbeat_response(from, response, now, rng);
             }
+            // A response with another `run_id` belongs to a request from before the last restart of this peer.
             Message::VoteResponse { .. } | Message::HeartbeatResponse { .. } => {}
             Message::Resign => self.on_leader_resigned(from, term, now, rng),
         }
     }
 
-    /// Returns whether a peer belongs to another cluster. The first time, there is also an output about it.
+    /// Returns whether a peer belongs to another cluster. Keeps `strangers` up to date, and emits
+    /// [`Output::Stranger`] for each new entry.
     fn report_if_stranger(&mut self, from: &PeerId, cluster: Option<ClusterId>) -> bool {
         let Some(other_cluster) = cluster else { return false };
         let Some(own_cluster) = self.cluster() else {
@@ -295,8 +304,9 @@ impl Election {
             return false;
         }
 
-        let is_known = self.strangers.get(from) == Some(&other_cluster);
-        if !is_known && (self.strangers.len() < PEERS_MAX || self.strangers.contains_key(from)) {
+        let is_reported = self.strangers.get(from) == Some(&other_cluster);
+        let has_room = self.strangers.len() < PEERS_MAX || self.strangers.contains_key(from);
+        if !is_reported && has_room {
             self.strangers.insert(from.clone(), other_cluster);
             self.outputs.push_back(Output::Stranger {
                 peer: from.clone(),

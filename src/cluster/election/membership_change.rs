@@ -57,7 +57,9 @@ impl Election {
             return false;
         };
         let silence_max = self.settings.timing.min_timeout.get();
-        let non_elector_grace = (self.settings.timing.non_elector_heartbeat_interval() * 2).saturating_sub(silence_max);
+        let non_elector_silence_max = self.settings.timing.non_elector_heartbeat_interval() * 2;
+        // Responses of non-electors count as this much newer, so that `silence_max` can be the limit for all peers.
+        let non_elector_grace = non_elector_silence_max.saturating_sub(silence_max);
 
         let majority_responded_at = quorum::moment_reached_by_quorum(electors, QuorumSize::Majority, |id| {
             if *id == self.settings.own {
@@ -94,21 +96,23 @@ impl Election {
         }
     }
 
+    /// Removes `gone` from the electors of the accepted and the committed entry, on this peer only. Fails if `gone` is
+    /// this peer, the last elector, or in neither entry.
     fn remove_elector_from_ballot(&mut self, gone: &PeerId) -> Result<(), ProposalError> {
         if *gone == self.settings.own {
             return Err(ProposalError::Count);
         }
 
         let ballot = &mut self.ballots.latest;
-        let mut is_elector = false;
+        let mut was_removed = false;
         for entry in [&mut ballot.accepted, &mut ballot.committed].into_iter().flatten() {
             if entry.electors.contains(gone) {
                 entry.electors = entry.electors.without(gone).map_err(|_| ProposalError::Count)?;
-                is_elector = true;
+                was_removed = true;
             }
         }
 
-        if is_elector {
+        if was_removed {
             Ok(())
         } else {
             Err(ProposalError::NoElector)

@@ -59,10 +59,13 @@ impl PeerStatus {
 enum RecoveryStep {
     /// Wait for the status of these peers, each with a complete ballot.
     Wait(BTreeSet<PeerId>),
-    /// Use the highest term and the newest value, which this peer has.
-    Take(Term, Option<(EntryHeader, PeerId)>),
+    /// Join the existing cluster with the highest term, and with the newest value, fetched from the given peer.
+    Join {
+        term: Term,
+        newest: Option<(EntryHeader, PeerId)>,
+    },
     /// Found a new cluster with these electors: no peer has ever accepted a value.
-    Found(Term, Electors),
+    CreateCluster(Term, Electors),
 }
 
 impl Recovery {
@@ -156,32 +159,49 @@ impl Election {
             return;
         }
 
-        let (term, accepted, founding) = match self.next_recovery_step() {
-            None | Some(RecoveryStep::Wait(_)) => return,
-            Some(RecoveryStep::Found(term, electors)) => (term, None, Some(electors)),
-            Some(RecoveryStep::Take(term, None)) => (term, None, None),
-            Some(RecoveryStep::Take(term, Some((entry, from)))) => {
-                if !self.has_or_fetch(entry.hash, &from) {
-                    return;
-                }
-                (term, Some(entry), None)
+        match self.next_recovery_step() {
+            None | Some(RecoveryStep::Wait(_)) => {}
+            Some(RecoveryStep::CreateCluster(term, electors)) => {
+                self.finish_recovery(term, None, Some(electors), now, rng);
             }
-        };
+            Some(RecoveryStep::Join { term, newest }) => {
+                if let Some((entry, source)) = &newest {
+                    let is_on_disk = self.has_or_fetch(entry.hash, source);
+                    if !is_on_disk {
+                        return;
+                    }
+                }
+                let accepted = newest.map(|(entry, _)| entry);
+                self.finish_recovery(term, accepted, None, now, rng);
+            }
+        }
+    }
 
+    /// Replaces the lost ballot with a complete ballot, so that this peer may vote again. `accepted` is the newest
+    /// value of an existing cluster, and `founding` has the electors of a new cluster.
+    fn finish_recovery(
+        &mut self,
+        reported_term: Term,
+        accepted: Option<EntryHeader>,
+        founding: Option<Electors>,
+        now: ClockReading,
+        rng: &mut Rng,
+    ) {
         let latest = &self.ballots.latest;
         let reported_timeouts = self.recovery.statuses.values().map(|peer| peer.status.min_timeout);
         let min_timeout: MinElectionTimeout = reported_timeouts.max().unwrap_or_default().max(latest.min_timeout);
 
-        // Only a peer whose rules are broken on purpose founds a cluster although it knows a committed value.
+        // A new cluster begins without a committed value, even in tests that let a peer found a second cluster.
         let committed = if founding.is_some() {
             None
         } else {
             self.recovered_commit(accepted.as_ref())
         };
 
-        // A value cannot be accepted in a later term than that of the ballot, whatever the other terms are.
-        let stamp = accepted.as_ref().map(|entry| entry.stamp).unwrap_or_default();
-        let term = term.max(latest.term).max(stamp);
+        // The term of a ballot must be at least the term of its accepted value.
+        let accepted_term = accepted.as_ref().map(|entry| entry.stamp).unwrap_or_default();
+        let term = reported_term.max(latest.term).max(accepted_term);
+        // This peer may have voted in this term before it lost its ballot, and must not vote twice.
         let vote = if term > Term::ZERO { Vote::Forgotten } else { Vote::Open };
 
         self.ballots.latest = Ballot {
@@ -232,13 +252,17 @@ impl Election {
         }
     }
 
+    /// Decides from the status messages whether to wait, to join the existing cluster, or to create a cluster. Returns
+    /// `None` if no cluster is known and this peer is not among the first electors.
+    ///
+    /// Only tests disable a [`SafetyRule`], to show that the rule is needed.
     fn next_recovery_step(&self) -> Option<RecoveryStep> {
         if !self.rules.is_enabled(SafetyRule::LostBallotIsSilent) {
             // Broken on purpose: a lost ballot counts as an empty one.
             return self
                 .first_electors
                 .clone()
-                .map(|first_electors| RecoveryStep::Found(Term::ZERO, first_electors));
+                .map(|first_electors| RecoveryStep::CreateCluster(Term::ZERO, first_electors));
         }
         if !self.rules.is_enabled(SafetyRule::NoSecondFounding) {
             return self.founding_step();
@@ -248,12 +272,16 @@ impl Election {
         };
 
         let statuses = &self.recovery.statuses;
-        let is_whole = |id: &PeerId| {
+        let remembers_votes = |id: &PeerId| {
             statuses
                 .get(id)
                 .is_some_and(|peer| peer.status.memory == BallotMemory::Whole)
         };
-        let missing: BTreeSet<PeerId> = other_electors.iter().filter(|id| !is_whole(id)).cloned().collect();
+        let missing: BTreeSet<PeerId> = other_electors
+            .iter()
+            .filter(|id| !remembers_votes(id))
+            .cloned()
+            .collect();
         let must_wait = if self.rules.is_enabled(SafetyRule::RecoveryHearsAll) {
             !missing.is_empty()
         } else {
@@ -284,38 +312,22 @@ impl Election {
         // Of equal values, the last one counts: that of a voter.
         let entries = own_committed.into_iter().chain(committed).chain(accepted);
         let newest = entries.max_by_key(|(entry, _)| entry.newness());
-        RecoveryStep::Take(term, newest)
+        RecoveryStep::Join { term, newest }
     }
 
     /// Returns all other electors that are known here or from status messages: those of the newest committed value and
     /// of each newer value. `None` if no value is known.
     fn known_other_electors(&self) -> Option<BTreeSet<PeerId>> {
         let statuses = self.recovery.statuses.values().map(|peer| &peer.status);
-        let reported = statuses.clone().filter_map(|status| status.committed.as_ref());
+        let reported = statuses.filter_map(|status| status.committed.as_ref());
         let newest_commit = reported
             .chain(&self.ballots.latest.committed)
             .map(EntryHeader::newness)
             .max()
             .unwrap_or_default();
 
-        let (voters, non_voters): (Vec<_>, Vec<_>) = statuses.partition(|status| status.memory == BallotMemory::Whole);
-        let voter_entries = voters
-            .iter()
-            .flat_map(|status| status.accepted.iter().chain(&status.committed));
-
-        // This peer, and others without votes, only have copies. A copy is ignored if a voter has the same value,
-        // because an operator may have made the voters forget a lost elector that the copy still names.
-        let is_known_to_voter =
-            |entry: &EntryHeader| voter_entries.clone().any(|known| known.newness() == entry.newness());
-        let copies = non_voters
-            .iter()
-            .filter_map(|status| status.committed.as_ref())
-            .chain(&self.ballots.latest.committed);
-        let entries = copies
-            .filter(|entry| !is_known_to_voter(entry))
-            .chain(voter_entries.clone());
-
-        let current_entries: Vec<_> = entries.filter(|entry| entry.newness() >= newest_commit).collect();
+        let mut current_entries = self.known_entries();
+        current_entries.retain(|entry| entry.newness() >= newest_commit);
         if current_entries.is_empty() {
             return None;
         }
@@ -326,8 +338,34 @@ impl Election {
         Some(electors.cloned().collect())
     }
 
-    /// Returns the step towards a new cluster. It is founded when all first electors have the status of each other,
-    /// have the same list and have accepted nothing, and no linked peer has a value.
+    /// Returns the accepted and committed entries that this peer has or that other peers have reported.
+    ///
+    /// If a voter and a peer with a lost ballot have the same entry, only the copy of the voter counts. An operator may
+    /// have made the voters forget a lost elector that the other copy still names.
+    fn known_entries(&self) -> Vec<&EntryHeader> {
+        let statuses = self.recovery.statuses.values().map(|peer| &peer.status);
+        let (voters, non_voters): (Vec<_>, Vec<_>) = statuses.partition(|status| status.memory == BallotMemory::Whole);
+
+        let voter_entries: Vec<&EntryHeader> = voters
+            .into_iter()
+            .flat_map(|status| status.accepted.iter().chain(&status.committed))
+            .collect();
+        let voter_entry_ids: Vec<EntryId> = voter_entries.iter().map(|entry| entry.newness()).collect();
+
+        let non_voter_entries = non_voters
+            .into_iter()
+            .filter_map(|status| status.committed.as_ref())
+            .chain(&self.ballots.latest.committed);
+        non_voter_entries
+            .filter(|entry| !voter_entry_ids.contains(&entry.newness()))
+            .chain(voter_entries)
+            .collect()
+    }
+
+    /// Decides whether to create a cluster now or to wait. Returns `None` if this peer is not among the first electors.
+    ///
+    /// Every other first elector must have reported the same list of electors and no value. Every linked peer must have
+    /// sent its status too, because it may know an existing cluster.
     fn founding_step(&self) -> Option<RecoveryStep> {
         let own = &self.settings.own;
         let first_electors = self
@@ -336,6 +374,7 @@ impl Election {
             .filter(|first_electors| first_electors.contains(own))?;
 
         let statuses = &self.recovery.statuses;
+        // Only tests disable this rule.
         let allows_second_founding = !self.rules.is_enabled(SafetyRule::NoSecondFounding);
         let is_ready_to_found = |id: &PeerId| {
             let Some(peer) = statuses.get(id) else { return false };
@@ -355,6 +394,6 @@ impl Election {
         }
 
         let term = statuses.values().map(|peer| peer.term).max().unwrap_or_default();
-        Some(RecoveryStep::Found(term, first_electors.clone()))
+        Some(RecoveryStep::CreateCluster(term, first_electors.clone()))
     }
 }

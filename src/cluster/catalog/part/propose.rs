@@ -86,45 +86,34 @@ pub(super) async fn propose_write(
         return unavailable("the maximum revision number is reached".to_owned());
     };
 
-    let effect = {
-        let body = Arc::clone(&body);
-        let write = Arc::clone(&write);
-        spawn_blocking(move || {
-            let effect = body.apply_write_with(write.write(), revision.get(), &discovered)?;
-            if let WriteEffect::Changed { body: next, .. } = &effect {
-                readers.check(&body, next)?;
-            }
-            Ok(effect)
-        })
-        .await
-    };
+    let effect = compute_effect(Arc::clone(&body), Arc::clone(&write), revision, discovered, readers).await;
 
     // Only a write that changes the catalog is proposed.
     let local_outcome = match effect {
-        Ok(Ok(WriteEffect::Changed {
+        Ok(WriteEffect::Changed {
             bytes,
             created,
             resource: resource_etag,
             warnings,
             ..
-        })) => {
+        }) => {
             let mut outcomes = newest.value.outcomes.clone();
             outcomes.push(write.key().clone(), revision);
             let value = ClusterValue { outcomes, body: bytes };
 
-            let proposed = |hash| ProposedValue {
+            let describe_proposal = |hash| ProposedValue {
                 hash,
                 write: Some(write),
                 created,
                 resource_etag,
                 warnings,
             };
-            return propose_value(&elector, base_revision, value, proposed).await;
+            return propose_value(&elector, base_revision, value, describe_proposal).await;
         }
-        Ok(Ok(WriteEffect::Same {
+        Ok(WriteEffect::Same {
             resource: resource_etag,
             warnings,
-        })) => {
+        }) => {
             let warnings = format_warnings(&warnings);
             ProposalOutcome::Done(WriteReceipt {
                 changed: false,
@@ -133,16 +122,11 @@ pub(super) async fn propose_write(
                 ..new_receipt(&newest, base_revision, Some(etag), id)
             })
         }
-        Ok(Err(error)) => ProposalOutcome::Refused(error),
-        Err(error) => {
-            tracing::error!(%error, "Internal error while checking a change of the catalog");
-            let message = "the change could not be checked because of an internal error; see the log of the leader";
-            unavailable(message.to_owned())
-        }
+        Err(error) => ProposalOutcome::Refused(error),
     };
 
-    // This result is based on the newest value that this peer has read. It is only valid if that is the newest value
-    // of all: a new leader has accepted everything that its predecessor committed, but may not have read it yet.
+    // "Unchanged" and "refused" are only correct if `newest` is still the latest catalog. A new leader may have
+    // accepted a later revision that it has not read yet. The write must then be tried again.
     match query_leader_lease(&elector).await {
         Some(lease) if lease.accepted == base_revision => local_outcome,
         Some(_) => ProposalOutcome::Again,
@@ -150,17 +134,46 @@ pub(super) async fn propose_write(
     }
 }
 
+/// Computes on a blocking thread what `write` does to `body`. Rejects a change that one of the `readers`, the peers of
+/// the cluster, would misread.
+async fn compute_effect(
+    body: Arc<CatalogBody>,
+    write: Arc<KeyedWrite>,
+    revision: Revision,
+    discovered: Arc<Discovered>,
+    readers: Readers,
+) -> Result<WriteEffect, CatalogWriteError> {
+    let task = spawn_blocking(move || {
+        let effect = body.apply_write_with(write.write(), revision.get(), &discovered)?;
+        if let WriteEffect::Changed { body: next, .. } = &effect {
+            readers.check(&body, next)?;
+        }
+        Ok(effect)
+    });
+
+    match task.await {
+        Ok(effect) => effect,
+        Err(error) => {
+            tracing::error!(%error, "Internal error while checking a change of the catalog");
+            let message = "the change could not be checked because of an internal error; see the log of the leader";
+            Err(CatalogWriteError::Unavailable {
+                message: message.to_owned(),
+            })
+        }
+    }
+}
+
 /// Creates the first catalog of a cluster from the settings file of its first leader, and proposes it to the elector.
-/// `founder`: the only elector, if no user has chosen it.
+/// `target_electors` is set if the cluster begins with a single elector by default, and not by the choice of a user.
 pub(super) async fn propose_first_catalog(
     desired: Arc<JsonObject>,
-    own: PeerId,
-    founder: Option<Electors>,
+    own_id: PeerId,
+    target_electors: Option<Electors>,
     elector: mpsc::Sender<ElectionRequest>,
 ) -> ProposalOutcome {
     let encode_body = move || {
-        let mut first = CatalogBody::first((*desired).clone(), &own, sys::wall_now_ms());
-        first.managed.target_electors = founder;
+        let mut first = CatalogBody::first((*desired).clone(), &own_id, sys::wall_now_ms());
+        first.managed.target_electors = target_electors;
         first.encode()
     };
     let body = match spawn_blocking(encode_body).await {
@@ -172,14 +185,14 @@ pub(super) async fn propose_first_catalog(
         body,
         ..ClusterValue::default()
     };
-    let proposed = |hash| ProposedValue {
+    let describe_proposal = |hash| ProposedValue {
         hash,
         write: None,
         created: false,
         resource_etag: None,
         warnings: Vec::new(),
     };
-    propose_value(&elector, Revision::ZERO, value, proposed).await
+    propose_value(&elector, Revision::ZERO, value, describe_proposal).await
 }
 
 async fn query_leader_lease(elector: &mpsc::Sender<ElectionRequest>) -> Option<LeaderLease> {
@@ -188,11 +201,13 @@ async fn query_leader_lease(elector: &mpsc::Sender<ElectionRequest>) -> Option<L
     lease.await.ok()?
 }
 
+/// Asks the elector to propose `value` as the successor of `base_revision`, without waiting for the commit. On success,
+/// `describe_proposal` builds the result from the hash of the value.
 async fn propose_value(
     elector: &mpsc::Sender<ElectionRequest>,
     base_revision: Revision,
     value: ClusterValue,
-    proposed: impl FnOnce(ValueHash) -> ProposedValue,
+    describe_proposal: impl FnOnce(ValueHash) -> ProposedValue,
 ) -> ProposalOutcome {
     let encoded = spawn_blocking(move || value.encode()).await;
     let bytes = match encoded {
@@ -201,7 +216,7 @@ async fn propose_value(
         Err(error) => return unavailable(error.to_string()),
     };
 
-    let (reply, accepted) = oneshot::channel();
+    let (reply, response) = oneshot::channel();
     let request = ElectionRequest::Propose {
         on: base_revision,
         bytes,
@@ -211,13 +226,14 @@ async fn propose_value(
         return ProposalOutcome::Again;
     }
 
-    match accepted.await {
-        Ok(Ok(hash)) => ProposalOutcome::Proposed(proposed(hash)),
-        Ok(Err(ElectionRequestError::Declined(ProposalError::NotLeading))) => ProposalOutcome::NotLeading,
-        Ok(Err(ElectionRequestError::Disk(error))) => {
-            unavailable(format!("the leader cannot write to its disk: {error}"))
-        }
-        Ok(Err(_)) | Err(_) => ProposalOutcome::Again,
+    let Ok(result) = response.await else {
+        return ProposalOutcome::Again;
+    };
+    match result {
+        Ok(hash) => ProposalOutcome::Proposed(describe_proposal(hash)),
+        Err(ElectionRequestError::Declined(ProposalError::NotLeading)) => ProposalOutcome::NotLeading,
+        Err(ElectionRequestError::Disk(error)) => unavailable(format!("the leader cannot write to its disk: {error}")),
+        Err(_) => ProposalOutcome::Again,
     }
 }
 

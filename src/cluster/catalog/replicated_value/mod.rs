@@ -188,7 +188,8 @@ impl CatalogBody {
         self.apply_write_with(write, revision, &Discovered::default())
     }
 
-    /// Applies a write like [`Self::apply_write`], which may also concern discovered nodes and servers.
+    /// Validates a write, and returns the next version of the catalog, or [`WriteEffect::Same`] if nothing changes.
+    /// Unlike in [`Self::apply_write`], the write may refer to the nodes and servers in `discovered`.
     pub fn apply_write_with(
         &self,
         write: &CatalogWrite,
@@ -204,24 +205,28 @@ impl CatalogBody {
             self.check_names_of_new_nodes(&managed, &catalog)?;
         }
 
+        // The managed state, such as drains, also refers to nodes that were discovered or started by the cluster.
         let mut catalog = discovered.add_to(&catalog, None).unwrap_or(catalog);
         warnings.retain(|warning| !schema::is_about_filled_pool(warning, &catalog));
         managed.prune(&catalog);
         managed.add_started_nodes(&mut catalog);
         apply_managed_change(&mut managed, write, revision, &catalog)?;
 
-        let resource = match &write.change {
+        let resource_etag = match &write.change {
             CatalogChange::Put { name, .. } => {
                 resource::find_resource(&desired, name).map(|(_, resource)| Etag::of(resource))
             }
             _ => None,
         };
-        let is_only_for_history = matches!(write.change, CatalogChange::Electors { .. });
-        if !is_only_for_history
+        // The electors are stored outside the catalog, but their change still needs an entry in the history.
+        let is_unchanged = !matches!(write.change, CatalogChange::Electors { .. })
             && managed.says_the_same(&self.managed)
-            && json::encode_canonical(&desired) == json::encode_canonical(&self.desired)
-        {
-            return Ok(WriteEffect::Same { resource, warnings });
+            && json::encode_canonical(&desired) == json::encode_canonical(&self.desired);
+        if is_unchanged {
+            return Ok(WriteEffect::Same {
+                resource: resource_etag,
+                warnings,
+            });
         }
 
         let history = self.history_after(write, revision, &desired);
@@ -243,7 +248,7 @@ impl CatalogBody {
             body: Box::new(body),
             bytes,
             created,
-            resource,
+            resource: resource_etag,
             warnings,
         })
     }

@@ -3,7 +3,7 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use evenkeel_core::model::{Catalog, CatalogParts, Pool, PoolName, RegionName, Scaling, Sticky};
+use evenkeel_core::model::{Catalog, CatalogParts, PoolName, RegionName, Scaling, Sticky};
 use evenkeel_core::route::Table;
 use evenkeel_core::settings::{DocumentReader, Warning};
 
@@ -20,14 +20,18 @@ pub fn warn_of_missing_nodes(
     let routed_pools: BTreeSet<&PoolName> = parts.routes.iter().flat_map(|route| route.then.pools()).collect();
     let table = LazyCell::new(|| Table::of(&parts.routes));
     // A region that is named in `scaling` needs no nodes, because scaling starts the first one.
-    let is_started = |scaling: &Scaling| scaling.enabled && scaling.regions.is_some();
-    let gets_nodes = |pool: &Pool| pool.scaling.as_ref().is_some_and(is_started) || with_source.contains(&&pool.name);
+    let starts_first_node = |scaling: &Scaling| scaling.enabled && scaling.regions.is_some();
 
-    for pool in &parts.pools {
-        if !pool.nodes.is_empty() || gets_nodes(pool) {
+    for pool in parts.pools.iter().filter(|pool| pool.nodes.is_empty()) {
+        let gets_nodes_later =
+            pool.scaling.as_ref().is_some_and(starts_first_node) || with_source.contains(&&pool.name);
+        if gets_nodes_later {
             continue;
         }
-        if routed_pools.contains(&pool.name) || !is_covered(&table, &pool.name) {
+
+        // A request that matches no route goes to the pool of its listener.
+        let may_get_requests = routed_pools.contains(&pool.name) || !is_covered(&table, &pool.name);
+        if may_get_requests {
             reader.warn(&format!("pool \"{}\"", pool.name), NO_NODES);
         }
     }
@@ -46,12 +50,19 @@ pub fn is_about_filled_pool(warning: &Warning, catalog: &Catalog) -> bool {
 
 /// Warns of cookies and places that two parts claim, and of one region under two names.
 pub fn warn_of_shared_values(reader: &mut DocumentReader, parts: &CatalogParts) {
-    let mut cookies: BTreeMap<&str, &PoolName> = BTreeMap::new();
+    warn_of_shared_cookies(reader, parts);
+    warn_of_shared_places(reader, parts);
+    warn_of_misspelled_regions(reader, parts);
+}
+
+/// Warns of each pool whose sticky cookie has the same name as the cookie of an earlier pool.
+fn warn_of_shared_cookies(reader: &mut DocumentReader, parts: &CatalogParts) {
+    let mut first_pool_by_cookie: BTreeMap<&str, &PoolName> = BTreeMap::new();
     for pool in &parts.pools {
         let Some(Sticky::Cookie(cookie)) = pool.sticky_by() else {
             continue;
         };
-        let first = *cookies.entry(&cookie.name).or_insert(&pool.name);
+        let first = *first_pool_by_cookie.entry(&cookie.name).or_insert(&pool.name);
         if *first != pool.name {
             let message = format!(
                 "pool \"{first}\" has a cookie of the same name: in a browser that uses both pools, each overwrites \
@@ -60,13 +71,16 @@ pub fn warn_of_shared_values(reader: &mut DocumentReader, parts: &CatalogParts) 
             reader.warn(&format!("pool \"{}\" sticky.name", pool.name), message);
         }
     }
+}
 
-    let mut places: BTreeMap<(&str, String), &RegionName> = BTreeMap::new();
+/// Warns of each country or continent of a region that an earlier region lists too.
+fn warn_of_shared_places(reader: &mut DocumentReader, parts: &CatalogParts) {
+    let mut first_region_by_place: BTreeMap<(&str, String), &RegionName> = BTreeMap::new();
     for region in &parts.regions {
         let countries = region.countries.iter().map(|code| ("countries", code.to_string()));
         let continents = region.continents.iter().map(|code| ("continents", code.to_string()));
         for (key, code) in countries.chain(continents) {
-            let first = *places.entry((key, code.clone())).or_insert(&region.name);
+            let first = *first_region_by_place.entry((key, code.clone())).or_insert(&region.name);
             if *first != region.name {
                 let message = format!(
                     "region \"{first}\" comes first and lists {code} too, so it gets these clients; remove {code} from \
@@ -76,22 +90,20 @@ pub fn warn_of_shared_values(reader: &mut DocumentReader, parts: &CatalogParts) 
             }
         }
     }
-
-    warn_of_misspelled_regions(reader, parts);
 }
 
-/// Warns of nodes in a region without a `[[region]]` whose name is almost that of a `[[region]]` without nodes.
+/// Warns of likely typos in the `region` of nodes. For example, a node is in "eu-wst", which no `[[region]]` declares,
+/// while the declared region "eu-west" has no nodes.
 fn warn_of_misspelled_regions(reader: &mut DocumentReader, parts: &CatalogParts) {
-    let nodes = parts
-        .pools
-        .iter()
-        .flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)));
-    // In reverse, so that the map keeps the first node of each region.
-    let used: BTreeMap<_, _> = nodes
-        .rev()
-        .filter_map(|(pool, node)| Some((node.region.as_ref()?, (pool, node))))
-        .collect();
-    let scaled: BTreeSet<_> = parts
+    let mut first_node_by_region = BTreeMap::new();
+    for pool in &parts.pools {
+        for node in &pool.nodes {
+            if let Some(region) = &node.region {
+                first_node_by_region.entry(region).or_insert((pool, node));
+            }
+        }
+    }
+    let regions_with_scaling: BTreeSet<_> = parts
         .pools
         .iter()
         .filter_map(|pool| pool.scaling.as_ref()?.regions.as_ref())
@@ -99,13 +111,16 @@ fn warn_of_misspelled_regions(reader: &mut DocumentReader, parts: &CatalogParts)
         .collect();
 
     let declared: BTreeSet<&RegionName> = parts.regions.iter().map(|region| &region.name).collect();
-    let unused: Vec<_> = declared
+    let empty_regions: Vec<_> = declared
         .iter()
-        .filter(|name| !used.contains_key(*name) && !scaled.contains(*name))
+        .filter(|name| !first_node_by_region.contains_key(*name) && !regions_with_scaling.contains(*name))
         .collect();
 
-    for (region, (pool, node)) in used.iter().filter(|(region, _)| !declared.contains(*region)) {
-        let Some(meant) = unused
+    for (region, (pool, node)) in first_node_by_region {
+        if declared.contains(region) {
+            continue;
+        }
+        let Some(meant) = empty_regions
             .iter()
             .find(|meant| is_misspelling(region.as_str(), meant.as_str()))
         else {

@@ -136,11 +136,13 @@ impl Part for Elector {
     type Setup = (ElectionTiming, Arc<ElectionStore>);
     type Event = ElectorEvent;
 
+    /// Loads the ballot from the disk, and creates the state machine of the election from it.
     async fn start(context: PeerContext, (timing, store): Self::Setup) -> Result<Self, String> {
         let files = Arc::clone(&store);
-        let begun = spawn_blocking(move || (files.begin(), files.is_unlinked())).await;
-        let (mut stored, is_unlinked) = begun.map_err(|error| error.to_string())?;
+        let loaded = spawn_blocking(move || (files.begin(), files.is_unlinked())).await;
+        let (mut stored, is_unlinked) = loaded.map_err(|error| error.to_string())?;
         if context.link.is_none() {
+            // A standalone peer stays its own elector, even if its id has changed with the host name.
             stored.ballot.rename_only_elector(&context.own.id);
         }
         for damage in &stored.damage {
@@ -191,7 +193,9 @@ impl Part for Elector {
     }
 
     fn on_wake(&mut self, step: &mut ElectorStep) {
-        if step.now > self.steps_at + self.timing.pause_min() {
+        // A step that comes much later than planned shows that this process did not run in between.
+        let was_paused = step.now > self.steps_at + self.timing.pause_min();
+        if was_paused {
             self.handle_event(Event::Paused, step);
         }
 
@@ -280,6 +284,7 @@ impl Elector {
 
     /// Feeds an event to the machine, and executes its outputs. Returns the reason if the event is declined.
     fn try_handle_event(&mut self, event: Event, step: &mut ElectorStep) -> Result<(), ProposalError> {
+        // Record on disk that this peer has had its first link to another peer.
         if self.is_unlinked && matches!(event, Event::Linked(_)) {
             let store = Arc::clone(&self.store);
             step.write(move || {
@@ -301,7 +306,8 @@ impl Elector {
                         ElectorEvent::Task(ElectionTaskResult::Persisted(number, store.write_ballot(&ballot)))
                     });
                 }
-                // Like a lost message, it is repeated.
+                // Until the data folder is marked as linked, the next start may empty it, so no other peer may learn of
+                // its values. Dropping the message is safe, because the machine repeats lost messages.
                 Output::Send { .. } if self.is_unlinked && self.machine.committed().is_some() => {}
                 Output::Send { to, message } => self.send(to, &message),
                 Output::Fetch { value, from } => self.start_fetch(value, from, step),
@@ -319,12 +325,13 @@ impl Elector {
         result
     }
 
+    /// Logs the new leadership. If this peer does not lead, its pending change of electors ends with an unknown result.
     fn on_leader_change(&mut self, leadership: &Leadership) {
-        let before = self.published.leadership.clone();
-        match (leadership, before) {
+        let previous_leadership = self.published.leadership.clone();
+        match (leadership, previous_leadership) {
             (Leadership::Nobody, _) => tracing::info!("This peer knows of no leader"),
             (Leadership::Other { leader, term }, _) => tracing::info!(%leader, %term, "Another peer is the leader"),
-            // The first commit of a new cluster changes only `first`.
+            // This peer was the leader already: the first commit of a new cluster has only cleared the flag `first`.
             (Leadership::Own { term, .. }, Leadership::Own { term: last_term, .. }) if *term == last_term => {}
             (Leadership::Own { term, .. }, _) => tracing::info!(%term, "This peer is the leader"),
         }

@@ -60,6 +60,7 @@ pub enum ElectionRequestError {
 }
 
 impl Elector {
+    /// Handles a request to the elector. A request that needs a write to the disk or a commit gets its reply later.
     pub(super) fn on_request(&mut self, request: ElectionRequest, step: &mut ElectorStep) {
         match request {
             ElectionRequest::Propose { on, bytes, reply } => {
@@ -76,7 +77,8 @@ impl Elector {
                     })
                 });
             }
-            // A change that is committed but not published yet is unknown to the machine, and still needs its reply.
+            // Only one change can wait for its reply. The machine alone would accept the next change too early: as soon
+            // as the previous change is committed, and before its reply is sent.
             ElectionRequest::Change { reply, .. } if self.changing.is_some() => {
                 send_reply(reply, Err(ProposalError::Undecided.into()));
             }

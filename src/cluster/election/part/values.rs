@@ -87,13 +87,16 @@ impl Elector {
         });
     }
 
+    /// Publishes a committed value that was read from the disk, and replies to the change of electors that it
+    /// completes. Schedules another read if this read failed.
     pub(super) fn on_value_read(
         &mut self,
         entry: EntryHeader,
         value: Result<Arc<ClusterValue>, String>,
         step: &mut ElectorStep,
     ) {
-        if self.reading.as_ref() != Some(&entry) {
+        let is_current_read = self.reading.as_ref() == Some(&entry);
+        if !is_current_read {
             return;
         }
         self.reading = None;
