@@ -37,7 +37,8 @@ pub(crate) fn add_endpoint(
     };
 
     let pools = resource_list_mut(desired, ResourceKind::Pool)?;
-    if pool == POOL && !pools.iter().any(|existing| existing["name"] == POOL) {
+    let is_default_pool = pool == POOL;
+    if is_default_pool && !pools.iter().any(|existing| existing["name"] == POOL) {
         pools.push(json!({ "name": POOL, "host": "node" }));
     }
 
@@ -57,8 +58,9 @@ pub(crate) fn add_endpoint(
     };
     let node = &mut nodes[index];
 
-    if let Some((weight, before)) = weight.zip(replaced_weight) {
-        record_weight_change(&mut node["labels"], weight, before);
+    // The labels of the node keep the replaced weight, so that removing the endpoint can restore it.
+    if let (Some(weight), Some(replaced_weight)) = (weight, replaced_weight) {
+        record_weight_change(&mut node["labels"], weight, replaced_weight);
     }
     Ok(node["id"].as_str().unwrap_or_default().to_owned())
 }
@@ -124,12 +126,14 @@ pub(crate) fn remove_endpoints(
     *nodes = kept;
     remove_empty_list(pool, ResourceKind::Node);
 
-    let is_plain = pool.keys().all(|key| ["name", "host"].contains(&key.as_str()));
-    if pool_name == POOL && is_plain && !is_pool_used {
+    let is_default_pool = pool_name == POOL;
+    let has_only_generated_keys = pool.keys().all(|key| ["name", "host"].contains(&key.as_str()));
+    if is_default_pool && has_only_generated_keys && !is_pool_used {
         resource_list_mut(desired, ResourceKind::Pool)?.retain(|pool| pool["name"] != POOL);
         remove_empty_list(desired, ResourceKind::Pool);
     }
 
+    // Each endpoint may have replaced the weight that an earlier endpoint set, so the newest is undone first.
     for node in removed.iter().rev() {
         restore_region_weight(desired, region, &node["labels"])?;
     }
@@ -163,12 +167,14 @@ fn missing_endpoint_error(desired: &JsonObject, region: &str, pool: &str, others
 /// Restores the weight that a region had before an endpoint with these labels was added, unless the weight was changed
 /// later.
 fn restore_region_weight(desired: &mut JsonObject, region: &str, labels: &Value) -> Result<(), ApiError> {
-    let (Some(weight), Some(before)) = (parse_weight(&labels[WEIGHT]), labels[WEIGHT_BEFORE].as_str()) else {
+    let (Some(assigned_weight), Some(weight_before)) = (parse_weight(&labels[WEIGHT]), labels[WEIGHT_BEFORE].as_str())
+    else {
         return Ok(());
     };
 
     let regions = resource_list_mut(desired, ResourceKind::Region)?;
-    let is_unchanged = |existing: &Value| existing["name"] == region && existing["weight"].as_f64() == Some(weight);
+    let is_unchanged =
+        |existing: &Value| existing["name"] == region && existing["weight"].as_f64() == Some(assigned_weight);
     let Some(index) = regions.iter().position(is_unchanged) else {
         return Ok(());
     };
@@ -176,15 +182,15 @@ fn restore_region_weight(desired: &mut JsonObject, region: &str, labels: &Value)
         return Ok(());
     };
 
-    match serde_json::from_str::<Value>(before) {
+    match serde_json::from_str::<Value>(weight_before) {
         Ok(earlier_weight) => {
             settings.insert("weight".to_owned(), earlier_weight);
         }
-        // The label is `NO_WEIGHT` or `NO_REGION`.
+        // The label is not a number: the region had no weight (`NO_WEIGHT`), or no settings at all (`NO_REGION`).
         Err(_) => {
             settings.shift_remove("weight");
             let has_only_name = settings.len() == 1;
-            if before == NO_REGION && has_only_name {
+            if weight_before == NO_REGION && has_only_name {
                 regions.remove(index);
             }
         }

@@ -18,44 +18,47 @@ use crate::api::operation::{
 };
 use crate::peer::Handles;
 
+/// Returns one JSON object for each region that has nodes, with its health, endpoints and load.
 fn region_rows(view: &View) -> Vec<Value> {
-    let row = |(region, nodes): (&RegionName, Vec<_>)| {
-        let nodes: Vec<_> = nodes.into_iter().map(|(_, node): (_, &Arc<NodeView>)| node).collect();
-        let healthy = nodes.iter().filter(|node| node.is_usable()).count();
-        let status = match (healthy, nodes.len()) {
-            (0, _) => "unhealthy",
-            (healthy, all) if healthy < all => "degraded",
-            _ => "healthy",
-        };
-
-        // Old measurements of unhealthy nodes are ignored.
-        let lowest_latency = nodes
-            .iter()
-            .filter(|node| node.is_usable())
-            .filter_map(|node| node.latency)
-            .min();
-        let is_shifted = view.regions().shifts().iter().any(|shift| shift.region == *region);
-
-        json!({
-            "region": region,
-            "status": status,
-            "endpoint": nodes.first().map(|node| &node.settings().address),
-            "endpoints": nodes.iter().map(|node| &node.settings().address).collect::<Vec<_>>(),
-            "weight": view.regions().get(region).map_or(1.0, |region| region.weight.get()),
-            "nodes": nodes.len(),
-            "healthy_nodes": healthy,
-            "latency_ms": lowest_latency.map(to_ms),
-            "connections": nodes.iter().map(|node| node.live.in_flight_everywhere()).sum::<u32>(),
-            "shifted": is_shifted,
-        })
-    };
-
     // A scaled region without nodes has no traffic that could fail.
     group_by_region(view, None)
         .into_iter()
         .filter(|(_, nodes)| !nodes.is_empty())
-        .map(row)
+        .map(|(region, pools_and_nodes)| {
+            let nodes: Vec<_> = pools_and_nodes.into_iter().map(|(_, node)| node).collect();
+            region_row(view, region, &nodes)
+        })
         .collect()
+}
+
+fn region_row(view: &View, region: &RegionName, nodes: &[&Arc<NodeView>]) -> Value {
+    let healthy = nodes.iter().filter(|node| node.is_usable()).count();
+    let status = match (healthy, nodes.len()) {
+        (0, _) => "unhealthy",
+        (healthy, all) if healthy < all => "degraded",
+        _ => "healthy",
+    };
+
+    // Old measurements of unhealthy nodes are ignored.
+    let lowest_latency = nodes
+        .iter()
+        .filter(|node| node.is_usable())
+        .filter_map(|node| node.latency)
+        .min();
+    let is_shifted = view.regions().shifts().iter().any(|shift| shift.region == *region);
+
+    json!({
+        "region": region,
+        "status": status,
+        "endpoint": nodes.first().map(|node| &node.settings().address),
+        "endpoints": nodes.iter().map(|node| &node.settings().address).collect::<Vec<_>>(),
+        "weight": view.regions().get(region).map_or(1.0, |region| region.weight.get()),
+        "nodes": nodes.len(),
+        "healthy_nodes": healthy,
+        "latency_ms": lowest_latency.map(to_ms),
+        "connections": nodes.iter().map(|node| node.live.in_flight_everywhere()).sum::<u32>(),
+        "shifted": is_shifted,
+    })
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -82,6 +85,10 @@ impl Operation for GetRegionStatus {
 
         let mut strategies: Vec<RegionStrategy> = view.pools().map(|pool| pool.settings().region_strategy).collect();
         strategies.dedup();
+        let common_strategy = match &strategies[..] {
+            [strategy] => Some(strategy.name()),
+            _ => None,
+        };
         let strategy_of_pool = |pool: &Arc<PoolView>| -> (String, Value) {
             (
                 pool.settings().name.to_string(),
@@ -92,7 +99,7 @@ impl Operation for GetRegionStatus {
         let answer = json!({
             "status": status,
             // `null` if the pools have different strategies; `strategies` lists them.
-            "strategy": if let [strategy] = &strategies[..] { Some(strategy.name()) } else { None },
+            "strategy": common_strategy,
             "strategies": view.pools().map(strategy_of_pool).collect::<Map<_, _>>(),
             "regions": regions,
             "as_of": now_rfc3339(),
@@ -143,8 +150,8 @@ impl Operation for SetRegionStrategy {
             parameters,
             ..
         } = self;
-        let found = RegionStrategy::ALL.iter().find(|(name, _)| *name == requested);
-        let (name, _) = found.ok_or_else(|| {
+        let strategy = RegionStrategy::ALL.iter().find(|(name, _)| *name == requested);
+        let (strategy_name, _) = strategy.ok_or_else(|| {
             let names = RegionStrategy::ALL.map(|(name, _)| name).join(", ");
             ApiError::bad_body(format!(
                 "Unknown strategy {requested:?} for regions. Use one of {names}."
@@ -162,16 +169,22 @@ impl Operation for SetRegionStrategy {
             let pools = resource_list_mut(desired, ResourceKind::Pool)?;
             for settings in pools.iter_mut().filter_map(Value::as_object_mut) {
                 let pool_name = settings.get("name").and_then(Value::as_str);
-                if pool.as_ref().is_none_or(|pool| pool_name == Some(pool.as_str())) {
-                    settings.insert("region_strategy".to_owned(), (*name).into());
+                // A request that names no pool changes all pools.
+                let is_selected = pool.as_ref().is_none_or(|pool| pool_name == Some(pool.as_str()));
+                if is_selected {
+                    settings.insert("region_strategy".to_owned(), (*strategy_name).into());
                 }
             }
             Ok(())
         };
         let (written, ()) = call.write_headers()?.edit_catalog(&call.handles, change).await?;
 
-        let answer =
-            json!({ "strategy": name, "pool": pool, "revision": written.revision, "warnings": written.warnings });
+        let answer = json!({
+            "strategy": strategy_name,
+            "pool": pool,
+            "revision": written.revision,
+            "warnings": written.warnings,
+        });
         Ok(CompatObject(answer))
     }
 }

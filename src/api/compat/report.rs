@@ -28,7 +28,7 @@ impl Operation for GetCountryReport {
         let performance_trends = report
             .nodes
             .iter()
-            .map(|(node, found)| (node, NodeTrends::from_report(found)))
+            .map(|(node, node_report)| (node, NodeTrends::from_report(node_report)))
             .collect();
 
         let Report {
@@ -39,7 +39,7 @@ impl Operation for GetCountryReport {
             ..
         } = &report;
         let generated_at = now_rfc3339();
-        let shown = CountryReportResponse {
+        let response = CountryReportResponse {
             period_hours: *period_hours,
             generated_at,
             summary,
@@ -48,7 +48,7 @@ impl Operation for GetCountryReport {
             recommendations,
             missing_peers,
         };
-        Ok(CompatObject(json!(shown)))
+        Ok(CompatObject(json!(response)))
     }
 }
 

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use evenkeel_cluster::catalog::{CatalogChange, Etag, JsonObject, PutMode, ResourceKind, ResourceName, list_resources};
+use evenkeel_cluster::catalog::{
+    CatalogChange, Etag, JsonObject, PutMode, ResourceKind, ResourceName, WriteReceipt, list_resources,
+};
 use evenkeel_core::model::bounds::ID_BYTES_MAX;
 use evenkeel_core::view::View;
 use schemars::JsonSchema;
@@ -104,15 +106,19 @@ impl RuleCondition {
         !meant.is_empty() && meant.iter().all(is_proxy)
     }
 
-    /// Describes why the rule has no effect at the listeners of a peer; `None` if it has one. At a listener with
-    /// `protocol = "tcp"`, a rule has to name the listener, and no condition may need HTTP requests.
+    /// Returns a warning if the rule has no effect at listeners of this peer because of their protocol.
+    ///
+    /// Every rule works at HTTP listeners. At TCP and proxy listeners, a rule works only if it names the listener and
+    /// has no condition that needs an HTTP request.
     fn describe_missing_requests(&self, listeners: &[BoundListener]) -> Option<String> {
         let selected = self.select_listeners(listeners);
-        // If the rule selects no listener here, it is for those of other peers.
-        let first = selected.first()?;
+        // If the rule selects no listener here, it is meant for listeners of other peers.
+        let example_listener = selected.first()?;
 
         let names_listeners = self.listener.is_some();
-        let needs_http = self.source_device.is_some() || (self.domain.is_some() && !self.is_for_proxies(listeners));
+        // Proxy listeners know the domain without an HTTP request; other listeners read it from `Host`.
+        let domain_needs_http = self.domain.is_some() && !self.is_for_proxies(listeners);
+        let needs_http = self.source_device.is_some() || domain_needs_http;
         if needs_http && names_listeners && selected.iter().any(is_proxy) {
             let hint = "Create a rule that names only proxy listeners, and has no \"source_device\".";
             return Some(format!(
@@ -120,15 +126,15 @@ impl RuleCondition {
             ));
         }
 
-        let works_for_tcp = names_listeners && !needs_http;
-        if selected.iter().any(is_http) || works_for_tcp {
+        let works_without_http = names_listeners && !needs_http;
+        if selected.iter().any(is_http) || works_without_http {
             return None;
         }
 
         let hint = if needs_http {
             "Conditions with \"source_device\" or \"domain\" work only for HTTP requests.".to_owned()
         } else {
-            let name = &first.name;
+            let name = &example_listener.name;
             format!("Create it again with the names of listeners in \"condition\": \"listener\": [\"{name}\"].")
         };
         Some(format!(
@@ -164,19 +170,14 @@ impl Operation for CreateRule {
         let view = call.handles.view.load();
         let then = route_action(&rule.action, &view)?;
 
-        let node = rule.action.node.as_ref().and_then(|id| view.node(&id.parse().ok()?));
+        let pool_and_node = rule.action.node.as_ref().and_then(|id| view.node(&id.parse().ok()?));
         let listeners = call.handles.listeners.now();
-        let node_pool = node.map(|(pool, _)| pool.settings().name.as_str());
-        rule.condition
-            .name_proxy_listeners(&listeners, node_pool.or(then["pool"].as_str()));
+        let node_pool = pool_and_node.map(|(pool, _)| pool.settings().name.as_str());
+        let target_pool = node_pool.or(then["pool"].as_str());
+        rule.condition.name_proxy_listeners(&listeners, target_pool);
         drop(view);
 
-        let when = route_conditions(&rule.condition, &listeners)?;
-        let mut content = Map::new();
-        content.insert("priority".to_owned(), json!(rule.priority));
-        content.insert("enabled".to_owned(), json!(rule.enabled));
-        content.insert("when".to_owned(), Value::Object(when));
-        content.insert("then".to_owned(), then);
+        let content = route_content(&rule, then, &listeners)?;
 
         let applied = call.handles.catalog.applied();
         let routes = list_resources(applied.desired(), ResourceKind::Route)
@@ -190,27 +191,8 @@ impl Operation for CreateRule {
             ))
         })?;
 
-        // The name depends on the existing routes, so the write cannot be made idempotent.
-        let mut headers = call.write_headers()?.reject_conditions_and_key()?;
-        let mut mode = PutMode::Create;
-        if let Some(existing) = routes.get(id.as_str()) {
-            headers = headers.with_if_match(Etag::of(existing));
-            mode = PutMode::Replace;
-        }
-        let change = CatalogChange::Put {
-            name: ResourceName {
-                kind: ResourceKind::Route,
-                id: id.clone(),
-            },
-            pool: None,
-            content,
-            mode,
-        };
-
-        let mut written = headers
-            .write(&call.handles, change)
-            .await
-            .map_err(ApiError::without_idempotency_key)?;
+        let existing = routes.get(id.as_str()).copied();
+        let mut written = put_route(call, &id, content, existing).await?;
         if let Some(warning) = rule.condition.describe_missing_requests(&listeners) {
             written.warnings.push(warning);
         }
@@ -224,6 +206,46 @@ impl Operation for CreateRule {
             "warnings": written.warnings,
         })))
     }
+}
+
+/// Returns the settings of the route for a rule, without a name. `then` is the translated action of the rule.
+fn route_content(rule: &RoutingRule, then: Value, listeners: &[BoundListener]) -> Result<JsonObject, ApiError> {
+    let when = route_conditions(&rule.condition, listeners)?;
+    let mut content = Map::new();
+    content.insert("priority".to_owned(), json!(rule.priority));
+    content.insert("enabled".to_owned(), json!(rule.enabled));
+    content.insert("when".to_owned(), Value::Object(when));
+    content.insert("then".to_owned(), then);
+    Ok(content)
+}
+
+/// Creates a route in the catalog, or replaces the `existing` route if nobody has changed it in the meantime.
+async fn put_route(
+    call: &Call,
+    id: &str,
+    content: JsonObject,
+    existing: Option<&JsonObject>,
+) -> Result<WriteReceipt, ApiError> {
+    // The name depends on the existing routes, so the write cannot be made idempotent.
+    let headers = call.write_headers()?.reject_conditions_and_key()?;
+    let (mode, headers) = match existing {
+        Some(existing) => (PutMode::Replace, headers.with_if_match(Etag::of(existing))),
+        None => (PutMode::Create, headers),
+    };
+    let change = CatalogChange::Put {
+        name: ResourceName {
+            kind: ResourceKind::Route,
+            id: id.to_owned(),
+        },
+        pool: None,
+        content,
+        mode,
+    };
+
+    headers
+        .write(&call.handles, change)
+        .await
+        .map_err(ApiError::without_idempotency_key)
 }
 
 /// Translates the action of a rule into the `then` of a route.

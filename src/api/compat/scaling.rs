@@ -51,24 +51,31 @@ impl Operation for ScaleCountry {
     }
 }
 
+/// Returns the name of the only pool that is scaled in a region; an error if there is no such pool, or several.
 fn find_scaled_pool(handles: &Handles, region: &RegionName) -> Result<String, ApiError> {
     let applied = handles.catalog.applied();
     let view = handles.view.load();
-    let has_node = |pool: &&Pool| pool.nodes.iter().any(|node| view.region_of(node) == region);
-    let is_scaled_there = |pool: &&Pool| {
+    let has_node_in_region = |pool: &&Pool| pool.nodes.iter().any(|node| view.region_of(node) == region);
+    let is_scaled_in_region = |pool: &&Pool| {
         let Some(scaling) = &pool.scaling else { return false };
         match &scaling.regions {
             Some(regions) => regions.contains(region),
-            None => has_node(pool),
+            None => has_node_in_region(pool),
         }
     };
 
     let pools = || applied.catalog.pools().iter();
-    let scaled: Vec<&str> = pools().filter(is_scaled_there).map(|pool| pool.name.as_str()).collect();
+    let scaled: Vec<&str> = pools()
+        .filter(is_scaled_in_region)
+        .map(|pool| pool.name.as_str())
+        .collect();
     match &scaled[..] {
         [pool] => Ok((*pool).to_owned()),
         [] => {
-            let serving: Vec<&str> = pools().filter(has_node).map(|pool| pool.name.as_str()).collect();
+            let serving: Vec<&str> = pools()
+                .filter(has_node_in_region)
+                .map(|pool| pool.name.as_str())
+                .collect();
             Err(plan_error(no_scaled_pool(region, &serving)))
         }
         names => {

@@ -166,7 +166,9 @@ pub(crate) async fn start(
         page: action.subject.page_path(&subject),
         outcome: None,
     };
-    if dashboard.runs.add_if_new(run) {
+    // A form that is submitted twice has the same id both times, and must start the action only once.
+    let is_first_submission = dashboard.runs.add_if_new(run);
+    if is_first_submission {
         let input = ActionInput {
             dashboard,
             visitor,

@@ -54,8 +54,11 @@ impl SubjectKind {
         format!("/ui/{folder}/{}", percent_encode(subject))
     }
 
-    /// Returns the regions that the form for this subject offers. For a pool, these are the regions in which it is
-    /// scaled, even those without a node. For a region, these are the others.
+    /// Returns the sorted regions that the form of an action offers. `subject` is the name of the target.
+    ///
+    /// - For a pool: the regions that its scaling settings list, or else the regions of its nodes.
+    /// - For a node: all regions that have nodes.
+    /// - For a region: all other regions that have nodes.
     pub(crate) fn selectable_regions<'v>(self, subject: &str, view: &'v View) -> Vec<&'v str> {
         let subject_pool = match self {
             Self::Pool => view.pools().find(|pool| pool.settings().name.as_str() == subject),

@@ -53,6 +53,19 @@ impl<V> CacheEntry<V> {
 /// Marks an entry as not loading any more when the query ends, also if it fails.
 struct LoadingGuard<V>(Arc<CacheEntry<V>>);
 
+impl<V> LoadingGuard<V> {
+    /// Stores the result of the query, and wakes the pages that wait for it.
+    fn publish(&self, result: V) {
+        let Self(entry) = self;
+        let result = Some(Arc::new(result));
+
+        // The time and the result change under one lock, so that no page sees the old result with the new time.
+        let mut state = entry.lock();
+        state.loaded = Some(sys::now());
+        entry.result.send_replace(result);
+    }
+}
+
 impl<V> Drop for LoadingGuard<V> {
     fn drop(&mut self) {
         self.0.lock().is_loading = false;
@@ -60,9 +73,10 @@ impl<V> Drop for LoadingGuard<V> {
 }
 
 impl<V: Send + Sync + 'static> QueryCache<V> {
-    /// Returns the result of the query `key`. If it is older than `max_age`, runs the query in the background with the
-    /// function `load`, which gets the previous result, and waits for it up to `wait`. After that, returns the previous
-    /// result; `None` if there is none.
+    /// Returns the result of the query `key`, and refreshes a result that is missing or older than `max_age`.
+    ///
+    /// The refresh calls `load` with the previous result, and runs in the background. If it takes longer than `wait`,
+    /// this function returns the previous result, or `None` if there is none yet.
     pub(crate) async fn get<F: Future<Output = V> + Send + 'static>(
         &self,
         key: &str,
@@ -81,25 +95,24 @@ impl<V: Send + Sync + 'static> QueryCache<V> {
             if state.loaded.is_some_and(|loaded| now < loaded + max_age) {
                 return previous;
             }
-            let was_loading = std::mem::replace(&mut state.is_loading, true);
+            let was_loading = state.is_loading;
+            state.is_loading = true;
             (previous, was_loading)
         };
 
         if !was_loading {
             let guard = LoadingGuard(Arc::clone(&entry));
             let loading = load(previous.clone());
-            tokio::spawn(async move {
-                let result = Some(Arc::new(loading.await));
-                // Both change together, so that no page takes the previous result for this one.
-                let mut state = guard.0.lock();
-                state.loaded = Some(sys::now());
-                guard.0.result.send_replace(result);
-            });
+            tokio::spawn(async move { guard.publish(loading.await) });
         }
 
-        match timeout(wait, results.changed()).await {
-            Ok(Ok(())) => results.borrow().clone(),
-            _ => previous,
+        let refreshed_in_time = timeout(wait, results.changed())
+            .await
+            .is_ok_and(|change| change.is_ok());
+        if refreshed_in_time {
+            results.borrow().clone()
+        } else {
+            previous
         }
     }
 

@@ -64,24 +64,30 @@ pub(crate) fn format_rough_duration(ms: u64) -> String {
 
 /// Formats a number with few digits: three significant ones below 100, and thousands separated by commas.
 pub(crate) fn format_number(value: f64) -> String {
+    // The limits are the values that round up to 10 and to 100.
     match value.abs() {
-        below if below < 9.995 => trim_zeros(&format!("{value:.2}")).to_owned(),
-        below if below < 99.95 => trim_zeros(&format!("{value:.1}")).to_owned(),
-        _ => {
-            let digits = format!("{value:.0}");
-            let (sign, digits) = digits
-                .strip_prefix('-')
-                .map_or(("", digits.as_str()), |digits| ("-", digits));
-            let mut text = sign.to_owned();
-            for (at, digit) in digits.chars().enumerate() {
-                if at > 0 && (digits.len() - at) % 3 == 0 {
-                    text.push(',');
-                }
-                text.push(digit);
-            }
-            text
-        }
+        magnitude if magnitude < 9.995 => trim_zeros(&format!("{value:.2}")).to_owned(),
+        magnitude if magnitude < 99.95 => trim_zeros(&format!("{value:.1}")).to_owned(),
+        _ => separate_thousands(&format!("{value:.0}")),
     }
+}
+
+/// Inserts commas into an integer: `-1234567` becomes `-1,234,567`.
+fn separate_thousands(integer: &str) -> String {
+    let (sign, digits) = match integer.strip_prefix('-') {
+        Some(digits) => ("-", digits),
+        None => ("", integer),
+    };
+
+    let mut text = sign.to_owned();
+    for (index, digit) in digits.chars().enumerate() {
+        let remaining_digits = digits.len() - index;
+        if index > 0 && remaining_digits % 3 == 0 {
+            text.push(',');
+        }
+        text.push(digit);
+    }
+    text
 }
 
 fn trim_zeros(text: &str) -> &str {

@@ -39,7 +39,7 @@ impl CounterReading {
 #[derive(Debug)]
 pub(crate) struct LiveTraffic {
     /// The reading from which the rates count, and the one that replaces it.
-    starts: [CounterReading; 2],
+    baselines: [CounterReading; 2],
     sites: BTreeMap<String, f64>,
     site_errors: BTreeMap<String, f64>,
     /// The rate of traffic from the peers of one region to the nodes of one region.
@@ -57,14 +57,18 @@ impl LiveTraffic {
     }
 }
 
-/// Reads the counters of all peers, and compares them with those of an earlier result.
+/// Reads the counters of all peers, and returns the request rates since an earlier reading, the baseline.
+///
+/// Each result passes two readings on to the next call: the baseline, and a newer reading that replaces the baseline
+/// when it is one [`WINDOW`] old. So the rates cover between one and two windows while a page stays open.
 pub(super) async fn load(handles: Handles, previous: Option<Arc<LiveTraffic>>) -> LiveTraffic {
-    let recent_starts = previous
-        .map(|previous| previous.starts.clone())
-        .filter(|[_, next_start]| sys::now() < next_start.time + 2 * WINDOW);
-    let [start, next_start] = match recent_starts {
-        Some(starts) => starts,
+    let recent_baselines = previous
+        .map(|previous| previous.baselines.clone())
+        .filter(|[_, next_baseline]| sys::now() < next_baseline.time + 2 * WINDOW);
+    let [baseline, next_baseline] = match recent_baselines {
+        Some(baselines) => baselines,
         None => {
+            // No page was open recently. A short first measurement lets the page show rates soon.
             let first = CounterReading::read(&handles).await;
             sleep(FIRST_WINDOW).await;
             [first.clone(), first]
@@ -75,7 +79,7 @@ pub(super) async fn load(handles: Handles, previous: Option<Arc<LiveTraffic>>) -
         CounterReading::read(&handles),
         handles.addresses.read_all(handles.context())
     );
-    let readings = [&*start.counters, &*latest.counters];
+    let readings = [&*baseline.counters, &*latest.counters];
     let flows = |counters: &RequestCounters| {
         counters
             .regions
@@ -84,16 +88,16 @@ pub(super) async fn load(handles: Handles, previous: Option<Arc<LiveTraffic>>) -
             .collect()
     };
 
+    let keeps_baseline = latest.time < next_baseline.time + WINDOW;
     LiveTraffic {
         sites: rates(readings, |counters| counters.sites.clone()),
         site_errors: rates(readings, |counters| counters.site_errors.clone()),
         flows: rates(readings, flows),
         addresses: describe_addresses(&address_reports),
-        // The next start takes over as soon as it is a whole window old.
-        starts: if latest.time < next_start.time + WINDOW {
-            [start, next_start]
+        baselines: if keeps_baseline {
+            [baseline, next_baseline]
         } else {
-            [next_start, latest]
+            [next_baseline, latest]
         },
     }
 }

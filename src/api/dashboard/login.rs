@@ -26,7 +26,8 @@ pub(crate) fn redirect_to_login(request: &Request) -> Response {
     };
     let login = link(LOGIN, &[("next", page)]);
 
-    // For a link on another site, browsers leave out the cookie. They add it as soon as a page of this peer leads on.
+    // Browsers omit the session cookie when they follow a link from another site, also after a redirect. Such a visitor
+    // may be logged in, and gets a page that opens the login page by itself: that request does have the cookie.
     let is_from_other_site = request
         .headers()
         .get("sec-fetch-site")

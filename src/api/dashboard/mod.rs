@@ -123,6 +123,7 @@ impl Dashboard {
         let Visitor { caller, client, .. } = visitor;
         let (target, _) = InputLayout::write_operation(&operation);
         let path = target.split('?').next().unwrap_or_default();
+        // The record logs a requested change when it is dropped, so also if this call is canceled.
         let mut record = ChangeRecord::begin(&O::ROUTE.method, path, caller, *client);
 
         let if_match = etag.and_then(|etag| HeaderValue::from_str(&format!("\"{etag}\"")).ok());

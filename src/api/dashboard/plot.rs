@@ -47,13 +47,13 @@ pub(crate) fn draw(plot: &Plot) -> Markup {
     let latest = format_measurement(latest, plot.unit);
     let highest_text = format_measurement(highest, plot.unit);
 
-    // The script shows the one under the pointer.
+    // Pairs of "time,value", from which the script of the page shows the value under the mouse pointer.
     let points = plot
         .values
         .iter()
         .filter_map(|point| Some(format!("{},{:.3}", point.at_ms + point.interval_ms / 2, point.value?)));
 
-    let top = round_up_to_axis_end(highest.unwrap_or_default());
+    let axis_max = round_up_to_axis_end(highest.unwrap_or_default());
     let style = if plot.period.end - plot.period.start > CLOCK_MS_MAX {
         TimeStyle::Date
     } else {
@@ -70,7 +70,7 @@ pub(crate) fn draw(plot: &Plot) -> Markup {
         figure.plot {
             figcaption { span { (plot.title) } " " strong { span.hidden { "latest " } (latest) } }
             div.plot-values aria-hidden="true" {
-                @for share in [1.0, 0.5, 0.0] { span { @if highest.is_some() { (format_number(top * share)) } } }
+                @for share in [1.0, 0.5, 0.0] { span { @if highest.is_some() { (format_number(axis_max * share)) } } }
             }
             div.plot-area data-points=(points.collect::<Vec<_>>().join(" ")) data-unit=(plot.unit)
                 data-period=(format!("{},{}", plot.period.start, plot.period.end)) {
@@ -81,7 +81,7 @@ pub(crate) fn draw(plot: &Plot) -> Markup {
                             width=(format!("{:.1}", x(plot, gap.end) - x(plot, gap.start))) {}
                     }
                     @for y in [0.0, HEIGHT / 2.0, HEIGHT] { line x1="0" x2=(WIDTH) y1=(y) y2=(y) {} }
-                    path d=(line_path(plot, top)) {}
+                    path d=(line_path(plot, axis_max)) {}
                 }
             }
             div.plot-times aria-hidden="true" {
@@ -120,27 +120,26 @@ fn has_late_begin(plot: &Plot) -> bool {
         .is_some_and(|first| first.at_ms > plot.period.start + first.interval_ms)
 }
 
-/// Returns the path of the line. It is interrupted where values are missing.
-fn line_path(plot: &Plot, top: f64) -> String {
+/// Returns the SVG path of the line, with gaps where values are missing. `axis_max` is the value at the top edge.
+fn line_path(plot: &Plot, axis_max: f64) -> String {
     let mut path = String::new();
     let mut previous_end = None;
-    for value in &plot.values {
-        let Some(height) = value.value else {
+    for point in &plot.values {
+        let Some(value) = point.value else {
             previous_end = None;
             continue;
         };
 
-        let continues_line = previous_end.is_some_and(|end: u64| value.at_ms <= end + value.interval_ms / 2);
-        let y = HEIGHT - height / top * HEIGHT;
+        let half_interval_ms = point.interval_ms / 2;
+        let continues_line = previous_end.is_some_and(|end: u64| point.at_ms <= end + half_interval_ms);
         let command = if continues_line { 'L' } else { 'M' };
+        let x = format_x(plot, point.at_ms + half_interval_ms);
+        let y = HEIGHT - value / axis_max * HEIGHT;
 
-        // Writing to a string cannot fail. The short line makes a single value visible.
-        let _ = write!(
-            path,
-            "{command}{} {y:.1}h.1",
-            format_x(plot, value.at_ms + value.interval_ms / 2)
-        );
-        previous_end = Some(value.end_ms());
+        // `L` draws to the point, and `M` jumps there. `h.1` adds a tiny stroke, which makes an isolated point visible.
+        // Writing to a string cannot fail.
+        let _ = write!(path, "{command}{x} {y:.1}h.1");
+        previous_end = Some(point.end_ms());
     }
     path
 }

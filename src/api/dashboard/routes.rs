@@ -105,7 +105,9 @@ pub(crate) async fn show_error_if_page(path: &str, response: Response) -> Respon
         .get(header::CONTENT_TYPE)
         .is_some_and(|kind| kind == "application/json");
     let status = response.status();
-    if !is_page || !is_json || !(status.is_client_error() || status.is_server_error()) {
+    let is_error = status.is_client_error() || status.is_server_error();
+    let needs_error_page = is_page && is_json && is_error;
+    if !needs_error_page {
         return response;
     }
 
@@ -120,7 +122,7 @@ pub(crate) async fn show_error_if_page(path: &str, response: Response) -> Respon
         .unwrap_or_default();
     let page = PageError::from_json(status, &error).into_response();
 
-    // `Allow` and `Retry-After` stay.
+    // The page keeps the other headers of the error, such as `Allow` and `Retry-After`.
     head.headers.remove(header::CONTENT_LENGTH);
     head.headers.remove(header::WWW_AUTHENTICATE);
     let (page_head, page_body) = page.into_parts();

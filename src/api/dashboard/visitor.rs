@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use axum::extract::{Form, FromRequest, Request, State};
-use axum::http::{HeaderName, Method, header};
+use axum::http::{HeaderMap, HeaderName, Method, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use evenkeel_core::model::sanitize_line;
@@ -80,24 +80,17 @@ pub(crate) async fn require_login(
 ) -> Result<Response, PageError> {
     let client = ApiClient::from_extensions(request.extensions());
     let fields = request.headers();
-    let usage = if fields.contains_key(REFRESH) {
-        SessionUse::Automatic
-    } else {
-        SessionUse::Active
-    };
-
     let gate = &dashboard.gate;
-    let cookie_id = if gate.needs_no_login() {
-        None
-    } else {
-        session_id(fields, &dashboard.handles.id)
-    };
-    let session = cookie_id.and_then(|id| Some((gate.find_session_user(id, usage)?, id)));
 
-    // The token of forms is bound to `identity`.
-    let (caller, identity, login) = match session {
-        Some((caller, id)) => (caller, id.to_owned(), LoginKind::Session),
-        None if gate.needs_no_login() || fields.contains_key(header::AUTHORIZATION) => {
+    // The CSRF token is derived from `identity`, so it is valid only for this session or this user.
+    let (caller, identity, login) = match resume_session(&dashboard, fields) {
+        Some((caller, session_id)) => (caller, session_id.to_owned(), LoginKind::Session),
+        None => {
+            let works_without_session = gate.needs_no_login() || fields.contains_key(header::AUTHORIZATION);
+            if !works_without_session {
+                return Ok(login::redirect_to_login(&request));
+            }
+
             let caller = match gate.authenticate(fields, client).await {
                 Ok(caller) => caller,
                 Err(error) if error.is_unauthenticated() => return Ok(login::redirect_to_login(&request)),
@@ -109,7 +102,6 @@ pub(crate) async fn require_login(
             };
             (caller, identity, LoginKind::Header)
         }
-        None => return Ok(login::redirect_to_login(&request)),
     };
 
     if let Some(user) = &caller.user
@@ -126,6 +118,23 @@ pub(crate) async fn require_login(
         login,
     });
     Ok(next.run(request).await)
+}
+
+/// Returns the user and the id of the session in the cookie of a request; `None` without a valid session. Keeps the
+/// session alive, unless the request is an automatic refresh of a page.
+fn resume_session<'h>(dashboard: &Dashboard, headers: &'h HeaderMap) -> Option<(Caller, &'h str)> {
+    if dashboard.gate.needs_no_login() {
+        return None;
+    }
+
+    let usage = if headers.contains_key(REFRESH) {
+        SessionUse::Automatic
+    } else {
+        SessionUse::Active
+    };
+    let id = session_id(headers, &dashboard.handles.id)?;
+    let caller = dashboard.gate.find_session_user(id, usage)?;
+    Some((caller, id))
 }
 
 /// The fields of a form whose page token is right. Only pages that this peer sent to the same user have it.

@@ -175,10 +175,11 @@ impl DnsCandidateResponse {
             .iter()
             .map(|address| address.ip().to_canonical())
             .collect();
-        let (rank, lost) = answer.directory.rank_node(node, region);
-        let against = against
-            .into_iter()
-            .chain(lost.map(|reason| RankReason { reason, by: Vec::new() }));
+
+        // DNS has one more reason to avoid a node than the load balancer: the peers of the node's region are dead.
+        let (rank, region_reason) = answer.directory.rank_node(node, region);
+        let region_reason = region_reason.map(|reason| RankReason { reason, by: Vec::new() });
+        let reasons_to_avoid = against.into_iter().chain(region_reason);
 
         Self {
             id: node.settings().id.to_string(),
@@ -187,7 +188,7 @@ impl DnsCandidateResponse {
             picked: addresses.iter().any(|address| answer.addresses.contains(address)),
             addresses,
             weight: node.effective_weight,
-            excluded: against.map(NodeIssue::from).collect(),
+            excluded: reasons_to_avoid.map(NodeIssue::from).collect(),
         }
     }
 

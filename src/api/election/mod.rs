@@ -111,13 +111,16 @@ impl LeaderResponse {
             region: peer_with_id(id).and_then(|peer| peer.region.clone()),
         });
 
-        let ago = sys::now().saturating_duration_since(status.since);
+        // `status.since` is on the monotonic clock, and the response needs a date.
+        let elapsed = sys::now().saturating_duration_since(status.since);
         let wall_now = sys::wall_now();
+        let since = wall_now.checked_sub(elapsed).unwrap_or(wall_now);
+
         Self {
             waits_for: leader.is_none().then(|| missing_leader_reason(&handles.state())),
             leader,
             term: status.term,
-            since: rfc3339(wall_now.checked_sub(ago).unwrap_or(wall_now)),
+            since: rfc3339(since),
             quorum: (!electors.is_empty()).then_some(electors.len() / 2 + 1),
             electors,
             committed_revision: status
@@ -249,7 +252,8 @@ impl Operation for RemoveElector {
             return describe_electors(handles.catalog.change_electors(ElectorsChange::Remove(peer), by).await);
         }
 
-        wait_without_leader(handles).await;
+        // `forget` recovers from a lost quorum: it removes the elector on this peer only, without a leader.
+        wait_until_leader_state_settles(handles).await;
         if let Some(reason) = reason_to_keep_elector(&peer, &handles.state().peers) {
             return Err(electors_error(&ChangeElectorsError::Declined(reason)));
         }
@@ -276,7 +280,7 @@ impl Operation for RemoveElector {
 
 /// Waits until this peer has known no leader for a few seconds, or knows one. Until then, a peer that has just started
 /// does not know the others.
-async fn wait_without_leader(handles: &Handles) {
+async fn wait_until_leader_state_settles(handles: &Handles) {
     let is_settled = || {
         let status = handles.election_status();
         status.leader(&handles.id).is_some() || status.is_leaderless(&handles.id, sys::now())

@@ -71,6 +71,7 @@ async fn print_new_events(request: &RequestArgs, operation: FollowEvents) -> Res
             Ok(())
         };
 
+        // An error of `on_line` ends the command here. `stream_result` tells how the connection ended.
         let stream_result = request.api.follow(&stream, on_line).await?;
         if let Err(error) = stream_result {
             let can_resume = !last_id.is_empty() && is_temporary(&error);

@@ -78,6 +78,8 @@ impl fmt::Display for StreamPosition {
 impl FromStr for StreamPosition {
     type Err = StreamPositionError;
 
+    /// Parses `FROM-OFFSET.HASH-OFFSET.HASH...`: a time in milliseconds, and one hexadecimal pair for each delivered
+    /// event. For example, `1000-a.3f` has one event, at 1010 ms and with the hash `0x3f`.
     fn from_str(text: &str) -> Result<Self, StreamPositionError> {
         let mut parts = text.split('-');
         let from_ms: u64 = parts

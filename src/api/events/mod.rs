@@ -19,6 +19,7 @@ use evenkeel_core::model::bounds::API_STREAMS_MAX;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use self::cursor::StreamPosition;
 use self::response::EventResponse;
 use super::access::Caller;
 use super::catalog::visible::{visible_events, visible_position};
@@ -76,16 +77,7 @@ impl Operation for FollowEvents {
             return Err(ApiError::unknown_parameter(name, &["kind", "node", "pool", "region"]));
         }
         let only = self.events.to_query(&call)?.only;
-
-        let id_header = call.headers.get(LAST_EVENT_ID);
-        let last_event_id = id_header.and_then(|id| id.to_str().ok()?.parse().ok());
-        if id_header.is_some() && last_event_id.is_none() {
-            return Err(ApiError::bad_header(
-                LAST_EVENT_ID,
-                "it is not the id of an event",
-                "Send the `id` of the last event that you received, or omit the header.",
-            ));
-        }
+        let last_event_id = parse_last_event_id(&call)?;
 
         let Ok(permit) = Arc::clone(&call.api.streams).try_acquire_owned() else {
             let message = format!("This peer already serves {API_STREAMS_MAX} event streams, the maximum");
@@ -105,6 +97,21 @@ impl Operation for FollowEvents {
                 .stream_to_client(handles, only, last_event_id, caller, out)
                 .await;
         }))
+    }
+}
+
+/// Returns the position at which a client resumes the stream; `None` if the request has no `Last-Event-ID`.
+fn parse_last_event_id(call: &Call) -> Result<Option<StreamPosition>, ApiError> {
+    let Some(id) = call.headers.get(LAST_EVENT_ID) else {
+        return Ok(None);
+    };
+    match id.to_str().ok().and_then(|id| id.parse().ok()) {
+        Some(position) => Ok(Some(position)),
+        None => Err(ApiError::bad_header(
+            LAST_EVENT_ID,
+            "it is not the id of an event",
+            "Send the `id` of the last event that you received, or omit the header.",
+        )),
     }
 }
 

@@ -75,47 +75,55 @@ where
         only,
     };
     let mut list = EventList::default();
-    // The possible starts: an earlier one has too many events to read, and a later one too few.
-    let mut search = period;
-    let mut pages = 0;
+    // Reading from before this range takes too many pages; reading from after it finds too few events.
+    let mut possible_starts = period;
+    let mut pages_read = 0;
 
     loop {
         let (HistoryPage { items, next }, missing) = read_page(query.clone()).await;
-        pages += 1;
-        list.events.extend(items);
+        pages_read += 1;
+        append_and_drop_oldest(&mut list, items);
         list.missing.extend(missing);
 
-        let too_many = list.events.len().saturating_sub(EVENTS_MAX);
-        list.events.drain(..too_many);
-        list.left_out += too_many;
-
-        query.after = next;
-        match &query.after {
-            // The start was too early: the end is still not reached.
-            Some(last) if pages >= PAGES_MAX && last.at_ms < search.end => {
-                search.start = last.at_ms;
-                list.left_out += std::mem::take(&mut list.events).len();
-                list.has_unread = true;
+        if let Some(last_read) = next {
+            let started_too_early = pages_read >= PAGES_MAX && last_read.at_ms < possible_starts.end;
+            if !started_too_early {
+                query.after = Some(last_read);
+                continue;
             }
-            // The start was too late: the list is not full, and earlier events were skipped.
-            None if list.events.len() < EVENTS_MAX && query.from_ms > search.start + 1 => {
-                search.end = query.from_ms;
-                list.events.clear();
+            possible_starts.start = last_read.at_ms;
+            list.left_out += list.events.len();
+            list.has_unread = true;
+        } else {
+            // This was the last page of the period.
+            let can_start_earlier = query.from_ms > possible_starts.start + 1;
+            let started_too_late = list.events.len() < EVENTS_MAX && can_start_earlier;
+            if !started_too_late {
+                break;
             }
-            Some(_) => continue,
-            None => break,
+            possible_starts.end = query.from_ms;
         }
 
-        // Begin again in the middle of the possible starts.
-        query.from_ms = search.start.midpoint(search.end).max(search.start + 1);
+        // Begin again in the middle, but at least 1 ms into the range, so that the search makes progress.
+        let middle_ms = possible_starts.start.midpoint(possible_starts.end);
+        query.from_ms = middle_ms.max(possible_starts.start + 1);
         query.after = None;
-        pages = 0;
+        list.events.clear();
+        pages_read = 0;
     }
 
     list.events.reverse();
     list.missing.sort_unstable();
     list.missing.dedup();
     list
+}
+
+/// Appends events to a list, and keeps only its last [`EVENTS_MAX`] events. The others count as left out.
+fn append_and_drop_oldest(list: &mut EventList, events: Vec<TimelineEvent>) {
+    list.events.extend(events);
+    let excess = list.events.len().saturating_sub(EVENTS_MAX);
+    list.events.drain(..excess);
+    list.left_out += excess;
 }
 
 /// Shows the newest events, at most `max`.

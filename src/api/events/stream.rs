@@ -13,6 +13,7 @@ use evenkeel_control::history::{
 };
 use evenkeel_core::model::bounds::HISTORY_ITEMS_MAX;
 use evenkeel_core::sys;
+use tokio::sync::mpsc::error::SendError;
 use tokio::sync::{broadcast, mpsc};
 use tokio::time::{sleep, timeout};
 
@@ -39,13 +40,13 @@ pub(crate) struct EventBroadcaster(Arc<Mutex<Option<broadcast::Sender<Arc<Timeli
 impl EventBroadcaster {
     /// Subscribes to new events, and starts the polling task if it is not running.
     fn subscribe(&self, handles: &Handles) -> broadcast::Receiver<Arc<TimelineEvent>> {
-        let mut following = sys::lock(&self.0);
-        if let Some(sender) = &*following {
+        let mut shared_sender = sys::lock(&self.0);
+        if let Some(sender) = &*shared_sender {
             return sender.subscribe();
         }
 
         let (sender, receiver) = broadcast::channel(BEHIND_MAX);
-        *following = Some(sender.clone());
+        *shared_sender = Some(sender.clone());
 
         let live = self.clone();
         let handles = handles.clone();
@@ -56,33 +57,29 @@ impl EventBroadcaster {
 
     /// Polls all peers for new events while there are subscribers.
     async fn poll_peers(&self, handles: &Handles, sender: &broadcast::Sender<Arc<TimelineEvent>>, began_ms: u64) {
-        // Events before the start are not sent, but those that happen during the first poll are.
-        let mut news_from_ms = began_ms;
+        // The first poll also returns events from before the first subscription, which must not be sent.
+        let mut send_from_ms = began_ms;
         let mut seen = BTreeMap::new();
         loop {
             let now_ms = sys::wall_now_ms();
             for event in latest_events(handles).await {
-                let mut is_unknown = true;
-                for TimelinePosition { at_ms, name } in event.places() {
-                    let was_seen = seen.insert(name, at_ms).is_some();
-                    if was_seen {
-                        is_unknown = false;
-                    }
-                }
-                if is_unknown && event.event.at_ms >= news_from_ms {
+                let is_new = mark_as_seen(&mut seen, &event);
+                if is_new && event.event.at_ms >= send_from_ms {
                     let _ = sender.send(Arc::new(event));
                 }
             }
 
+            // Polls look back only `LATE_MAX_MS`, so much older events cannot appear again.
             seen.retain(|_, at_ms| *at_ms + 2 * LATE_MAX_MS > now_ms);
-            // From the second poll on, every event that is not known yet is new, even if it happened earlier.
-            news_from_ms = 0;
+            // Peers can report events late, so later polls send every unseen event, whatever its time.
+            send_from_ms = 0;
 
             sleep(POLL_INTERVAL).await;
             {
-                let mut following = sys::lock(&self.0);
+                // The lock prevents a new subscription between the check and the removal of the sender.
+                let mut shared_sender = sys::lock(&self.0);
                 if sender.receiver_count() == 0 {
-                    *following = None;
+                    *shared_sender = None;
                     return;
                 }
             }
@@ -99,9 +96,7 @@ impl EventBroadcaster {
         out: mpsc::Sender<Bytes>,
     ) {
         let mut live = self.subscribe(&handles);
-        // Events that were already sent and may also arrive from the subscription.
-        let mut already_sent = HashSet::new();
-        let mut position = resumed_from
+        let position = resumed_from
             .clone()
             .unwrap_or_else(|| StreamPosition::starting_at(sys::wall_now_ms()));
 
@@ -112,55 +107,106 @@ impl EventBroadcaster {
             return;
         }
 
+        let mut client = ClientStream {
+            caller,
+            only,
+            out,
+            position,
+            replayed: HashSet::new(),
+        };
         if let Some(resumed_from) = resumed_from {
-            let mut after = None;
-            loop {
-                let (page, _) = handles
-                    .timeline(events_query(resumed_from.since_ms(), after, only.clone()))
-                    .await;
-                for event in page.items {
-                    already_sent.extend(event.places().map(|place| place.name));
-                    let event = visible_event(&caller, event);
-                    let was_delivered = event.places().any(|place| resumed_from.was_delivered(&place));
-                    if was_delivered {
-                        continue;
-                    }
-                    if out.send(format_event(event, &mut position)).await.is_err() {
-                        return;
-                    }
-                }
-
-                after = page.next;
-                if after.is_none() {
-                    break;
-                }
+            let replay = client.replay_missed_events(&handles, &resumed_from).await;
+            if replay.is_err() {
+                return;
             }
         }
+        client.forward_live_events(&mut live).await;
+    }
+}
 
+/// The event stream of one client.
+struct ClientStream {
+    caller: Caller,
+    only: HistoryFilter,
+    out: mpsc::Sender<Bytes>,
+    position: StreamPosition,
+    /// Names of the events that were read from the history. The subscription may deliver the same events again.
+    replayed: HashSet<String>,
+}
+
+impl ClientStream {
+    /// Sends the events in the history that the client has not received yet. Fails if the client disconnects.
+    async fn replay_missed_events(
+        &mut self,
+        handles: &Handles,
+        resumed_from: &StreamPosition,
+    ) -> Result<(), SendError<Bytes>> {
+        let mut after = None;
+        loop {
+            let query = events_query(resumed_from.since_ms(), after, self.only.clone());
+            let (page, _) = handles.timeline(query).await;
+            for event in page.items {
+                self.replayed.extend(event.places().map(|place| place.name));
+                let event = visible_event(&self.caller, event);
+                let was_delivered = event.places().any(|place| resumed_from.was_delivered(&place));
+                if !was_delivered {
+                    self.out.send(format_event(event, &mut self.position)).await?;
+                }
+            }
+
+            after = page.next;
+            if after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Sends new events and keep-alive comments until the client disconnects, at most for [`STREAM_LIFETIME`].
+    async fn forward_live_events(&mut self, live: &mut broadcast::Receiver<Arc<TimelineEvent>>) {
         let until = sys::now() + STREAM_LIFETIME;
         let mut last_sent = sys::now();
         // If the users in the settings change, the stream ends; clients that still have access reconnect.
-        while caller.is_still_valid() && sys::now() < until {
-            let part = match timeout(POLL_INTERVAL, live.recv()).await {
-                Ok(Ok(event)) => {
-                    let is_duplicate = event.places().any(|place| already_sent.contains(&place.name));
-                    if is_duplicate || !only.has(&event.event) {
+        while self.caller.is_still_valid() && sys::now() < until {
+            let message = match timeout(POLL_INTERVAL, live.recv()).await {
+                Ok(received) => {
+                    let Ok(event) = received else {
+                        // The client was too slow, or the peer shuts down. The client reconnects with its last id.
+                        return;
+                    };
+                    let is_duplicate = event.places().any(|place| self.replayed.contains(&place.name));
+                    if is_duplicate || !self.only.has(&event.event) {
                         continue;
                     }
-                    format_event(visible_event(&caller, TimelineEvent::clone(&event)), &mut position)
+                    let event = visible_event(&self.caller, TimelineEvent::clone(&event));
+                    format_event(event, &mut self.position)
                 }
-                // The client was too slow, or the peer shuts down. The client reconnects with its last id.
-                Ok(Err(_)) => return,
                 Err(_timeout) if sys::now() < last_sent + KEEP_ALIVE_INTERVAL => continue,
                 Err(_timeout) => Bytes::from_static(b": nothing new\n\n"),
             };
 
-            if !caller.is_still_valid() || out.send(part).await.is_err() {
+            // The client may have lost its access during the wait.
+            if !self.caller.is_still_valid() {
+                return;
+            }
+            if self.out.send(message).await.is_err() {
                 return;
             }
             last_sent = sys::now();
         }
     }
+}
+
+/// Adds an event to `seen`, which maps names of events to their times. An event that several peers report can have
+/// several names. Returns true if none of its names was seen before.
+fn mark_as_seen(seen: &mut BTreeMap<String, u64>, event: &TimelineEvent) -> bool {
+    let mut is_new = true;
+    for TimelinePosition { at_ms, name } in event.places() {
+        let was_seen = seen.insert(name, at_ms).is_some();
+        if was_seen {
+            is_new = false;
+        }
+    }
+    is_new
 }
 
 /// Returns the events of the last seconds. If many nodes fail together, they are more than one page.

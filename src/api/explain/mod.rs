@@ -77,6 +77,7 @@ impl Operation for Explain {
                 self.method.as_deref().unwrap_or("GET"),
                 &self.header,
             )?),
+            // The question is about a TCP or TLS connection, which has no HTTP request.
             None if listener.is_some() || server_name.is_some() => None,
             None => {
                 return Err(ApiError::bad_query(
@@ -104,6 +105,7 @@ impl Operation for Explain {
             ..ExplainResponse::from_explanation(&answer, &call.handles.id)
         };
 
+        // Routing only selects the folder. The status depends on which file is on the disk.
         if let ExplainedAction::File(request) = &answer.end
             && answer.rejection().is_none()
         {
@@ -144,7 +146,8 @@ fn to_api_error(error: &ExplainError, handles: &Handles) -> ApiError {
     }
 }
 
-/// Describes a missing certificate for the host of a request that uses HTTPS at this peer, or is redirected there.
+/// Returns a warning if the request needs a certificate that this peer does not have: either the request uses HTTPS, or
+/// it is redirected to HTTPS on the same host.
 fn describe_missing_certificate(
     handles: &Handles,
     url: Option<&str>,
@@ -159,11 +162,13 @@ fn describe_missing_certificate(
         .iter()
         .find(|listener| listener.name == answer.listener)?;
 
-    let host = if listener.tls.is_some() {
+    // A trusted proxy in front of the listener may terminate TLS, so a redirect then needs no certificate here.
+    let is_behind_proxy = !listener.trusted_proxies.is_empty();
+    let https_host = if listener.tls.is_some() {
         question.server_name.as_deref()?.to_owned()
     } else if let ExplainedAction::Redirect(_, location) = &answer.end
         && url_scheme(location).is_secure()
-        && listener.trusted_proxies.is_empty()
+        && !is_behind_proxy
     {
         common_host(url?, location)?
     } else {
@@ -172,7 +177,7 @@ fn describe_missing_certificate(
 
     let imported = handles.certificates.imports().site_names();
     let catalog = handles.catalog.applied().catalog.with_imported_names(&imported);
-    let reason = status.settings.describe_missing_certificate(&catalog, &host)?;
+    let reason = status.settings.describe_missing_certificate(&catalog, &https_host)?;
     Some(format!("HTTPS fails, because {reason}"))
 }
 

@@ -129,6 +129,7 @@ fn form(query: &PageQuery, listeners: &[&str]) -> Markup {
 
 fn result_section(explanation: &ExplainResponse) -> Markup {
     let mut lines = describe_explanation(explanation);
+    // The last line states the result, and becomes the heading.
     let answer = lines.pop().unwrap_or_default();
     let mut candidates: Vec<&CandidateResponse> = explanation.candidates.iter().collect();
     candidates.sort_by_key(|node| !node.picked);

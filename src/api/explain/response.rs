@@ -77,27 +77,21 @@ pub(crate) struct CandidateResponse {
 
 impl ExplainResponse {
     pub(super) fn from_explanation(answer: &Explanation, peer: &PeerId) -> Self {
-        let (pool, picked, role) = match &answer.end {
-            ExplainedAction::Forward { pool, pick, role, .. } => (answer.view.pool(pool), pick.as_ref().ok(), *role),
-            _ => (None, None, None),
-        };
-        let (limited_by, end) = match answer.rejection() {
+        // A route whose limit is reached rejects the request, whatever the result of routing was.
+        let (rejecting_route, end) = match answer.rejection() {
             Some((route, action)) => (Some(route), ExplainedEnd::new(&answer.end).rejected(&action)),
             None => (None, ExplainedEnd::new(&answer.end)),
         };
-        let picked = if limited_by.is_some() { None } else { picked };
-        let ranked_nodes = pool.map(|pool| answer.view.rank_nodes(pool, role)).unwrap_or_default();
 
-        let describe_route = |route: &evenkeel_core::model::Route| MatchedRouteResponse {
-            name: route.name.to_string(),
-            priority: route.priority,
-            login: route.then.login.is_some(),
-            check: route.then.check.as_ref().map(|check| AuthorizationCheck {
-                pool: check.pool.clone(),
-                path: check.path.to_string(),
-            }),
-            mirror: route.then.mirror.as_ref().map(|mirror| mirror.pool.clone()),
+        let (pool, role) = match &answer.end {
+            ExplainedAction::Forward { pool, role, .. } => (answer.view.pool(pool), *role),
+            _ => (None, None),
         };
+        let picked = match &answer.end {
+            ExplainedAction::Forward { pick, .. } if rejecting_route.is_none() => pick.as_ref().ok(),
+            _ => None,
+        };
+        let ranked_nodes = pool.map(|pool| answer.view.rank_nodes(pool, role)).unwrap_or_default();
 
         Self {
             peer: peer.clone(),
@@ -105,7 +99,9 @@ impl ExplainResponse {
             client: answer.client,
             client_region: answer.client_region.clone(),
             routes: answer.routes.iter().map(|entry| describe_route(&entry.route)).collect(),
-            ended_by: limited_by.or_else(|| answer.ending_route()).map(ToString::to_string),
+            ended_by: rejecting_route
+                .or_else(|| answer.ending_route())
+                .map(ToString::to_string),
             limits: answer.limits.iter().map(LimitResponse::new).collect(),
             end,
             proxy_protocol: pool
@@ -117,6 +113,19 @@ impl ExplainResponse {
                 .collect(),
             warnings: Vec::new(),
         }
+    }
+}
+
+fn describe_route(route: &evenkeel_core::model::Route) -> MatchedRouteResponse {
+    MatchedRouteResponse {
+        name: route.name.to_string(),
+        priority: route.priority,
+        login: route.then.login.is_some(),
+        check: route.then.check.as_ref().map(|check| AuthorizationCheck {
+            pool: check.pool.clone(),
+            path: check.path.to_string(),
+        }),
+        mirror: route.then.mirror.as_ref().map(|mirror| mirror.pool.clone()),
     }
 }
 

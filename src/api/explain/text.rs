@@ -169,23 +169,25 @@ fn describe_result(explanation: &ExplainResponse) -> String {
     }
 }
 
+/// Describes where a request is forwarded, as a sentence without its subject. For example: "forwards to pool web,
+/// trying regions eu, then us: node web-1 this time".
 fn describe_forwarding(forward: &Forwarding, picked: Option<&CandidateResponse>) -> String {
     let Forwarding {
         pool,
         role,
         regions,
         node,
-        home,
+        home: session_node,
         fallback,
         ..
     } = forward;
 
-    let is_by_affinity = home == node;
-    let is_elsewhere = !is_by_affinity && picked.is_some_and(|picked| !regions.contains(&picked.region));
+    let is_by_affinity = node == session_node;
+    let tried_unlisted_regions = !is_by_affinity && picked.is_some_and(|picked| !regions.contains(&picked.region));
     let region_order = Vec::from_iter(regions.iter().map(RegionName::as_str)).join(", then ");
     let searched = if region_order.is_empty() {
         String::new()
-    } else if is_elsewhere {
+    } else if tried_unlisted_regions {
         format!(", trying regions {region_order}, then all others")
     } else {
         format!(", trying regions {region_order}")
@@ -197,7 +199,8 @@ fn describe_forwarding(forward: &Forwarding, picked: Option<&CandidateResponse>)
     let relay = picked.and_then(|node| node.through.as_ref());
     let through = relay.map_or(String::new(), |peer| format!(", through peer {peer}"));
 
-    let outcome = match (node, forward.none_because.as_ref().and_then(Open::known)) {
+    let unavailable_reason = forward.none_because.as_ref().and_then(Open::known);
+    let outcome = match (node, unavailable_reason) {
         (Some(id), _) if is_by_affinity => &format!("node {id}, by session affinity"),
         (Some(id), _) => &format!("node {id} this time"),
         (None, Some(UnavailableError::Full)) => "all nodes are full, so it waits",

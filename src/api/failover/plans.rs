@@ -157,10 +157,12 @@ impl fmt::Display for PlanResponse {
     }
 }
 
-/// Asks the leader to begin or to resolve a plan. If one has begun, the status of the response is 202.
+/// Sends an operator's action to the leader, which either begins a plan (the steps to move, start or stop a node) or
+/// closes an existing plan as resolved. Returns that plan, and sets the response status to 202 if it has just begun.
 pub(crate) async fn request_plan(call: &mut Call, action: OperationAction) -> Result<PlanResponse, ApiError> {
     let headers = call.write_headers()?;
-    if headers.is_keyed {
+    let has_idempotency_key = headers.is_keyed;
+    if has_idempotency_key {
         let hint = "Remove the header. /api/v1/failover shows whether there already is a plan.";
         return Err(ApiError::bad_header(
             IDEMPOTENCY_KEY,
@@ -169,12 +171,16 @@ pub(crate) async fn request_plan(call: &mut Call, action: OperationAction) -> Re
         ));
     }
 
+    // Conditional headers such as `If-Match` are rejected too.
+    let author = headers.into_unconditional_author()?;
     let operation = ManualOperation {
         what: action,
-        by: headers.into_unconditional_author()?.as_str().to_owned(),
+        by: author.as_str().to_owned(),
         evidence: None,
     };
-    match call.handles.failover.operate(operation).await {
+
+    let leader_response = call.handles.failover.operate(operation).await;
+    match leader_response {
         OperationResponse::Planned {
             plan_id,
             node,

@@ -115,26 +115,29 @@ impl Operation for DrillRegion {
             .regions()
             .iter()
             .find(|settings| settings.name == region);
-        let scheduled = settings
+        // Values that the request omits come from the region's scheduled drill, if it has one.
+        let defaults = settings
             .and_then(|settings| Some(settings.drill.as_ref()?.drill.clone()))
             .unwrap_or_default();
 
-        let percent = check_percent(self.percent.unwrap_or(scheduled.percent), Drill::PERCENT_MAX)?;
+        let percent = check_percent(self.percent.unwrap_or(defaults.percent), Drill::PERCENT_MAX)?;
         let duration = parse_duration_field(
             "duration",
             self.duration.as_deref(),
             Drill::LASTS_MIN..=Drill::LASTS_MAX,
         )?;
 
+        let region = require_nodes_elsewhere(handles, region)?;
+        let to = match self.to {
+            Some(name) => Some(find_region(handles, &name)?),
+            None => defaults.to,
+        };
+
         let drill = DrillChange::Begin {
-            region: require_nodes_elsewhere(handles, region)?,
-            to: self
-                .to
-                .map(|to| find_region(handles, &to))
-                .transpose()?
-                .or(scheduled.to),
+            region,
+            to,
             percent,
-            duration_ms: whole_ms(duration.unwrap_or(scheduled.lasts)),
+            duration_ms: whole_ms(duration.unwrap_or(defaults.lasts)),
             scheduled_ms: None,
         };
         call.write(CatalogChange::Drill(drill)).await

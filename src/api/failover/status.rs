@@ -33,31 +33,6 @@ impl Operation for GetFailover {
         let managed = applied.managed().unwrap_or(&unmanaged);
         let now_ms = sys::wall_now_ms();
 
-        let ended = |attempt: &PlanAttempt| EndedPlan {
-            plan: PlanStatus::new(attempt.id, attempt.plan.clone()),
-            outcome: attempt.outcome.into(),
-            ended: rfc3339_from_ms(attempt.ended_ms),
-        };
-        let moved = managed.nodes.iter().filter_map(|(id, node)| {
-            let moved = node.moved.clone()?;
-            Some(MovedNodeStatus {
-                node: id.clone(),
-                server: moved.server,
-                address: moved.address,
-                plan_id: moved.plan_id,
-            })
-        });
-        let started = managed.started.iter().map(|(id, started)| {
-            let (address, peer) = managed.locate_started_node(id, started);
-            StartedNodeStatus {
-                node: id.clone(),
-                pool: started.pool.clone(),
-                region: started.region.clone(),
-                address: address.to_owned(),
-                peer: peer.clone(),
-                at: rfc3339_from_ms(started.at_ms),
-            }
-        });
         let blacklisted = managed.servers.iter().filter(|(_, entry)| entry.is_blacklisted(now_ms));
 
         Ok(FailoverStatus {
@@ -68,7 +43,7 @@ impl Operation for GetFailover {
                 .iter()
                 .map(|(id, plan)| PlanStatus::new(*id, plan.clone()))
                 .collect(),
-            attempts: managed.attempts.iter().rev().map(ended).collect(),
+            attempts: managed.attempts.iter().rev().map(describe_ended_plan).collect(),
             attempts_failed: managed
                 .attempts
                 .iter()
@@ -81,8 +56,8 @@ impl Operation for GetFailover {
                 .collect(),
             shifts_enabled: catalog.region_failover_policy().enabled,
             drills: list_drills(catalog, managed, now_ms),
-            moved: moved.collect(),
-            started: started.collect(),
+            moved: list_moved_nodes(managed),
+            started: list_started_nodes(managed),
             blacklisted: blacklisted
                 .map(|(id, entry)| BlacklistEntry::new(id.clone(), Some(entry)))
                 .collect(),
@@ -90,6 +65,42 @@ impl Operation for GetFailover {
             as_of: rfc3339_from_ms(now_ms),
         })
     }
+}
+
+fn describe_ended_plan(attempt: &PlanAttempt) -> EndedPlan {
+    EndedPlan {
+        plan: PlanStatus::new(attempt.id, attempt.plan.clone()),
+        outcome: attempt.outcome.into(),
+        ended: rfc3339_from_ms(attempt.ended_ms),
+    }
+}
+
+fn list_moved_nodes(managed: &ManagedState) -> Vec<MovedNodeStatus> {
+    let nodes = managed.nodes.iter().filter_map(|(id, node)| {
+        let moved = node.moved.clone()?;
+        Some(MovedNodeStatus {
+            node: id.clone(),
+            server: moved.server,
+            address: moved.address,
+            plan_id: moved.plan_id,
+        })
+    });
+    nodes.collect()
+}
+
+fn list_started_nodes(managed: &ManagedState) -> Vec<StartedNodeStatus> {
+    let nodes = managed.started.iter().map(|(id, started)| {
+        let (address, peer) = managed.locate_started_node(id, started);
+        StartedNodeStatus {
+            node: id.clone(),
+            pool: started.pool.clone(),
+            region: started.region.clone(),
+            address: address.to_owned(),
+            peer: peer.clone(),
+            at: rfc3339_from_ms(started.at_ms),
+        }
+    });
+    nodes.collect()
 }
 
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
@@ -262,12 +273,23 @@ fn list_drills(catalog: &Catalog, managed: &ManagedState, now_ms: u64) -> Vec<Dr
         .collect();
     let names: BTreeSet<&RegionName> = scheduled.keys().copied().chain(managed.drills.keys()).collect();
 
-    let next_time = |name: &RegionName| {
-        let now = jiff::Timestamp::from_millisecond(i64::try_from(now_ms).ok()?).ok()?;
-        let next = scheduled.get(name)?.at.next(now)?;
-        u64::try_from(next.as_millisecond()).ok().map(rfc3339_from_ms)
+    let describe = |name: &RegionName| DrillStatus {
+        region: name.clone(),
+        next: scheduled.get(name).and_then(|drill| next_drill_time(drill, now_ms)),
+        last: managed.drills.get(name).map(describe_last_drill),
     };
-    let describe_last = |drill: &ManagedDrill| LastDrill {
+    names.into_iter().map(describe).collect()
+}
+
+/// Returns the next start of a scheduled drill, in the format of RFC 3339.
+fn next_drill_time(drill: &ScheduledDrill, now_ms: u64) -> Option<String> {
+    let now = jiff::Timestamp::from_millisecond(i64::try_from(now_ms).ok()?).ok()?;
+    let next = drill.at.next(now)?;
+    u64::try_from(next.as_millisecond()).ok().map(rfc3339_from_ms)
+}
+
+fn describe_last_drill(drill: &ManagedDrill) -> LastDrill {
+    LastDrill {
         began: drill.begun.map(|_| rfc3339_from_ms(drill.at_ms)),
         by: drill.by.clone(),
         outcome: drill.ended.as_ref().map(|end| end.outcome.into()),
@@ -276,14 +298,7 @@ fn list_drills(catalog: &Catalog, managed: &ManagedState, now_ms: u64) -> Vec<Dr
             why: end.why,
             counts: end.counts,
         }),
-    };
-
-    let describe = |name: &RegionName| DrillStatus {
-        region: name.clone(),
-        next: next_time(name),
-        last: managed.drills.get(name).map(describe_last),
-    };
-    names.into_iter().map(describe).collect()
+    }
 }
 
 /// A node that runs on another server than the catalog says.

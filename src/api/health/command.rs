@@ -42,39 +42,50 @@ const UNHEALTHY: u8 = 2;
 /// Pause between two attempts to get the health status.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// Runs `evenkeel health`.
+/// Runs `evenkeel health`: prints the health, and returns any status but `healthy` as an error with its exit code.
 pub(crate) async fn health(HealthArgs { retries, request }: &HealthArgs) -> Result<(), CliError> {
-    let mut result = request.api.try_call(&GetHealth {}).await;
-    let status_of =
-        |reply: &Reply<HealthResponse>| reply.read().map_or(HealthStatus::Unhealthy, |health| health.status());
-    for _ in 1..*retries {
-        if result
-            .as_ref()
-            .is_ok_and(|reply| status_of(reply) != HealthStatus::Unhealthy)
-        {
-            break;
-        }
-        sleep(PAUSE).await;
-        result = request.api.try_call(&GetHealth {}).await;
-    }
+    let result = get_health_with_retries(request, *retries).await;
+
     let text = |health: HealthResponse| format!("{}\n{}", health.status, format_problems(&health));
-    let shown = match result {
+    let printed_status = match result {
         Ok(reply) => request.print_reply(&reply, text).map(|()| status_of(&reply)),
         Err(ApiCallError::Rejected(_, body)) if request.json => {
             request.print(&body, "").map(|()| HealthStatus::Unhealthy)
         }
         Err(error) => Err(error.into_cli_error(&request.api, GetHealth::ROUTE.path)),
     };
-    match shown {
+
+    match printed_status {
         Ok(HealthStatus::Healthy) => Ok(()),
         Ok(HealthStatus::Degraded) => Err(CliError::Reported(DEGRADED)),
         Ok(HealthStatus::Unhealthy) => Err(CliError::Reported(UNHEALTHY)),
+        // A failed request must have the same exit code as an unhealthy cluster.
         Err(CliError::Failed { message, hint }) => {
             report_progress(format_args!("evenkeel: {message}\n  {hint}"));
             Err(CliError::Reported(UNHEALTHY))
         }
         Err(failure) => Err(failure),
     }
+}
+
+/// Requests the health until it is healthy or degraded, up to `attempts` times but at least once. Returns the last
+/// result.
+async fn get_health_with_retries(request: &RequestArgs, attempts: u16) -> Result<Reply<HealthResponse>, ApiCallError> {
+    let mut result = request.api.try_call(&GetHealth {}).await;
+    for _ in 1..attempts {
+        let status = result.as_ref().map_or(HealthStatus::Unhealthy, status_of);
+        if status != HealthStatus::Unhealthy {
+            break;
+        }
+        sleep(PAUSE).await;
+        result = request.api.try_call(&GetHealth {}).await;
+    }
+    result
+}
+
+/// Returns the status in a reply. A reply that cannot be parsed counts as unhealthy.
+fn status_of(reply: &Reply<HealthResponse>) -> HealthStatus {
+    reply.read().map_or(HealthStatus::Unhealthy, |health| health.status())
 }
 
 /// Formats all problems in a health report, one in each line.
@@ -187,7 +198,8 @@ fn cluster_line(cluster: Option<&ClusterResponse>, leader: &LeaderResponse) -> S
         return String::new();
     };
 
-    // The peer counts only those that it has met since its start and not forgotten, so other electors are added.
+    // `peers` counts only the peers that the responding peer has met since its start and still remembers. Electors that
+    // it does not know have no state, and are shown as unreachable.
     let known_peers = peers.by_state().map(|(state, count)| (state.name(), count));
     let unknown_electors = leader.electors.iter().filter(|elector| elector.state.is_none()).count();
     let counts: Vec<String> = known_peers
@@ -215,7 +227,8 @@ fn leader_and_catalog_lines(election: &LeaderResponse, catalog: &CatalogStatusRe
         Some(revision) => format!("catalog revision {revision}"),
         None => "catalog from the settings file of this peer".to_owned(),
     };
-    // The history of the catalog has other numbers than `behind`, which also counts changes that the leader makes.
+    // The revision in `catalog.behind` is not printed: it also counts the leader's own changes, so it would not match
+    // the revision numbers that users see in the history of the catalog.
     let behind = if catalog.behind.is_none() {
         ""
     } else {

@@ -177,9 +177,11 @@ impl Operation for GetWebSocketHealth {
                 .iter()
                 .filter(|listener| matches!(listener.protocol, "http" | "https"))
         };
-        let active_connections: u64 = http_listeners()
+        let upgraded_connections: u64 = http_listeners()
             .map(|listener| listener.counts.upgrades_open.load(Relaxed))
             .sum();
+
+        // WebSockets share the connection limit with all other HTTP connections, so the ratio counts them all.
         let open: u64 = http_listeners()
             .map(|listener| listener.counts.connections_open.load(Relaxed))
             .sum();
@@ -198,7 +200,7 @@ impl Operation for GetWebSocketHealth {
 
         Ok(WebSocketHealth {
             status,
-            active_connections,
+            active_connections: upgraded_connections,
             max_connections: max,
             connection_ratio: round_to_thousandths(ratio),
             timestamp: now_rfc3339(),
