@@ -91,12 +91,12 @@ fn summary(file: &str, kind: FileKind, peer: &PeerSettings) -> String {
         );
     }
 
-    let notice = match (peer.follow_file, peer.desired.is_empty()) {
-        (true, _) => "",
-        (false, true) => "Pools and routes come from the catalog: `evenkeel apply catalog.toml` changes them.\n",
-        (false, false) => {
-            "The pools and routes in this file only start a new cluster. Later edits need `evenkeel apply`.\n"
-        }
+    let notice = if peer.follow_file {
+        ""
+    } else if peer.desired.is_empty() {
+        "Pools and routes come from the catalog: `evenkeel apply catalog.toml` changes them.\n"
+    } else {
+        "The pools and routes in this file only start a new cluster. Later edits need `evenkeel apply`.\n"
     };
     let data_folder = escape_control(&peer.data_dir.display().to_string());
     format!("{file} is valid: listeners {listeners}, pools {pools}, nodes {nodes}\ndata folder {data_folder}\n{notice}")

@@ -43,29 +43,31 @@ pub(super) struct DashboardSetupArgs {
 pub(super) fn dashboard_setup(args: &DashboardSetupArgs) -> Result<(), CliError> {
     let folder = fs::create_dir_all(&args.folder).and_then(|()| path::absolute(&args.folder));
     let folder = folder.map_err(|error| write_error(&args.folder, &error))?;
-    let certificate = folder.join("api.pem");
-    let key = folder.join("api.key");
-    let password = folder.join("admin.password");
-    let hash = folder.join("admin.hash");
+    let certificate_file = folder.join("api.pem");
+    let key_file = folder.join("api.key");
+    let password_file = folder.join("admin.password");
+    let hash_file = folder.join("admin.hash");
 
-    if !certificate.exists() {
-        create_certificate(&certificate, &key, &args.names)?;
+    if !certificate_file.exists() {
+        create_certificate(&certificate_file, &key_file, &args.names)?;
     }
     // Users may delete the password once they have copied it.
-    if !hash.exists() {
-        create_password(&password, &hash)?;
+    if !hash_file.exists() {
+        create_password(&password_file, &hash_file)?;
     }
 
     let quote = |file: &Path| toml::Value::from(file.display().to_string());
-    let certificate = quote(&certificate);
-    let key = quote(&key);
+    let [certificate, key, password, hash] =
+        [certificate_file, key_file, password_file, hash_file].map(|file| quote(&file));
     let user = user_section(&parse_user_name(USER)?, UserRole::Admin);
     Ok(write!(
         io::stdout().lock(),
-        "\n[api]\nlisten = \"0.0.0.0:8080\"\ntls = {{ certificates = {{ certificate_file = {certificate}, key_file = \
-            {key} }} }}\n\n# The password is in {}.\n{user}password_hash_file = {}\n",
-        quote(&password),
-        quote(&hash)
+        "\n[api]\n\
+         listen = \"0.0.0.0:8080\"\n\
+         tls = {{ certificates = {{ certificate_file = {certificate}, key_file = {key} }} }}\n\n\
+         # The password is in {password}.\n\
+         {user}\
+         password_hash_file = {hash}\n"
     )?)
 }
 

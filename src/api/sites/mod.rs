@@ -44,15 +44,7 @@ pub(crate) struct SiteResponse {
 impl SiteResponse {
     /// Describes a site by its routes, without certificate and maintenance.
     fn from_routes(name: &HostPattern, routes: &[&Route], view: &View) -> Self {
-        let serves = routes
-            .iter()
-            .filter_map(|route| match (&route.then.end, &route.then.dashboard) {
-                (Some(FinalAction::Forward(_)), _) => Some("nodes"),
-                (Some(FinalAction::Files(_)), _) => Some("files"),
-                // The redirect to HTTPS is no destination.
-                (Some(FinalAction::Redirect(_)), _) if route.priority > 0 => Some("redirect"),
-                (_, dashboard) => dashboard.as_ref().map(|_| "dashboard"),
-            });
+        let serves = routes.iter().copied().filter_map(Self::destination_kind);
 
         let pools = routes.iter().filter_map(|route| match &route.then.end {
             Some(FinalAction::Forward(Forward {
@@ -62,6 +54,11 @@ impl SiteResponse {
             _ => None,
         });
         let pools: BTreeSet<PoolName> = pools.collect();
+        let nodes = pools
+            .iter()
+            .filter_map(|pool| view.pool(pool))
+            .flat_map(|pool| &pool.nodes);
+        let verdict_counts = VerdictCounts::from_nodes(nodes);
 
         Self {
             name: name.to_string(),
@@ -71,16 +68,23 @@ impl SiteResponse {
                 .map(ToString::to_string)
                 .collect(),
             serves: serves.map(str::to_owned).collect(),
-            nodes: VerdictCounts::from_nodes(
-                pools
-                    .iter()
-                    .filter_map(|pool| view.pool(pool))
-                    .flat_map(|pool| &pool.nodes),
-            ),
+            nodes: verdict_counts,
             pools,
             login: routes.iter().any(|route| route.then.login.is_some()),
             certificate: None,
             maintenance: None,
+        }
+    }
+
+    /// Returns the word for what a route serves, or `None` if the route is no destination of its site.
+    fn destination_kind(route: &Route) -> Option<&'static str> {
+        match &route.then.end {
+            Some(FinalAction::Forward(_)) => Some("nodes"),
+            Some(FinalAction::Files(_)) => Some("files"),
+            // The redirect with priority 0 only leads from HTTP to HTTPS.
+            Some(FinalAction::Redirect(_)) if route.priority > 0 => Some("redirect"),
+            _ if route.then.dashboard.is_some() => Some("dashboard"),
+            _ => None,
         }
     }
 }
@@ -89,35 +93,36 @@ impl SiteResponse {
 pub(crate) fn all_sites(handles: &Handles) -> Vec<SiteResponse> {
     let view = handles.view.load();
     let certificates = all_certificates(handles);
-    let periods = handles.maintenance.active();
+    let maintenance_periods = handles.maintenance.active();
 
-    let mut by_site: BTreeMap<&HostPattern, Vec<&Route>> = BTreeMap::new();
+    let mut routes_by_site: BTreeMap<&HostPattern, Vec<&Route>> = BTreeMap::new();
     for route in view.routes().entries().iter().map(|entry| &entry.route) {
         if let Some(site) = &route.site {
-            by_site.entry(site).or_default().push(route);
+            routes_by_site.entry(site).or_default().push(route);
         }
     }
 
     // Of several certificates with the same name, the first one counts.
-    let mut by_name: BTreeMap<&str, &CertificateResponse> = BTreeMap::new();
+    let mut certificates_by_name: BTreeMap<&str, &CertificateResponse> = BTreeMap::new();
     for certificate in &certificates {
         for name in &certificate.names {
-            by_name.entry(name.as_str()).or_insert(certificate);
+            certificates_by_name.entry(name.as_str()).or_insert(certificate);
         }
     }
 
     let find_certificate = |host: &str| {
-        let wildcard = || {
-            let (_, parent_domain) = host.split_once('.')?;
-            by_name.get(format!("*.{parent_domain}").as_str())
-        };
-        by_name.get(host).or_else(wildcard).copied()
+        if let Some(exact_match) = certificates_by_name.get(host) {
+            return Some(*exact_match);
+        }
+        let (_, parent_domain) = host.split_once('.')?;
+        let wildcard = format!("*.{parent_domain}");
+        certificates_by_name.get(wildcard.as_str()).copied()
     };
 
-    let mut sites = Vec::with_capacity(by_site.len());
-    for (name, routes) in by_site {
+    let mut sites = Vec::with_capacity(routes_by_site.len());
+    for (name, routes) in routes_by_site {
         let site = SiteResponse::from_routes(name, &routes, &view);
-        let period = periods.iter().find(|period| period.is_for_any(&site.hosts));
+        let period = maintenance_periods.iter().find(|period| period.is_for_any(&site.hosts));
         sites.push(SiteResponse {
             certificate: find_certificate(name.as_str()).cloned(),
             maintenance: period.cloned().map(Into::into),

@@ -100,16 +100,17 @@ pub(crate) async fn show(page: PageContext, Path(name): Path<String>) -> Result<
 
     let sites = all_sites(&dashboard.handles);
     let site = sites.iter().find(|site| site.name == name);
-    let period = match site {
+    let maintenance = match site {
         Some(site) => site.maintenance.clone(),
         None => {
-            let mut periods = dashboard.handles.maintenance.active().into_iter();
+            let periods = dashboard.handles.maintenance.active();
             periods
-                .find(|period| period.host == name)
+                .into_iter()
+                .find(|active| active.host == name)
                 .map(MaintenanceResponse::from)
         }
     };
-    if site.is_none() && period.is_none() {
+    if site.is_none() && maintenance.is_none() {
         return Err(ApiError::unknown("site", &name, sites.iter().map(|site| site.name.as_str())).into());
     }
 
@@ -118,32 +119,38 @@ pub(crate) async fn show(page: PageContext, Path(name): Path<String>) -> Result<
         count: Some(REQUESTS_SHOWN),
         ..ListRequests::default()
     };
-    let requests = async {
+    let load_requests = async {
         if page.visitor.may(&ListRequests::ROUTE) {
             Some(request_table(&page, filter).await)
         } else {
             None
         }
     };
-    let (traffic, requests) = tokio::join!(dashboard.live_traffic_if_loaded(), requests);
+    let (traffic, requests) = tokio::join!(dashboard.live_traffic_if_loaded(), load_requests);
 
     let mut plots = Vec::new();
     for pool in site.iter().flat_map(|site| &site.pools).take(PLOTTED_POOLS_MAX) {
-        let only = HistoryFilter {
+        let pool_filter = HistoryFilter {
             pool: Some(pool.clone()),
             ..HistoryFilter::default()
         };
-        let history = dashboard.traffic_if_loaded(only, range).await;
+        let history = dashboard.traffic_if_loaded(pool_filter, range).await;
         plots.push((pool, traffic_plots(history.as_deref(), &range.bounds(page.now_ms))));
     }
 
-    let may_begin = period.is_none() && site.is_some_and(|site| !site.serves.contains("dashboard"));
-    let switch = page.action_buttons(&[(actions::BEGIN, may_begin), (actions::END, period.is_some())], &name);
+    let may_begin_maintenance = maintenance.is_none() && site.is_some_and(|site| !site.serves.contains("dashboard"));
+    let maintenance_buttons = page.action_buttons(
+        &[
+            (actions::BEGIN, may_begin_maintenance),
+            (actions::END, maintenance.is_some()),
+        ],
+        &name,
+    );
     let content = html! {
         h1 { "Site " (name) }
-        div { @if let Some(period) = period { (maintenance_notice(&period)) } }
+        div { @if let Some(maintenance) = maintenance { (maintenance_notice(&maintenance)) } }
         @if let Some(site) = site { (site_facts(site, traffic.as_deref())) }
-        (switch)
+        (maintenance_buttons)
         @if let Some(requests) = requests {
             section aria-labelledby="requests" {
                 h2 #requests { "Failed and slow requests" }
@@ -152,7 +159,7 @@ pub(crate) async fn show(page: PageContext, Path(name): Path<String>) -> Result<
             }
         }
         @if !plots.is_empty() { h2 { "History" } (range_links(range, &page)) }
-        @for (pool, plots) in plots { h3 { "Pool " (pool_link(pool.as_str())) } (plots) }
+        @for (pool, pool_plots) in plots { h3 { "Pool " (pool_link(pool.as_str())) } (pool_plots) }
     };
     Ok(page.respond_with_live_page(&format!("Site {name}"), &content))
 }

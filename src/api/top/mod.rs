@@ -34,6 +34,7 @@ pub(crate) struct TopArgs {
 /// Time to wait for a key before the screen is updated.
 const KEY_WAITED_FOR: Duration = Duration::from_millis(100);
 
+/// Runs `evenkeel top`: a background task polls the API, and this thread draws the screen until the user quits.
 pub(crate) fn top(args: &TopArgs, color: bool) -> Result<(), CliError> {
     if args.request.json {
         let (_, json) = block_on(fetch_snapshot(&args.request.api))?;
@@ -54,26 +55,28 @@ pub(crate) fn top(args: &TopArgs, color: bool) -> Result<(), CliError> {
 
     // The first request is made before the screen is taken over, so that a password prompt and error messages are
     // visible.
-    let (first, _) = runtime.block_on(fetch_snapshot(&args.request.api))?;
+    let (first_snapshot, _) = runtime.block_on(fetch_snapshot(&args.request.api))?;
 
     let (sender, snapshots) = sync_channel(1);
     let api = args.request.api.clone();
-    let every = Duration::from_secs(args.every.into());
+    let refresh_interval = Duration::from_secs(args.every.into());
     runtime.spawn(async move {
         loop {
-            sleep(every).await;
-            if sender.send(fetch_snapshot(&api).await.map(|(seen, _)| seen)).is_err() {
+            sleep(refresh_interval).await;
+            let fetched = fetch_snapshot(&api).await.map(|(snapshot, _json)| snapshot);
+            let is_screen_closed = sender.send(fetched).is_err();
+            if is_screen_closed {
                 return;
             }
         }
     });
 
     let mut terminal = ratatui::try_init()?;
-    let ended = run_screen(&mut terminal, Screen::new(first, color), &snapshots);
+    let screen_result = run_screen(&mut terminal, Screen::new(first_snapshot, color), &snapshots);
     ratatui::try_restore()?;
     // A request that is still active is aborted.
     runtime.shutdown_background();
-    Ok(ended?)
+    Ok(screen_result?)
 }
 
 fn run_screen(

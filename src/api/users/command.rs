@@ -124,7 +124,7 @@ fn change_text(change: &UsersChangeResponse, done: &str) -> String {
     }
 }
 
-/// Reads all users of an htpasswd file, or none.
+/// Reads all users of an htpasswd file. Fails if any line is invalid, or if the file has no users.
 fn read_htpasswd(file: &Path) -> Result<Vec<UserLine>, CliError> {
     let fail = |why: String, hint: &str| CliError::new(format!("Cannot import {}: {why}", file.display()), hint);
     let mut bytes = Vec::new();
@@ -133,6 +133,7 @@ fn read_htpasswd(file: &Path) -> Result<Vec<UserLine>, CliError> {
 
     let mut users = Vec::new();
     let mut names = HashSet::new();
+    // A line may end with LF, CRLF or a single CR.
     let lines = text.split_terminator('\n').flat_map(|line| line.trim().split('\r'));
     for (number, line) in (1..).zip(lines) {
         if line.is_empty() || line.starts_with('#') {
@@ -144,7 +145,8 @@ fn read_htpasswd(file: &Path) -> Result<Vec<UserLine>, CliError> {
             .parse()
             .map_err(|error| fail(format!("line {number}: {error}"), hint))?;
         // As in nginx and Apache, the first line of a user counts.
-        if names.insert(user.name.clone()) {
+        let is_new_name = names.insert(user.name.clone());
+        if is_new_name {
             users.push(user);
         }
     }

@@ -19,29 +19,27 @@ use super::operation::{
 const PROXY_USERS: &str = "/api/v1/proxy-users";
 const PROXY_USER: &str = "/api/v1/proxy-users/{user}";
 
+/// Returns each operation twice: for the users of sites, and at another path for the users of proxies.
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    let list = |_| ListUsers { of_proxies: true };
-    let set = |users| SetUsers {
-        of_proxies: true,
-        ..users
-    };
-    let remove = |user| RemoveUser {
-        of_proxies: true,
-        ..user
-    };
-    let of_proxies = [
-        Endpoint::variant(PROXY_USERS, "List proxy users", list),
+    let proxy_endpoints = [
+        Endpoint::variant(PROXY_USERS, "List proxy users", |_| ListUsers { of_proxies: true }),
         Endpoint::variant(
             PROXY_USERS,
             "Add proxy users at all peers, or replace their passwords",
-            set,
+            |request| SetUsers {
+                of_proxies: true,
+                ..request
+            },
         ),
-        Endpoint::variant(PROXY_USER, "Remove a proxy user at all peers", remove),
+        Endpoint::variant(PROXY_USER, "Remove a proxy user at all peers", |request| RemoveUser {
+            of_proxies: true,
+            ..request
+        }),
     ];
 
     endpoints_of![ListUsers, SetUsers, RemoveUser]
         .into_iter()
-        .chain(of_proxies)
+        .chain(proxy_endpoints)
         .collect()
 }
 
@@ -117,18 +115,17 @@ impl Operation for SetUsers {
         let by = call.author()?;
         let kind = user_kind(self.of_proxies);
 
-        let invalid =
-            |index: usize, error| ApiError::bad_body(format!("Invalid value for \"users[{index}]\": {error}"));
-        let users = self
-            .users
-            .iter()
-            .enumerate()
-            .map(|(index, line)| line.parse().map_err(|error| invalid(index, error)));
-        let users: Vec<UserLine> = users.collect::<Result<_, _>>()?;
+        let mut users = Vec::new();
+        for (index, line) in self.users.iter().enumerate() {
+            let invalid = |error| ApiError::bad_body(format!("Invalid value for \"users[{index}]\": {error}"));
+            users.push(line.parse::<UserLine>().map_err(invalid)?);
+        }
 
-        let is_ambiguous =
-            |user: &&UserLine| kind == UserKind::Proxy && ProxyUserName::parse(&user.name).user != user.name;
-        if let Some(UserLine { name, .. }) = users.iter().find(is_ambiguous) {
+        // A proxy reads the name "ada-region-eu" as the user "ada" with the option region "eu".
+        let contains_options = |name: &str| ProxyUserName::parse(name).user != name;
+        if kind == UserKind::Proxy
+            && let Some(UserLine { name, .. }) = users.iter().find(|user| contains_options(&user.name))
+        {
             return Err(ApiError::bad_body(format!(
                 "Invalid name {name:?}: after \"region-\" or \"session-\", clients choose an exit"
             )));

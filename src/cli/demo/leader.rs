@@ -18,6 +18,7 @@ impl LeaderReporter {
     pub(super) fn message_if_changed(&mut self, leader: Option<(Term, PeerId)>) -> Option<String> {
         let Some((term, id)) = leader else {
             self.rounds_without_leader = self.rounds_without_leader.saturating_add(1);
+            // A missing leader is reported once, and only after several rounds.
             let line = "no leader: the catalog cannot be changed; traffic is not affected".to_owned();
             return (self.rounds_without_leader == ROUNDS_WITHOUT_LEADER).then_some(line);
         };
@@ -26,10 +27,12 @@ impl LeaderReporter {
         self.rounds_without_leader = 0;
 
         // A peer that does not know the latest leader yet may still report the previous one.
-        if !has_reported_no_leader
-            && let Some((last_term, _)) = &self.last_reported
-            && *last_term >= term
-        {
+        let is_new_term = self
+            .last_reported
+            .as_ref()
+            .is_none_or(|(last_term, _)| term > *last_term);
+        let needs_message = is_new_term || has_reported_no_leader;
+        if !needs_message {
             return None;
         }
 

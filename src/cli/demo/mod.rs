@@ -277,26 +277,19 @@ fn commands_to_try(peers: &[DemoPeer], nodes: &[SampleNode], program: &str) -> S
         Some(peer) => format!(" --api {}", peer.api_address()),
         None => String::new(),
     };
+    let [traffic_1, traffic_2] = [0, 1].map(traffic);
+    let [api_1, api_2, api_3] = [0, 1, 2].map(api);
     let drained = nodes.first().map_or("", SampleNode::name);
 
     format!(
         "\nCommands to try in another terminal:\n\n  \
-         while sleep .2; do curl -s {} || curl -s {}; done\n  \
-         {program} peers{}\n  \
-         {program} nodes{}\n  \
-         {program} status{}\n  \
-         {program} leader{}\n  \
-         {program} drain {drained}{}\n  \
-         {program} undrain {drained}{}\n  \
-         {program} catalog history{}\n\n",
-        traffic(0),
-        traffic(1),
-        api(0),
-        api(1),
-        api(2),
-        api(0),
-        api(1),
-        api(2),
-        api(0),
+         while sleep .2; do curl -s {traffic_1} || curl -s {traffic_2}; done\n  \
+         {program} peers{api_1}\n  \
+         {program} nodes{api_2}\n  \
+         {program} status{api_3}\n  \
+         {program} leader{api_1}\n  \
+         {program} drain {drained}{api_2}\n  \
+         {program} undrain {drained}{api_3}\n  \
+         {program} catalog history{api_1}\n\n"
     )
 }

@@ -89,7 +89,8 @@ impl TrunkConfig {
         })
     }
 
-    /// Dials the other end of a trunk. With the same private range in several regions, another peer may respond.
+    /// Connects to the peer `other`, and tells it which end of the new trunk is the entry and which the carrier.
+    /// Returns `None` if the connection fails or the wrong peer responds.
     pub(super) async fn dial(
         &self,
         endpoint: &Endpoint,
@@ -99,6 +100,7 @@ impl TrunkConfig {
     ) -> Option<NewTrunk> {
         let connecting = endpoint.connect_with(self.client.clone(), address, &self.trust.cluster_name.to_str());
         let connection = connecting.ok()?.await.ok()?;
+        // If several regions use the same private range, the address may belong to a different peer.
         if !self.trust.is_connected_to(&connection, &other.id) {
             return None;
         }

@@ -16,6 +16,7 @@ use evenkeel_core::probe::ProbeError;
 use evenkeel_core::sys::{self, Rng};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -34,45 +35,45 @@ enum Failed {
     Sink,
 }
 
-/// Serves one stream from its start to its end.
+/// Serves one stream of the entry, the peer that has the client: connects to the requested node, and relays the data.
 pub(super) async fn carry(
-    mut from: StreamReader,
-    mut to: StreamWriter,
+    mut from_entry: StreamReader,
+    mut to_entry: StreamWriter,
     targets: watch::Receiver<Arc<Targets>>,
     rules: watch::Receiver<Vec<CarryRule>>,
 ) {
-    let Ok(Ok((node_key, connect_limit))) = timeout(REQUEST_TIMEOUT, from.read_request()).await else {
+    let Ok(Ok((node_key, connect_limit))) = timeout(REQUEST_TIMEOUT, from_entry.read_request()).await else {
         return;
     };
     let target = targets.borrow().get(&node_key).cloned();
     let Some(target) = target else {
-        return to.refuse(from, CarryError::NotCarried);
+        return to_entry.refuse(from_entry, CarryError::NotCarried);
     };
 
     let connected = tokio::select! {
         connected = connect(&target, connect_limit) => connected,
-        () = to.stopped() => return,
+        () = to_entry.stopped() => return,
     };
-    let (mut connection, address) = match connected {
+    let (mut node_connection, address) = match connected {
         Ok(connected) => connected,
-        Err(error) => return to.refuse(from, error),
+        Err(error) => return to_entry.refuse(from_entry, error),
     };
 
     let relay = async {
-        to.write_all(&CONNECTED).await.map_err(|_| Failed::Sink)?;
-        copy_both_ways(&mut connection, &mut from, &mut to).await
+        to_entry.write_all(&CONNECTED).await.map_err(|_| Failed::Sink)?;
+        copy_both_ways(&mut node_connection, &mut from_entry, &mut to_entry).await
     };
     let has_failed = tokio::select! {
         ended = relay => ended.is_err(),
         () = wait_until_withdrawn(rules, &target, address) => {
-            to.abort();
+            to_entry.abort();
             true
         }
     };
 
-    // Neither side may mistake a failure of the other for a normal end.
+    // Zero linger resets the connection, so that the node does not mistake the failure for a normal end.
     if has_failed {
-        let _ = connection.set_zero_linger();
+        let _ = node_connection.set_zero_linger();
     }
 }
 
@@ -87,35 +88,44 @@ async fn wait_until_withdrawn(mut rules: watch::Receiver<Vec<CarryRule>>, target
 
 /// Opens a connection to the first address of a node that accepts one, and returns it with that address.
 async fn connect(target: &Target, limit: Duration) -> Result<(TcpStream, SocketAddr), CarryError> {
-    let Target { host, live, .. } = target;
     let mut addresses = target.addresses.clone();
     if target.takes_turns {
         let first = Rng::new().below(addresses.len());
         addresses.rotate_left(first);
     }
 
-    let until = sys::now() + limit;
+    let deadline = sys::now() + limit;
     let mut last_error = CarryError::NotCarried;
     while !addresses.is_empty() {
         // An unreachable address must not use up the time of the addresses after it.
-        let share = until.saturating_duration_since(sys::now()) / u32::try_from(addresses.len()).unwrap_or(u32::MAX);
+        let addresses_left = u32::try_from(addresses.len()).unwrap_or(u32::MAX);
+        let attempt_limit = deadline.saturating_duration_since(sys::now()) / addresses_left;
         let address = addresses.remove(0);
-        last_error = match timeout(share, sys::connect_to_node(host, address)).await {
-            // The address may have passed to another container.
-            Ok(Ok(_)) if live.is_address_stale() => CarryError::NotCarried,
-            Ok(Ok(stream)) => {
-                sys::tune_connection(&stream);
-                return Ok((stream, address));
-            }
-            Ok(Err(error)) => match ProbeError::from_connect(&error, address) {
-                ProbeError::Own(_) => CarryError::Busy,
-                ProbeError::TimedOut(_) | ProbeError::Unreachable(_) => CarryError::Unreachable,
-                _ => CarryError::Refused,
-            },
-            Err(_) => CarryError::Unreachable,
-        };
+        match connect_to_address(target, address, attempt_limit).await {
+            Ok(stream) => return Ok((stream, address)),
+            Err(error) => last_error = error,
+        }
     }
     Err(last_error)
+}
+
+/// Opens a connection to one address of a node within `limit`.
+async fn connect_to_address(target: &Target, address: SocketAddr, limit: Duration) -> Result<TcpStream, CarryError> {
+    let Ok(connected) = timeout(limit, sys::connect_to_node(&target.host, address)).await else {
+        return Err(CarryError::Unreachable);
+    };
+    let stream = connected.map_err(|error| match ProbeError::from_connect(&error, address) {
+        ProbeError::Own(_) => CarryError::Busy,
+        ProbeError::TimedOut(_) | ProbeError::Unreachable(_) => CarryError::Unreachable,
+        _ => CarryError::Refused,
+    })?;
+
+    // The address may have passed to another container.
+    if target.live.is_address_stale() {
+        return Err(CarryError::NotCarried);
+    }
+    sys::tune_connection(&stream);
+    Ok(stream)
 }
 
 /// Why the copy from the node to the entry has ended.
@@ -127,51 +137,20 @@ enum DownloadEnd {
 }
 
 /// Copies until both directions have ended. Returns an error if the entry has aborted the stream.
-async fn copy_both_ways(node: &mut TcpStream, from: &mut StreamReader, to: &mut StreamWriter) -> Result<(), Failed> {
+async fn copy_both_ways(
+    node: &mut TcpStream,
+    from_entry: &mut StreamReader,
+    to_entry: &mut StreamWriter,
+) -> Result<(), Failed> {
     let (mut from_node, mut to_node) = node.split();
-    // The kernel reports a reset once. If a write gets the error, the next read sees a normal end.
+    // The kernel reports a reset by the node only once: if a write gets the error, the next read sees a normal end.
+    // So the upload tells the download about a failed write.
     let has_write_failed = AtomicBool::new(false);
 
-    let upload = async {
-        match copy(from, &mut to_node).await {
-            Ok(()) => {
-                if to_node.shutdown().await.is_err() {
-                    from.stop();
-                }
-            }
-            // The download goes on: the node may have responded before it closed its connection.
-            Err(Failed::Sink) => {
-                has_write_failed.store(true, Relaxed);
-                from.stop();
-            }
-            Err(Failed::Source) => return Err(Failed::Source),
-        }
-        Ok(())
-    };
-
-    let entry_stopped = to.stopped();
-    let node_finished = async {
-        match copy(&mut from_node, to).await {
-            Ok(()) if !has_write_failed.load(Relaxed) => {
-                let _ = to.shutdown().await;
-                return;
-            }
-            Ok(()) | Err(Failed::Source) => to.break_off(),
-            Err(Failed::Sink) => {}
-        }
-        // After a failure, wait until the entry stops reading. The end of the stream would look like a normal one.
-        std::future::pending::<()>().await;
-    };
-    let mut download = pin!(async {
-        tokio::select! {
-            biased;
-            () = node_finished => DownloadEnd::NodeFinished,
-            () = entry_stopped => DownloadEnd::EntryStopped,
-        }
-    });
+    let mut download = pin!(copy_to_entry(&mut from_node, to_entry, &has_write_failed));
+    let mut upload = pin!(copy_to_node(from_entry, &mut to_node, &has_write_failed));
 
     // When one direction has ended, wait for the other.
-    let mut upload = pin!(upload);
     tokio::select! {
         biased;
         uploaded = &mut upload => {
@@ -183,6 +162,55 @@ async fn copy_both_ways(node: &mut TcpStream, from: &mut StreamReader, to: &mut 
             DownloadEnd::NodeFinished => upload.await,
             DownloadEnd::EntryStopped => timeout(LINGER, upload).await.unwrap_or(Err(Failed::Sink)),
         },
+    }
+}
+
+/// Copies the data of the entry to the node. Fails only if reading fails; a failed write sets `has_write_failed`.
+async fn copy_to_node(
+    from_entry: &mut StreamReader,
+    to_node: &mut WriteHalf<'_>,
+    has_write_failed: &AtomicBool,
+) -> Result<(), Failed> {
+    match copy(from_entry, to_node).await {
+        Ok(()) => {
+            if to_node.shutdown().await.is_err() {
+                from_entry.stop();
+            }
+        }
+        // The download goes on: the node may have responded before it closed its connection.
+        Err(Failed::Sink) => {
+            has_write_failed.store(true, Relaxed);
+            from_entry.stop();
+        }
+        Err(Failed::Source) => return Err(Failed::Source),
+    }
+    Ok(())
+}
+
+/// Copies the data of the node to the entry, until the node ends it normally or the entry stops reading.
+async fn copy_to_entry(
+    from_node: &mut ReadHalf<'_>,
+    to_entry: &mut StreamWriter,
+    has_write_failed: &AtomicBool,
+) -> DownloadEnd {
+    let entry_stopped = to_entry.stopped();
+    let node_finished = async {
+        match copy(from_node, to_entry).await {
+            Ok(()) if !has_write_failed.load(Relaxed) => {
+                let _ = to_entry.shutdown().await;
+                return;
+            }
+            Ok(()) | Err(Failed::Source) => to_entry.break_off(),
+            Err(Failed::Sink) => {}
+        }
+        // After a failure, wait until the entry stops reading. The end of the stream would look like a normal one.
+        std::future::pending::<()>().await;
+    };
+
+    tokio::select! {
+        biased;
+        () = node_finished => DownloadEnd::NodeFinished,
+        () = entry_stopped => DownloadEnd::EntryStopped,
     }
 }
 

@@ -75,24 +75,28 @@ impl Trunks {
         }
     }
 
-    /// Asks a carrier for a trunk, and waits for it.
+    /// Asks a carrier for a trunk, and waits until the trunk is ready. Both peers dial each other, so it is enough
+    /// that one of them can open its port.
     async fn request(&self, link: &dyn Link, carrier: &PeerLink) -> Result<(), TrunkObstacle> {
         let own_port = self.listen();
         let request = TrunkRequest {
             port: own_port.clone().ok(),
         };
         let response = link.call(&carrier.id, &request, HANDSHAKE_TIMEOUT).await;
-        let carrier_port = response
-            .map_err(|_| TrunkObstacle::NoLink)?
-            .ok_or(TrunkObstacle::NoOffer)?;
+        let carrier_port: Result<u16, String> = match response {
+            Ok(Some(port_or_error)) => port_or_error,
+            Ok(None) => return Err(TrunkObstacle::NoOffer),
+            Err(_) => return Err(TrunkObstacle::NoLink),
+        };
         if let Ok(port) = carrier_port {
             let is_outgoing = true;
             self.dial_peer(carrier, port, is_outgoing);
         }
 
         let mut list = self.shared.list.subscribe();
-        let found = list.wait_for(|trunks| trunks.iter().any(|trunk| is_ready(trunk) && leads_to(trunk, carrier)));
-        if timeout(HANDSHAKE_TIMEOUT, found).await.is_ok() {
+        let trunk_ready =
+            list.wait_for(|trunks| trunks.iter().any(|trunk| is_ready(trunk) && leads_to(trunk, carrier)));
+        if timeout(HANDSHAKE_TIMEOUT, trunk_ready).await.is_ok() {
             return Ok(());
         }
 
@@ -125,6 +129,13 @@ struct SentRequest {
     pause: Duration,
     /// The time for the next request; `None` until this one has ended.
     repeats_at: Option<Instant>,
+}
+
+impl SentRequest {
+    /// Returns true if the request has ended, and the pause after it is over.
+    fn may_repeat(&self, now: Instant) -> bool {
+        self.repeats_at.is_some_and(|due| now >= due)
+    }
 }
 
 enum Event {
@@ -164,7 +175,10 @@ impl Part for TrunksPart {
         }
     }
 
+    /// Updates the nodes that this peer offers to others, and its trunks to the nodes that only others reach. Returns
+    /// the time of the next update, if one is needed.
     fn advance(&mut self, step: &mut Step<Event>) -> Option<Instant> {
+        // Run again when the list of trunks changes. The event hands the subscription back.
         if let Some(mut changes) = self.changes.take() {
             step.spawn(async { changes.changed().await.ok().map(|()| Event::Changed(changes)) });
         }
@@ -172,7 +186,8 @@ impl Part for TrunksPart {
         let view = self.context.view.load();
         let rules = &step.state.report.carry_policy.rules;
         self.trunks.set_rules(rules);
-        if step.state.is_checked || step.now >= self.started + CHECKS_WAIT_MAX {
+        let may_offer_nodes = step.state.is_checked || step.now >= self.started + CHECKS_WAIT_MAX;
+        if may_offer_nodes {
             self.trunks
                 .set_targets(find_targets(&view, rules, &step.state.discovered));
         }
@@ -213,21 +228,16 @@ impl TrunksPart {
         carriers
     }
 
-    /// Gives the newest trunk of each carrier to the nodes that it offers, and returns these trunks. Retires the others
-    /// afterwards, so that no node is without a trunk in between.
+    /// Chooses one trunk for each carrier, gives the chosen trunks to the nodes, and returns them. The remaining trunks
+    /// are retired only afterwards, so that no node is without a trunk in between.
     fn choose_trunks(&self, view: &View, carriers: &[PeerLink]) -> Vec<Arc<Trunk>> {
         let list = &self.trunks.shared.list;
         let ready: Vec<Arc<Trunk>> = list.borrow().iter().filter(|trunk| is_ready(trunk)).cloned().collect();
-        let newest = |carrier: &PeerLink| {
-            // Of two trunks to one process, the first stays. The list is reversed because `max_by_key` returns the
-            // last of equal elements.
-            ready
-                .iter()
-                .rev()
-                .filter(|trunk| trunk.other.id == carrier.id)
-                .max_by_key(|trunk| trunk.other.incarnation)
-        };
-        let chosen: Vec<Arc<Trunk>> = carriers.iter().filter_map(newest).cloned().collect();
+        let chosen: Vec<Arc<Trunk>> = carriers
+            .iter()
+            .filter_map(|carrier| newest_trunk_to(carrier, &ready))
+            .cloned()
+            .collect();
 
         give_trunks_to_nodes(view, &chosen);
 
@@ -240,6 +250,7 @@ impl TrunksPart {
         chosen
     }
 
+    /// Requests a trunk from each linked carrier that has none in `chosen`, with exponential backoff.
     fn request_missing_trunks(&mut self, carriers: &[PeerLink], chosen: &[Arc<Trunk>], step: &mut Step<Event>) {
         let missing: Vec<_> = carriers
             .iter()
@@ -250,16 +261,15 @@ impl TrunksPart {
         sys::lock(&self.trunks.shared.obstacles).retain(|peer, _| is_missing(peer));
 
         for carrier in missing.into_iter().filter(|carrier| carrier.state == LinkState::Up) {
-            let last = self
+            let last_request = self
                 .requests
                 .get(&carrier.id)
                 .filter(|sent| sent.incarnation == carrier.incarnation);
-            let must_wait = last.is_some_and(|sent| sent.repeats_at.is_none_or(|due| step.now < due));
-            if must_wait {
+            if last_request.is_some_and(|sent| !sent.may_repeat(step.now)) {
                 continue;
             }
 
-            let pause = last.map_or(TICK, |sent| PAUSE_MAX.min(2 * sent.pause));
+            let pause = last_request.map_or(TICK, |sent| PAUSE_MAX.min(2 * sent.pause));
             self.requests.insert(
                 carrier.id.clone(),
                 SentRequest {
@@ -277,6 +287,13 @@ impl TrunksPart {
     }
 }
 
+/// Returns the trunk to the newest process of a carrier. Of several trunks to that process, returns the first.
+fn newest_trunk_to<'t>(carrier: &PeerLink, trunks: &'t [Arc<Trunk>]) -> Option<&'t Arc<Trunk>> {
+    let to_carrier = trunks.iter().filter(|trunk| trunk.other.id == carrier.id);
+    // Reversed, because `max_by_key` returns the last of equal elements.
+    to_carrier.rev().max_by_key(|trunk| trunk.other.incarnation)
+}
+
 /// Gives each carried node the trunks whose carriers offer it. Carriers whose checks reach the node are preferred.
 fn give_trunks_to_nodes(view: &View, trunks: &[Arc<Trunk>]) {
     let offers: Vec<_> = trunks
@@ -286,11 +303,13 @@ fn give_trunks_to_nodes(view: &View, trunks: &[Arc<Trunk>]) {
 
     for pool in view.pools() {
         for node in pool.nodes.iter().filter(|node| node.settings().is_carried) {
-            let best_offer = offers.iter().filter_map(|(_, offer)| offer.get(&node.key)).max();
-            let is_offered = best_offer.is_some();
+            // An offer maps each node to whether the checks of the carrier reach it.
+            let is_offered = offers.iter().any(|(_, offer)| offer.contains_key(&node.key));
+            let is_reached_by_any = offers.iter().any(|(_, offer)| offer.get(&node.key) == Some(&true));
+            let is_eligible = |is_reached: &bool| *is_reached || !is_reached_by_any;
             let best_trunks = offers
                 .iter()
-                .filter(|(_, offer)| is_offered && offer.get(&node.key) == best_offer)
+                .filter(|(_, offer)| offer.get(&node.key).is_some_and(is_eligible))
                 .map(|(trunk, _)| Arc::<Trunk>::clone(trunk) as Arc<dyn PeerTrunk>);
 
             let lacked_trunk = node.live.lacks_trunk();

@@ -64,20 +64,14 @@ impl Port {
         self.endpoint.set_server_config(None);
         self.socket.set_reuse_address(true)?;
 
-        let connect = |connection: &Connection| {
-            let local = match connection.local_ip().unwrap_or(self.address.ip()) {
-                IpAddr::V4(ip) if self.address.is_ipv6() => ip.to_ipv6_mapped().into(),
-                ip => ip,
-            };
-            let is_shared = true;
-            let socket = bind(SocketAddr::new(local, self.address.port()), is_shared)?;
-            socket.connect(&connection.remote_address().into())?;
-            Ok((
+        let mut sockets = Vec::new();
+        for connection in connections {
+            let socket = self.open_connected_socket(connection)?;
+            sockets.push((
                 connection.remote_address(),
                 TokioRuntime.wrap_udp_socket(socket.into())?,
-            ))
-        };
-        let sockets = connections.iter().map(connect).collect::<io::Result<Vec<_>>>()?;
+            ));
+        }
         if sockets.is_empty() {
             self.endpoint.close(0_u32.into(), b"");
             return Ok(());
@@ -87,9 +81,21 @@ impl Port {
             sockets,
             turn: AtomicUsize::new(0),
         });
-        // An endpoint keeps its previous socket open, so the second call closes the listening one.
+        // After a rebind, quinn keeps the previous socket open. Only a second rebind drops the listening socket.
         self.endpoint.rebind_abstract(Arc::clone(&sockets))?;
         self.endpoint.rebind_abstract(sockets)
+    }
+
+    /// Opens another socket on this port, which receives only the packets from the remote address of `connection`.
+    fn open_connected_socket(&self, connection: &Connection) -> io::Result<Socket> {
+        let local_ip = match connection.local_ip().unwrap_or(self.address.ip()) {
+            IpAddr::V4(ip) if self.address.is_ipv6() => ip.to_ipv6_mapped().into(),
+            ip => ip,
+        };
+        let is_shared = true;
+        let socket = bind(SocketAddr::new(local_ip, self.address.port()), is_shared)?;
+        socket.connect(&connection.remote_address().into())?;
+        Ok(socket)
     }
 }
 

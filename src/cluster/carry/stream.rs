@@ -176,8 +176,10 @@ impl StreamReader {
         });
     }
 
+    /// Reads into `buf`, and gives the sender new flow control credit when enough was read. If the sender has broken
+    /// off the stream, fails once all bytes before the break are read.
     fn poll_bytes(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<Result<(), ReadError>> {
-        let before = buf.filled().len();
+        let filled_before = buf.filled().len();
         if self.recv.poll_read_buf(cx, buf)?.is_pending() {
             self.has_waited = true;
             let mut signals = self.stream.signals();
@@ -190,8 +192,10 @@ impl StreamReader {
             };
         }
 
-        self.read += (buf.filled().len() - before) as u64;
-        if self.read - self.credited_at >= WINDOW_MIN.min(self.window / CREDIT_PART) {
+        self.read += (buf.filled().len() - filled_before) as u64;
+        let read_since_credit = self.read - self.credited_at;
+        let credit_threshold = WINDOW_MIN.min(self.window / CREDIT_PART);
+        if read_since_credit >= credit_threshold {
             self.give_credit();
         }
         Poll::Ready(Ok(()))

@@ -30,14 +30,16 @@ pub(super) struct Target {
 /// The nodes to which this peer carries connections.
 pub(super) type Targets = HashMap<NodeKey, Target>;
 
-/// Returns the nodes of the own private region that `rules` permit, the own discovered nodes that ask for it, and the
-/// services of the own program.
+/// Returns the private nodes to which this peer carries the connections of other peers:
+///
+/// - the containers and services that this peer has discovered as its own, which need no rule;
+/// - the nodes of its private region, at the addresses that `rules` permit.
 pub(super) fn find_targets(view: &View, rules: &[CarryRule], discovered: &Discovered) -> Targets {
     let own_id = &view.members().own().id;
     let own_scope = NodeScope::Peer(own_id.clone());
     let is_on_duty = view.members().is_on_duty(own_id);
 
-    // A move in the catalog could give a discovered node another address.
+    // A node counts as own only at its discovered address. Otherwise a move in the catalog could bypass the rules.
     let own_addresses: HashMap<_, _> = discovered
         .nodes
         .iter()
@@ -52,19 +54,23 @@ pub(super) fn find_targets(view: &View, rules: &[CarryRule], discovered: &Discov
             let is_on_this_peer = settings.scope == own_scope;
             let is_in_private_region = settings.scope == NodeScope::Region && settings.region.is_some();
             let is_private = is_on_this_peer || is_in_private_region;
-            if settings.is_carried || !is_private {
+            let is_reached_directly = !settings.is_carried;
+            let may_be_target = is_private && is_reached_directly;
+            if !may_be_target {
                 continue;
             }
 
             let host = &settings.address.host;
             let is_own = own_addresses.get(&settings.id) == Some(&&settings.address);
             let rules_apply = is_on_duty && !is_on_this_peer;
+            let has_rule = |address: SocketAddr| rules.iter().any(|rule| rule.permits(host, address));
+
             let machines = best_machines(pool, node);
             let addresses: Vec<SocketAddr> = machines
                 .iter()
                 .flat_map(|machine| &machine.addresses)
                 .copied()
-                .filter(|address| is_own || (rules_apply && rules.iter().any(|rule| rule.permits(host, *address))))
+                .filter(|address| is_own || (rules_apply && has_rule(*address)))
                 .collect();
             if addresses.is_empty() {
                 continue;

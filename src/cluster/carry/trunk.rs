@@ -89,7 +89,8 @@ impl Trunk {
         self.close();
     }
 
-    /// Runs the trunk at its carrier until it ends.
+    /// Runs the trunk at its carrier until it ends: tells the entry which nodes are offered, and connects each stream
+    /// that the entry opens to its node.
     pub(super) async fn run_as_carrier(
         self: &Arc<Self>,
         targets: watch::Receiver<Arc<Targets>>,
@@ -117,7 +118,7 @@ impl Trunk {
             () = self.receive_messages(|| ()) => {}
             () = send_offers => {}
             () = accept_streams => {}
-            // If only one direction is blocked, the entry still hears this side, and learns of the loss by the close.
+            // The entry may still receive packets although none of its own arrive here. Closing tells it of the loss.
             () = self.wait_for_silence() => return self.close(),
         }
 
@@ -203,23 +204,26 @@ impl Trunk {
 
     /// Handles the messages of the other side, until the trunk is closed or unused.
     async fn receive_messages(&self, on_offer: impl Fn()) {
-        while let Some(message) = receive(&self.connection).await {
+        while let Some(decoded) = receive(&self.connection).await {
+            // Skip a message that cannot be decoded, for example one of a later version.
+            let Some(message) = decoded else { continue };
+
             match message {
-                Some(TrunkMessage::Credit { stream, read, limit }) => {
+                TrunkMessage::Credit { stream, read, limit } => {
                     self.signal_stream(stream, |signals| signals.credit(read, limit));
                 }
-                Some(TrunkMessage::Broken { stream, after }) => {
+                TrunkMessage::Broken { stream, after } => {
                     self.signal_stream(stream, |signals| signals.break_after(after));
                 }
-                Some(TrunkMessage::Offer(offer)) => {
+                TrunkMessage::Offer(offer) => {
                     if offer.is_empty() {
                         self.retire();
                     }
                     self.offer.store(Some(Arc::new(offer)));
                     on_offer();
                 }
-                Some(TrunkMessage::Unused) => return,
-                Some(TrunkMessage::Hello { .. }) | None => {}
+                TrunkMessage::Unused => return,
+                TrunkMessage::Hello { .. } => {}
             }
         }
     }

@@ -208,7 +208,8 @@ impl Trunks {
         }
     }
 
-    /// Lets all trunks end until `deadline`, after the workers have. Returns false if that cuts connections.
+    /// Waits until all trunks have ended, and closes those that are still open at `deadline`. Returns false if that
+    /// cuts connections. Call it after the workers have stopped.
     pub async fn finish(&self, deadline: Instant) -> bool {
         *sys::lock(&self.shared.phase) = TrunksPhase::Ending;
         let mut list = self.shared.list.subscribe();
@@ -217,9 +218,9 @@ impl Trunks {
         }
 
         let _ = timeout_at(deadline.into(), list.wait_for(Vec::is_empty)).await;
-        let left = list.borrow().clone();
-        let is_complete = left.iter().all(|trunk| trunk.streams() == 0);
-        for trunk in &left {
+        let still_open = list.borrow().clone();
+        let are_all_idle = still_open.iter().all(|trunk| trunk.streams() == 0);
+        for trunk in &still_open {
             trunk.close();
         }
 
@@ -227,7 +228,7 @@ impl Trunks {
             sleep(CLOSE_PAUSE).await;
         }
         self.close();
-        is_complete
+        are_all_idle
     }
 
     /// Ends all trunks at once, with their threads and their port.
@@ -330,23 +331,23 @@ impl SharedTrunks {
         let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
         while let Some(incoming) = endpoint.accept().await {
             if !incoming.remote_address_validated() {
-                // The source address may be forged. The proof costs this peer one small packet and no memory.
+                // The source address may be forged. A QUIC Retry makes the sender prove it, and costs no memory here.
                 let _ = incoming.retry();
                 continue;
             }
 
             let permit = Arc::clone(&handshakes).try_acquire_owned();
-            if let Ok(config) = self.config()
-                && let Ok(permit) = permit
-            {
-                let shared = Arc::clone(&self);
-                tokio::spawn(async move {
-                    if let Ok(Some(trunk)) = timeout(HANDSHAKE_TIMEOUT, config.accept(incoming)).await {
-                        drop(permit);
-                        shared.run_trunk(trunk).await;
-                    }
-                });
-            }
+            // Dropping `incoming` refuses the connection.
+            let Ok(config) = self.config() else { continue };
+            let Ok(permit) = permit else { continue };
+
+            let shared = Arc::clone(&self);
+            tokio::spawn(async move {
+                if let Ok(Some(trunk)) = timeout(HANDSHAKE_TIMEOUT, config.accept(incoming)).await {
+                    drop(permit);
+                    shared.run_trunk(trunk).await;
+                }
+            });
         }
     }
 
@@ -365,7 +366,9 @@ impl SharedTrunks {
         self.list.send_modify(|list| list.push(Arc::clone(&trunk)));
 
         if is_outgoing {
-            trunk.run_as_entry(|| self.list.send_modify(|_| ())).await;
+            // A new offer leaves the list as it is, but its subscribers must look at the trunk again.
+            let notify_subscribers = || self.list.send_modify(|_| ());
+            trunk.run_as_entry(notify_subscribers).await;
         } else {
             trunk
                 .run_as_carrier(self.targets.subscribe(), self.rules.subscribe(), self.offer.subscribe())
@@ -373,6 +376,6 @@ impl SharedTrunks {
         }
 
         self.list
-            .send_modify(|list| list.retain(|other| !Arc::ptr_eq(other, &trunk)));
+            .send_modify(|list| list.retain(|listed| !Arc::ptr_eq(listed, &trunk)));
     }
 }

@@ -235,19 +235,20 @@ fn compare_route_order(before: &JsonObject, after: &JsonObject) -> Option<KeyDif
     old.retain(|name| new_names.contains(name));
     new.retain(|name| old_names.contains(name));
 
-    let start = old.iter().zip(&new).position(|(old, new)| old != new)?;
-    let same_at_end = old[start..]
+    // Leave out the common prefix and suffix: a, b, c, d against a, c, b, d is shown as b, c against c, b.
+    let prefix_len = old.iter().zip(&new).position(|(old, new)| old != new)?;
+    let suffix_len = old[prefix_len..]
         .iter()
         .rev()
-        .zip(new[start..].iter().rev())
+        .zip(new[prefix_len..].iter().rev())
         .take_while(|(old, new)| old == new)
         .count();
 
-    let part = |names: &[&str]| Some(Value::from(&names[start..names.len() - same_at_end]));
+    let differing_part = |names: &[&str]| Some(Value::from(&names[prefix_len..names.len() - suffix_len]));
     Some(KeyDiff {
         key: "order of routes".to_owned(),
-        before: part(&old),
-        after: part(&new),
+        before: differing_part(&old),
+        after: differing_part(&new),
     })
 }
 
@@ -263,6 +264,7 @@ fn route_names_in_order(document: &JsonObject) -> Vec<&str> {
     routes.into_iter().map(|(name, ..)| name).collect()
 }
 
+/// Returns the keys whose values differ, sorted by path. The values of secrets are hidden.
 fn compare_keys(before: &JsonObject, after: &JsonObject, kind: Option<ResourceKind>) -> Vec<KeyDiff> {
     let mut old = BTreeMap::new();
     let mut new = BTreeMap::new();
@@ -273,21 +275,19 @@ fn compare_keys(before: &JsonObject, after: &JsonObject, kind: Option<ResourceKi
     keys.sort_unstable();
     keys.dedup();
 
-    let shown = |key: &str, value: Option<&&Value>| {
-        value.map(|value| {
-            if is_secret(key) {
-                Value::from(NOT_SHOWN)
-            } else {
-                (*value).clone()
-            }
-        })
+    let redact = |key: &str, value: &Value| {
+        if is_secret(key) {
+            Value::from(NOT_SHOWN)
+        } else {
+            value.clone()
+        }
     };
     keys.into_iter()
         .filter(|key| old.get(*key) != new.get(*key))
         .map(|key| KeyDiff {
             key: key.clone(),
-            before: shown(key, old.get(key)),
-            after: shown(key, new.get(key)),
+            before: old.get(key).map(|value| redact(key, value)),
+            after: new.get(key).map(|value| redact(key, value)),
         })
         .collect()
 }
@@ -312,24 +312,27 @@ fn collect_key_paths<'d>(
             continue;
         }
 
-        match value {
-            Value::Object(inner) if !inner.is_empty() => collect_key_paths(inner, &path, kind, out),
-            // Flatten each check separately. Otherwise a secret in one of them would be shown with the rest of the
-            // list.
-            Value::Array(checks) if path == CHECKS => {
-                for (index, check) in checks.iter().enumerate() {
-                    let path = format!("{path}[{}]", index + 1);
-                    match check {
-                        Value::Object(inner) if !inner.is_empty() => collect_key_paths(inner, &path, kind, out),
-                        _ => {
-                            out.insert(path, check);
-                        }
-                    }
-                }
+        collect_value_paths(value, path, kind, out);
+    }
+}
+
+/// Collects a value under `path`. A table or a list of health checks is split up, as in `health[1].interval`.
+fn collect_value_paths<'d>(
+    value: &'d Value,
+    path: String,
+    kind: Option<ResourceKind>,
+    out: &mut BTreeMap<String, &'d Value>,
+) {
+    match value {
+        Value::Object(table) if !table.is_empty() => collect_key_paths(table, &path, kind, out),
+        // As a single value, the list would be shown with the secrets in its checks.
+        Value::Array(checks) if path == CHECKS => {
+            for (index, check) in checks.iter().enumerate() {
+                collect_value_paths(check, format!("{path}[{}]", index + 1), kind, out);
             }
-            _ => {
-                out.insert(path, value);
-            }
+        }
+        _ => {
+            out.insert(path, value);
         }
     }
 }
@@ -443,8 +446,8 @@ impl fmt::Display for CatalogDiff {
 }
 
 impl CatalogDiff {
-    /// Writes one line for each resource and each key. Those of a site are below its name, which is followed by the
-    /// text of the function `place`.
+    /// Writes one line for each changed resource and key. The changes of a site are indented below a heading, which
+    /// has the name of the site and the text that `place` returns for that name.
     pub fn write_with_places(&self, f: &mut impl fmt::Write, place: impl Fn(&str) -> String) -> fmt::Result {
         let mut changes: Vec<&ResourceDiff> = self.changes.iter().collect();
         changes.sort_by_key(|change| &change.site);
@@ -461,7 +464,9 @@ impl CatalogDiff {
 
         for (operation, keys) in self.other_changes() {
             for diff in keys {
-                if operation == DiffOperation::Change || !diff.key.ends_with(".site") {
+                // The key `site` is left out if a whole certificate is added or removed.
+                let is_shown = operation == DiffOperation::Change || !diff.key.ends_with(".site");
+                if is_shown {
                     writeln!(f, "{} {diff}", operation.sign())?;
                 }
             }
@@ -470,6 +475,11 @@ impl CatalogDiff {
             writeln!(f, "~ only the order of lists, which has no effect")?;
         }
 
+        self.write_overrides(f)
+    }
+
+    /// Writes a warning for each node whose state or move overrides the new catalog.
+    fn write_overrides(&self, f: &mut impl fmt::Write) -> fmt::Result {
         for NodeOverride { node, admin, moved, by } in &self.overridden {
             let by = if by.is_empty() { "an operator" } else { by };
             if let Some(admin) = admin {

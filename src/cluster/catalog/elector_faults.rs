@@ -11,31 +11,31 @@ const ELECTORS_MIN: usize = 3;
 
 /// Returns a warning with the remedy if there are fewer than three electors although enough peers are running.
 pub fn describe_few_electors(own: &PeerId, electors: &Electors, rows: &[PeerRow]) -> Option<String> {
-    let living = rows
+    let living_peers = rows
         .iter()
         .filter(|row| row.state == PeerState::Alive && !row.is_transient)
         .map(|row| &row.id);
-    let mut others: Vec<&PeerId> = living.chain([own]).filter(|id| !electors.contains(id)).collect();
+    let mut others: Vec<&PeerId> = living_peers.chain([own]).filter(|id| !electors.contains(id)).collect();
     others.sort_unstable();
 
-    let missing = ELECTORS_MIN.saturating_sub(electors.len());
-    if missing == 0 || others.len() < missing {
+    let missing_count = ELECTORS_MIN.saturating_sub(electors.len());
+    if missing_count == 0 || others.len() < missing_count {
         return None;
     }
 
     let commands: Vec<String> = others
         .iter()
-        .take(missing)
+        .take(missing_count)
         .map(|id| format!("`evenkeel electors add {id}`"))
         .collect();
     let names: Vec<&str> = electors.iter().map(PeerId::as_str).collect();
-    let (are, one) = if names.len() == 1 {
+    let (are_electors, any_elector) = if names.len() == 1 {
         ("is an elector", "it")
     } else {
         ("are electors", "one of them")
     };
     Some(format!(
-        "Only {} {are}: while {one} is down, failover and changes are unavailable. Run {}.",
+        "Only {} {are_electors}: while {any_elector} is down, failover and changes are unavailable. Run {}.",
         names.join(" and "),
         commands.join(", then ")
     ))

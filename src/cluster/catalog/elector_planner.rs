@@ -76,7 +76,11 @@ impl ElectorPlanner {
         self.running = running;
     }
 
-    /// Returns the next step of the leader `own`. `target` is the list in the catalog.
+    /// Returns the next step that takes the current `electors` toward the `target` in the catalog, or `None` if the
+    /// leader `own` has nothing to do now.
+    ///
+    /// An elector that has lost its votes needs the status of all others to vote again, so two such electors are in a
+    /// deadlock. The leader then saves the current list as the target, removes all but one of them, and adds them back.
     pub(super) fn next_step(
         &self,
         own: &PeerId,
@@ -88,30 +92,38 @@ impl ElectorPlanner {
             .others(own)
             .filter(|id| self.has_run(id, BallotMemory::Lost, MUTUAL_WAIT_MIN, now))
             .collect();
-        let wait_for_each_other = without_votes.len() > 1;
+        let is_deadlocked = without_votes.len() > 1;
 
         let Some(target) = target else {
-            let all_run = electors.others(own).all(|id| self.running.contains_key(id));
-            return (all_run && wait_for_each_other).then(|| ElectorStep::Aim(Some(electors.clone())));
+            let are_all_running = electors.others(own).all(|id| self.running.contains_key(id));
+            let starts_repair = are_all_running && is_deadlocked;
+            return starts_repair.then(|| ElectorStep::Aim(Some(electors.clone())));
         };
+
+        let clear_target = ElectorStep::Aim(None);
         if electors.iter().any(|id| !target.contains(id)) {
-            // A leader of an earlier release has made a change for a user.
-            return Some(ElectorStep::Aim(None));
+            // A user has added an elector through a leader of an earlier release, which does not clear the target.
+            return Some(clear_target);
         }
         if electors.len() == 1 {
             return self.step_towards_three(own, target, now);
         }
-        if wait_for_each_other {
+        if is_deadlocked {
             return without_votes.last().copied().map(remove);
         }
 
-        match target.iter().find(|id| !electors.contains(id)) {
-            None => without_votes.is_empty().then_some(ElectorStep::Aim(None)),
-            Some(missing) if self.is_ready(missing, Duration::ZERO, now) => Some(add(missing)),
-            // Two electors are worse than one: the loss of either would stop the cluster.
-            Some(_) if electors.len() == 2 => electors.others(own).next().map(remove),
-            Some(_) => None,
+        let Some(missing) = target.iter().find(|id| !electors.contains(id)) else {
+            // The list is complete. The target stays until every elector can vote again.
+            return without_votes.is_empty().then_some(clear_target);
+        };
+        if self.is_ready(missing, Duration::ZERO, now) {
+            return Some(add(missing));
         }
+        if electors.len() == 2 {
+            // The third elector is not ready, and two are worse than one: the loss of either would stop the cluster.
+            return electors.others(own).next().map(remove);
+        }
+        None
     }
 
     /// Returns the next step of the only elector; `None` until two other peers have run for long enough.

@@ -139,34 +139,55 @@ impl CatalogFile {
         let mut write = self.catalog.new_write(change, Author::new("settings file"));
         let is_newest = |state: &FileState| Arc::ptr_eq(&state.to_apply, &to_apply);
 
-        // A newer file replaces this one only between two attempts, so that an older write is never in progress
-        // beside a newer one.
+        // An attempt is never canceled for a newer file. Otherwise the writes of both files could be in progress at
+        // once, and the older file could win.
         while is_newest(&self.state.borrow()) {
-            if let Some(revision) = try_apply_file(&self.catalog, &mut write).await {
-                self.state
-                    .send_modify(|state| state.result = is_newest(state).then_some(revision));
-                break;
-            }
+            let revision = match try_apply_file(&self.catalog, &mut write).await {
+                ApplyOutcome::Committed { revision } => Some(revision),
+                ApplyOutcome::Rejected => None,
+                ApplyOutcome::Retry => {
+                    self.pause_before_retry().await;
+                    continue;
+                }
+            };
 
-            // Without a leader, the pause ends as soon as there is one.
-            let has_leader = self.catalog.known_leader(Duration::ZERO).await.is_some();
-            if has_leader {
-                sleep(FOLLOW_AGAIN_AFTER).await;
-            } else {
-                self.catalog.known_leader(FOLLOW_AGAIN_AFTER).await;
-            }
+            self.state.send_modify(|state| {
+                // A newer file that has arrived during the attempt has no result yet.
+                state.result = is_newest(state).then_some(revision);
+            });
+            break;
+        }
+    }
+
+    /// Waits for [`FOLLOW_AGAIN_AFTER`]. If there is no leader, the pause ends as soon as one is known.
+    async fn pause_before_retry(&self) {
+        let has_leader = self.catalog.known_leader(Duration::ZERO).await.is_some();
+        if has_leader {
+            sleep(FOLLOW_AGAIN_AFTER).await;
+        } else {
+            self.catalog.known_leader(FOLLOW_AGAIN_AFTER).await;
         }
     }
 }
 
-/// Sends the catalog from a settings file to the leader. Returns the revision that contains it, or `Some(None)` if it
-/// was rejected permanently; `None`: it must be sent again.
-async fn try_apply_file(handle: &CatalogHandle, write: &mut CatalogWrite) -> Option<Option<u64>> {
-    let stored = handle.applied();
+/// The outcome of one attempt to apply a settings file.
+enum ApplyOutcome {
+    /// The catalog contains the file in this revision.
+    Committed { revision: u64 },
+    /// The leader has rejected the file permanently.
+    Rejected,
+    /// The file must be sent again.
+    Retry,
+}
+
+/// Sends the catalog from a settings file to the leader. If the leader rejects it, removes the keys
+/// that earlier versions do not know from `write`, and sends the rest.
+async fn try_apply_file(handle: &CatalogHandle, write: &mut CatalogWrite) -> ApplyOutcome {
+    let previous_catalog = handle.applied();
     let mut result = handle.write(write.clone()).await;
 
-    // A peer that has just started does not know the versions of the others, so it lets the leader decide. A leader
-    // of an earlier version finds a new key invalid.
+    // The whole file is tried first, because a peer that has just started does not know the versions of the others.
+    // A key that is too new causes `Conflict` if another peer is outdated, and `Invalid` if the leader is.
     let is_rejected = matches!(
         result,
         Err(CatalogWriteError::Conflict { .. } | CatalogWriteError::Invalid { .. })
@@ -182,7 +203,7 @@ async fn try_apply_file(handle: &CatalogHandle, write: &mut CatalogWrite) -> Opt
 
     match result {
         Ok(written) if written.changed => {
-            if let Some(warning) = describe_changed_checks(handle.applied().desired(), stored.desired()) {
+            if let Some(warning) = describe_changed_checks(handle.applied().desired(), previous_catalog.desired()) {
                 tracing::warn!(warning, "The settings file changes health checks");
             }
 
@@ -191,24 +212,28 @@ async fn try_apply_file(handle: &CatalogHandle, write: &mut CatalogWrite) -> Opt
                 revision = shown_revision,
                 "Catalog updated from the settings file of this peer"
             );
-            Some(Some(written.revision))
+            ApplyOutcome::Committed {
+                revision: written.revision,
+            }
         }
-        Ok(written) => Some(Some(written.revision)),
+        Ok(written) => ApplyOutcome::Committed {
+            revision: written.revision,
+        },
         Err(refused) if refused.is_retryable() => {
             tracing::debug!(%refused, "Cannot update the catalog from the settings file of this peer yet; trying \
                 again");
-            None
+            ApplyOutcome::Retry
         }
         Err(CatalogWriteError::Invalid { faults }) => {
             tracing::error!(
                 ?faults,
                 "Cannot update the catalog from the settings file of this peer: the leader found errors in it"
             );
-            Some(None)
+            ApplyOutcome::Rejected
         }
         Err(refused) => {
             tracing::error!(%refused, "Cannot update the catalog from the settings file of this peer");
-            Some(None)
+            ApplyOutcome::Rejected
         }
     }
 }

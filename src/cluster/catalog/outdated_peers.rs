@@ -46,18 +46,26 @@ impl Readers {
 
     /// Rejects a change that adds a key or value which one of the peers would misread.
     pub(super) fn check(&self, before: &CatalogBody, after: &CatalogBody) -> Result<(), CatalogWriteError> {
-        if self.below(CatalogLevel::OWN).is_empty() || before.desired == after.desired {
+        let are_all_up_to_date = self.peers_below(CatalogLevel::OWN).is_empty();
+        if are_all_up_to_date || before.desired == after.desired {
             return Ok(());
         }
 
-        let [before, after] = [before, after].map(|body| body.resolve().map(|read| read.catalog).unwrap_or_default());
-        for (key, level) in after.key_levels() {
-            let is_added = before.key_levels().get(key).is_none_or(|previous| previous < level);
-            if !is_added {
+        let read_catalog = |body: &CatalogBody| body.resolve().map(|read| read.catalog).unwrap_or_default();
+        let old_catalog = read_catalog(before);
+        let new_catalog = read_catalog(after);
+
+        // The level of a key stands for the first version that understands the key with its value.
+        for (key, level) in new_catalog.key_levels() {
+            let raises_level = old_catalog
+                .key_levels()
+                .get(key)
+                .is_none_or(|previous| previous < level);
+            if !raises_level {
                 continue;
             }
 
-            let outdated_peers = self.below(*level);
+            let outdated_peers = self.peers_below(*level);
             if !outdated_peers.is_empty() {
                 let message = format!(
                     "{key} needs version {}, and these peers would misread it: {}; upgrade them or shut them down \
@@ -72,7 +80,7 @@ impl Readers {
     }
 
     /// Names the peers below a level. An unseen elector is taken for the last build of version 0.1.
-    fn below(&self, level: CatalogLevel) -> Vec<String> {
+    fn peers_below(&self, level: CatalogLevel) -> Vec<String> {
         let mut peers: Vec<String> = self.levels.below(level).map(PeerId::to_string).collect();
         if level > CatalogLevel::LOGINS {
             for id in &self.unseen {

@@ -66,6 +66,8 @@ impl CatalogHandle {
         })
     }
 
+    /// Observes the other peers forever. While this peer is the leader, also warns about too few electors, and
+    /// executes the steps of the [`ElectorPlanner`].
     async fn maintain_electors(&self, seeds: &[Seed]) {
         let own = &self.context.own.id;
         let mut resolver = None;
@@ -77,13 +79,7 @@ impl CatalogHandle {
             let state = self.context.state.load();
             let now = sys::now();
 
-            // Seeds only matter for the choice of the second and third elector.
-            let is_alone = state
-                .election
-                .electors
-                .as_ref()
-                .is_some_and(|electors| electors.len() == 1);
-            let seed_addresses = if is_alone && state.election.leads().is_some() && state.peers.len() > 1 {
+            let seed_addresses = if needs_seed_addresses(&state) {
                 let resolver = resolver.get_or_insert_with(SeedResolver::new);
                 resolver.resolve(seeds, now).await.concat()
             } else {
@@ -203,6 +199,7 @@ impl CatalogHandle {
             return Err(ChangeElectorsError::Declined(why));
         }
 
+        // The leader changes the electors by itself while the catalog has a target list, so clear that list first.
         let has_target = self
             .applied()
             .managed()
@@ -222,6 +219,8 @@ impl CatalogHandle {
         state.peers.iter().any(|row| row.id == *peer && row.is_transient)
     }
 
+    /// Proposes a change to the elector of this peer, and returns the new electors. While the elector is not ready for
+    /// the change, retries for up to [`ELECTORS_READY_WAIT`].
     async fn propose_electors_change(&self, change: &ElectorsChange) -> ChangeElectorsResult {
         let began = sys::now();
         loop {
@@ -233,12 +232,13 @@ impl CatalogHandle {
             let sent = self.setup.elector.send(request).await;
             sent.map_err(|_| ChangeElectorsError::NoLeader)?;
 
-            let left = ELECTORS_LIMIT.saturating_sub(began.elapsed());
-            let Ok(Ok(answered)) = timeout(left, answer).await else {
+            let time_left = ELECTORS_LIMIT.saturating_sub(began.elapsed());
+            let Ok(Ok(decision)) = timeout(time_left, answer).await else {
+                // The time is up, or the elector has dropped the request.
                 return Err(ChangeElectorsError::OutcomeUnknown);
             };
 
-            match answered {
+            match decision {
                 Ok(electors) => return Ok(electors),
                 Err(ElectionRequestError::Unknown) => return Err(ChangeElectorsError::OutcomeUnknown),
                 Err(ElectionRequestError::Declined(ProposalError::NotLeading)) => {
@@ -256,6 +256,14 @@ impl CatalogHandle {
             }
         }
     }
+}
+
+/// Returns true if this peer leads as the only elector, and has peers to choose a second and third from. Seeds matter
+/// only for that choice.
+fn needs_seed_addresses(state: &State) -> bool {
+    let electors = state.election.electors.as_ref();
+    let has_one_elector = electors.is_some_and(|electors| electors.len() == 1);
+    has_one_elector && state.election.leads().is_some() && state.peers.len() > 1
 }
 
 /// Returns the reason why `peer` could not be added or removed, with its name.

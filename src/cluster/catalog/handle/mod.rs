@@ -22,7 +22,7 @@ use super::versions::DesiredRequest;
 use super::write::{Author, CatalogChange, CatalogWrite, CatalogWriteError, KeyedWrite, WriteOutcome, WriteReceipt};
 use crate::context::PeerContext;
 use crate::election::{ElectionRequest, IdempotencyId};
-use crate::link::{CallError, Forwarded, LinkState, PeerCall, PeerRequestError};
+use crate::link::{CallError, Forwarded, Link, LinkState, PeerCall, PeerRequestError};
 use crate::part::Inbox;
 use crate::supervise::ChildSpec;
 use crate::wire::{QueryResponse, WireError};
@@ -90,41 +90,32 @@ impl CatalogHandle {
     pub async fn write(&self, write: CatalogWrite) -> Result<WriteReceipt, CatalogWriteError> {
         let deadline = sys::now() + WRITE_LIMIT;
         let id = write.id.clone();
-        let mut perhaps_done = false;
+        let mut may_be_committed = false;
         let mut last_error = CatalogWriteError::no_leader();
         // The write fails earlier if no leader is found for some time.
-        let mut leader_deadline = sys::now() + LEADER_WAIT;
+        let mut leader_search_deadline = sys::now() + LEADER_WAIT;
 
         let written = loop {
-            if sys::now() >= deadline.min(leader_deadline) {
-                return Err(if perhaps_done {
+            if sys::now() >= deadline.min(leader_search_deadline) {
+                return Err(if may_be_committed {
                     CatalogWriteError::OutcomeUnknown { id }
                 } else {
                     last_error
                 });
             }
 
-            let left = deadline.saturating_duration_since(sys::now());
-            let leader = self.known_leader(DIRECT_WAIT.min(left)).await;
-            // If another peer becomes the leader, do not wait until the link to the previous one is reported as lost.
-            let leader_changed = self
-                .context
-                .state
-                .wait_for(|state| state.leader().is_some_and(|current| Some(current) != leader.as_ref()));
-            let left = deadline.saturating_duration_since(sys::now());
-            let answer = tokio::select! {
-                answer = timeout(left, self.send_write(leader.as_ref(), &write)) => answer.ok(),
-                _ = leader_changed => None,
-            };
-            let answer = answer.unwrap_or(Err(CatalogWriteError::OutcomeUnknown { id: id.clone() }));
+            let time_left = deadline.saturating_duration_since(sys::now());
+            let leader = self.known_leader(DIRECT_WAIT.min(time_left)).await;
+            let answer = self.attempt_write(leader.as_ref(), &write, deadline).await;
 
+            // If this peer knows no leader, the write goes through another peer, which may have reached the leader.
             let has_found_leader = leader.is_some() || answer != Err(CatalogWriteError::NotLeading);
             if has_found_leader {
-                leader_deadline = sys::now() + LEADER_WAIT;
+                leader_search_deadline = sys::now() + LEADER_WAIT;
             }
             match answer {
                 Ok(written) => break written,
-                Err(CatalogWriteError::OutcomeUnknown { .. }) => perhaps_done = true,
+                Err(CatalogWriteError::OutcomeUnknown { .. }) => may_be_committed = true,
                 Err(CatalogWriteError::NotLeading) => {}
                 Err(error) if error.is_retryable() => last_error = error,
                 Err(error) => return Err(error),
@@ -134,6 +125,26 @@ impl CatalogHandle {
 
         let applied = self.wait_applied_with_timeout(written.revision).await;
         Ok(WriteReceipt { applied, ..written })
+    }
+
+    /// Sends a write once. Its outcome is unknown if the deadline passes or the leader changes before the response.
+    async fn attempt_write(
+        &self,
+        leader: Option<&PeerId>,
+        write: &CatalogWrite,
+        deadline: Instant,
+    ) -> Result<WriteReceipt, CatalogWriteError> {
+        // If another peer becomes the leader, do not wait until the link to the previous one is reported as lost.
+        let leader_changed = self
+            .context
+            .state
+            .wait_for(|state| state.leader().is_some_and(|current| Some(current) != leader));
+        let time_left = deadline.saturating_duration_since(sys::now());
+        let answer = tokio::select! {
+            answer = timeout(time_left, self.send_write(leader, write)) => answer.ok(),
+            _ = leader_changed => None,
+        };
+        answer.unwrap_or_else(|| Err(CatalogWriteError::OutcomeUnknown { id: write.id.clone() }))
     }
 
     /// Makes a change to the catalog as the leader of this term. Fails if this peer is no longer that leader; no other
@@ -371,17 +382,9 @@ impl CatalogHandle {
             .filter(|peer| peer.state == LinkState::Up);
 
         let mut query_next_peer = |requests: &mut JoinSet<Option<JsonObject>>| {
-            let Some(peer) = peers.next() else { return };
-            let link = Arc::clone(link);
-            requests.spawn(async move {
-                let bytes = link.call(&peer.id, &DesiredRequest(etag), DESIRED_LIMIT).await.ok()??;
-                let parse_and_verify = move || {
-                    json::parse_object(&bytes)
-                        .ok()
-                        .filter(|desired| Etag::of(desired) == etag)
-                };
-                spawn_blocking(parse_and_verify).await.ok()?
-            });
+            if let Some(peer) = peers.next() {
+                requests.spawn(Self::fetch_desired_from_peer(Arc::clone(link), peer.id, etag));
+            }
         };
 
         let mut requests = JoinSet::new();
@@ -398,6 +401,16 @@ impl CatalogHandle {
             None
         };
         timeout(DESIRED_LIMIT, first_found).await.ok()?
+    }
+
+    /// Asks one peer for the desired state with this ETag. Returns `None` unless the peer sends exactly that state.
+    async fn fetch_desired_from_peer(link: Arc<dyn Link>, peer: PeerId, etag: Etag) -> Option<JsonObject> {
+        let bytes = link.call(&peer, &DesiredRequest(etag), DESIRED_LIMIT).await.ok()??;
+        let parse_and_verify = move || {
+            let desired = json::parse_object(&bytes).ok()?;
+            (Etag::of(&desired) == etag).then_some(desired)
+        };
+        spawn_blocking(parse_and_verify).await.ok()?
     }
 
     /// Returns the ETags that these desired states have with their secrets hidden, by the ETag of the whole state.

@@ -1,7 +1,7 @@
 //! Applies changes of alerts and silences to the managed state.
 
-use evenkeel_core::model::AlertSubject;
 use evenkeel_core::model::bounds::{ALERTS_MAX, SILENCES_MAX};
+use evenkeel_core::model::{Alert, AlertSubject, ReceiverName, Remedy};
 
 use super::{AlertChange, ManagedAlert, ManagedSilence, ManagedState, SilenceChange};
 use crate::catalog::json::JsonObject;
@@ -22,6 +22,7 @@ impl ManagedState {
         Ok(())
     }
 
+    /// Applies one change. A change of an alert that is gone or was replaced is ignored.
     fn apply_alert_change(
         &mut self,
         change: &AlertChange,
@@ -35,35 +36,7 @@ impl ManagedState {
                 remedy,
                 strategy,
             } => {
-                let name = alert.subject.to_string();
-                if self.alerts.len() >= ALERTS_MAX && !self.alerts.contains_key(&name) {
-                    let message = format!("the limit of {ALERTS_MAX} active alerts is reached");
-                    return Err(CatalogWriteError::Conflict { message });
-                }
-
-                let before = self.alerts.remove(&name);
-                let mut alert = ManagedAlert {
-                    // Receivers that do not know yet that the previous alert is over count as notified of this
-                    // one.
-                    told: before.map(|before| before.told).unwrap_or_default(),
-                    told_of: 0,
-                    updates: 0,
-                    named: Vec::new(),
-                    alert: alert.clone(),
-                    begun: revision,
-                    at_ms: write.at_ms,
-                    cleared_ms: None,
-                    untold: Vec::new(),
-                    remedy: *remedy,
-                    strategy: strategy.clone(),
-                    other: JsonObject::new(),
-                };
-                alert.queue_notifications(notify);
-
-                if strategy.is_some() {
-                    self.count_repeated_strategy_switch(&name, write.at_ms);
-                }
-                self.alerts.insert(name, alert);
+                self.raise_alert(alert, notify, *remedy, strategy.as_deref(), revision, write.at_ms)?;
             }
             AlertChange::Change {
                 name,
@@ -82,17 +55,7 @@ impl ManagedState {
                 }
             }
             AlertChange::Clear { name, begun, notify } => {
-                let is_silenced = self
-                    .alerts
-                    .get(name)
-                    .is_some_and(|alert| self.active_silence_for(&alert.alert.subject, write.at_ms).is_some());
-                if let Some(alert) = self.alert_of_revision(name, *begun) {
-                    alert.end(write.at_ms, notify, is_silenced);
-                    alert.remedy = None;
-                    if alert.strategy.is_some() {
-                        self.record_strategy_switch_end(name, write.at_ms);
-                    }
-                }
+                self.clear_alert(name, *begun, notify, write.at_ms);
             }
             AlertChange::Told {
                 name,
@@ -119,6 +82,62 @@ impl ManagedState {
         }
 
         Ok(())
+    }
+
+    /// Begins an alert in `revision`, replacing any previous alert with the same subject. Fails at [`ALERTS_MAX`].
+    fn raise_alert(
+        &mut self,
+        alert: &Alert,
+        notify: &[ReceiverName],
+        remedy: Option<Remedy>,
+        strategy: Option<&str>,
+        revision: u64,
+        at_ms: u64,
+    ) -> Result<(), CatalogWriteError> {
+        let name = alert.subject.to_string();
+        if self.alerts.len() >= ALERTS_MAX && !self.alerts.contains_key(&name) {
+            let message = format!("the limit of {ALERTS_MAX} active alerts is reached");
+            return Err(CatalogWriteError::Conflict { message });
+        }
+
+        let previous = self.alerts.remove(&name);
+        let mut raised = ManagedAlert {
+            // Receivers that do not know yet that the previous alert is over count as notified of this one.
+            told: previous.map(|previous| previous.told).unwrap_or_default(),
+            told_of: 0,
+            updates: 0,
+            named: Vec::new(),
+            alert: alert.clone(),
+            begun: revision,
+            at_ms,
+            cleared_ms: None,
+            untold: Vec::new(),
+            remedy,
+            strategy: strategy.map(str::to_owned),
+            other: JsonObject::new(),
+        };
+        raised.queue_notifications(notify);
+
+        if strategy.is_some() {
+            self.count_repeated_strategy_switch(&name, at_ms);
+        }
+        self.alerts.insert(name, raised);
+        Ok(())
+    }
+
+    /// Ends the alert that began in the revision `begun`, together with its remedy and its switch of the strategy.
+    fn clear_alert(&mut self, name: &str, begun: u64, notify: &[ReceiverName], at_ms: u64) {
+        let is_silenced = self
+            .alerts
+            .get(name)
+            .is_some_and(|alert| self.active_silence_for(&alert.alert.subject, at_ms).is_some());
+        if let Some(alert) = self.alert_of_revision(name, begun) {
+            alert.end(at_ms, notify, is_silenced);
+            alert.remedy = None;
+            if alert.strategy.is_some() {
+                self.record_strategy_switch_end(name, at_ms);
+            }
+        }
     }
 
     /// Returns the alert with this name that began in the revision `begun`. `None` if another one has replaced it.

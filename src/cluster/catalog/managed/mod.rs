@@ -34,7 +34,7 @@ pub use silence::{ManagedSilence, SilenceChange};
 pub use strategy_switch::StrategySwitch;
 
 use evenkeel_core::model::{
-    Catalog, Electors, Node, NodeId, PlanId, PlanKind, PlanStep, RegionName, RunState, ServerId,
+    Catalog, Electors, Node, NodeId, PlanId, PlanKind, PlanStep, RegionName, RunState, Server, ServerId,
 };
 
 use super::json::JsonObject;
@@ -111,29 +111,19 @@ impl ManagedState {
     }
 
     /// Removes entries for nodes, servers and regions that no longer exist in the catalog. Plans are kept, because a
-    /// plan that has begun must be brought to an end.
+    /// plan that has begun must be brought to an end. The newest entries of discovered nodes and servers are kept
+    /// too, because discovery may find them again.
     pub fn prune(&mut self, catalog: &Catalog) {
-        let written: BTreeSet<&NodeId> = catalog.nodes().map(|(_, node)| &node.id).collect();
-        let node_exists = |id: &NodeId| written.contains(id) || self.started.contains_key(id);
+        let written_nodes: BTreeSet<&NodeId> = catalog.nodes().map(|(_, node)| &node.id).collect();
+        let node_exists = |id: &NodeId| written_nodes.contains(id) || self.started.contains_key(id);
         retain_existing(&mut self.nodes, node_exists, |node| {
             node.discovered.then_some(node.at_ms)
         });
         self.containers.retain(|id, _| node_exists(id));
         self.started_loads.retain(|id, _| self.started.contains_key(id));
 
-        // A later edit of a node by a user overrides its move, and stays in effect even if the user restores the old
-        // text.
         let written_servers: BTreeMap<_, _> = catalog.servers().iter().map(|server| (&server.id, server)).collect();
-        for (_, node) in catalog.nodes() {
-            let Some(managed) = self.nodes.get_mut(&node.id) else {
-                continue;
-            };
-            let Some(moved) = &mut managed.moved else { continue };
-            let stays_moved = moved.applies_to(node) && moved.follow_server(node, &written_servers);
-            if !stays_moved {
-                managed.moved = None;
-            }
-        }
+        self.update_moves(catalog, &written_servers);
 
         let server_exists = |id: &ServerId| written_servers.contains_key(id);
         retain_existing(&mut self.servers, server_exists, |server| {
@@ -144,6 +134,27 @@ impl ManagedState {
         let shifts = &self.shifts;
         self.drills
             .retain(|region, _| catalog.has_region(region) || shifts.contains_key(region));
+    }
+
+    /// Adapts the move of each node to the edits that users have made since, or removes the move.
+    fn update_moves(&mut self, catalog: &Catalog, servers: &BTreeMap<&ServerId, &Server>) {
+        for (_, node) in catalog.nodes() {
+            let Some(managed) = self.nodes.get_mut(&node.id) else {
+                continue;
+            };
+            let Some(moved) = &mut managed.moved else { continue };
+
+            // An edit of the node ends its move for good, even if the user later restores the old text.
+            if !moved.applies_to(node) {
+                managed.moved = None;
+                continue;
+            }
+
+            let may_stay_on_server = moved.follow_server(node, servers);
+            if !may_stay_on_server {
+                managed.moved = None;
+            }
+        }
     }
 
     /// Adds the nodes that the cluster started to a catalog.
@@ -214,16 +225,19 @@ impl ManagedState {
             let written_server = node.server.clone();
             self.apply_to_node(node);
 
-            // Users may have put the server in another region since the cluster chose it for the node. The requests of
-            // the node leave from there, so it counts for that region. Nobody has written the region of a started node.
-            let is_started = node.run == RunState::Starting || self.started.contains_key(&node.id);
-            let is_placed_by_cluster = is_started || node.server != written_server;
-            if is_placed_by_cluster
-                && let Some(region) = node.server.as_ref().and_then(|server| server_regions.get(server))
-                && node.region.as_ref().is_some_and(|before| before != region)
+            let is_started_by_cluster = node.run == RunState::Starting || self.started.contains_key(&node.id);
+            let is_moved_by_cluster = node.server != written_server;
+
+            // Users may have assigned the server to another region after the cluster put the node on it. The node
+            // then counts for the region of its server.
+            if (is_started_by_cluster || is_moved_by_cluster)
+                && let Some(server) = &node.server
+                && let Some(server_region) = server_regions.get(server)
+                && node.region.as_ref().is_some_and(|region| region != server_region)
             {
-                let previous_region = node.region.replace(region.clone());
-                node.wanted_region = if is_started { None } else { previous_region };
+                let previous_region = node.region.replace(server_region.clone());
+                // `wanted_region` is the region that users wrote, and they wrote none for a started node.
+                node.wanted_region = if is_started_by_cluster { None } else { previous_region };
             }
         });
     }

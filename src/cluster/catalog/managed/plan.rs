@@ -234,15 +234,16 @@ impl Plan {
             .find(|step| *step != PlanStep::Abandoned)
     }
 
+    /// Makes the node reflect the current step of this plan: stopping, draining, or at its new address.
     pub(super) fn apply_to(&self, id: PlanId, node: &mut Node) {
-        let stops =
+        let is_stopping =
             self.kind == PlanKind::Stop && matches!(self.step, PlanStep::Drain | PlanStep::Act | PlanStep::Abandoned);
-        if stops {
+        if is_stopping {
             node.run = RunState::Stopping;
         }
 
-        let drains = stops || (self.kind == PlanKind::Move && matches!(self.step, PlanStep::Drain | PlanStep::Act));
-        if drains && self.mode == FailoverMode::Graceful && node.admin == AdminState::Enabled {
+        let is_moving = self.kind == PlanKind::Move && matches!(self.step, PlanStep::Drain | PlanStep::Act);
+        if (is_stopping || is_moving) && self.mode == FailoverMode::Graceful && node.admin == AdminState::Enabled {
             let begun = Revision::new(id.revision()).unwrap_or(Revision::ZERO);
             node.admin = AdminState::Draining {
                 begun,

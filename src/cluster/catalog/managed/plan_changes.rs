@@ -93,6 +93,8 @@ impl ManagedState {
         Err(CatalogWriteError::Conflict { message })
     }
 
+    /// Adds a plan under an ID made from `revision`. Fails if its region or its node already has a plan, or if there
+    /// are too many plans.
     fn add_plan(
         &mut self,
         plan: &Plan,
@@ -113,16 +115,18 @@ impl ManagedState {
                 return conflict(format!("plan {other_id} for node \"{}\" has not ended", plan.node));
             }
 
-            // Such a node is not looked up, because it may belong to a pool that users have removed.
+            // A node that the cluster started can be stopped even if users have removed its pool from the catalog.
             let stops_started_node = plan.kind == PlanKind::Stop && self.started.contains_key(&plan.node);
             if !stops_started_node {
                 plan.written = Some(find_desired_placement(&plan.node, catalog)?);
             }
         }
 
-        // At the limit, an abandoned plan makes room for the new one.
-        if self.plans.len() >= PLANS_MAX && !self.end_one_abandoned_plan(id, write) {
-            return conflict(format!("the limit of {PLANS_MAX} running plans is reached"));
+        if self.plans.len() >= PLANS_MAX {
+            let has_made_room = self.end_one_abandoned_plan(id, write);
+            if !has_made_room {
+                return conflict(format!("the limit of {PLANS_MAX} running plans is reached"));
+            }
         }
 
         plan.candidates.truncate(CANDIDATES_TOLD_MAX);
@@ -195,6 +199,7 @@ impl ManagedState {
         }
     }
 
+    /// Removes a running plan, records its lasting effect on the node, and adds the plan to the finished attempts.
     fn end_plan(&mut self, id: PlanId, outcome: PlanOutcome, load: Option<NodeLoad>, write: &CatalogWrite) {
         let Some(plan) = self.plans.remove(&id) else { return };
 
@@ -204,9 +209,11 @@ impl ManagedState {
                 self.record_move(id, &plan, plan.to.clone());
             }
             (PlanKind::Move, PlanOutcome::Resolved) if plan.last_active_step() == Some(PlanStep::Finish) => {
+                // The node was already healthy on the new server; only the cleanup was left.
                 self.record_move(id, &plan, plan.to.clone());
             }
             (PlanKind::Move, PlanOutcome::RolledBack) if plan.address != plan.from_address => {
+                // The node is back on its previous server, but may have a new address there.
                 self.record_move(id, &plan, plan.from.clone());
             }
             (PlanKind::Start, PlanOutcome::Done) => self.record_start(id, &plan, load, write.at_ms),

@@ -152,10 +152,13 @@ impl Part for CatalogPart {
                     self.apply_committed(slot, value, read);
                 }
             }
-            // The result belongs to an earlier term, whose callers already have a response.
-            CatalogEvent::Made { term, .. }
-                if self.leading != Some(term) || !matches!(self.progress, WriteProgress::Making) => {}
-            CatalogEvent::Made { made, .. } => self.handle_proposal_outcome(made, step.now),
+            CatalogEvent::Made { term, made } => {
+                // An outcome from an earlier term is ignored, because its callers already have a response.
+                let is_awaited = self.leading == Some(term) && matches!(self.progress, WriteProgress::Making);
+                if is_awaited {
+                    self.handle_proposal_outcome(made, step.now);
+                }
+            }
             CatalogEvent::Saved(result) => {
                 if let Err(error) = result {
                     tracing::warn!(
@@ -238,11 +241,17 @@ impl CatalogPart {
         });
     }
 
+    /// Queues a write. Replies at once instead if this peer is not the leader, the same write was done before, its
+    /// idempotency ID belongs to a different write, or the queue is full.
     fn enqueue_write(&mut self, request: WriteRequest) {
-        let WriteRequest { write, term, reply } = request;
+        let WriteRequest {
+            write,
+            term: required_term,
+            reply,
+        } = request;
         let leads_in_term = self
             .leading
-            .is_some_and(|leading| term.is_none_or(|term| term == leading));
+            .is_some_and(|current_term| required_term.is_none_or(|required| required == current_term));
         if !leads_in_term {
             return send_reply(reply, Err(CatalogWriteError::NotLeading));
         }
@@ -302,16 +311,16 @@ impl CatalogPart {
 
     /// Proposes the undecided write again, or else the next one in the queue.
     fn start_queued_write(&mut self, newest: CommittedCatalog, term: Term, step: &mut Step<CatalogEvent>) {
-        // The write must be based on the value that is being read.
+        // A newer committed catalog is being read. Wait for it, because the write must build on that catalog.
         if self.reading.is_some() {
             return;
         }
 
-        if self.writes.undecided().is_none() && self.writes.start_next().is_none() {
-            self.progress = WriteProgress::Idle;
-            return;
+        if self.writes.undecided().is_none() {
+            self.writes.start_next();
         }
         let Some(write) = self.writes.undecided().cloned() else {
+            self.progress = WriteProgress::Idle;
             return;
         };
 
