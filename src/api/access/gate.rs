@@ -215,8 +215,9 @@ impl Authenticator {
         let settings = self.0.settings.load_full();
         let access = settings.access();
 
-        let logs_in = !access.is_open() && fields.contains_key(header::AUTHORIZATION);
-        if client == ApiClient::Owner && !logs_in {
+        // The owner of the command socket is an admin, unless the request logs in as a user.
+        let is_login_attempt = !access.is_open() && fields.contains_key(header::AUTHORIZATION);
+        if client == ApiClient::Owner && !is_login_attempt {
             return Ok(Caller {
                 role: UserRole::Admin,
                 ..self.create_caller(&settings, None)
@@ -263,6 +264,7 @@ impl Authenticator {
         Err(ApiError::unauthenticated("Invalid token", true))
     }
 
+    /// Returns the user with this name if the password is correct, and the client is within its limit of failed logins.
     pub(crate) async fn authenticate_password<'a>(
         &self,
         access: &'a UserList,
@@ -279,12 +281,12 @@ impl Authenticator {
         // An unknown user name is not logged, because it may be a token or a password in the wrong field.
         let known_name = user.map(|user| user.name.clone());
         let log_failure = move || log_failed_login(client, known_name.as_ref());
-        let checked = self
-            .0
-            .passwords
+        let passwords = &self.0.passwords;
+        passwords
             .check(client.limit_key(), name, hash, password, log_failure)
-            .await;
-        checked.and(user.ok_or(PasswordError::Wrong)).map_err(to_api_error)
+            .await
+            .map_err(to_api_error)?;
+        user.ok_or_else(|| to_api_error(PasswordError::Wrong))
     }
 }
 
@@ -372,9 +374,9 @@ pub(crate) async fn authorize(
     let client = ApiClient::from_extensions(request.extensions());
     let caller = gate.authenticate(request.headers(), client).await?;
 
-    // Instances renew their leases all the time. The log has the beginning and the end of each.
+    // Instances renew their leases all the time, so only the beginning and the end of a lease are logged.
     let is_renewal = needs == RequiredAccess::Role(UserRole::Register) && request.method() == Method::PUT;
-    let mut change = if is_renewal {
+    let mut log_on_drop = if is_renewal {
         None
     } else {
         ChangeRecord::begin(request.method(), request.uri().path(), &caller, client)
@@ -388,8 +390,8 @@ pub(crate) async fn authorize(
         }
     };
 
-    if let Some(change) = &mut change {
-        change.status = Some(response.status().as_u16());
+    if let Some(record) = &mut log_on_drop {
+        record.status = Some(response.status().as_u16());
     }
     Ok(response)
 }

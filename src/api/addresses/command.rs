@@ -62,7 +62,7 @@ async fn move_address(MoveArgs { address, to, request }: &MoveArgs) -> Result<()
     request.print_reply(&moved, |MoveResponse { to, .. }| format!("{to} holds {address}\n"))
 }
 
-/// Moves an address to the peer `to`, or to the best other one, and waits until that holds it.
+/// Moves an address to the peer `to`, or by default to the best other peer, and waits until the move is complete.
 pub(crate) async fn move_and_wait(
     api: &ApiConnection,
     address: IpAddr,
@@ -76,9 +76,10 @@ pub(crate) async fn move_and_wait(
     let MoveResponse { from, to, .. } = begun.read()?;
     report_progress(format_args!("Moving {address} from {from} to {to}"));
 
-    let has_moved = timeout(MOVE_MAX, wait_for_move(api, address, &to))
-        .await
-        .unwrap_or(Ok(false))?;
+    let has_moved = match timeout(MOVE_MAX, wait_for_move(api, address, &to)).await {
+        Ok(outcome) => outcome?,
+        Err(_elapsed) => false,
+    };
     if !has_moved {
         return Err(CliError::new(
             format_args!("{to} has not taken {address}"),

@@ -55,19 +55,21 @@ pub(crate) struct AddressPeerResponse {
 
 impl AddressPeerResponse {
     fn new(peer: &PeerId, claim: &Claim) -> Self {
+        let accepts_clients = claim.usable_pools.is_some();
         let state = match &claim.holding {
             Some(holding) if holding.is_routing => "taking",
             Some(holding) if holding.handover.is_some() => "handing_over",
             Some(_) => "holding",
-            None if claim.usable_pools.is_none() || claim.obstacle.is_some() => "unable",
+            None if !accepts_clients || claim.obstacle.is_some() => "unable",
             None => "standby",
         };
 
         let not_accepting = "the peer is starting or shutting down, or has no listener for this address";
-        let problem = claim
-            .obstacle
-            .clone()
-            .or_else(|| claim.usable_pools.is_none().then(|| not_accepting.to_owned()));
+        let problem = match &claim.obstacle {
+            Some(obstacle) => Some(obstacle.clone()),
+            None if accepts_clients => None,
+            None => Some(not_accepting.to_owned()),
+        };
 
         Self {
             peer: peer.clone(),
@@ -156,21 +158,25 @@ impl Operation for MoveAddress {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let by = call.author()?;
-        let to = self.to.as_deref().map(str::parse::<PeerId>).transpose();
-        let to = to.map_err(|why| ApiError::bad_field("to", why))?;
+        let requested_peer = self.to.as_deref().map(str::parse::<PeerId>).transpose();
+        let requested_peer = requested_peer.map_err(|why| ApiError::bad_field("to", why))?;
 
         let addresses = &call.handles.addresses;
         let context = call.handles.context();
         let (reports, _) = addresses.read_all(context).await;
-        let all = describe_addresses(&reports);
+        let floating_addresses = describe_addresses(&reports);
 
         // An IPv6 address has several spellings.
         let canonical = match self.address.parse::<IpAddr>() {
             Ok(address) => address.to_string(),
             Err(_) => self.address,
         };
-        let address = find_name("address", &canonical, all.iter().map(|floating| &floating.address))?;
-        let holder = all
+        let address = find_name(
+            "address",
+            &canonical,
+            floating_addresses.iter().map(|floating| &floating.address),
+        )?;
+        let holder = floating_addresses
             .into_iter()
             .find(|floating| floating.address == address)
             .and_then(|floating| floating.holder);
@@ -186,7 +192,7 @@ impl Operation for MoveAddress {
         };
         let from = holder.ok_or_else(|| rejected(MoveError::NotHeld))?;
         let to = addresses
-            .begin_move(context, &from, address, to)
+            .begin_move(context, &from, address, requested_peer)
             .await
             .map_err(rejected)?;
 

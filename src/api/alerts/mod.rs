@@ -78,35 +78,36 @@ pub(crate) struct AlertResponse {
 }
 
 impl AlertResponse {
-    /// Shows an alert with the words and the beginning of the problems that it reports.
-    fn new(ActiveAlert { name, alert, silence }: &ActiveAlert, problems: &[Problem]) -> Self {
-        let reported = || {
-            problems
-                .iter()
-                .filter(|problem| problem.alert.as_ref().is_some_and(|active| active.name == *name))
-        };
+    /// Describes an active alert. Its summary and start time come from the problems that it reports, where possible.
+    fn new(active: &ActiveAlert, problems: &[Problem]) -> Self {
+        let ActiveAlert {
+            name,
+            alert: raised,
+            silence,
+        } = active;
+        let reported_problems: Vec<&Problem> = problems
+            .iter()
+            .filter(|problem| problem.alert.as_ref().is_some_and(|alert| alert.name == *name))
+            .collect();
 
-        // A problem may have more nodes or peers than its alert, such as an elector that was shut down.
-        let named: usize = reported().map(|problem| problem.of.len()).sum();
-        let has_same_subjects = named == 0 || named == alert.alert.count as usize;
-        let summary = if has_same_subjects {
-            reported()
-                .map(Problem::summary)
-                .reduce(|first, next| format!("{first} {next}"))
-        } else {
-            None
-        };
-        let since_ms = reported().filter_map(|problem| problem.since_ms).min();
+        // The problems may name more subjects (nodes or peers) than the alert counts, such as an elector that was shut
+        // down. Their summaries would then contradict the alert.
+        let subject_count: usize = reported_problems.iter().map(|problem| problem.of.len()).sum();
+        let has_same_subjects = subject_count == 0 || subject_count == raised.alert.count as usize;
+
+        let mut alert = raised.alert.clone();
+        if has_same_subjects && !reported_problems.is_empty() {
+            let summaries: Vec<String> = reported_problems.iter().copied().map(Problem::summary).collect();
+            alert.summary = summaries.join(" ");
+        }
+        let since_ms = reported_problems.iter().filter_map(|problem| problem.since_ms).min();
 
         Self {
             name: name.clone(),
-            alert: Alert {
-                summary: summary.unwrap_or_else(|| alert.alert.summary.clone()),
-                ..alert.alert.clone()
-            },
-            since: rfc3339_from_ms(since_ms.unwrap_or(alert.at_ms)),
-            raised_at: rfc3339_from_ms(alert.at_ms),
-            strategy: alert.strategy.clone(),
+            alert,
+            since: rfc3339_from_ms(since_ms.unwrap_or(raised.at_ms)),
+            raised_at: rfc3339_from_ms(raised.at_ms),
+            strategy: raised.strategy.clone(),
             silence: silence
                 .as_ref()
                 .map(|(id, silence)| SilenceResponse::from_managed(id, silence)),
@@ -148,22 +149,19 @@ impl Operation for TestReceiver {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let applied = call.handles.catalog.applied();
-        let policies = applied
-            .catalog
-            .pools()
-            .iter()
-            .map(|pool| applied.catalog.alerts_of(pool));
-        let unknown = || {
-            let all_policies = policies.chain([applied.catalog.alerts(None)]);
+        let unknown_receiver = || {
+            let catalog = &applied.catalog;
+            let pool_policies = catalog.pools().iter().map(|pool| catalog.alerts_of(pool));
+            let all_policies = pool_policies.chain([catalog.alerts(None)]);
             let receivers = all_policies.flat_map(|policy| &policy.notify);
             ApiError::unknown("receiver", &self.receiver, receivers.map(ReceiverName::as_str))
         };
 
         let Ok(receiver) = self.receiver.parse::<ReceiverName>() else {
-            return Err(unknown());
+            return Err(unknown_receiver());
         };
         let Ok(ReceiverTest { peer, reply }) = call.handles.alerts.test_receiver(&receiver).await else {
-            return Err(unknown());
+            return Err(unknown_receiver());
         };
 
         let hint = hint_for_reply(&reply).map(str::to_owned);

@@ -120,8 +120,9 @@ impl Operation for BeginSilence {
             duration,
             reason,
         } = self;
-        let is_limited = pool.is_some() || region.is_some() || condition.is_some();
-        if is_limited == all {
+        let has_filter = pool.is_some() || region.is_some() || condition.is_some();
+        let has_valid_scope = if all { !has_filter } else { has_filter };
+        if !has_valid_scope {
             return Err(ApiError::bad_body(
                 "Set a pool, a region or a condition, or only \"all\": true.",
             ));

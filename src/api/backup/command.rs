@@ -48,22 +48,28 @@ pub(crate) async fn backup(BackupArgs { file, force, request }: &BackupArgs) -> 
         ));
     }
 
-    let mut response: BackupResponse = request
+    let response: BackupResponse = request
         .api
         .call_at_command_socket(&GetBackup {})
         .await?
         .read_verbatim()?;
-    if is_piped && response.backup.catalog.is_empty() {
+    if is_piped {
+        return write_to_stdout(file, response, request);
+    }
+
+    let summary = BackupSummary::new(file, &response);
+    save(file, &response, *force)?;
+    request.print(&json!(summary), &summary.text())
+}
+
+/// Writes a backup to the standard output, and its summary to the standard error.
+fn write_to_stdout(file: &Path, mut response: BackupResponse, request: &RequestArgs) -> Result<(), CliError> {
+    if response.backup.catalog.is_empty() {
         response
             .warnings
             .push("The catalog is empty, so keep your earlier backups.".to_owned());
     }
-
     let summary = BackupSummary::new(file, &response);
-    if !is_piped {
-        save(file, &response, *force)?;
-        return request.print(&json!(summary), &summary.text());
-    }
 
     // Unlike other output, a backup that its reader has cut short is a failure.
     writeln!(io::stdout(), "{}", *file::encode(&response.backup)).map_err(|error| {
@@ -139,12 +145,13 @@ impl<'b> BackupSummary<'b> {
     }
 }
 
-/// Saves a backup in a file. A doubtful backup never replaces another one.
+/// Saves a backup in a file. A backup with warnings or an empty catalog never replaces a file, even with `force`.
 fn save(file: &Path, BackupResponse { backup, warnings }: &BackupResponse, force: bool) -> Result<(), CliError> {
-    let doubt = warnings
-        .first()
-        .map(String::as_str)
-        .or(backup.catalog.is_empty().then_some("The catalog is empty."));
+    let doubt = match warnings.first() {
+        Some(warning) => Some(warning.as_str()),
+        None if backup.catalog.is_empty() => Some("The catalog is empty."),
+        None => None,
+    };
     if let Some(doubt) = doubt
         && force
         && file.exists()
@@ -202,88 +209,98 @@ pub(crate) struct RestoreArgs {
     request: RequestArgs,
 }
 
-/// Runs `evenkeel restore`.
-pub(crate) async fn restore(
-    RestoreArgs {
+/// Runs `evenkeel restore`: shows what the backup would change, asks for confirmation if the cluster could lose
+/// something, and writes the changes.
+pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
+    let RestoreArgs {
         file,
         yes,
         dry_run,
         request,
-    }: &RestoreArgs,
-) -> Result<(), CliError> {
+    } = args;
     let backup = read_file(file)?;
     let api = &request.api;
-    let current = api.call_at_command_socket(&GetBackup {}).await?.read_verbatim()?.backup;
-    let in_use = api.call(&GetCatalog {}).await?.read()?;
+    let cluster_state = api.call_at_command_socket(&GetBackup {}).await?.read_verbatim()?.backup;
+    let current_catalog = api.call(&GetCatalog {}).await?.read()?;
 
-    let diff = DiffCatalog {
+    let diff_request = DiffCatalog {
         body: CatalogRequest::new(backup.catalog.clone()),
     };
-    let DiffResponse { difference, warnings } = api.call(&diff).await?.read_verbatim()?;
-    let plan = RestorePlan::new(&backup, &current, sys::wall_now_ms());
+    let DiffResponse { difference, warnings } = api.call(&diff_request).await?.read_verbatim()?;
+    let changes_catalog = !difference.is_empty();
+    let plan = RestorePlan::new(&backup, &cluster_state, sys::wall_now_ms());
     let preview = format!("{difference}{}{}", plan.describe(), format_warnings(&warnings));
 
     let mut result = json!({ "changed": false, "difference": difference, "entries": plan, "warnings": warnings });
-    let is_same = difference.is_empty() && plan.is_empty();
-    if is_same {
+    if !changes_catalog && plan.is_empty() {
         return request.print(&result, &(preview + "No changes: the cluster has all of it\n"));
     }
     if *dry_run {
         return request.print(&result, &preview);
     }
 
-    if !difference.is_empty() && in_use.file.follow {
+    check_catalog_is_writable(request, changes_catalog, current_catalog.file.follow).await?;
+
+    // A new cluster has nothing to lose, even if an interrupted restore has already written some of the entries.
+    let loses_nothing = cluster_state.catalog.is_empty() && plan.only_adds();
+    let (text_before_restore, warnings_after_restore) = if loses_nothing {
+        // The difference would be the whole catalog, which says little and may have tokens in the headers of routes.
+        (
+            format!("+ the catalog\n{}", plan.describe()),
+            format_warnings(&warnings),
+        )
+    } else {
+        (preview, String::new())
+    };
+    if !request.json {
+        write!(io::stdout(), "{text_before_restore}")?;
+    }
+    let can_skip_prompt = *yes || loses_nothing;
+    if !can_skip_prompt {
+        let backup_time = backup.at.replace(char::is_control, "?");
+        confirm(request, &format!("Restore the backup of {backup_time}?"))?;
+    }
+
+    // Certificates and users come first. With only the catalog, the cluster would order certificates and reject logins.
+    write_entries(request, &plan).await?;
+    if changes_catalog {
+        let put_catalog = PutCatalog {
+            body: diff_request.body,
+        };
+        result["written"] = api.call_if_match(&put_catalog, current_catalog.etag).await?.json;
+    }
+    result["changed"] = true.into();
+
+    let files = describe_files(
+        &format!("It does not have these files of {}", backup.peer),
+        &backup.files,
+    );
+    request.print(
+        &result,
+        &format!("Restored the backup.\n{files}{warnings_after_restore}"),
+    )
+}
+
+/// Returns an error if the restore changes the catalog, but the peer follows its settings file or has no leader.
+async fn check_catalog_is_writable(
+    request: &RequestArgs,
+    changes_catalog: bool,
+    follows_file: bool,
+) -> Result<(), CliError> {
+    if changes_catalog && follows_file {
         return Err(CliError::new(
             "Nothing was changed: this peer follows its settings file, which would replace the restored catalog",
             "Put your earlier settings file back, or set `catalog.follow_file = false`. Then restart the peer.",
         ));
     }
-    let election = api.call(&GetLeader {}).await?.read()?;
-    if !difference.is_empty() && election.leader.is_none() {
+    let election = request.api.call(&GetLeader {}).await?.read()?;
+    if changes_catalog && election.leader.is_none() {
         return Err(CliError::new(
             "Nothing was changed, because there is no leader",
             election.hint_without_leader(),
         ));
     }
-
-    // This includes a cluster in which a restore was interrupted.
-    let loses_nothing = current.catalog.is_empty() && plan.only_adds();
-    if !request.json {
-        // The whole catalog would say little, and the headers in its routes may have tokens.
-        let preview = if loses_nothing {
-            format!("+ the catalog\n{}", plan.describe())
-        } else {
-            preview
-        };
-        write!(io::stdout(), "{preview}")?;
-    }
-    if !yes && !loses_nothing {
-        confirm(
-            request,
-            &format!("Restore the backup of {}?", backup.at.replace(char::is_control, "?")),
-        )?;
-    }
-
-    // With the catalog first, the cluster would order its certificates again, and refuse its users.
-    write_entries(request, &plan).await?;
-    if !difference.is_empty() {
-        result["written"] = api
-            .call_if_match(&PutCatalog { body: diff.body }, in_use.etag)
-            .await?
-            .json;
-    }
-    result["changed"] = true.into();
-
-    let unshown_warnings = if loses_nothing {
-        format_warnings(&warnings)
-    } else {
-        String::new()
-    };
-    let files = describe_files(
-        &format!("It does not have these files of {}", backup.peer),
-        &backup.files,
-    );
-    request.print(&result, &format!("Restored the backup.\n{files}{unshown_warnings}"))
+    Ok(())
 }
 
 fn read_file(path: &Path) -> Result<Backup, CliError> {
@@ -313,6 +330,7 @@ fn read_file(path: &Path) -> Result<Backup, CliError> {
     file::decode(&bytes).map_err(|error| refuse(&error, "Use another copy, or the version that has written it."))
 }
 
+/// Sends the secrets and bans of the plan to the cluster, in parts that each fit into one request.
 async fn write_entries(request: &RequestArgs, RestorePlan { secrets, bans, .. }: &RestorePlan) -> Result<(), CliError> {
     let secret_parts = secrets.chunks(SECRETS_PER_REQUEST).map(|chunk| RestoreEntries {
         secrets: chunk.to_vec(),
@@ -324,8 +342,10 @@ async fn write_entries(request: &RequestArgs, RestorePlan { secrets, bans, .. }:
     });
     let parts: Vec<RestoreEntries> = secret_parts.chain(ban_parts).collect();
 
+    // A small restore has up to two parts: one with secrets and one with bans.
+    let is_large_restore = parts.len() > 2;
     for (number, part) in (1..).zip(&parts) {
-        if parts.len() > 2 {
+        if is_large_restore {
             report_progress(format_args!("Writing part {number} of {}", parts.len()));
         }
         let warnings = request.api.call(part).await?.read()?;

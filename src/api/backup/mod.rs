@@ -95,7 +95,7 @@ impl Operation for GetBackup {
         let handles = &call.handles;
         require_secrets(handles)?;
 
-        // A peer that has just started may lack some.
+        // A peer that has just started may not have all users and certificates yet.
         handles.shared_entries.exchange_with_all().await;
         let table = handles.shared_entries.table();
         let state = handles.state();
@@ -111,25 +111,18 @@ impl Operation for GetBackup {
             precedence: secret.precedence(),
         });
 
-        let bans = handles.limits.bans().into_iter();
+        let bans = handles.limits.bans().into_iter().map(|ban| BackupBan {
+            client: ban.client,
+            until_ms: ban.until_ms,
+            reason: ban.reason,
+        });
         let backup = Backup {
             at: now_rfc3339(),
             peer: handles.id.clone(),
-            files: handles
-                .settings_files
-                .load()
-                .iter()
-                .map(|file| file.display().to_string())
-                .collect(),
+            files: settings_file_paths(handles),
             catalog: JsonObject::clone(state.applied.desired()),
             secrets: secrets.collect(),
-            bans: bans
-                .map(|ban| BackupBan {
-                    client: ban.client,
-                    until_ms: ban.until_ms,
-                    reason: ban.reason,
-                })
-                .collect(),
+            bans: bans.collect(),
         };
 
         let lacks_secrets =
@@ -150,6 +143,11 @@ impl Operation for GetBackup {
     }
 }
 
+fn settings_file_paths(handles: &Handles) -> Vec<String> {
+    let files = handles.settings_files.load();
+    files.iter().map(|file| file.display().to_string()).collect()
+}
+
 /// Some entries of a backup, which replace those of the cluster.
 #[derive(Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
@@ -167,14 +165,14 @@ impl Operation for RestoreEntries {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let handles = &call.handles;
         require_secrets(handles)?;
-        if let Some(other) = self.secrets.iter().find(|secret| !belongs_in_backup(&secret.name)) {
+        if let Some(invalid) = self.secrets.iter().find(|secret| !belongs_in_backup(&secret.name)) {
             return Err(ApiError::bad_field(
                 "secrets",
-                format_args!("{:?} is no user or certificate", other.name),
+                format_args!("{:?} is no user or certificate", invalid.name),
             ));
         }
 
-        let names: Vec<String> = self.secrets.iter().map(|secret| secret.name.clone()).collect();
+        let secret_names: Vec<String> = self.secrets.iter().map(|secret| secret.name.clone()).collect();
         let changes = self.secrets.into_iter().map(to_entry_change);
         let mut delivery = handles.shared_entries.share(changes.collect()).await;
 
@@ -193,15 +191,15 @@ impl Operation for RestoreEntries {
 
         let incomplete =
             |message: String, hint: &str| ApiError::new(StatusCode::CONFLICT, "restore_incomplete", message, hint);
-        if names
+        let are_all_stored = secret_names
             .iter()
-            .any(|name| handles.shared_entries.table().get(name).is_none())
-        {
+            .all(|name| handles.shared_entries.table().get(name).is_some());
+        if !are_all_stored {
             let message = "The cluster has no room for all users and certificates".to_owned();
             return Err(incomplete(message, "Restore into an empty cluster."));
         }
         if !delivery.silent.is_empty() {
-            // Such a peer might order the certificates again.
+            // A peer that has not received the restored certificates might order them again.
             let message = format!("No response from {}", join_values(&delivery.silent));
             return Err(incomplete(message, "Run the same command again."));
         }

@@ -28,9 +28,9 @@ pub(super) struct RestorePlan {
 }
 
 impl RestorePlan {
-    /// Compares a backup with the current state of the cluster.
+    /// Selects the secrets and bans of a backup that have to be written, given the `current` state of the cluster.
     pub(super) fn new(backup: &Backup, current: &Backup, now_ms: u64) -> Self {
-        let known: HashMap<&str, &BackupSecret> = current
+        let current_secrets: HashMap<&str, &BackupSecret> = current
             .secrets
             .iter()
             .map(|secret| (secret.name.as_str(), secret))
@@ -38,28 +38,16 @@ impl RestorePlan {
 
         let mut plan = Self::default();
         for secret in &backup.secrets {
-            if secret.value.is_empty() || secret.expires_ms <= now_ms {
+            let is_removed_or_expired = secret.value.is_empty() || secret.expires_ms <= now_ms;
+            if is_removed_or_expired {
                 continue;
             }
 
-            let existing = known.get(secret.name.as_str());
-            if let Some(user) = secret.user_name() {
-                match existing {
-                    None => plan.added_users.push(user),
-                    Some(existing) if existing.expires_ms < secret.expires_ms => plan.removed_users.push(user),
-                    Some(existing) if existing.value != secret.value => plan.changed_users.push(user),
-                    Some(_) => continue,
-                }
-            } else {
-                let is_backup_preferred = existing.is_none_or(|existing| existing.precedence < secret.precedence);
-                if !is_backup_preferred {
-                    continue;
-                }
-                if secret.name.starts_with(CERTIFICATE_PREFIX) {
-                    plan.certificates += 1;
-                }
+            let existing = current_secrets.get(secret.name.as_str()).copied();
+            match secret.user_name() {
+                Some(user) => plan.add_user_if_different(user, secret, existing),
+                None => plan.add_secret_if_preferred(secret, existing),
             }
-            plan.secrets.push(secret.clone());
         }
         plan.added_users.sort();
         plan.removed_users.sort();
@@ -74,6 +62,30 @@ impl RestorePlan {
             .collect();
         plan.ban_count = plan.bans.len();
         plan
+    }
+
+    /// Plans to restore a user, unless the cluster has that user with the same password.
+    fn add_user_if_different(&mut self, user: String, secret: &BackupSecret, existing: Option<&BackupSecret>) {
+        match existing {
+            None => self.added_users.push(user),
+            // The entry of an active user never expires. Removing the user leaves an entry that does.
+            Some(existing) if existing.expires_ms < secret.expires_ms => self.removed_users.push(user),
+            Some(existing) if existing.value != secret.value => self.changed_users.push(user),
+            Some(_) => return,
+        }
+        self.secrets.push(secret.clone());
+    }
+
+    /// Plans to restore a certificate or an account, if the cluster lacks it or has a version of lower precedence.
+    fn add_secret_if_preferred(&mut self, secret: &BackupSecret, existing: Option<&BackupSecret>) {
+        let is_backup_preferred = existing.is_none_or(|existing| existing.precedence < secret.precedence);
+        if !is_backup_preferred {
+            return;
+        }
+        if secret.name.starts_with(CERTIFICATE_PREFIX) {
+            self.certificates += 1;
+        }
+        self.secrets.push(secret.clone());
     }
 
     pub(super) fn is_empty(&self) -> bool {

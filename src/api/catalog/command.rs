@@ -76,33 +76,9 @@ pub(crate) struct RollbackArgs {
 /// Runs `evenkeel catalog` and its subcommands.
 pub(crate) async fn catalog(command: &CatalogCommand, color: bool) -> Result<(), CliError> {
     match command {
-        CatalogCommand::Show(ShowArgs { toml: true, request }) => {
-            let desired = request.api.call(&GetCatalog {}).await?.read_verbatim()?.desired;
-            let hint = "`evenkeel catalog show` prints it as JSON.";
-            let text = toml::to_string(&desired)
-                .map_err(|error| CliError::new(format_args!("The catalog has no form in TOML: {error}"), hint))?;
-            request.print(&Value::Null, &text)
-        }
-        CatalogCommand::Show(ShowArgs { request, .. }) => {
-            let reply = request.api.call(&GetCatalog {}).await?;
-            let desired = if request.json {
-                None
-            } else {
-                Some(reply.read_verbatim()?.desired)
-            };
-            request.print(&reply.json, &format!("{:#}\n", json!(desired)))
-        }
-        CatalogCommand::Diff(DiffArgs { file, request }) => {
-            let PreparedFile { body, sites, .. } = prepare_file(file, request).await?;
-            let difference = request
-                .api
-                .call(&DiffCatalog { body })
-                .await?
-                .read_verbatim()?
-                .difference;
-            let summary = if difference.is_empty() { "No differences\n" } else { "" };
-            request.print(&json!(difference), &(difference_text(&difference, &sites) + summary))
-        }
+        CatalogCommand::Show(ShowArgs { toml: true, request }) => show_as_toml(request).await,
+        CatalogCommand::Show(ShowArgs { request, .. }) => show_as_json(request).await,
+        CatalogCommand::Diff(DiffArgs { file, request }) => show_difference(file, request).await,
         CatalogCommand::History(RevisionArgs {
             revision: None,
             request,
@@ -116,21 +92,57 @@ pub(crate) async fn catalog(command: &CatalogCommand, color: bool) -> Result<(),
         CatalogCommand::History(RevisionArgs {
             revision: Some(revision),
             request,
-        }) => {
-            let reply = request
-                .api
-                .call(&GetRevision {
-                    revision: revision.to_string(),
-                })
-                .await?;
-            // The difference quotes its values, with their line breaks.
-            let difference = reply.read_verbatim().ok().and_then(|revision| revision.difference);
-            request.print_reply(&reply, |revision| {
-                revision_text(RevisionResponse { difference, ..revision }, color)
-            })
-        }
+        }) => show_revision(*revision, request, color).await,
         CatalogCommand::Rollback(args) => roll_back(args).await,
     }
+}
+
+/// Prints the desired state of the catalog as TOML.
+async fn show_as_toml(request: &RequestArgs) -> Result<(), CliError> {
+    let desired = request.api.call(&GetCatalog {}).await?.read_verbatim()?.desired;
+    let hint = "`evenkeel catalog show` prints it as JSON.";
+    let text = toml::to_string(&desired)
+        .map_err(|error| CliError::new(format_args!("The catalog has no form in TOML: {error}"), hint))?;
+    request.print(&Value::Null, &text)
+}
+
+/// Prints the desired state of the catalog as JSON, or the whole response with `--json`.
+async fn show_as_json(request: &RequestArgs) -> Result<(), CliError> {
+    let reply = request.api.call(&GetCatalog {}).await?;
+    let desired = if request.json {
+        None
+    } else {
+        Some(reply.read_verbatim()?.desired)
+    };
+    request.print(&reply.json, &format!("{:#}\n", json!(desired)))
+}
+
+/// Prints what applying a settings file would change in the catalog.
+async fn show_difference(file: &Path, request: &RequestArgs) -> Result<(), CliError> {
+    let PreparedFile { body, sites, .. } = prepare_file(file, request).await?;
+    let difference = request
+        .api
+        .call(&DiffCatalog { body })
+        .await?
+        .read_verbatim()?
+        .difference;
+    let summary = if difference.is_empty() { "No differences\n" } else { "" };
+    request.print(&json!(difference), &(difference_text(&difference, &sites) + summary))
+}
+
+/// Prints one revision of the catalog, with its changes.
+async fn show_revision(revision: u64, request: &RequestArgs, color: bool) -> Result<(), CliError> {
+    let reply = request
+        .api
+        .call(&GetRevision {
+            revision: revision.to_string(),
+        })
+        .await?;
+    // `print_reply` would replace line breaks in the values. The difference quotes them, so it is read verbatim.
+    let difference = reply.read_verbatim().ok().and_then(|revision| revision.difference);
+    request.print_reply(&reply, |revision| {
+        revision_text(RevisionResponse { difference, ..revision }, color)
+    })
 }
 
 const REVISION_COLUMNS: [Column<ChangeResponse>; 5] = [
@@ -257,6 +269,7 @@ pub(crate) async fn apply(
 
     let reply = request.api.call_if_match(&PutCatalog { body: diff.body }, etag).await?;
     let mut written = reply.read_verbatim()?;
+    // Warnings from the preview are not printed a second time.
     written.warnings.retain(|warning| !warnings.contains(warning));
     let result = json!({ "changed": true, "difference": difference, "warnings": warnings, "written": reply.json });
     request.print(&result, &sites.reword(&written_text(&written)))

@@ -61,13 +61,14 @@ impl Operation for GetCatalog {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let applied = call.handles.catalog.applied();
-        let unmanaged = ManagedState::default();
         let caller = call.caller.as_ref();
         let desired = visible_catalog(caller, applied.desired());
 
+        let nothing_managed = ManagedState::default();
         let (source, managed, etag) = match &applied.source {
-            CatalogSource::File { .. } => ("file", &unmanaged, None),
+            CatalogSource::File { .. } => ("file", &nothing_managed, None),
             CatalogSource::Committed { body, etag, .. } => {
+                // The real ETag is a hash that includes passwords, so a caller could use it to test guesses.
                 let visible_etag = if Caller::can_see_secrets(caller) {
                     *etag
                 } else {
@@ -357,7 +358,7 @@ impl Operation for GetRevision {
     type Response = RevisionResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (record, desired) = desired_at(&call.handles, self.revision.parse().ok(), &self.revision).await?;
+        let (record, desired) = desired_at(&call.handles, &self.revision).await?;
 
         let catalog = &call.handles.catalog;
         let previous_record = catalog
@@ -365,21 +366,23 @@ impl Operation for GetRevision {
             .into_iter()
             .take_while(|earlier| earlier.revision < record.revision)
             .last();
-        let before = match previous_record {
+        let previous_desired = match previous_record {
             Some(previous) => catalog.fetch_desired(previous.etag).await,
             None => None,
         };
 
         let caller = call.caller.as_ref();
-        let shown = visible_catalog(caller, &desired);
-        let changed =
-            before.map(|before| compare_documents(&visible_catalog(caller, &before), &shown, &ManagedState::default()));
+        let visible_desired = visible_catalog(caller, &desired);
+        let difference = previous_desired.map(|previous| {
+            let visible_previous = visible_catalog(caller, &previous);
+            compare_documents(&visible_previous, &visible_desired, &ManagedState::default())
+        });
 
         Ok(RevisionResponse {
-            change: ChangeResponse::new(&record, Some(Etag::of(&shown))),
-            difference: changed,
+            change: ChangeResponse::new(&record, Some(Etag::of(&visible_desired))),
+            difference,
             rollback_difference: Some(difference_to_current(&call.handles, caller, &desired)),
-            desired: shown.into_owned(),
+            desired: visible_desired.into_owned(),
         })
     }
 }
@@ -402,17 +405,15 @@ impl Operation for RollBack {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let Self { revision } = self;
-        let (_, desired) = desired_at(&call.handles, Some(revision), &revision.to_string()).await?;
+        let (_, desired) = desired_at(&call.handles, &revision.to_string()).await?;
         let written = call.write(CatalogChange::Rollback { revision, desired }).await?;
         Ok(call.with_catalog_etag(written))
     }
 }
 
-async fn desired_at(
-    handles: &Handles,
-    revision: Option<u64>,
-    requested: &str,
-) -> Result<(CatalogHistoryEntry, JsonObject), ApiError> {
+/// Returns the history entry and the desired state of a revision. `requested` is its number as the user wrote it.
+async fn desired_at(handles: &Handles, requested: &str) -> Result<(CatalogHistoryEntry, JsonObject), ApiError> {
+    let revision = requested.parse::<u64>().ok();
     let history = handles.catalog.history();
     let record = history
         .iter()

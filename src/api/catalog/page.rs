@@ -77,7 +77,30 @@ pub(crate) async fn show(page: PageContext) -> Response {
         },
     };
 
-    // Other events are often so many that these would be left out.
+    let events = load_change_events(dashboard, range).await;
+    let changes = events.as_deref().map(user_changes);
+
+    let history = dashboard.handles.catalog.history();
+    let stored_revisions: Vec<u64> = history.iter().map(CatalogHistoryEntry::change_number).collect();
+    let summaries = load_revision_summaries(dashboard).await;
+
+    let content = html! {
+        h1 { "Who did what" }
+        (range_links(range, &page))
+        @match &changes {
+            None => (pending_notice("changes")),
+            Some(changes) if changes.is_empty() => p { "Nobody changed anything in this period." },
+            Some(changes) => (change_table(changes, &stored_revisions, summaries.as_deref())),
+        }
+        @if let Some(events) = &events { (omission_notice(events)) }
+        p.quiet { "Health checks and speed tests are listed if they were started in a dashboard." }
+    };
+    page.respond_with_live_page("Changes", &content)
+}
+
+/// Returns a list of events for each of [`KINDS`], or `None` while any list is still loading.
+async fn load_change_events(dashboard: &Dashboard, range: TimeRange) -> Option<Vec<Arc<EventList>>> {
+    // A query returns a limited number of events. Each kind has its own query, so frequent kinds cannot displace it.
     let load_events = |kind: &str| {
         let filter = HistoryFilter {
             kind: Some(kind.to_owned()),
@@ -87,29 +110,19 @@ pub(crate) async fn show(page: PageContext) -> Response {
     };
     let [catalog, plans, refused, tests] = KINDS.map(load_events);
     let (catalog, plans, refused, tests) = tokio::join!(catalog, plans, refused, tests);
-    let events: Option<Vec<Arc<EventList>>> = [catalog, plans, refused, tests].into_iter().collect();
-    let changes = events.as_deref().map(user_changes);
+    [catalog, plans, refused, tests].into_iter().collect()
+}
 
-    let history = dashboard.handles.catalog.history();
-    let revisions: Vec<u64> = history.iter().map(CatalogHistoryEntry::change_number).collect();
-    let load = |known| summarize_revisions(dashboard.handles.clone(), known);
-    let summaries = dashboard
+/// Returns the summaries of the stored revisions, or `None` while they are computed for the first time.
+async fn load_revision_summaries(dashboard: &Dashboard) -> Option<Arc<RevisionSummaries>> {
+    // All visitors share one entry of the cache.
+    let cache_key = "";
+    let max_age = Duration::from_secs(1);
+    let refresh = |cached| summarize_revisions(dashboard.handles.clone(), cached);
+    dashboard
         .revisions
-        .get("", Duration::from_secs(1), Dashboard::PATIENCE, load)
-        .await;
-
-    let content = html! {
-        h1 { "Who did what" }
-        (range_links(range, &page))
-        @match &changes {
-            None => (pending_notice("changes")),
-            Some(changes) if changes.is_empty() => p { "Nobody changed anything in this period." },
-            Some(changes) => (change_table(changes, &revisions, summaries.as_deref())),
-        }
-        @if let Some(events) = &events { (omission_notice(events)) }
-        p.quiet { "Health checks and speed tests are listed if they were started in a dashboard." }
-    };
-    page.respond_with_live_page("Changes", &content)
+        .get(cache_key, max_age, Dashboard::PATIENCE, refresh)
+        .await
 }
 
 /// Says what the list of changes lacks.
@@ -124,7 +137,9 @@ fn omission_notice(events: &[Arc<EventList>]) -> Markup {
     }
 }
 
-fn change_table(changes: &[UserChange], revisions: &[u64], summaries: Option<&RevisionSummaries>) -> Markup {
+/// Shows one row for each change. Revisions that are still stored link to their comparison. `summaries` is `None` while
+/// they are loading.
+fn change_table(changes: &[UserChange], stored_revisions: &[u64], summaries: Option<&RevisionSummaries>) -> Markup {
     html! {
         div.table data-pending[summaries.is_none()] {
             table aria-label="Changes by users" {
@@ -141,7 +156,7 @@ fn change_table(changes: &[UserChange], revisions: &[u64], summaries: Option<&Re
                             }
                             td {
                                 @match change.revision {
-                                    Some(revision) if revisions.contains(&revision) => {
+                                    Some(revision) if stored_revisions.contains(&revision) => {
                                         a href=(format!("/ui/changes/{revision}")) { (revision) " (compare)" }
                                     }
                                     Some(revision) => { (revision) }

@@ -12,17 +12,20 @@ pub(super) fn describe_renames(applied: &AppliedCatalog, next: &Catalog) -> Vec<
     warnings
 }
 
+/// Returns a warning for each site with pools that has another name in the `next` catalog. A site is named after its
+/// first host, so changing its hosts from `[a, b]` to `[b, a]` renames it from `a` to `b`.
 fn describe_renamed_sites(current: &Catalog, next: &Catalog) -> Vec<String> {
-    let with_nodes: BTreeSet<&HostPattern> = current.pools().iter().filter_map(|pool| pool.site.as_ref()).collect();
-    let next_sites = sites_by_host(next);
+    let sites_with_pools: BTreeSet<&HostPattern> =
+        current.pools().iter().filter_map(|pool| pool.site.as_ref()).collect();
+    let next_name_by_host = sites_by_host(next);
 
     let mut renamed = BTreeMap::new();
     for (host, old_name) in sites_by_host(current) {
-        // The name of a site is its first host, so it can be looked up as a host too.
-        let keeps_name = next_sites.get(old_name) == Some(&old_name);
-        if let Some(new_name) = next_sites.get(host)
+        // The name remains if the first host of the site is still the first host of a site.
+        let keeps_name = next_name_by_host.get(old_name) == Some(&old_name);
+        if let Some(new_name) = next_name_by_host.get(host)
             && !keeps_name
-            && with_nodes.contains(old_name)
+            && sites_with_pools.contains(old_name)
         {
             renamed.insert(old_name, new_name);
         }

@@ -32,45 +32,47 @@ const PATHS: [(ResourceKind, &str, &str); 4] = [
 pub(super) fn endpoints() -> Vec<Endpoint> {
     let mut all = endpoints_of![CreateNode, AddNode, PutNode, DeleteNode];
     for (kind, list_path, item_path) in PATHS {
-        let summary = format!("Create a {kind}");
-        all.push(match kind.id_key() {
-            "id" => Endpoint::variant(list_path, summary, move |request| CreateResource::<true> {
-                kind,
-                ..request
-            }),
-            _ => Endpoint::variant(list_path, summary, move |request| CreateResource::<false> {
-                kind,
-                ..request
-            }),
-        });
+        all.extend(write_endpoints(kind, list_path, item_path));
 
-        all.push(Endpoint::variant(
-            item_path,
-            format!("Create or replace a {kind}"),
-            move |request| PutResource { kind, ..request },
-        ));
-        all.push(Endpoint::variant(
-            item_path,
-            format!("Delete a {kind}"),
-            move |request| DeleteResource { kind, ..request },
-        ));
-
-        // Pools and nodes have a state, so their folders have the operations that show them.
+        // Another module serves reads of pools, because its responses include their live state.
         if kind != ResourceKind::Pool {
-            let summary = |what: String| format!("{what}, as defined in the catalog");
-            all.push(Endpoint::variant(
-                list_path,
-                summary(format!("List {kind}s")),
-                move |_| ListResources { kind },
-            ));
-            all.push(Endpoint::variant(
-                item_path,
-                summary(format!("Get a {kind}")),
-                move |request| GetResource { kind, ..request },
-            ));
+            all.extend(read_endpoints(kind, list_path, item_path));
         }
     }
     all
+}
+
+/// Returns the endpoints that create, replace and delete resources of this kind.
+fn write_endpoints(kind: ResourceKind, list_path: &'static str, item_path: &'static str) -> [Endpoint; 3] {
+    // The const parameter selects the schema of the body: whether `id` or `name` identifies the new resource.
+    let summary = format!("Create a {kind}");
+    let create = match kind.id_key() {
+        "id" => Endpoint::variant(list_path, summary, move |request| CreateResource::<true> {
+            kind,
+            ..request
+        }),
+        _ => Endpoint::variant(list_path, summary, move |request| CreateResource::<false> {
+            kind,
+            ..request
+        }),
+    };
+
+    let summary = format!("Create or replace a {kind}");
+    let put = Endpoint::variant(item_path, summary, move |request| PutResource { kind, ..request });
+
+    let summary = format!("Delete a {kind}");
+    let delete = Endpoint::variant(item_path, summary, move |request| DeleteResource { kind, ..request });
+    [create, put, delete]
+}
+
+/// Returns the endpoints that list and get resources of this kind.
+fn read_endpoints(kind: ResourceKind, list_path: &'static str, item_path: &'static str) -> [Endpoint; 2] {
+    let summary = format!("List {kind}s, as defined in the catalog");
+    let list = Endpoint::variant(list_path, summary, move |_| ListResources { kind });
+
+    let summary = format!("Get a {kind}, as defined in the catalog");
+    let get = Endpoint::variant(item_path, summary, move |request| GetResource { kind, ..request });
+    [list, get]
 }
 
 /// The kind of resource in the routes of the operations. Other paths replace it.
@@ -219,13 +221,14 @@ impl Operation for PutNode {
     }
 }
 
+/// Creates or replaces a resource. The receipt says which of the two happened.
 async fn put(
     call: &mut Call,
     name: ResourceName,
     pool: Option<String>,
     content: JsonObject,
 ) -> Result<WriteReceipt, ApiError> {
-    let before = call.handles.catalog.applied();
+    let old_catalog = call.handles.catalog.applied();
     let mode = call.write_headers()?.mode;
     let change = CatalogChange::Put {
         name: name.clone(),
@@ -235,8 +238,9 @@ async fn put(
     };
     let written = call.write(change).await?;
 
-    // If the write had to be repeated at a second leader, the result does not say whether the resource is new.
-    let created = written.created || (written.etag.is_none() && find_resource(before.desired(), &name).is_none());
+    // A write that was repeated at a second leader has no ETag, and does not say whether the resource is new.
+    let was_repeated = written.etag.is_none();
+    let created = written.created || (was_repeated && find_resource(old_catalog.desired(), &name).is_none());
     Ok(with_resource_headers(call, &name, WriteReceipt { created, ..written }))
 }
 
@@ -374,9 +378,11 @@ impl Operation for GetResource {
     }
 }
 
-/// Returns true if a node can only be removed from the catalog, because scaling started it, and the peer that runs it
-/// is unreachable. Rejects the deletion of other started nodes: they are listed like the nodes that users write, but
-/// have to be stopped.
+/// Decides how to handle a request to delete a node:
+///
+/// - `false`: scaling did not start the node, so it is deleted like any other resource.
+/// - `true`: scaling started the node, and the peer that could stop it is unreachable. The cluster can only forget it.
+/// - An error: scaling started the node and can stop it, so the user has to scale down instead.
 fn must_forget_instead_of_delete(handles: &Handles, id: &str) -> Result<bool, ApiError> {
     let applied = handles.catalog.applied();
     let Some(managed) = applied.managed() else {
@@ -387,7 +393,8 @@ fn must_forget_instead_of_delete(handles: &Handles, id: &str) -> Result<bool, Ap
     };
 
     let (_, executor) = managed.locate_started_node(node, started);
-    if !handles.view.load().members().contains(executor) {
+    let is_executor_reachable = handles.view.load().members().contains(executor);
+    if !is_executor_reachable {
         return Ok(true);
     }
 

@@ -33,32 +33,39 @@ pub(super) async fn summarize_revisions(handles: Handles, known: Option<Arc<Revi
     summaries
 }
 
+/// Returns one line for each changed resource or section, at most [`LINES_MAX`] in total.
 fn summarize(difference: &CatalogDiff) -> Vec<String> {
-    let describe = |change: &ResourceDiff| {
-        let name = format!("{} {}", change.name.kind, change.name.id);
-        match change.operation {
-            DiffOperation::Add => format!("added {name}"),
-            DiffOperation::Remove => format!("removed {name}"),
-            DiffOperation::Change => format!(
-                "changed {} of {name}",
-                join_values(change.keys.iter().map(|changed| &changed.key))
-            ),
-        }
-    };
-
+    // Keys outside of resources are reported by their section: `acme.email` becomes `acme`.
     let sections: BTreeSet<&str> = difference
         .other
         .iter()
         .filter_map(|changed| changed.key.split(['.', ' ', '[']).next())
         .collect();
-    let sections = sections.iter().map(|section| format!("changed {section}"));
+    let section_lines = sections.iter().map(|section| format!("changed {section}"));
 
-    let mut lines: Vec<String> = difference.changes.iter().map(describe).chain(sections).collect();
+    let mut lines: Vec<String> = difference
+        .changes
+        .iter()
+        .map(describe_change)
+        .chain(section_lines)
+        .collect();
     if lines.len() > LINES_MAX {
         let more = lines.split_off(LINES_MAX - 1).len();
         lines.push(format!("and {more} more"));
     }
     lines
+}
+
+fn describe_change(change: &ResourceDiff) -> String {
+    let name = format!("{} {}", change.name.kind, change.name.id);
+    match change.operation {
+        DiffOperation::Add => format!("added {name}"),
+        DiffOperation::Remove => format!("removed {name}"),
+        DiffOperation::Change => format!(
+            "changed {} of {name}",
+            join_values(change.keys.iter().map(|changed| &changed.key))
+        ),
+    }
 }
 
 #[cfg(test)]

@@ -26,9 +26,10 @@ pub(crate) fn visible_etag(applied: &AppliedCatalog) -> Etag {
     Etag::of(&hide_secrets(applied.desired()))
 }
 
-/// Returns the ETag that a change must require, if its author has sent the ETag `sent`. Returns an error if the author
-/// may not read passwords and has sent another ETag than the one that such users get: the response of the leader would
-/// tell whether a guess is right.
+/// Translates the ETag that the author of a change has `sent` into the ETag that the leader has to check.
+///
+/// Users who may not read secrets get the ETag of a redacted catalog, while the leader checks the real ETag. If such a
+/// user sends any other ETag, this returns an error: the leader's response would confirm a guess of a password.
 pub(crate) fn required_etag(
     sent: Option<Etag>,
     sees_secrets: bool,
@@ -40,20 +41,22 @@ pub(crate) fn required_etag(
     if !may_have_secrets {
         return Ok(sent);
     }
-    let Some(etag) = sent else { return Ok(None) };
+    let Some(sent_etag) = sent else { return Ok(None) };
 
-    let actual = find_etag(applied.desired(), resource.as_ref());
-    let visible = find_etag(&hide_secrets(applied.desired()), resource.as_ref());
-    if visible == Some(etag) {
-        Ok(actual)
-    } else if sees_secrets || visible == actual {
-        // The leader may have a later catalog than this peer.
-        Ok(sent)
-    } else {
-        Err(CatalogWriteError::Changed {
-            etag: visible.as_ref().map(ToString::to_string).unwrap_or_default(),
-        })
+    let real_etag = find_etag(applied.desired(), resource.as_ref());
+    let redacted_etag = find_etag(&hide_secrets(applied.desired()), resource.as_ref());
+    if redacted_etag == Some(sent_etag) {
+        return Ok(real_etag);
     }
+
+    let is_nothing_hidden = sees_secrets || redacted_etag == real_etag;
+    if is_nothing_hidden {
+        // The leader decides whether the ETag matches, because it may have a later catalog than this peer.
+        return Ok(sent);
+    }
+    Err(CatalogWriteError::Changed {
+        etag: redacted_etag.as_ref().map(ToString::to_string).unwrap_or_default(),
+    })
 }
 
 /// Returns the position from which a list of events continues for the caller. Otherwise, a search for the position of

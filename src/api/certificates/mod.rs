@@ -223,10 +223,10 @@ impl Operation for PutCertificate {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let name = parse_name(&self.name)?;
-        let other_names = self.other_names;
+        let keeps_existing_names = self.other_names.is_none();
         let names: Value = [name.to_string()]
             .into_iter()
-            .chain(other_names.iter().flatten().cloned())
+            .chain(self.other_names.unwrap_or_default())
             .collect();
 
         let change = |desired: &mut JsonObject| {
@@ -235,7 +235,7 @@ impl Operation for PutCertificate {
                 .as_array_mut()
                 .ok_or_else(|| ApiError::bad_body("`certificate` in the catalog is not a list"))?;
             match list.iter_mut().find(|certificate| has_name(certificate, &name)) {
-                Some(_) if other_names.is_none() => {}
+                Some(_) if keeps_existing_names => {}
                 Some(certificate) => certificate["names"] = names.clone(),
                 None => list.push(json!({ "names": names })),
             }
@@ -263,7 +263,8 @@ impl Operation for DeleteCertificate {
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        // The user probably means the import, and would notice the loss of the order only when the import ends.
+        // The user probably wants to remove the imported certificate. Removing the name from the catalog would stop
+        // automatic orders instead, which nobody notices while the imported certificate is in use.
         if call.handles.certificates.imports().covers(&parse_name(&self.name)?) {
             let message = format!("{} has an imported certificate", self.name);
             let hint = "Run `evenkeel certificates remove-import` with a name that `evenkeel certificates` lists.";
@@ -480,29 +481,30 @@ fn delivery_warnings(delivery: &Delivery) -> Result<Vec<String>, ApiError> {
         .collect())
 }
 
+/// Writes when each certificate expires and, for ordered certificates, the next order and the number of failures.
 pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
-    let certificates = handles.alerts.certificates.first_to_end();
-    let ends = certificates
+    let file_periods = handles.alerts.certificates.first_to_end();
+    let file_expiries = file_periods
         .iter()
         .map(|(purpose, period)| ([purpose.as_str()], period.end_ms() / 1_000));
 
     let ordered = handles.certificates.list();
-    let ordered_ends = ordered.iter().filter_map(|certificate| {
+    let ordered_expiries = ordered.iter().filter_map(|certificate| {
         let expires_ms = certificate.status_in_use().issued.as_ref()?.expires_ms;
         Some(([certificate.wanted.name()], expires_ms / 1_000))
     });
 
     let imports = handles.certificates.imports();
-    let imported_ends = imports
+    let imported_expiries = imports
         .periods()
         .map(|(name, period)| ([name], period.end_ms() / 1_000));
     page.write_metric(
         metrics::CERTIFICATE_EXPIRY,
-        ends.chain(ordered_ends).chain(imported_ends),
+        file_expiries.chain(ordered_expiries).chain(imported_expiries),
     )?;
 
     let next_orders = ordered.iter().map(|certificate| {
-        let next_order_ms = certificate.next_order().1;
+        let (_step, next_order_ms) = certificate.next_order();
         ([certificate.wanted.name()], next_order_ms / 1_000)
     });
     page.write_metric(metrics::CERTIFICATE_NEXT_ORDER, next_orders)?;

@@ -51,12 +51,8 @@ pub(crate) async fn show(page: PageContext) -> Response {
     page.respond_with_live_page("Certificates", &content)
 }
 
-/// Shows a table under the heading with this id. `last_column` is for the next step, or for the user of a file.
+/// Shows certificates in a table, labeled by the heading with this `id`. `last_column` is the title of the last column.
 fn table(page: &PageContext, id: &str, last_column: &'static str, certificates: &[&CertificateResponse]) -> Markup {
-    let time = |text: &Option<String>| {
-        let at_ms = parse_time(text.as_ref()?, page.now_ms).ok()?;
-        Some(time_element(at_ms, TimeStyle::Full))
-    };
     let columns = [
         ("Names", None),
         ("State", None),
@@ -71,34 +67,46 @@ fn table(page: &PageContext, id: &str, last_column: &'static str, certificates: 
                 (table_head(&columns))
                 tbody {
                     @for certificate in certificates {
-                        tr {
-                            th scope="row" {
-                                @for name in &certificate.names {
-                                    div {
-                                        (name)
-                                        @if certificate.left_out.contains(name) { " " span.warning { "(left out)" } }
-                                    }
-                                }
-                                @if certificate.names.is_empty() { "CA or client certificate" }
-                            }
-                            td.one-line { (state_mark(&certificate.state)) }
-                            td.wide { (certificate.authority.as_deref().unwrap_or("\u{2013}")) }
-                            td.wide { (time(&certificate.expires).unwrap_or_else(|| html! { "\u{2013}" })) }
-                            td {
-                                @if let Some(user) = &certificate.file_of { (user) }
-                                @if certificate.imported { "import the next one before it expires" }
-                                @if let Some(step) = &certificate.next_step {
-                                    (step) " " (time(&certificate.next_step_at).unwrap_or_else(|| html! { "now" }))
-                                    @if let Some(error) = &certificate.error {
-                                        p.warning { (with_code(&capitalized(error))) }
-                                    }
-                                    @for record in &certificate.dns_records { p.quiet { "Needs " code { (record) } } }
-                                    @let name = certificate.names.first().map_or("", String::as_str);
-                                    (page.action_buttons(&[(RENEW, certificate.error.is_some())], name))
-                                }
-                            }
-                        }
+                        (certificate_row(page, certificate))
                     }
+                }
+            }
+        }
+    }
+}
+
+/// Shows the names, state, authority and expiry of a certificate, then what uses its file or how it is renewed.
+fn certificate_row(page: &PageContext, certificate: &CertificateResponse) -> Markup {
+    let time = |text: &Option<String>| {
+        let at_ms = parse_time(text.as_ref()?, page.now_ms).ok()?;
+        Some(time_element(at_ms, TimeStyle::Full))
+    };
+
+    html! {
+        tr {
+            th scope="row" {
+                @for name in &certificate.names {
+                    div {
+                        (name)
+                        @if certificate.left_out.contains(name) { " " span.warning { "(left out)" } }
+                    }
+                }
+                @if certificate.names.is_empty() { "CA or client certificate" }
+            }
+            td.one-line { (state_mark(&certificate.state)) }
+            td.wide { (certificate.authority.as_deref().unwrap_or("\u{2013}")) }
+            td.wide { (time(&certificate.expires).unwrap_or_else(|| html! { "\u{2013}" })) }
+            td {
+                @if let Some(used_by) = &certificate.file_of { (used_by) }
+                @if certificate.imported { "import the next one before it expires" }
+                @if let Some(step) = &certificate.next_step {
+                    (step) " " (time(&certificate.next_step_at).unwrap_or_else(|| html! { "now" }))
+                    @if let Some(error) = &certificate.error {
+                        p.warning { (with_code(&capitalized(error))) }
+                    }
+                    @for record in &certificate.dns_records { p.quiet { "Needs " code { (record) } } }
+                    @let name = certificate.names.first().map_or("", String::as_str);
+                    (page.action_buttons(&[(RENEW, certificate.error.is_some())], name))
                 }
             }
         }

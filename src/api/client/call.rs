@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::connection::ApiConnection;
 use super::error::CliError;
-use super::transport::{ApiRequest, ApiRequestError, read_lines, send};
+use super::transport::{ApiRequest, ApiRequestError, StreamEnd, read_lines, send};
 use crate::api::operation::error::ErrorResponse;
 use crate::api::operation::input::InputLayout;
 use crate::api::operation::list::ListResponse;
@@ -50,9 +50,13 @@ impl<T: DeserializeOwned> Reply<T> {
     pub(crate) fn read(&self) -> Result<T, CliError> {
         let mut json = without_control_characters(&self.json);
         loop {
-            match serde_path_to_error::deserialize(&json) {
-                Err(error) if remove_unknown_item(&mut json, &error).is_some() => {}
-                result => return result.map_err(unreadable_response),
+            let error = match serde_path_to_error::deserialize(&json) {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
+            };
+            let was_removed = remove_unknown_item(&mut json, &error);
+            if !was_removed {
+                return Err(unreadable_response(error));
             }
         }
     }
@@ -73,30 +77,35 @@ fn unreadable_response(error: impl std::fmt::Display) -> CliError {
     CliError::new(format_args!("Cannot read the response: {error}"), hint)
 }
 
-/// Removes the item of a list in which a later version has sent a value that this one does not know, and warns once.
-/// Returns `None` for other errors.
-fn remove_unknown_item(json: &mut Value, error: &serde_path_to_error::Error<serde_json::Error>) -> Option<()> {
+/// If `error` is about an unknown enum variant, as a peer of a later version may send, removes the list item that
+/// contains the variant and warns once. Returns true if an item was removed.
+fn remove_unknown_item(json: &mut Value, error: &serde_path_to_error::Error<serde_json::Error>) -> bool {
     static WARNING: Once = Once::new();
 
     if !error.inner().to_string().starts_with("unknown variant") {
-        return None;
+        return false;
     }
 
-    // The path `a.b[3].kind` means item 3 of the list at the JSON pointer `/a/b`.
     let path = error.path().to_string();
-    let (list, rest) = path.rsplit_once('[')?;
-    let index: usize = rest.split_once(']')?.0.parse().ok()?;
-
-    let pointer = format!("/{}", list.replace(['.', '['], "/").replace(']', ""));
-    let items = json.pointer_mut(&pointer)?.as_array_mut()?;
-    if index >= items.len() {
-        return None;
-    }
+    let Some((items, index)) = find_list_item(json, &path) else {
+        return false;
+    };
     items.remove(index);
 
     let warning = format!("warning: items with values of a later version are left out; --json shows them ({path})");
     WARNING.call_once(|| drop(writeln!(io::stderr(), "{warning}")));
-    Some(())
+    true
+}
+
+/// Returns the innermost list on a path, and the index of the item in it: for `a.b[3].kind`, the list `a.b` and 3.
+fn find_list_item<'j>(json: &'j mut Value, path: &str) -> Option<(&'j mut Vec<Value>, usize)> {
+    let (list_path, after_bracket) = path.rsplit_once('[')?;
+    let (index, _) = after_bracket.split_once(']')?;
+    let index: usize = index.parse().ok()?;
+
+    let pointer = format!("/{}", list_path.replace(['.', '['], "/").replace(']', ""));
+    let items = json.pointer_mut(&pointer)?.as_array_mut()?;
+    (index < items.len()).then_some((items, index))
 }
 
 impl<T: DeserializeOwned> Reply<ListResponse<T>> {
@@ -149,54 +158,58 @@ impl ApiCallError {
     /// Converts the error of a request for this path to that of a command. Some hints of the API are replaced by
     /// those for the command line.
     pub(crate) fn into_cli_error(self, api: &ApiConnection, path: &str) -> CliError {
-        let ErrorResponse {
-            code,
-            mut message,
-            hint,
-            faults,
-            against,
-        } = match (self.response(), self) {
-            (_, Self::NoResponse(error)) => return error.into_cli_error(api),
-            (Some(error), _) => error,
-            (None, _) => {
-                let hint = "Check the address of the API: --api, EVENKEEL_API or the context.";
-                return CliError::new("The response is not from the API of a peer", hint);
-            }
+        if let Self::NoResponse(error) = self {
+            return error.into_cli_error(api);
+        }
+        let Some(response) = self.response() else {
+            let hint = "Check the address of the API: --api, EVENKEEL_API or the context.";
+            return CliError::new("The response is not from the API of a peer", hint);
         };
 
-        for fault in faults {
+        let mut message = response.message;
+        for fault in response.faults {
             message += &describe_fault(fault);
         }
-        if let Some(against) = &against {
-            for candidate in &against.candidates {
+        if let Some(violation) = &response.against {
+            for candidate in &violation.candidates {
                 message += &format!("\n  {}: {}", candidate.server, candidate.found);
             }
+            return CliError::new(message, hint_for_constraint(&violation.constraint));
+        }
+        if response.code == "changed" {
+            return CliError::new(
+                "Nothing was changed, because somebody else changed the catalog in the meantime",
+                "Run the same command again, and check the difference.",
+            );
         }
 
-        let constraint = against.as_ref().map(|against| against.constraint.as_str());
-        let hint = match (code.as_str(), constraint, path) {
-            (_, Some("moves_per_hour" | "cooldown"), _) => "Wait, or use --ignore-limits.",
-            (_, Some("executor"), _) => {
-                "Start a peer that has this driver, or correct [[driver]] in its settings file."
-            }
-            (_, Some(_), _) => "Nothing was changed. `evenkeel failover` lists active plans, if there are any.",
-            ("changed", ..) => {
-                message = "Nothing was changed, because somebody else changed the catalog in the meantime".to_owned();
-                "Run the same command again, and check the difference."
-            }
-            ("not_found", ..) if path.starts_with("/api/v1/nodes/") => "`evenkeel nodes` lists all nodes.",
-            ("invalid", _, "/api/v1/catalog" | "/api/v1/catalog/diff") => {
-                "Correct the file. `evenkeel check FILE` shows the line numbers."
-            }
-            ("invalid", _, "/api/v1/catalog/rollback") => {
-                "Choose another revision. `evenkeel catalog history` lists them."
-            }
-            ("invalid", _, "") => "Correct these errors, and send the request again.",
-            ("invalid", ..) => "Correct the catalog with `evenkeel apply FILE`, then run the command again.",
-            _ => &hint,
-        };
+        let hint = hint_for_code(&response.code, path).unwrap_or(&response.hint);
         CliError::new(message, hint)
     }
+}
+
+/// Returns the command-line hint for a request that violates this constraint.
+fn hint_for_constraint(constraint: &str) -> &'static str {
+    match constraint {
+        "moves_per_hour" | "cooldown" => "Wait, or use --ignore-limits.",
+        "executor" => "Start a peer that has this driver, or correct [[driver]] in its settings file.",
+        _ => "Nothing was changed. `evenkeel failover` lists active plans, if there are any.",
+    }
+}
+
+/// Returns the command-line hint for an error code at this path, or `None` if the hint of the API fits.
+fn hint_for_code(code: &str, path: &str) -> Option<&'static str> {
+    Some(match (code, path) {
+        ("not_found", _) if path.starts_with("/api/v1/nodes/") => "`evenkeel nodes` lists all nodes.",
+        ("invalid", "/api/v1/catalog" | "/api/v1/catalog/diff") => {
+            "Correct the file. `evenkeel check FILE` shows the line numbers."
+        }
+        ("invalid", "/api/v1/catalog/rollback") => "Choose another revision. `evenkeel catalog history` lists them.",
+        // `evenkeel api` passes no path.
+        ("invalid", "") => "Correct these errors, and send the request again.",
+        ("invalid", _) => "Correct the catalog with `evenkeel apply FILE`, then run the command again.",
+        _ => return None,
+    })
 }
 
 /// Formats an invalid setting as a further paragraph of an error message.
@@ -292,29 +305,34 @@ impl ApiConnection {
     }
 
     /// Sends a request whose response is a stream, and passes each line to the function `on_line`, until that fails.
+    ///
+    /// The outer error comes from `on_line`. The inner error means that the request or the stream failed, so the caller
+    /// may want to reconnect.
     pub(crate) async fn follow(
         &self,
         request: &ApiRequest,
         mut on_line: impl FnMut(&str) -> Result<(), CliError>,
     ) -> Result<Result<(), ApiCallError>, CliError> {
-        let mut handled = Ok(());
+        let mut callback_result = Ok(());
         let reading = read_lines(self, request, |line| {
-            handled = on_line(String::from_utf8_lossy(line).trim_end());
-            handled.is_ok()
+            callback_result = on_line(String::from_utf8_lossy(line).trim_end());
+            callback_result.is_ok()
         });
 
-        let ended = match reading.await {
-            Ok(None) => Ok(()),
-            Ok(Some((status, body))) => {
-                parse_json(status, &body).and_then(|body| Err(ApiCallError::Rejected(status, body)))
-            }
+        let stream_result = match reading.await {
+            Ok(StreamEnd::Finished) => Ok(()),
+            Ok(StreamEnd::Rejected(status, body)) => match parse_json(status, &body) {
+                Ok(json) => Err(ApiCallError::Rejected(status, json)),
+                Err(not_json) => Err(not_json),
+            },
             Err(error) => Err(ApiCallError::NoResponse(error)),
         };
-        handled?;
-        Ok(ended)
+        callback_result?;
+        Ok(stream_result)
     }
 
-    async fn send_to_route(&self, mut request: ApiRequest, route: &ApiRoute) -> Result<Value, CliError> {
+    /// Sends a request as its route requires: page by page, once, or with retries. Returns the body of the response.
+    async fn send_to_route(&self, request: ApiRequest, route: &ApiRoute) -> Result<Value, CliError> {
         // The peer would close the connection during the upload, and the error message would not tell why.
         if request.body.len() > API_BODY_BYTES_MAX {
             let message = format!(
@@ -334,10 +352,15 @@ impl ApiConnection {
         if !route.is_idempotent {
             return self.send_once(&request, route).await.map_err(convert);
         }
+        self.send_with_retries(request, route).await
+    }
 
-        request
-            .headers
-            .push(("idempotency-key", IdempotencyId::random(&mut Rng::new()).to_string()));
+    /// Sends a write, and repeats it while its outcome is unknown. An idempotency key keeps the cluster from applying
+    /// the write twice.
+    async fn send_with_retries(&self, mut request: ApiRequest, route: &ApiRoute) -> Result<Value, CliError> {
+        let idempotency_key = IdempotencyId::random(&mut Rng::new()).to_string();
+        request.headers.push(("idempotency-key", idempotency_key));
+
         let mut last_error = String::new();
         for _ in 0..WRITE_ATTEMPTS_MAX {
             let error = match self.send_once(&request, route).await {
@@ -345,14 +368,15 @@ impl ApiConnection {
                 Err(error) => error,
             };
 
-            // Only a success settles an unknown outcome: an error of a later attempt says nothing about the first one.
+            // Only the first attempt can fail for certain. If a retry fails, the first attempt may still have
+            // succeeded.
             let is_first_attempt = last_error.is_empty();
             if is_first_attempt && !error.may_have_succeeded() {
-                return Err(convert(error));
+                return Err(error.into_cli_error(self, route.path));
             }
             last_error = match error.response() {
                 Some(response) => response.message,
-                None => convert(error).to_string(),
+                None => error.into_cli_error(self, route.path).to_string(),
             };
         }
 

@@ -115,26 +115,24 @@ impl ApiConnection {
         self.api.is_none() && is_default && ApiAddress::needs_other_user()
     }
 
+    /// Determines the address, credentials and TLS settings. Flags and environment variables override the context.
     fn resolve(&self) -> Result<ApiTarget, ConnectionOptionsError> {
         // A context applies only to its own cluster, not to another address on the command line.
         let context = match (&self.api, &self.context) {
             (Some(_), None) => SavedContext::default(),
             (_, name) => SavedContexts::read()?.select(name.as_deref())?,
         };
-        let SavedContext {
-            api,
-            user,
-            password_file,
-            token_file,
-            ca_file,
-        } = context;
-        let address = self.api.clone().or(api).unwrap_or_else(ApiAddress::on_this_machine);
+        let address = self
+            .api
+            .clone()
+            .or(context.api)
+            .unwrap_or_else(ApiAddress::on_this_machine);
 
         // User and credentials always come from the same place: the token of a context is not valid for a user from a
         // flag.
-        let is_configured =
+        let has_explicit_login =
             self.user.is_some() || self.token_file.is_some() || config::secret_variable("TOKEN").is_some();
-        let login = if is_configured {
+        let login = if has_explicit_login {
             LoginOptions {
                 user: self.user.clone(),
                 password_file: self.password_file.clone(),
@@ -142,13 +140,13 @@ impl ApiConnection {
             }
         } else {
             LoginOptions {
-                user,
-                password_file: self.password_file.clone().or(password_file),
-                token_file,
+                user: context.user,
+                password_file: self.password_file.clone().or(context.password_file),
+                token_file: context.token_file,
             }
         };
 
-        let ca_file = self.ca_file.as_deref().or(ca_file.as_deref());
+        let ca_file = self.ca_file.as_deref().or(context.ca_file.as_deref());
         let tls = if address.is_tls() {
             Some(tls_config(ca_file)?)
         } else {
@@ -179,6 +177,8 @@ struct LoginOptions {
     token_file: Option<PathBuf>,
 }
 
+/// Returns the value of the `Authorization` header: a token if there is one, or else the user and password. Prompts for
+/// a missing password. Returns `None` if there is neither a token nor a user.
 fn authorization_header(
     login: LoginOptions,
     address: &ApiAddress,

@@ -139,6 +139,11 @@ impl SavedContexts {
         })
     }
 
+    fn check_exists(&self, name: &str) -> Result<(), ConnectionOptionsError> {
+        self.select(Some(name))?;
+        Ok(())
+    }
+
     fn write(&self, file: &Path) -> io::Result<()> {
         if let Some(folder) = file.parent() {
             std::fs::create_dir_all(folder)?;
@@ -166,34 +171,19 @@ pub(crate) fn context(args: &ContextArgs, color: bool) -> Result<(), CliError> {
     let mut out = io::stdout().lock();
     let message = match &args.command {
         None => return Ok(out.write_all(contexts_text(&contexts, args.json, color).as_bytes())?),
-        Some(ContextCommand::Set(SetContextArgs {
-            name,
-            api,
-            user,
-            password_file,
-            token_file,
-            ca_file,
-        })) => {
-            // Absolute paths work from every folder.
-            let absolute = |file: &Option<PathBuf>| file.as_ref().map(std::path::absolute).transpose();
-            let context = SavedContext {
-                api: api.clone(),
-                user: user.clone(),
-                password_file: absolute(password_file)?,
-                token_file: absolute(token_file)?,
-                ca_file: absolute(ca_file)?,
-            };
-            contexts.context.insert(name.clone(), context);
+        Some(ContextCommand::Set(options)) => {
+            let name = &options.name;
+            contexts.context.insert(name.clone(), build_context(options)?);
             contexts.current.get_or_insert_with(|| name.clone());
             format!("Context {name} saved")
         }
         Some(ContextCommand::Use { name }) => {
-            contexts.select(Some(name)).map_err(to_cli_error)?;
+            contexts.check_exists(name).map_err(to_cli_error)?;
             contexts.current = Some(name.clone());
             format!("Switched to context {name}")
         }
         Some(ContextCommand::Remove { name }) => {
-            contexts.select(Some(name)).map_err(to_cli_error)?;
+            contexts.check_exists(name).map_err(to_cli_error)?;
             contexts.context.remove(name);
             if contexts.current.as_ref() == Some(name) {
                 contexts.current = None;
@@ -209,6 +199,18 @@ pub(crate) fn context(args: &ContextArgs, color: bool) -> Result<(), CliError> {
         )
     })?;
     Ok(writeln!(out, "{message}")?)
+}
+
+/// Builds the context that `evenkeel context set` saves. Its paths are absolute, so that they work from every folder.
+fn build_context(options: &SetContextArgs) -> io::Result<SavedContext> {
+    let absolute = |file: &Option<PathBuf>| file.as_ref().map(std::path::absolute).transpose();
+    Ok(SavedContext {
+        api: options.api.clone(),
+        user: options.user.clone(),
+        password_file: absolute(&options.password_file)?,
+        token_file: absolute(&options.token_file)?,
+        ca_file: absolute(&options.ca_file)?,
+    })
 }
 
 /// A row in the list of contexts: the name, the context, and whether commands use it by default.

@@ -66,6 +66,8 @@ impl OutputTable {
         Self::with_width(columns, color, terminal::width())
     }
 
+    /// Creates an empty table for a terminal of this width. A title in `columns` may begin with `~` for an optional
+    /// column, and then with `>` for alignment to the right, as in `~>ERRORS`.
     fn with_width(columns: &[&str], color: bool, width: Option<u16>) -> Self {
         let mut table = comfy_table::Table::new();
         table

@@ -132,13 +132,22 @@ impl fmt::Display for ApiRequestError {
     }
 }
 
+/// The way in which [`read_lines`] ends if the connection does not fail.
+#[derive(Debug)]
+pub(crate) enum StreamEnd {
+    /// The peer has ended the stream, or the reader wants no more lines.
+    Finished,
+    /// The peer has responded with this unsuccessful status and body, instead of a stream.
+    Rejected(StatusCode, Bytes),
+}
+
 /// Sends a request, and passes each line of a successful response to the function `on_line`, until that returns false.
-/// Returns any other response. Fails if it does not begin within [`RESPONSE_TIMEOUT`], or pauses for [`READ_TIMEOUT`].
+/// Fails if the response does not begin within [`RESPONSE_TIMEOUT`], or pauses for [`READ_TIMEOUT`].
 pub(crate) async fn read_lines(
     api: &ApiConnection,
     request: &ApiRequest,
     mut on_line: impl FnMut(&[u8]) -> bool,
-) -> Result<Option<(StatusCode, Bytes)>, ApiRequestError> {
+) -> Result<StreamEnd, ApiRequestError> {
     let timed_out = |_| ApiRequestError::Timeout;
     api.load_address_and_credentials().map_err(ApiRequestError::Options)?;
     let response = timeout(RESPONSE_TIMEOUT, begin_exchange(api, request))
@@ -151,16 +160,17 @@ pub(crate) async fn read_lines(
         let body = timeout(READ_TIMEOUT, body.read_to_end(RESPONSE_BYTES_MAX))
             .await
             .map_err(timed_out)?;
-        return Ok(Some((status, body.map_err(ApiRequestError::Connection)?)));
+        return Ok(StreamEnd::Rejected(status, body.map_err(ApiRequestError::Connection)?));
     }
 
     loop {
         let read = timeout(READ_TIMEOUT, body.next_line()).await.map_err(timed_out)?;
         let Some(line) = read.map_err(ApiRequestError::Connection)? else {
-            return Ok(None);
+            return Ok(StreamEnd::Finished);
         };
-        if !on_line(&line) {
-            return Ok(None);
+        let wants_more = on_line(&line);
+        if !wants_more {
+            return Ok(StreamEnd::Finished);
         }
     }
 }

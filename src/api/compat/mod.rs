@@ -30,7 +30,7 @@ use super::operation::{
 use super::reports::forecast::GetForecast;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
-    let own = endpoints_of![
+    let operations = endpoints_of![
         GetSettings,
         countries::GetStats,
         countries::GetBestNode,
@@ -55,6 +55,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         ScaleCountry
     ];
 
+    // These paths reuse operations that already have another path.
     let variants = [
         Endpoint::variant(
             "/api/load-balancer/scale-down/{country}",
@@ -85,7 +86,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
             identity::<GetFailover>,
         ),
     ];
-    own.into_iter().chain(variants).collect()
+    operations.into_iter().chain(variants).collect()
 }
 
 // A response in the format of another system. The OpenAPI document only says that it is an object.
@@ -93,8 +94,8 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
 #[schemars(inline)]
 pub(crate) struct CompatObject(#[schemars(with = "JsonObject")] Value);
 
-/// Returns the pool with this name, or without a name the only pool that has nodes in the region or, if none has, is
-/// scaled there.
+/// Returns the pool that a request for a region refers to. If the request gives no `name`, this is the pool that has
+/// nodes in the region, or else the pool whose scaling covers the region. Fails unless exactly one pool matches.
 fn pool_of_region(view: &View, region: &str, name: Option<&str>) -> Result<PoolName, ApiError> {
     if let Some(name) = find_pool(view, name)? {
         return Ok(name);
@@ -103,13 +104,13 @@ fn pool_of_region(view: &View, region: &str, name: Option<&str>) -> Result<PoolN
     let by_region = group_by_region(view, None);
     let mut pools: Vec<&PoolName> = by_region
         .iter()
-        .filter(|(name, _)| name.as_str() == region)
+        .filter(|(node_region, _)| node_region.as_str() == region)
         .flat_map(|(_, nodes)| nodes.iter().map(|(pool, _)| &pool.settings().name))
         .collect();
     pools.sort_unstable();
     pools.dedup();
     if pools.is_empty() {
-        let is_scaled_there = |pool: &&Arc<PoolView>| scaled_regions(pool).any(|name| name.as_str() == region);
+        let is_scaled_there = |pool: &&Arc<PoolView>| scaled_regions(pool).any(|scaled| scaled.as_str() == region);
         pools.extend(view.pools().filter(is_scaled_there).map(|pool| &pool.settings().name));
     }
 
