@@ -1,7 +1,6 @@
 //! The description of the API (OpenAPI 3.1), generated from the types of its operations.
 
 use std::env;
-use std::mem::replace;
 use std::sync::LazyLock;
 
 use evenkeel_cluster::catalog::JsonObject;
@@ -92,10 +91,33 @@ pub(crate) fn document() -> Value {
 /// Describes one operation, and adds the schemas that it refers to.
 fn describe(endpoint: &Endpoint, requests: &mut SchemaGenerator, responses: &mut SchemaGenerator) -> Value {
     let route @ ApiRoute { method, path, .. } = &endpoint.route;
+    let mut operation = json!({
+        "summary": endpoint.summary,
+        "operationId": format!("{} {path}", method.as_str().to_lowercase()),
+        "tags": [tag(path)],
+        "parameters": describe_parameters(endpoint),
+        "responses": describe_responses(endpoint, responses),
+    });
+
+    if let Some(body) = describe_request_body(endpoint, requests) {
+        operation["requestBody"] = body;
+    }
+
+    match route.access {
+        RequiredAccess::Role(role) => operation["x-role"] = role.name().into(),
+        RequiredAccess::Nothing | RequiredAccess::CommandSocket => operation["security"] = json!([]),
+    }
+    operation
+}
+
+/// Describes the parameters in the path, such as `{node}`, and then those in the query.
+fn describe_parameters(endpoint: &Endpoint) -> Vec<Value> {
+    let path = endpoint.route.path;
     let in_path = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}')).map(
         |name| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string", "minLength": 1 } }),
     );
     let in_query = endpoint.layout().query.clone().into_iter().map(|(name, mut schema)| {
+        // OpenAPI has the description beside the schema, not in it.
         let description = schema
             .as_object_mut()
             .and_then(|schema| schema.shift_remove("description"));
@@ -103,10 +125,17 @@ fn describe(endpoint: &Endpoint, requests: &mut SchemaGenerator, responses: &mut
         json!({ "name": name, "in": "query", "description": description, "schema": schema })
     });
 
+    in_path.chain(in_query).collect()
+}
+
+/// Describes the response for each status code, and adds the schemas that they refer to.
+fn describe_responses(endpoint: &Endpoint, responses: &mut SchemaGenerator) -> JsonObject {
+    let route = &endpoint.route;
     let mut content = json!({ route.media_type: { "schema": (endpoint.response_schema)(responses) } });
     if let Some(stream_type) = route.stream_type {
         content[stream_type] = json!({ "schema": { "type": "string" } });
     }
+
     let result = json!({ "description": "The result of the request.", "content": content });
     let mut statuses: JsonObject = route
         .statuses
@@ -119,32 +148,24 @@ fn describe(endpoint: &Endpoint, requests: &mut SchemaGenerator, responses: &mut
             .or_insert(json!({ "$ref": format!("#/components/responses/{status}") }));
     }
 
-    let mut operation = json!({
-        "summary": endpoint.summary,
-        "operationId": format!("{} {path}", method.as_str().to_lowercase()),
-        "tags": [tag(path)],
-        "parameters": in_path.chain(in_query).collect::<Vec<_>>(),
-        "responses": statuses,
-    });
+    statuses
+}
 
-    let layout = InputLayout::from_schema(route, (endpoint.input_schema)(requests).to_value());
-    if let Some(mut schema) = layout.body {
-        if !layout.is_whole_body {
-            let reference = json!({ "$ref": format!("#/components/schemas/{}", endpoint.input_name) });
-            let definition = replace(&mut schema, reference);
-            requests
-                .definitions_mut()
-                .insert(endpoint.input_name.to_string(), definition);
-        }
-        operation["requestBody"] =
-            json!({ "required": layout.needs_body, "content": { "application/json": { "schema": schema } } });
-    }
+/// Describes the request body if the operation has one, and adds the schemas that it refers to.
+fn describe_request_body(endpoint: &Endpoint, requests: &mut SchemaGenerator) -> Option<Value> {
+    let layout = InputLayout::from_schema(&endpoint.route, (endpoint.input_schema)(requests).to_value());
+    let body_schema = layout.body?;
 
-    match route.access {
-        RequiredAccess::Role(role) => operation["x-role"] = role.name().into(),
-        RequiredAccess::Nothing | RequiredAccess::CommandSocket => operation["security"] = json!([]),
-    }
-    operation
+    let schema = if layout.is_whole_body {
+        body_schema
+    } else {
+        // The body is an object of input fields, which becomes a schema with the name of the input type.
+        requests
+            .definitions_mut()
+            .insert(endpoint.input_name.to_string(), body_schema);
+        json!({ "$ref": format!("#/components/schemas/{}", endpoint.input_name) })
+    };
+    Some(json!({ "required": layout.needs_body, "content": { "application/json": { "schema": schema } } }))
 }
 
 /// Description of each HTTP error status in the OpenAPI document.

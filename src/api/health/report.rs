@@ -127,13 +127,14 @@ impl HealthResponse {
 
     pub(crate) fn new(handles: &Handles, problems: &[Problem]) -> Self {
         let view = handles.view.load();
-        let mut empty: Vec<_> = view
+        let mut unusable_pools: Vec<_> = view
             .pools()
             .filter(|pool| !is_serving(pool))
             .map(|pool| pool.settings().name.clone())
             .collect();
-        empty.sort();
+        unusable_pools.sort();
 
+        // Only a problem that has a `health` affects the status, and so is a reason for that status.
         let reasons = problems.iter().filter(|problem| problem.health.is_some());
         let other_problems = problems.iter().filter(|problem| problem.health.is_none());
         let given_up = problems
@@ -147,7 +148,7 @@ impl HealthResponse {
             reasons: reasons.map(ProblemResponse::new).collect(),
             other_problems: other_problems.map(ProblemResponse::new).collect(),
             pools_total: view.pools().count(),
-            pools_without_usable_nodes: empty,
+            pools_without_usable_nodes: unusable_pools,
             children_given_up: given_up.map(|problem| problem.name.clone()).collect(),
         }
     }

@@ -70,27 +70,30 @@ impl HistoryScope {
             region: parse_name("region", self.region.as_deref())?,
         };
 
-        let invalid =
-            |after| ApiError::bad_parameter("after", after, "Use the value of `next` from the previous page.");
-        let page = &call.page;
-        let after = page
-            .after
-            .as_deref()
-            .map(|after| after.parse().map_err(|_| invalid(after)));
+        let parse_cursor = |text: &str| {
+            let hint = "Use the value of `next` from the previous page.";
+            text.parse().map_err(|_| ApiError::bad_parameter("after", text, hint))
+        };
+        let after = call.page.after.as_deref().map(parse_cursor).transpose()?;
 
         Ok(HistoryQuery {
             what: kind,
             from_ms,
             until_ms,
-            after: after.transpose()?,
-            limit: page.limit(),
+            after,
+            limit: call.page.limit(),
             only,
         })
     }
 
-    /// Says that no items are in this scope. `default_period` is the period that the API searches by default, and
-    /// `more` the name and the value of a filter that only one command has.
-    pub(crate) fn no_match_text(&self, items: &str, default_period: &str, more: Option<(&str, &str)>) -> String {
+    /// Returns the text for an empty list, such as `No events in the last day match --pool web`. `default_period` is
+    /// the period that the API searches by default. `extra_filter` is the name and value of a command's own option.
+    pub(crate) fn no_match_text(
+        &self,
+        items: &str,
+        default_period: &str,
+        extra_filter: Option<(&str, &str)>,
+    ) -> String {
         let Self {
             since,
             until,
@@ -114,7 +117,7 @@ impl HistoryScope {
         let given = options
             .into_iter()
             .filter_map(|(name, value)| Some((name, value?)))
-            .chain(more);
+            .chain(extra_filter);
         let filters: String = given.map(|(name, value)| format!(" --{name} {value}")).collect();
 
         if filters.is_empty() {

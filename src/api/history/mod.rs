@@ -30,6 +30,8 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
 
 /// Default period of a list of metrics, if the request has no `since`: an hour.
 const SINCE_MS: u64 = 3_600_000;
+/// Default period of a list of region samples: a day.
+const REGIONS_SINCE_MS: u64 = 24 * 3_600_000;
 
 const RESOLUTIONS: [(&str, Resolution); 4] = [
     ("measured", Resolution::Measured),
@@ -126,7 +128,8 @@ impl Operation for ListRegionSamples {
             node: None,
             pool: None,
         };
-        let mut query = scope.to_query(call, HistoryKind::Events, 24 * SINCE_MS)?;
+        // `Events` is a placeholder: the real kind needs the resolution, which depends on the period of the query.
+        let mut query = scope.to_query(call, HistoryKind::Events, REGIONS_SINCE_MS)?;
         let resolution = parse_resolution(&call.handles, self.resolution.as_deref(), &query)?;
         if resolution == Resolution::Whole {
             return Err(ApiError::bad_query(

@@ -71,7 +71,7 @@ impl NodeTraffic {
 pub(crate) type NodeTrafficList = BTreeMap<NodeId, NodeTraffic>;
 
 /// Reads the traffic of the nodes that match `only`, from the histories of all peers. `previous` is an earlier result
-/// of the same query, of which the settled part is kept.
+/// of the same query, whose older points are reused, so that only the rest of the period is read.
 pub(crate) async fn load_traffic(
     handles: Handles,
     only: HistoryFilter,
@@ -81,19 +81,20 @@ pub(crate) async fn load_traffic(
     let now_ms = sys::wall_now_ms();
     let resolution = handles.history.resolution(period.start, period.end);
 
-    // If a peer is back whose data was missing, everything is read again.
+    // The earlier result lacks the data of its missing peers, so it is reusable only while all of them are still dead.
     let dead = handles.dead_peers();
-    let previous = previous.filter(|previous| previous.missing.iter().all(|peer| dead.contains(peer)));
-    let mut points = previous
+    let reusable = previous.filter(|previous| previous.missing.iter().all(|peer| dead.contains(peer)));
+    let mut points = reusable
         .map(|previous| settled_points(&previous.points, period.start))
         .unwrap_or_default();
     let from_ms = points
         .last()
         .map_or(period.start, |last| last.at_ms + u64::from(last.interval_s) * 1_000);
 
+    // For each interval, a query reads one sample per node, and returns one item per region.
     let (nodes, regions) = count_nodes_and_regions(&handles, &only);
     let intervals_per_query = (SAMPLES_PER_QUERY / nodes.max(1)).max(1);
-    let mut query = HistoryQuery {
+    let query = HistoryQuery {
         what: HistoryKind::Regions(resolution),
         from_ms,
         until_ms: period.end,
@@ -103,7 +104,15 @@ pub(crate) async fn load_traffic(
             .min(HISTORY_ITEMS_MAX),
         only,
     };
+    let (samples, missing) = load_region_samples(&handles, query).await;
 
+    let new_points = add_up_regions(&samples).into_iter();
+    points.extend(new_points.filter(|point| is_written(point, now_ms)));
+    TrafficHistory { points, missing }
+}
+
+/// Reads up to `QUERIES_MAX` pages of a query. Returns their samples, and the peers whose data is missing in any page.
+async fn load_region_samples(handles: &Handles, mut query: HistoryQuery) -> (Vec<RegionSample>, Vec<PeerId>) {
     let mut samples = Vec::new();
     let mut missing = Vec::new();
     for _ in 0..QUERIES_MAX {
@@ -118,9 +127,7 @@ pub(crate) async fn load_traffic(
     missing.sort_unstable();
     missing.dedup();
 
-    let new_points = add_up_regions(&samples).into_iter();
-    points.extend(new_points.filter(|point| is_written(point, now_ms)));
-    TrafficHistory { points, missing }
+    (samples, missing)
 }
 
 /// Returns true if all peers have written their samples of an interval. Before that, its sum would be too low.

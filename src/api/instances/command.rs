@@ -66,25 +66,20 @@ fn parse_time(text: &str) -> Result<Duration, String> {
     parse_duration(text, *TTL.start(), *TTL.end()).map_err(|why| why.to_string())
 }
 
-/// Runs `evenkeel register`.
+/// Runs `evenkeel register`: keeps the node registered until a stop signal arrives or the app exits, then removes it.
 pub(crate) async fn register(args: &RegisterArgs) -> Result<(), CliError> {
     let mut signals = StopSignals::install()?;
-
-    // A wrong token or pool needs a person. A peer that does not respond must not keep the app from starting.
-    args.request
-        .api
-        .load_address_and_credentials()
-        .map_err(|error| CliError::new(error.message, error.hint))?;
-    if let Err((error, Some(status))) = args.renew(LeaseState::Serving).await
-        && status.is_client_error()
-    {
-        return Err(error);
-    }
+    args.try_first_registration().await?;
 
     let mut app = match args.start_app() {
         Ok(app) => app,
-        Err(error) => return args.deregister().await.and(Err(error)),
+        Err(error) => {
+            args.deregister().await?;
+            return Err(error);
+        }
     };
+
+    // `Some` if the app exits by itself, before any stop signal.
     let early_exit = tokio::select! {
         () = args.keep_registered() => None,
         () = signals.next() => None,
@@ -92,20 +87,12 @@ pub(crate) async fn register(args: &RegisterArgs) -> Result<(), CliError> {
     };
 
     if early_exit.is_none() {
-        report_progress("Draining the node");
-        tokio::select! {
-            drained = timeout(args.drain_timeout, args.drain()) => {
-                if drained.is_err() {
-                    report_progress("The drain has not ended within --drain-timeout");
-                }
-            }
-            () = signals.next_deliberate() => {}
-        }
+        args.drain_with_timeout(&mut signals).await;
     }
 
-    let removed = args.deregister().await;
-    let Some(mut app) = app else { return removed };
-    if let Err(error) = removed {
+    let deregistration = args.deregister().await;
+    let Some(mut app) = app else { return deregistration };
+    if let Err(error) = deregistration {
         report_progress(format!("The node may stay or return until its lease ends: {error}"));
     }
 
@@ -117,9 +104,9 @@ pub(crate) async fn register(args: &RegisterArgs) -> Result<(), CliError> {
         report_progress("Processes of the app have not ended within --drain-timeout");
     }
 
-    // An app without a handler ends by the signal that it was asked to end with.
-    let is_stopped = early_exit.is_none() && status.signal() == Some(Signal::TERM.as_raw());
-    if status.success() || is_stopped {
+    // An app without a signal handler dies from the SIGTERM that `stop` sends. That is not a failure.
+    let was_stopped_on_request = early_exit.is_none() && status.signal() == Some(Signal::TERM.as_raw());
+    if status.success() || was_stopped_on_request {
         Ok(())
     } else {
         Err(CliError::Reported(exit_code(status)))
@@ -139,6 +126,20 @@ enum LeaseState {
 }
 
 impl RegisterArgs {
+    /// Registers the node once. Fails only for mistakes that the user must correct, such as a wrong token or pool: a
+    /// peer that does not respond must not keep the app from starting.
+    async fn try_first_registration(&self) -> Result<(), CliError> {
+        self.request
+            .api
+            .load_address_and_credentials()
+            .map_err(|error| CliError::new(error.message, error.hint))?;
+
+        match self.renew(LeaseState::Serving).await {
+            Err((error, Some(http_status))) if http_status.is_client_error() => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     fn start_app(&self) -> Result<Option<App>, CliError> {
         let Some((program, arguments)) = self.command.split_first() else {
             return Ok(None);
@@ -151,21 +152,22 @@ impl RegisterArgs {
         })
     }
 
-    /// Renews the lease three times within its `ttl`, and reports when that begins to work or to fail.
+    /// Renews the lease three times within its `ttl`, forever. Reports the first result, and each change between
+    /// success and failure.
     async fn keep_registered(&self) {
-        let mut has_worked = None;
+        let mut previous_was_ok = None;
         loop {
             let result = self.renew(LeaseState::Serving).await;
-            let has_changed = has_worked != Some(result.is_ok());
-            has_worked = Some(result.is_ok());
+            let should_report = previous_was_ok.is_none_or(|was_ok: bool| was_ok != result.is_ok());
+            previous_was_ok = Some(result.is_ok());
             match &result {
-                Ok(lease) if has_changed => {
-                    // The lease matters more than the output.
+                Ok(lease) if should_report => {
+                    // A failure to print must not stop the renewals.
                     let _ = self.request.print_reply(lease, |lease| {
                         format!("Registered {} at {}\n", lease.node, lease.address)
                     });
                 }
-                Err((CliError::Failed { message, hint }, _)) if has_changed => {
+                Err((CliError::Failed { message, hint }, _)) if should_report => {
                     report_progress(format!("Cannot renew the lease, trying again: {message}\n  {hint}"));
                 }
                 _ => {}
@@ -177,6 +179,19 @@ impl RegisterArgs {
                 RETRY_INTERVAL.min(self.ttl / 3)
             };
             sleep(pause).await;
+        }
+    }
+
+    /// Drains the node, but gives up after `--drain-timeout` or at a second stop signal.
+    async fn drain_with_timeout(&self, signals: &mut StopSignals) {
+        report_progress("Draining the node");
+        tokio::select! {
+            drained = timeout(self.drain_timeout, self.drain()) => {
+                if drained.is_err() {
+                    report_progress("The drain has not ended within --drain-timeout");
+                }
+            }
+            () = signals.next_deliberate() => {}
         }
     }
 

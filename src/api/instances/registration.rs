@@ -82,9 +82,11 @@ impl Operation for RegisterInstance {
         } = self;
         let pool = find_permitted_pool(call, &pool)?;
         let address = SocketAddr::new(permit_address(call, address)?, port.get());
-        let weight = weight.map_or(Some(Weight::DEFAULT), Weight::new);
-        let weight =
-            weight.ok_or_else(|| ApiError::bad_field("weight", format_args!("it must be 1 to {}", Weight::MAX)))?;
+        let weight = match weight {
+            Some(number) => Weight::new(number)
+                .ok_or_else(|| ApiError::bad_field("weight", format_args!("it must be 1 to {}", Weight::MAX)))?,
+            None => Weight::DEFAULT,
+        };
         let ttl = parse_duration_field("ttl", ttl.as_deref(), TTL)?.unwrap_or(TTL_DEFAULT);
 
         let discovery = &call.handles.discovery;
@@ -149,25 +151,26 @@ impl Operation for Deregister {
     }
 }
 
-/// Returns the pool with this name. The role `register` learns nothing about other pools than its own.
+/// Returns the pool with this name. A token with the role `register` may name only the pool that it is limited to.
 fn find_permitted_pool(call: &Call, name: &str) -> Result<PoolName, ApiError> {
-    let own = call
+    let token_pool = call
         .caller
         .as_ref()
         .and_then(|caller| caller.registers.as_ref())
         .map(|scope| &scope.pool);
-    if let Some(own) = own
-        && own.as_str() != name
+    if let Some(token_pool) = token_pool
+        && token_pool.as_str() != name
     {
         return Err(forbidden(
-            format!("This token registers instances only in pool {own}"),
+            format!("This token registers instances only in pool {token_pool}"),
             "Correct the pool.",
         ));
     }
 
     let view = call.handles.view.load();
     let pools = view.pools().map(|pool| &pool.settings().name);
-    let permitted = pools.filter(|pool| own.is_none_or(|own| own == *pool));
+    // The error for an unknown name suggests candidates, which must not reveal other pools to such a token.
+    let permitted = pools.filter(|pool| token_pool.is_none_or(|token_pool| token_pool == *pool));
     find_name("pool", name, permitted)
 }
 

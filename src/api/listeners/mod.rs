@@ -13,11 +13,12 @@ use evenkeel_core::telemetry::metrics;
 use evenkeel_proxy::traces::Tracer;
 
 use super::metrics::writer::{EncodeResult, MetricsWriter};
-use crate::peer::Handles;
+use crate::peer::{BoundListener, Handles};
 
 pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     write_listeners(handles, page)?;
-    write_logs_and_traces(handles, page)?;
+    write_access_logs(handles, page)?;
+    write_traces(handles, page)?;
     write_limits(handles, page)
 }
 
@@ -25,14 +26,20 @@ fn write_listeners(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeRes
     let listeners = handles.listeners.now();
     for (name, metric) in metrics::OF_LISTENER {
         let values = listeners.iter().filter_map(|listener| {
-            let value = listener.counts.all().find(|(counter, _)| counter == name)?.1;
+            let (_, value) = listener.counts.all().find(|(counter, _)| counter == name)?;
             Some(([listener.name.as_str()], value))
         });
         page.write_metric(*metric, values)?;
     }
 
+    write_grpc_calls(&listeners, page)?;
+    write_failures(&listeners, page)
+}
+
+/// Writes the number of gRPC calls by status, for the listeners that have had any.
+fn write_grpc_calls(listeners: &[BoundListener], page: &mut MetricsWriter<'_>) -> EncodeResult {
     let mut calls = Vec::new();
-    for listener in listeners.iter() {
+    for listener in listeners {
         let calls_by_code = &listener.counts.grpc_calls;
         if calls_by_code.iter().all(|count| count.load(Relaxed) == 0) {
             continue;
@@ -43,11 +50,14 @@ fn write_listeners(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeRes
             }
         }
     }
-    page.write_metric(metrics::LISTENER_GRPC_CALLS, calls)?;
+    page.write_metric(metrics::LISTENER_GRPC_CALLS, calls)
+}
 
+/// Writes the failures by kind. Timeouts have a metric of their own.
+fn write_failures(listeners: &[BoundListener], page: &mut MetricsWriter<'_>) -> EncodeResult {
     let mut timeouts = Vec::new();
     let mut other_failures = Vec::new();
-    for listener in listeners.iter() {
+    for listener in listeners {
         for (kind, count) in listener.failures.all() {
             match kind.strip_prefix("timeouts_") {
                 Some(timeout) => timeouts.push(([listener.name.as_str(), timeout], count)),
@@ -59,34 +69,36 @@ fn write_listeners(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeRes
     page.write_metric(metrics::FAILURES, other_failures)
 }
 
-fn write_logs_and_traces(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
+fn write_access_logs(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
     let listeners = handles.listeners.now();
     let mut logs = BTreeMap::new();
     for log in listeners.iter().filter_map(|listener| listener.log.as_deref()) {
-        let (to, counts) = log.counts();
+        let (destination, counts) = log.counts();
         // Listeners with the same destination share a writer.
-        logs.insert(to.to_string(), Arc::clone(counts));
+        logs.insert(destination.to_string(), Arc::clone(counts));
     }
 
     let written = logs
         .iter()
-        .map(|(to, counts)| ([to.as_str()], counts.written.load(Relaxed)));
+        .map(|(destination, counts)| ([destination.as_str()], counts.written.load(Relaxed)));
     page.write_metric(metrics::ACCESS_LOG_LINES, written)?;
-    let dropped = logs.iter().flat_map(|(to, counts)| {
+    let dropped = logs.iter().flat_map(|(destination, counts)| {
         let by_reason = [
             ("full", &counts.dropped_full),
             ("unwritable", &counts.dropped_unwritable),
         ];
-        by_reason.map(|(reason, lines)| ([to.as_str(), reason], lines.load(Relaxed)))
+        by_reason.map(|(reason, lines)| ([destination.as_str(), reason], lines.load(Relaxed)))
     });
-    page.write_metric(metrics::ACCESS_LOG_DROPPED, dropped)?;
+    page.write_metric(metrics::ACCESS_LOG_DROPPED, dropped)
+}
 
-    let spans = handles.traces.as_deref().map(Tracer::counts);
+fn write_traces(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {
+    let span_counts = handles.traces.as_deref().map(Tracer::counts);
     page.write_single(
         metrics::TRACES_SPANS,
-        spans.iter().map(|counts| counts.sent.load(Relaxed)),
+        span_counts.iter().map(|counts| counts.sent.load(Relaxed)),
     )?;
-    let dropped = spans
+    let dropped = span_counts
         .iter()
         .flat_map(|counts| [("full", &counts.dropped_full), ("refused", &counts.dropped_refused)]);
     page.write_metric(

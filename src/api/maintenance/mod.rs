@@ -145,6 +145,7 @@ impl Operation for BeginMaintenance {
             by,
         };
 
+        // The new period replaces each active period whose hosts it covers completely.
         let is_replaced = |earlier: &Maintenance| earlier.hosts.iter().all(|host| period.hosts.contains(host));
         let replaced = Vec::from_iter(handles.maintenance.active().into_iter().filter(is_replaced));
         let delivery = handles.maintenance.begin(&period).await.map_err(|error| {
@@ -157,8 +158,11 @@ impl Operation for BeginMaintenance {
         })?;
 
         for earlier in replaced {
-            let refused = earlier.allow.iter().filter(|range| !period.allow.contains(range));
-            warnings.extend(refused.map(|range| format!("{range} is no longer in the list of allowed clients.")));
+            let removed_ranges = earlier.allow.iter().filter(|range| !period.allow.contains(range));
+            warnings
+                .extend(removed_ranges.map(|range| format!("{range} is no longer in the list of allowed clients.")));
+
+            // `begin` has overwritten only the period that is stored under the same host.
             if earlier.host != period.host {
                 handles.maintenance.end(&earlier.host).await;
             }
@@ -170,12 +174,19 @@ impl Operation for BeginMaintenance {
             "A maintenance has begun"
         );
 
-        let state = handles.state();
-        let living = state.peers.iter().filter(|row| row.state != PeerState::Dead);
-        let outdated = living.filter(|row| row.level.is_some_and(|level| level < CatalogLevel::V0_2));
-        warnings.extend(outdated.map(|row| format!("Peer {} runs version 0.1, and still serves the host.", row.id)));
+        warnings.extend(outdated_peer_warnings(handles));
         MaintenanceChangeResponse::new(period, &delivery, warnings)
     }
+}
+
+/// Returns a warning for each running peer whose version does not support maintenance.
+fn outdated_peer_warnings(handles: &Handles) -> Vec<String> {
+    let state = handles.state();
+    let running = state.peers.iter().filter(|peer| peer.state != PeerState::Dead);
+    let outdated = running.filter(|peer| peer.level.is_some_and(|level| level < CatalogLevel::V0_2));
+    outdated
+        .map(|peer| format!("Peer {} runs version 0.1, and still serves the host.", peer.id))
+        .collect()
 }
 
 /// Returns the name under which the maintenance of a host is kept, and a warning if the host may be misspelled.
@@ -209,9 +220,11 @@ fn resolve_host(handles: &Handles, text: &str) -> Result<(String, Vec<String>), 
         return Ok((host, Vec::new()));
     }
 
-    // A listener with a pool may serve any name, and so may a route for all hosts if there are no sites.
+    // No route names the host. It may still be served: by a catch-all route if there are no sites, or by the default
+    // pool of a listener.
     let has_sites = catalog.routes().iter().any(|route| route.site.is_some());
-    if has_sites && handles.listeners.now().iter().all(|listener| listener.pool.is_none()) {
+    let serves_only_named_hosts = has_sites && handles.listeners.now().iter().all(|listener| listener.pool.is_none());
+    if serves_only_named_hosts {
         return Err(unknown());
     }
 
@@ -261,15 +274,16 @@ impl Operation for EndMaintenance {
         let catalog = &handles.catalog.applied().catalog;
         let hosts = hosts_of_site(catalog, &canonical_host(catalog, &self.host).unwrap_or_default());
 
-        let mut ended = None;
+        // The hosts of a site may be in several periods. All of them end, and the response describes the last one.
+        let mut last_ended = None;
         for period in handles.maintenance.active() {
             if period.is_for_any(&hosts) {
                 let delivery = handles.maintenance.end(&period.host).await;
-                ended = Some((delivery, period));
+                last_ended = Some((delivery, period));
             }
         }
 
-        let Some((delivery, period)) = ended else {
+        let Some((delivery, period)) = last_ended else {
             let message = format!(
                 "{:?} is not in maintenance",
                 evenkeel_core::settings::shorten(&self.host)

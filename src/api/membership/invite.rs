@@ -57,7 +57,7 @@ pub(crate) async fn invite(args: &InviteArgs) -> Result<(), CliError> {
         .map_err(|_| CliError::new("--for must be a duration from 1s to 24h", "Write --for 15m."))?;
 
     if args.new_cluster {
-        machine = new_cluster::found(&args.machine, &machine).await?;
+        machine = new_cluster::create(&args.machine, &machine).await?;
     }
     if machine.election.cluster_id.is_none() {
         return Err(CliError::new(
@@ -66,11 +66,12 @@ pub(crate) async fn invite(args: &InviteArgs) -> Result<(), CliError> {
         ));
     }
 
-    if machine.founds_alone || args.address.listen.is_some() || args.address.advertise.is_some() {
+    let changes_address = args.address.listen.is_some() || args.address.advertise.is_some();
+    if machine.founds_alone || changes_address {
         open_cluster(args, &machine).await?;
     }
     if args.new_cluster {
-        // The restart has ended the term of the leader, which a following `evenkeel restore` needs.
+        // `open_cluster` has restarted the peer. Wait for a leader again, so that `evenkeel restore` can run next.
         new_cluster::wait_until_founded(&args.machine).await?;
     }
 
@@ -80,11 +81,11 @@ pub(crate) async fn invite(args: &InviteArgs) -> Result<(), CliError> {
 /// Writes `[cluster]`, or the new address in it, and restarts the peer with the catalog that it has.
 async fn open_cluster(args: &InviteArgs, machine: &MachineResponse) -> Result<(), CliError> {
     let mut file = args.machine.read_settings(machine)?;
-    let own = own_address(&args.address)?;
+    let own_ip = own_address(&args.address)?;
 
-    // With a `[cluster]`, the default is another one.
+    // Adding `[cluster]` changes the default of `follow_file`, so write down the current value.
     file.set("catalog", "follow_file", machine.follow_file);
-    args.address.write(&mut file, machine.has_cluster, own)?;
+    args.address.write(&mut file, machine.has_cluster, own_ip)?;
 
     if !machine.has_cluster {
         let key = ClusterKey::generate().ok_or_else(|| CliError::new("The system has no random data", "Try again."))?;
@@ -92,6 +93,7 @@ async fn open_cluster(args: &InviteArgs, machine: &MachineResponse) -> Result<()
         file.write_keys(&keys, args.machine.service_account(machine)?)?;
     }
 
+    // Others will join this cluster, so the peer must keep it, and must never create a second one.
     if machine.founds_alone {
         args.machine.prepare_next_start(NextStart::Keep).await?;
         file.set("cluster", "existing", true);

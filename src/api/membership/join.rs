@@ -81,31 +81,32 @@ pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
     let mut details = serde_json::from_value::<ClusterDetails>(admission.details).map_err(unusable_cluster)?;
     let mut warnings = describe_differences(&machine, &details);
 
-    let is_new = !is_member(&machine, &details);
-    let has_options = args.region.is_some() || args.address.listen.is_some() || args.address.advertise.is_some();
-    // A member without links may have missed a change of the key.
-    if is_new || machine.others.is_empty() || has_options {
-        if is_new {
-            check_that_nothing_is_lost(args, &machine)?;
-        }
+    let is_new_member = !is_member(&machine, &details);
+    if is_new_member {
+        check_that_nothing_is_lost(args, &machine)?;
+    }
+
+    // A member that reaches no other peer may have missed a change of the cluster key.
+    let may_have_old_key = machine.others.is_empty();
+    let changes_settings = args.region.is_some() || args.address.listen.is_some() || args.address.advertise.is_some();
+    if is_new_member || may_have_old_key || changes_settings {
         check_that_id_is_free(&machine, &details)?;
         check_keys(&keys, &machine, &details)?;
 
         if details.preset != Preset::Wan && round_trip > LAN_ROUND_TRIP_MAX {
             details.preset = Preset::Wan;
-            warnings.push(format!(
-                "{} is {} ms away, so this peer has the preset \"wan\". On every other peer, write preset = \"wan\" in \
-                 [cluster], and run `sudo evenkeel restart`.",
-                details.inviter,
-                round_trip.as_millis()
-            ));
+            warnings.push(wan_preset_warning(&details, round_trip));
         }
 
         write_settings(args, &mut file, &machine, &details)?;
         file.write_keys(&keys, args.machine.service_account(&machine)?)?;
         file.save()?;
 
-        let next_start = if is_new { NextStart::Discard } else { NextStart::Keep };
+        let next_start = if is_new_member {
+            NextStart::Discard
+        } else {
+            NextStart::Keep
+        };
         args.machine.prepare_next_start(next_start).await?;
         args.machine.restart(&machine).await?;
     }
@@ -114,6 +115,15 @@ pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
     let json = json!({ "id": joined.id, "others": joined.others, "election": joined.election, "warnings": warnings });
     let text = joined_text(&joined) + &format_warnings(&warnings);
     args.machine.request.print(&json, &text)
+}
+
+fn wan_preset_warning(details: &ClusterDetails, round_trip: Duration) -> String {
+    format!(
+        "{} is {} ms away, so this peer has the preset \"wan\". On every other peer, write preset = \"wan\" in \
+         [cluster], and run `sudo evenkeel restart`.",
+        details.inviter,
+        round_trip.as_millis()
+    )
 }
 
 fn check_keys(keys: &str, machine: &MachineResponse, details: &ClusterDetails) -> Result<(), CliError> {
@@ -217,14 +227,14 @@ fn invitation_error(error: &InvitationError) -> CliError {
     CliError::new(format_args!("Cannot join: {error}"), hint)
 }
 
-/// Sets all keys except that of the key file.
+/// Puts the settings for joining the cluster into `file`, without saving it. `write_keys` adds the key file.
 fn write_settings(
     args: &JoinArgs,
     file: &mut SettingsFile,
     machine: &MachineResponse,
     details: &ClusterDetails,
 ) -> Result<(), CliError> {
-    // Otherwise this file would replace the catalog of the cluster.
+    // A peer that follows its settings file would overwrite the cluster's catalog with the catalog in that file.
     file.set("catalog", "follow_file", false);
     if let Some(region) = &args.region {
         file.set("peer", "region", region.as_str());
@@ -278,7 +288,8 @@ fn describe_differences(machine: &MachineResponse, details: &ClusterDetails) -> 
     differences
 }
 
-/// Waits until the peer has the catalog of the cluster, and until a third peer has made three electors.
+/// Waits until the peer has joined the cluster and the election has settled, and returns the state of the peer. After
+/// `JOINED_WITHIN`, having joined is enough, and not having joined is an error.
 async fn wait_until_joined(args: &MachineArgs, details: &ClusterDetails) -> Result<MachineResponse, CliError> {
     let began = sys::now();
     loop {
@@ -331,15 +342,16 @@ fn joined_text(machine: &MachineResponse) -> String {
         .as_ref()
         .map_or("not known; see `evenkeel leader`", |leader| leader.id.as_str());
     let electors = join_values(election.electors.iter().map(|elector| &elector.id));
-    let outlook = match (election.electors.len(), others.len()) {
-        (3.., _) => format!("The electors are {electors}, so any one machine may fail."),
-        (_, 0 | 1) if *adds_electors => "With a third one, any machine may fail.".to_owned(),
-        _ if *adds_electors => "Not yet three electors: check that all peers reach each other.".to_owned(),
-        _ => format!("Only {electors} can vote; for three electors, use `evenkeel electors add`."),
+    let peer_count = others.len() + 1;
+    let outlook = if election.electors.len() >= 3 {
+        format!("The electors are {electors}, so any one machine may fail.")
+    } else if !*adds_electors {
+        format!("Only {electors} can vote; for three electors, use `evenkeel electors add`.")
+    } else if peer_count < 3 {
+        "With a third one, any machine may fail.".to_owned()
+    } else {
+        "Not yet three electors: check that all peers reach each other.".to_owned()
     };
 
-    format!(
-        "Joined as {id}. {} peers; the leader is {leader}. {outlook}\n",
-        others.len() + 1
-    )
+    format!("Joined as {id}. {peer_count} peers; the leader is {leader}. {outlook}\n")
 }

@@ -89,10 +89,10 @@ fn remove_cluster_settings(file: &mut SettingsFile, machine: &MachineResponse) -
         .filter(|path| path.exists())
         .collect();
 
-    // Alone, the peer would take the addresses of the cluster.
+    // Running alone, the peer would claim the floating addresses that the cluster still uses.
     file.comment_out("address");
     file.comment_out("cluster");
-    // Without a `[cluster]`, the default is another one.
+    // Removing `[cluster]` changes the default of `follow_file`, so write down the current value.
     file.set("catalog", "follow_file", machine.follow_file);
     file.save()?;
 
@@ -102,7 +102,8 @@ fn remove_cluster_settings(file: &mut SettingsFile, machine: &MachineResponse) -
     Ok(())
 }
 
-/// Gives the other peers what only this one has. Returns warnings about the electors that are left.
+/// Moves the floating addresses and the vote of this peer to other peers. Fails if this peer has the only reachable
+/// copy of data that the cluster needs. Returns warnings about the electors that are left.
 async fn hand_over(api: &ApiConnection, machine: &MachineResponse) -> Result<Vec<String>, CliError> {
     let electors = &machine.election.electors;
     if machine.others.is_empty() {
@@ -123,6 +124,12 @@ async fn hand_over(api: &ApiConnection, machine: &MachineResponse) -> Result<Vec
         move_and_wait(api, *address, None).await?;
     }
 
+    hand_over_vote(api, machine).await
+}
+
+/// Removes this peer from the electors, after adding a successor if there is one. Returns the warnings of the removal.
+async fn hand_over_vote(api: &ApiConnection, machine: &MachineResponse) -> Result<Vec<String>, CliError> {
+    let electors = &machine.election.electors;
     let is_elector = |id: &PeerId| electors.iter().any(|elector| elector.id == *id);
     if !is_elector(&machine.id) {
         return Ok(Vec::new());

@@ -103,18 +103,22 @@ pub(super) struct AddressArgs {
 }
 
 impl AddressArgs {
-    /// Sets the keys for these options. `own` is an address of this machine, of the family that the cluster uses.
-    pub(super) fn write(&self, file: &mut SettingsFile, has_cluster: bool, own: IpAddr) -> Result<(), CliError> {
-        let any: IpAddr = if own.is_ipv4() {
+    /// Sets `listen` and `advertise` in `[cluster]`. `own_ip` only decides whether the default of `listen` is IPv4 or
+    /// IPv6.
+    pub(super) fn write(&self, file: &mut SettingsFile, has_cluster: bool, own_ip: IpAddr) -> Result<(), CliError> {
+        let wildcard_ip: IpAddr = if own_ip.is_ipv4() {
             Ipv4Addr::UNSPECIFIED.into()
         } else {
             Ipv6Addr::UNSPECIFIED.into()
         };
-        let written = file.text("cluster", "listen").and_then(|text| text.parse().ok());
-        let listen = self.listen.or(written).unwrap_or(SocketAddr::new(any, CLUSTER_PORT));
+        let old_listen = file.text("cluster", "listen").and_then(|text| text.parse().ok());
+        let listen = self
+            .listen
+            .or(old_listen)
+            .unwrap_or(SocketAddr::new(wildcard_ip, CLUSTER_PORT));
 
-        // Try a new port now. Otherwise the peer would fail only after it has given up its data.
-        let changes_port = written.is_some_and(|written: SocketAddr| written.port() != listen.port());
+        // Test that a new port is free. Otherwise the peer would fail only after it has given up its data.
+        let changes_port = old_listen.is_some_and(|old_listen: SocketAddr| old_listen.port() != listen.port());
         if !has_cluster || changes_port {
             UdpSocket::bind(listen).map_err(|error| {
                 let hint = "Nothing was changed. Stop the other program, or choose another address with --listen.";

@@ -89,27 +89,18 @@ impl Operation for GetMachine {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let handles = &call.handles;
         let state = handles.state();
-        let settings_file = call
-            .api
-            .settings
-            .load()
-            .iter()
-            .find_map(|setting| match &setting.origin {
-                ValueOrigin::File { path, .. } => std::path::absolute(&**path).ok(),
-                _ => None,
-            });
+        let settings_file = settings_file_path(call);
 
         let status = handles.settings.load_full();
         let cluster = status.as_ref().and_then(|status| status.settings.cluster.as_ref());
-        let own_seed = handles.cluster.as_ref().map(|cluster| Seed::Address(cluster.advertise));
-        let is_own = |seed: &Seed| own_seed.as_ref() == Some(seed);
-        let founds_alone =
-            cluster.is_none_or(|cluster| cluster.founders == Founders::Seeds && cluster.seeds.iter().all(is_own));
+        let founds_alone = cluster.is_none_or(|settings| is_only_founder(handles, settings));
 
-        let has_secrets = handles.shared_entries.table().has_saved_entries();
-        // A transient peer has no copy of anything.
+        // Transient peers store no data, so they do not count as other peers here.
         let is_transient = |id: &PeerId| state.peers.iter().any(|row| row.id == *id && row.is_transient);
         let is_permanent = |id: &&PeerId| !is_transient(id);
+
+        // Secrets are users and certificates. Their keepers are the peers that store a copy.
+        let has_secrets = handles.shared_entries.table().has_saved_entries();
         let keepers = handles.shared_entries.keepers().unwrap_or_default();
         let is_only_keeper = keepers.iter().filter(is_permanent).all(|peer| *peer == handles.id);
 
@@ -142,6 +133,25 @@ impl Operation for GetMachine {
             election: LeaderResponse::from_handles(handles),
         })
     }
+}
+
+/// Returns the absolute path of the file from which the peer has read its settings.
+fn settings_file_path(call: &Call) -> Option<PathBuf> {
+    call.api
+        .settings
+        .load()
+        .iter()
+        .find_map(|setting| match &setting.origin {
+            ValueOrigin::File { path, .. } => std::path::absolute(&**path).ok(),
+            _ => None,
+        })
+}
+
+/// Returns true if the seeds are the founders of the cluster, and name no peer other than this one.
+fn is_only_founder(handles: &Handles, settings: &ClusterSettings) -> bool {
+    let own_seed = handles.cluster.as_ref().map(|cluster| Seed::Address(cluster.advertise));
+    let is_own_seed = |seed: &Seed| own_seed.as_ref() == Some(seed);
+    settings.founders == Founders::Seeds && settings.seeds.iter().all(is_own_seed)
 }
 
 /// Describes listeners by what is usually the same on all machines.
@@ -237,9 +247,10 @@ impl Operation for CreateInvitation {
             .load()
             .as_ref()
             .and_then(|status| status.settings.cluster.clone());
-        let has_key =
+        // Without a configured key, a peer uses a built-in key that is valid only on loopback.
+        let has_configured_key =
             |cluster: &ClusterSettings| cluster.trust != TrustSource::Keys(KeyRing::of_loopback(&cluster.name));
-        let (Some(link), Some(settings)) = (quic_link(handles), settings.filter(has_key)) else {
+        let (Some(link), Some(settings)) = (quic_link(handles), settings.filter(has_configured_key)) else {
             return Err(refused(
                 "This peer has no cluster key",
                 "Add `key_file` to [cluster] on all peers.",
@@ -264,12 +275,12 @@ impl Operation for CreateInvitation {
     }
 }
 
-/// Returns the function that records the use of an invitation, and describes the cluster. The link keeps it, so it must
-/// not have the link.
+/// Returns the callback for a used invitation: it records an event, and returns `ClusterDetails` for the new member.
+/// The link stores the callback, so capturing all of `handles`, which has the link, would create a reference cycle.
 fn on_admission(handles: &Handles, settings: ClusterSettings) -> OnAdmission {
     let state_cell = handles.context().state.clone();
     let events = handles.context().events.clone();
-    let own = handles.id.clone();
+    let inviter = handles.id.clone();
     let listeners = handles.listeners.clone();
     let advertised = handles.cluster.as_ref().map(|cluster| cluster.advertise);
 
@@ -281,9 +292,9 @@ fn on_admission(handles: &Handles, settings: ClusterSettings) -> OnAdmission {
         let at_ms = sys::wall_now_ms();
         tracing::info!("{happened}");
         events.push(Event {
-            id: format!("invitation-{own}-{member}-{at_ms}"),
+            id: format!("invitation-{inviter}-{member}-{at_ms}"),
             at_ms,
-            peer: own.clone(),
+            peer: inviter.clone(),
             happened,
         });
 
@@ -293,10 +304,10 @@ fn on_admission(handles: &Handles, settings: ClusterSettings) -> OnAdmission {
             .iter()
             .filter(|row| row.state != PeerState::Dead && !row.is_transient);
         let is_elector = |id: &PeerId| state.election.electors.as_ref().is_some_and(|all| all.contains(id));
-        let electors = running.clone().filter(|row| is_elector(&row.id) && row.id != *member);
+        let other_electors = running.clone().filter(|row| is_elector(&row.id) && row.id != *member);
 
         json!(ClusterDetails {
-            inviter: own.clone(),
+            inviter: inviter.clone(),
             seen_at: address,
             name: settings.name.clone(),
             cluster_id: state.election.cluster.map(|id| id.to_string()),
@@ -304,7 +315,10 @@ fn on_admission(handles: &Handles, settings: ClusterSettings) -> OnAdmission {
             election_timeout_ms: settings.election_timeout.map(whole_ms),
             has_cookie_key_file: settings.cookie_keys.is_some(),
             peers: running.map(|row| (row.id.clone(), row.address)).collect(),
-            seeds: advertised.into_iter().chain(electors.map(|row| row.address)).collect(),
+            seeds: advertised
+                .into_iter()
+                .chain(other_electors.map(|row| row.address))
+                .collect(),
             listeners: describe_listeners(&listeners.now()),
         })
     })

@@ -18,7 +18,7 @@ const FOUNDED_WITHIN: Duration = Duration::from_secs(30);
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Founds a cluster, and returns the state of the peer in it.
-pub(super) async fn found(args: &MachineArgs, machine: &MachineResponse) -> Result<MachineResponse, CliError> {
+pub(super) async fn create(args: &MachineArgs, machine: &MachineResponse) -> Result<MachineResponse, CliError> {
     // This is a new installation, or an earlier run was interrupted.
     if machine.founds_alone {
         return wait_until_founded(args).await;

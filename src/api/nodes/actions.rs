@@ -91,20 +91,20 @@ pub(super) fn node_action_buttons(page: &PageContext, pool: &PoolView, node: &No
     let admin = node.settings().admin;
     let can_change = page.can_change();
 
-    let candidates = [
-        (DRAIN, can_change && admin == AdminState::Enabled),
-        (UNDRAIN, can_change && matches!(admin, AdminState::Draining { .. })),
-        (
-            CHECK,
-            pool.settings().checks.iter().any(|check| check.kind != CheckKind::None),
-        ),
+    let can_drain = can_change && admin == AdminState::Enabled;
+    let can_undrain = can_change && matches!(admin, AdminState::Draining { .. });
+    let has_checks = pool.settings().checks.iter().any(|check| check.kind != CheckKind::None);
+    // A node that scaling has started is not in the part of the catalog that users edit.
+    let can_set_weight = can_change && !page.dashboard.handles.catalog.applied().is_started(id);
+
+    let availability = [
+        (DRAIN, can_drain),
+        (UNDRAIN, can_undrain),
+        (CHECK, has_checks),
         (SPEED_TEST, true),
-        (
-            WEIGHT,
-            can_change && !page.dashboard.handles.catalog.applied().is_started(id),
-        ),
+        (WEIGHT, can_set_weight),
     ];
-    page.action_buttons(&candidates, id.as_str())
+    page.action_buttons(&availability, id.as_str())
 }
 
 async fn check(input: &ActionInput) -> Result<ActionOutcome, PageError> {

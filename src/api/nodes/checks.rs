@@ -55,8 +55,8 @@ impl Operation for CheckNodes {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let view = call.handles.view.load();
-        let regions = group_by_region(&view, None);
-        let regions = regions
+        let nodes_by_region = group_by_region(&view, None);
+        let regions_with_nodes = nodes_by_region
             .iter()
             .filter(|(_, nodes)| !nodes.is_empty())
             .map(|(region, _)| *region);
@@ -69,7 +69,7 @@ impl Operation for CheckNodes {
             pool: find_pool(&view, self.pool.as_deref())?,
             region: self
                 .region
-                .map(|name| find_name("region", &name, regions))
+                .map(|name| find_name("region", &name, regions_with_nodes))
                 .transpose()?,
             observed: false,
         };

@@ -9,6 +9,7 @@ use std::io;
 use std::time::Duration;
 
 use clap::Args;
+use evenkeel_cluster::catalog::WriteReceipt;
 use evenkeel_core::model::{Health, NodeAddress, NodeId, PeerId, RunState, Verdict};
 use evenkeel_core::settings::parse_duration;
 use evenkeel_core::sys;
@@ -122,16 +123,10 @@ pub(crate) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
         }
     };
 
+    // Nodes are left drained only after a failure.
     let drained = &deployment.drained;
     for node in drained {
-        // A drain without a timeout tells the next deployment that this one has failed.
-        let drain = DrainNode {
-            node: node.to_string(),
-            timeout: None,
-            deployment: true,
-        };
-        // If this fails too, the next deployment refuses to start, and says how to go on.
-        let _ = args.request.api.call(&drain).await;
+        args.mark_as_failed(node).await;
     }
 
     args.print_result(&deployment, result.as_ref().err())?;
@@ -149,6 +144,17 @@ pub(crate) async fn deploy(args: &DeployArgs) -> Result<(), CliError> {
 }
 
 impl DeployArgs {
+    /// Removes the timeout from the drain of a node, which tells the next deployment that this one has failed there.
+    async fn mark_as_failed(&self, node: &NodeId) {
+        let drain = DrainNode {
+            node: node.to_string(),
+            timeout: None,
+            deployment: true,
+        };
+        // If this fails too, the next deployment refuses to start, and says how to go on.
+        let _ = self.request.api.call(&drain).await;
+    }
+
     fn print_result(&self, deployment: &Deployment, error: Option<&CliError>) -> Result<(), CliError> {
         let mut json = json!(deployment);
         json["error"] = json!(error.map(ToString::to_string));
@@ -166,36 +172,31 @@ impl DeployArgs {
         self.request.print(&json, &text)
     }
 
+    /// Deploys the selected nodes one by one, and records the progress in `deployment`. Stops at the first failure.
     async fn deploy_all(&mut self, deployment: &mut Deployment) -> Result<(), CliError> {
         let get_pool = GetPool {
             pool: self.pool.clone(),
         };
         let pool = self.request.api.call(&get_pool).await?.read()?.shown;
+        // The user may have named the pool by the host of a site.
         self.pool = pool.name.to_string();
 
-        let list_nodes = ListNodes {
-            pool: Some(self.pool.clone().into()),
-        };
-        let mut nodes = self.request.api.call(&list_nodes).await?.read()?.items;
-        self.nodes = self
-            .nodes
-            .iter()
-            .map(|text| self.find_node_id(text, &nodes))
-            .collect::<Result<_, _>>()?;
-        nodes.retain(|node| self.nodes.is_empty() || self.is_named(node));
+        let mut nodes = self.resolve_selected_nodes().await?;
 
         // Check the variables of all nodes now: an error in the middle would leave the pool with two versions.
         for node in &nodes {
             variables(node)?;
         }
 
-        // The failed node comes first, then those that serve nobody: a broken version does no harm there.
+        // Begin where a broken version does no harm: with the nodes at which an earlier deployment has failed, then
+        // the unusable nodes. (`false` sorts first.)
         let failed = self.find_failed_nodes(&nodes, deployment).await?;
         nodes.sort_by_key(|node| (!failed.contains(&node.id), is_usable(node)));
 
         let has_checks = warn_about_checks(&pool);
         if let Some(node) = nodes.iter().find(|node| is_usable(node)) {
-            deployment.warn_of_redirect(&self.check_now(&node.id).await.unwrap_or_default());
+            let results = self.check_now(&node.id).await.unwrap_or_default();
+            deployment.warn_of_redirect(&results);
         }
 
         for (number, NodeResponse { id, .. }) in (1..).zip(&nodes) {
@@ -224,6 +225,23 @@ impl DeployArgs {
         Ok(())
     }
 
+    /// Replaces the values of `--node` with node ids, and returns these nodes. Without `--node`, returns all nodes of
+    /// the pool.
+    async fn resolve_selected_nodes(&mut self) -> Result<Vec<NodeResponse>, CliError> {
+        let list_nodes = ListNodes {
+            pool: Some(self.pool.clone().into()),
+        };
+        let mut nodes = self.request.api.call(&list_nodes).await?.read()?.items;
+        self.nodes = self
+            .nodes
+            .iter()
+            .map(|text| self.find_node_id(text, &nodes))
+            .collect::<Result<_, _>>()?;
+        nodes.retain(|node| self.nodes.is_empty() || self.is_named_by_user(node));
+
+        Ok(nodes)
+    }
+
     /// Returns the id of the node that a value of `--node` names, among the nodes of the pool.
     fn find_node_id(&self, text: &str, nodes: &[NodeResponse]) -> Result<String, CliError> {
         let is_meant = |node: &&NodeResponse| {
@@ -245,7 +263,7 @@ impl DeployArgs {
         }
     }
 
-    fn is_named(&self, node: &NodeResponse) -> bool {
+    fn is_named_by_user(&self, node: &NodeResponse) -> bool {
         self.nodes.iter().any(|id| id == node.id.as_str())
     }
 
@@ -277,23 +295,17 @@ impl DeployArgs {
         let node = nodes
             .iter()
             .find(|node| node.id == *id && node.state.run == RunState::Running);
-        let Some(node) = node.filter(|node| is_enabled(node) || has_failed || self.is_named(node)) else {
+        let Some(node) = node.filter(|node| is_enabled(node) || has_failed || self.is_named_by_user(node)) else {
             return Ok(None);
         };
 
-        // A failed deployment leaves the node drained in all pools, so then drained nodes are included too.
-        let includes_drained = !is_enabled(node);
-        let in_other_pools = nodes
-            .iter()
-            .filter(|other| other.pool != node.pool && is_same_program(node, other));
-        let mut taken = vec![node];
-        taken.extend(in_other_pools.filter(|other| is_enabled(other) || includes_drained));
-        self.keep_last_nodes(&taken, &nodes)?;
+        let to_drain = nodes_to_drain(node, &nodes);
+        self.check_pools_stay_usable(&to_drain, &nodes)?;
 
-        let are_applied = self.start_drains(node, &taken, deployment, report).await?;
+        let are_applied = self.start_drains(node, &to_drain, deployment, report).await?;
 
-        // Somebody else may have drained the other nodes at the same moment.
-        if let Err(error) = self.keep_last_nodes(&taken, &self.list_nodes().await?) {
+        // Check again with a fresh list: somebody else may have drained the remaining nodes in the meantime.
+        if let Err(error) = self.check_pools_stay_usable(&to_drain, &self.list_nodes().await?) {
             self.undrain(deployment).await?;
             return Err(error);
         }
@@ -302,17 +314,17 @@ impl DeployArgs {
         Ok(Some(node.clone()))
     }
 
-    /// Starts the drains of all nodes in `taken`, of which `node` is the one in this pool. Returns true if the
+    /// Starts the drains of all nodes in `to_drain`, of which `node` is the one in this pool. Returns true if the
     /// contacted peer has applied them all.
     async fn start_drains(
         &self,
         node: &NodeResponse,
-        taken: &[&NodeResponse],
+        to_drain: &[&NodeResponse],
         deployment: &mut Deployment,
         report: &impl Fn(&str),
     ) -> Result<bool, CliError> {
         let mut are_applied = true;
-        for NodeResponse { id, pool, .. } in taken {
+        for NodeResponse { id, pool, .. } in to_drain {
             let is_in_this_pool = *id == node.id;
             if is_in_this_pool {
                 report("draining");
@@ -320,24 +332,14 @@ impl DeployArgs {
                 report(&format!("draining it in pool {pool} too"));
             }
 
-            let drain = DrainNode {
-                node: id.to_string(),
-                timeout: Some(format!("{}ms", self.drain_timeout.as_millis())),
-                deployment: true,
-            };
-            // Note the node first, because a signal may interrupt the request.
-            deployment.drained.push(id.clone());
-            let written = match self.request.api.call(&drain).await {
-                Ok(reply) => reply.read()?,
-                Err(error) => {
-                    deployment.drained.pop();
-                    return Err(error);
-                }
-            };
-            are_applied &= written.applied;
+            let receipt = self.start_drain(id, deployment).await?;
+            are_applied &= receipt.applied;
 
-            // Somebody else may have drained this node at the same moment.
-            if is_in_this_pool && !written.changed && !self.is_named(node) {
+            // An unchanged catalog means that another deployment has just started the same drain. With `--node`, the
+            // user has asked to take the node anyway.
+            let has_lost_race = is_in_this_pool && !receipt.changed && !self.is_named_by_user(node);
+            if has_lost_race {
+                // The drain belongs to the other deployment, so this one must not mark it as failed.
                 deployment.drained.clear();
                 return Err(self.other_deployment_error(id));
             }
@@ -345,7 +347,27 @@ impl DeployArgs {
         Ok(are_applied)
     }
 
+    /// Starts the drain of one node, and adds the node to `deployment.drained` unless the request fails.
+    async fn start_drain(&self, id: &NodeId, deployment: &mut Deployment) -> Result<WriteReceipt, CliError> {
+        let drain = DrainNode {
+            node: id.to_string(),
+            timeout: Some(format!("{}ms", self.drain_timeout.as_millis())),
+            deployment: true,
+        };
+
+        // Add the node first: a signal may cancel this future after the peer has received the request.
+        deployment.drained.push(id.clone());
+        match self.request.api.call(&drain).await {
+            Ok(reply) => reply.read(),
+            Err(error) => {
+                deployment.drained.pop();
+                Err(error)
+            }
+        }
+    }
+
     /// Waits for the end of all drains. Returns an error if a peer that may be running has not confirmed one.
+    /// `are_applied` is true if the contacted peer is known to have applied the drains.
     async fn wait_for_drains(
         &self,
         deployment: &Deployment,
@@ -361,15 +383,15 @@ impl DeployArgs {
                 ));
             }
 
-            let silent = join_values(
+            let unconfirmed_peers = join_values(
                 progress
                     .missing_peers
                     .iter()
                     .filter(|peer| !progress.dead_peers.contains(peer)),
             );
-            if !silent.is_empty() {
+            if !unconfirmed_peers.is_empty() {
                 return Err(CliError::new(
-                    format_args!("Node {id} may still get requests from {silent}"),
+                    format_args!("Node {id} may still get requests from {unconfirmed_peers}"),
                     "",
                 ));
             }
@@ -378,14 +400,23 @@ impl DeployArgs {
     }
 
     /// Returns the nodes of the pool at which earlier deployments have failed, or an error if another one is running.
-    async fn find_failed_nodes(&self, nodes: &[NodeResponse], own: &Deployment) -> Result<Vec<NodeId>, CliError> {
+    async fn find_failed_nodes(
+        &self,
+        nodes: &[NodeResponse],
+        deployment: &Deployment,
+    ) -> Result<Vec<NodeId>, CliError> {
         let mut failed = Vec::new();
         let drained = nodes
             .iter()
             .filter(|node| node.pool.as_str() == self.pool && !is_enabled(node));
 
-        // The peer may still show the last drain of this deployment.
-        for node in drained.filter(|node| !self.is_named(node) && !own.deployed.contains(&node.id)) {
+        for node in drained {
+            // `--node` takes a node whoever has drained it. A node that this deployment has finished may still appear
+            // drained, if the peer has not applied the undrain yet.
+            if self.is_named_by_user(node) || deployment.deployed.contains(&node.id) {
+                continue;
+            }
+
             let get_node = GetNode {
                 node: node.id.to_string(),
             };
@@ -394,7 +425,7 @@ impl DeployArgs {
                 continue;
             };
 
-            // The drain has a timeout only while its deployment runs.
+            // A failed deployment removes the timeout of its drain, so a timeout means that it is still running.
             if drain.timeout_ms.is_some() {
                 return Err(self.other_deployment_error(&node.id));
             }
@@ -410,14 +441,14 @@ impl DeployArgs {
         )
     }
 
-    /// Returns an error if a pool has no usable node without those that are `taken`.
-    fn keep_last_nodes(&self, taken: &[&NodeResponse], all: &[NodeResponse]) -> Result<(), CliError> {
+    /// Returns an error if a pool has no usable node without those in `to_drain`.
+    fn check_pools_stay_usable(&self, to_drain: &[&NodeResponse], all: &[NodeResponse]) -> Result<(), CliError> {
         if self.force {
             return Ok(());
         }
 
-        let is_left = |other: &NodeResponse| is_usable(other) && taken.iter().all(|node| node.id != other.id);
-        for node in taken {
+        let is_left = |other: &NodeResponse| is_usable(other) && to_drain.iter().all(|node| node.id != other.id);
+        for node in to_drain {
             let has_other_node = all.iter().any(|other| other.pool == node.pool && is_left(other));
             if is_usable(node) && !has_other_node {
                 return Err(CliError::new(
@@ -437,6 +468,7 @@ impl DeployArgs {
         Ok(())
     }
 
+    /// Runs the user's command for a drained node, and waits for its end. Fails unless the command succeeds.
     async fn run_command(&self, node: &NodeResponse, deployment: &mut Deployment) -> Result<(), CliError> {
         let mut command = Command::new(&self.command[0]);
         command.args(&self.command[1..]).envs(variables(node)?);
@@ -445,7 +477,11 @@ impl DeployArgs {
         }
 
         let status = match command.spawn() {
-            Ok(child) => deployment.command.insert(child).wait().await,
+            Ok(child) => {
+                // Store the child, so that `deploy` can stop it after a signal.
+                let child = deployment.command.insert(child);
+                child.wait().await
+            }
             Err(error) => Err(error),
         };
         match status {
@@ -543,6 +579,19 @@ fn warn_about_checks(pool: &PoolResponse) -> bool {
 fn redirect_status(result: &str) -> Option<u16> {
     let status = result.strip_prefix("ok ")?.split(' ').next()?.parse().ok()?;
     (300..400).contains(&status).then_some(status)
+}
+
+/// Returns `node`, followed by the nodes of other pools that the same command restarts.
+fn nodes_to_drain<'n>(node: &'n NodeResponse, all: &'n [NodeResponse]) -> Vec<&'n NodeResponse> {
+    // A failed deployment leaves the node drained in all pools, so then drained nodes are included too.
+    let includes_drained = !is_enabled(node);
+    let in_other_pools = all
+        .iter()
+        .filter(|other| other.pool != node.pool && is_same_program(node, other));
+
+    let mut to_drain = vec![node];
+    to_drain.extend(in_other_pools.filter(|other| is_enabled(other) || includes_drained));
+    to_drain
 }
 
 /// Returns true if two nodes have the same address in the same network, so that one command restarts both.

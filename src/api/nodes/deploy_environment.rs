@@ -11,6 +11,7 @@ use crate::api::client::CliError;
 /// Returns the environment of the command for a node, or an error if a value is not safe.
 pub(super) fn variables(node: &NodeResponse) -> Result<[(&'static str, String); 5], CliError> {
     let (host, port) = match node.address.as_str().parse() {
+        // Formatting the `Host` would put an IPv6 address in brackets.
         Ok(NodeAddress {
             host: Host::Ip(ip),
             port,

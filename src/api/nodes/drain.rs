@@ -44,12 +44,13 @@ impl Operation for DrainNode {
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let within = Duration::ZERO..=Duration::from_secs(7 * 24 * 3_600);
-        let timeout_ms = parse_duration_field("timeout", self.timeout.as_deref(), within)?.map(whole_ms);
+        let timeout_range = Duration::ZERO..=Duration::from_secs(7 * 24 * 3_600);
+        let timeout_ms = parse_duration_field("timeout", self.timeout.as_deref(), timeout_range)?.map(whole_ms);
         let node = parse_node_id(&call.handles, &self.node)?;
 
         let mut headers = call.write_headers()?;
         if self.deployment {
+            // For example `deploy (ada)`: the constant includes the opening parenthesis.
             headers.by = Author::new(&format!("{DEPLOYMENT_AUTHOR}{})", headers.by.as_str()));
         }
         let change = CatalogChange::Drain {
@@ -109,13 +110,14 @@ pub(crate) async fn drain_progress(handles: &Handles, id: &NodeId) -> Option<Dra
     let cut_at = handles.view.load().node(id).and_then(|(_, node)| node.drain_deadline());
 
     let drains = handles.context().query_drain_states(id).await;
-    let peers_where = |is_meant: fn(&PeerDrain) -> bool| -> Vec<PeerId> {
+    let peers_where = |predicate: fn(&PeerDrain) -> bool| -> Vec<PeerId> {
         drains
             .iter()
-            .filter(|(_, drain)| is_meant(drain))
+            .filter(|(_, drain)| predicate(drain))
             .map(|(peer, _)| peer.clone())
             .collect()
     };
+    // `left` is the work that a peer still has at the node. It is `None` if the peer has not confirmed the drain.
     let missing_peers = peers_where(|drain| drain.left().is_none());
 
     let reported = drains.iter().filter_map(|(peer, drain)| Some((peer, drain.left()?)));

@@ -72,8 +72,10 @@ pub(crate) async fn drain(args: &DrainArgs) -> Result<(), CliError> {
     ))
 }
 
-/// Waits for the end of the drain, shows its progress on a terminal, and returns its last state, also for `--json`. The
-/// contacted peer has applied the drain if `is_applied` is true; otherwise, this waits for that.
+/// Polls until the drain ends, and shows its progress on a terminal. Returns the last state, parsed and as raw JSON.
+///
+/// `is_applied` is true if the contacted peer is known to have applied the drain. From then on, a node without a drain
+/// is an error, because somebody has undrained it. Until then, the peer gets some time to catch up.
 pub(super) async fn wait_until_drained(
     request: &RequestArgs,
     node: &str,
@@ -162,12 +164,15 @@ fn drained_text(node: &str, progress: &DrainResponse) -> String {
     let late = peers_without_drain(progress);
     let mut unreachable = progress.missing_peers.clone();
     unreachable.retain(|peer| !late.contains(peer));
-    let peers = match (late.is_empty(), unreachable.is_empty()) {
-        (true, true) => return format!("Node {node} is drained on every peer{cut}\n"),
-        (true, false) => "every reachable peer",
-        (false, _) => "all other peers",
-    };
+    if late.is_empty() && unreachable.is_empty() {
+        return format!("Node {node} is drained on every peer{cut}\n");
+    }
 
+    let peers = if late.is_empty() {
+        "every reachable peer"
+    } else {
+        "all other peers"
+    };
     let mut text = format!("Node {node} is drained on {peers}{cut}.");
     if !late.is_empty() {
         text += &format!(" {} responded, but did not apply the drain yet.", join_values(&late));

@@ -76,32 +76,34 @@ impl Operation for ListEndpoints {
         });
         let view = call.handles.view.load();
         let pool = find_pool(&view, self.pool.as_deref())?;
-        let home = from.and_then(|from| call.handles.explainer.region_of(from));
-        let home = home.as_ref().unwrap_or(view.regions().own());
+        let client_region = from.and_then(|from| call.handles.explainer.region_of(from));
+        let client_region = client_region.as_ref().unwrap_or(view.regions().own());
 
-        // Regions that are not in the order come last.
+        // The client's region has an order of preferred regions. Rank 0 is the best, and unlisted regions come last.
         let rank = |region: &RegionName| {
             view.regions()
-                .order(home)
+                .order(client_region)
                 .position(|listed| listed == region)
                 .unwrap_or(usize::MAX)
         };
-        let mut found = Vec::new();
+        let mut candidates = Vec::new();
         for (region, nodes) in group_by_region(&view, pool.as_ref()) {
             // Backups are listed only if their pool currently uses them.
             let serves =
                 |(pool, node): &PoolNode<'_>| node.is_usable() && (!node.settings().backup || uses_backups(pool));
             let healthy = nodes.into_iter().filter(serves);
-            found.extend(healthy.map(|(pool, node)| (rank(region), region, pool, node)));
+            candidates.extend(healthy.map(|(pool, node)| (rank(region), region, pool, node)));
         }
-        found.sort_by(|(rank_a, _, _, node_a), (rank_b, _, _, node_b)| {
+
+        // The best region comes first, and within a region the highest health score.
+        candidates.sort_by(|(rank_a, _, _, node_a), (rank_b, _, _, node_b)| {
             rank_a
                 .cmp(rank_b)
                 .then_with(|| node_b.health_score().total_cmp(&node_a.health_score()))
                 .then_with(|| node_a.settings().id.cmp(&node_b.settings().id))
         });
 
-        let items = found
+        let items = candidates
             .into_iter()
             .take(self.limit.unwrap_or(LIMIT_DEFAULT))
             .map(|(_, region, pool, node)| EndpointResponse {
@@ -116,7 +118,7 @@ impl Operation for ListEndpoints {
 
         Ok(EndpointsResponse {
             from,
-            region: home.clone(),
+            region: client_region.clone(),
             items: items.collect(),
             as_of: now_rfc3339(),
             missing_peers: call.handles.dead_peers(),

@@ -138,6 +138,7 @@ impl SortColumn {
         !matches!(self, Self::State | Self::Name | Self::Pool | Self::Region | Self::Score)
     }
 
+    /// Compares two rows by this column, in ascending order. A missing value is less than any number.
     fn compare(self, a: &NodeRow<'_>, b: &NodeRow<'_>) -> Ordering {
         let by_value = |value: fn(&NodeRow<'_>) -> Option<f64>| match (value(a), value(b)) {
             (Some(a), Some(b)) => a.total_cmp(&b),
@@ -145,6 +146,7 @@ impl SortColumn {
         };
         match self {
             Self::State => a.status.cmp(&b.status),
+            // The caller breaks all ties by name.
             Self::Name => Ordering::Equal,
             Self::Pool => a.pool.cmp(b.pool),
             Self::Region => a.region.cmp(b.region),

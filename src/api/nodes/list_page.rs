@@ -202,22 +202,26 @@ fn filter_form(filter: &NodeFilter, query: &PageQuery, path: &str) -> Markup {
 /// Returns the link in the head of a column, which sorts by it, and the current order for `aria-sort`.
 fn sort_link(column: SortColumn, filter: &NodeFilter, query: &PageQuery, path: &str) -> (String, Option<&'static str>) {
     let is_sorted = filter.sort == column;
-    let order = if is_sorted && !filter.is_reversed {
+    let order_after_click = if is_sorted && !filter.is_reversed {
         "reversed"
     } else {
         ""
     };
-    let link = query.link(path, &[("sort", column.name()), ("order", order), ("page", "")]);
+    let link = query.link(
+        path,
+        &[("sort", column.name()), ("order", order_after_click), ("page", "")],
+    );
 
-    let is_ascending = matches!(
+    let ascends_by_default = matches!(
         column,
         SortColumn::State | SortColumn::Name | SortColumn::Region | SortColumn::Score
     );
-    let direction = if is_ascending == filter.is_reversed {
-        "descending"
+    let is_ascending = if filter.is_reversed {
+        !ascends_by_default
     } else {
-        "ascending"
+        ascends_by_default
     };
+    let direction = if is_ascending { "ascending" } else { "descending" };
     (link, is_sorted.then_some(direction))
 }
 
@@ -273,9 +277,10 @@ fn cell_class(column: SortColumn, is_wide: bool) -> &'static str {
     }
 }
 
+/// Shows the links to the previous and next page of `count` nodes. `page` counts from 0, but URLs and texts from 1.
 fn page_links(page: usize, count: usize, query: &PageQuery, path: &str) -> Markup {
     let pages = count.div_ceil(PAGE_SIZE);
-    // The list may have become shorter while this page was open.
+    // The list may have become shorter while this page was open. Then "previous" leads to the last page.
     let is_after_end = count > 0 && page >= pages;
     let link = |page: usize| {
         let number = if page == 0 {

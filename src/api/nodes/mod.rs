@@ -308,8 +308,11 @@ impl NodeResponse {
         let node = view.settings();
         let live = &view.live;
         let score = view.health_score();
-        let single = view.resolves_differently_at_peers().then_some(view);
-        let addresses = pool.instances.behind(view).chain(single);
+
+        // `per_address` lists the instances behind the host name of the node. A name with a single address is listed
+        // only if other peers resolve it differently.
+        let single_instance = view.resolves_differently_at_peers().then_some(view);
+        let instances = pool.instances.behind(view).chain(single_instance);
 
         Self {
             id: node.id.clone(),
@@ -365,7 +368,7 @@ impl NodeResponse {
                 .map(|(name, text)| (name.to_string(), text.to_string()))
                 .collect(),
             totals: TrafficTotals::from_counts(&live.counts),
-            per_address: addresses.filter_map(NodeAddressResponse::from_view).collect(),
+            per_address: instances.filter_map(NodeAddressResponse::from_view).collect(),
         }
     }
 }

@@ -62,7 +62,8 @@ pub(crate) struct ObservationResponse {
 }
 
 impl ObservationResponse {
-    fn from_opinion(opinion: &PeerObservation, view: &NodeView, own: Option<&Observation>) -> Self {
+    /// Describes what one peer reports about a node. `local` has further details if that peer is this one.
+    fn from_opinion(opinion: &PeerObservation, view: &NodeView, local: Option<&Observation>) -> Self {
         let report = &opinion.heard;
         Self {
             observer: opinion.peer.clone(),
@@ -78,9 +79,9 @@ impl ObservationResponse {
             fresh: opinion.fresh,
             doubtful: opinion.doubtful,
             near: opinion.near,
-            last_result: own.map(|own| own.last_result.clone()),
-            checks_total: own.map(|own| own.checks_total),
-            streak: own.map(|own| own.streak),
+            last_result: local.map(|local| local.last_result.clone()),
+            checks_total: local.map(|local| local.checks_total),
+            streak: local.map(|local| local.streak),
         }
     }
 }

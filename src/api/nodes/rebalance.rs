@@ -58,15 +58,16 @@ impl Operation for Rebalance {
             pool,
         };
 
-        let in_region = view
+        let pools_in_region = view
             .pools()
             .filter(|pool| pool.nodes.iter().any(|node| *view.region_of(node.settings()) == region));
-        let skipped_pools = in_region
+        let skipped_pools = pools_in_region
             .filter(|pool| scope.includes(pool.settings()))
             .filter_map(|pool| {
+                let reason = scope.skip_reason(pool.settings())?;
                 Some(SkippedPool {
                     pool: pool.settings().name.clone(),
-                    reason: scope.skip_reason(pool.settings())?.to_owned(),
+                    reason: reason.to_owned(),
                 })
             })
             .collect();

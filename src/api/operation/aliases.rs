@@ -31,14 +31,14 @@ pub(super) fn pool_of_site(view: &View, text: &str) -> Result<Option<PoolName>, 
         return Ok(None);
     }
 
-    let place = text.strip_prefix("https://").unwrap_or(text).trim_end_matches('/');
-    let (host, path) = place.split_at(place.find('/').unwrap_or(place.len()));
+    let host_and_path = text.strip_prefix("https://").unwrap_or(text).trim_end_matches('/');
+    let (host, path) = host_and_path.split_at(host_and_path.find('/').unwrap_or(host_and_path.len()));
     let routes = || view.routes().entries().iter().map(|entry| &entry.route);
     let Some(site) = site_with_host(routes(), host) else {
         return Ok(None);
     };
 
-    let mut pools = BTreeSet::new();
+    let mut pools_of_other_paths = BTreeSet::new();
     for route in routes().filter(|route| route.site.as_ref() == Some(site)) {
         let Some(FinalAction::Forward(Forward {
             to: ForwardTarget::Pool(pool),
@@ -47,18 +47,23 @@ pub(super) fn pool_of_site(view: &View, text: &str) -> Result<Option<PoolName>, 
         else {
             continue;
         };
-        if route.when.paths.first().map_or("", PathPattern::as_str) == path {
+        let route_path = route.when.paths.first().map_or("", PathPattern::as_str);
+        if route_path == path {
             return Ok(Some(pool.clone()));
         }
-        pools.insert(pool);
+        pools_of_other_paths.insert(pool);
     }
 
-    // A site with files often has nodes for one path only.
-    if path.is_empty() && pools.len() == 1 {
-        return Ok(pools.pop_first().cloned());
+    // The host alone is enough if the site has a single pool, for example files at `/` and a pool at `/api`.
+    if path.is_empty() && pools_of_other_paths.len() == 1 {
+        return Ok(pools_of_other_paths.pop_first().cloned());
     }
 
-    let names: Vec<&str> = pools.iter().take(CANDIDATES_MAX).map(|pool| pool.as_str()).collect();
+    let names: Vec<&str> = pools_of_other_paths
+        .iter()
+        .take(CANDIDATES_MAX)
+        .map(|pool| pool.as_str())
+        .collect();
     let hint = if names.is_empty() {
         "`evenkeel sites` shows what it serves.".to_owned()
     } else {

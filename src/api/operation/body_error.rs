@@ -7,11 +7,12 @@ use serde_path_to_error::Segment;
 
 /// Describes an error in a request body. `reason` is the message of the JSON parser.
 pub(crate) fn describe_body_error(body: &Value, schema: Option<&Value>, path: &[&Segment], reason: &str) -> String {
+    // Follow the path to the place of the error, in the body and in its schema.
     let mut value = Some(body);
     let mut schema = schema;
-    let mut parent = None;
+    let mut parent_schema = None;
     for segment in path {
-        parent = schema;
+        parent_schema = schema;
         match segment {
             Segment::Map { key } => {
                 value = value.and_then(|object| object.get(key));
@@ -28,19 +29,25 @@ pub(crate) fn describe_body_error(body: &Value, schema: Option<&Value>, path: &[
         }
     }
 
-    let path = path.iter().fold(String::new(), |text, segment| match segment {
-        Segment::Map { key } if !text.is_empty() => format!("{text}.{key}"),
-        _ => format!("{text}{segment}"),
-    });
-    let quoted_name = reason.split('`').nth(1).unwrap_or_default();
+    let path = format_path(path);
+    // The parser puts the name in backticks: "missing field `port`".
+    let field_name = reason.split('`').nth(1).unwrap_or_default();
 
     if reason.starts_with("missing field") {
-        describe_missing_field(quoted_name, &path, schema)
+        describe_missing_field(field_name, &path, schema)
     } else if reason.starts_with("unknown field") {
-        describe_unknown_field(quoted_name, &path, parent)
+        describe_unknown_field(field_name, &path, parent_schema)
     } else {
         describe_invalid_value(value, &path, schema, reason)
     }
+}
+
+/// Formats a path in a JSON value, such as `nodes[0].port`.
+fn format_path(path: &[&Segment]) -> String {
+    path.iter().fold(String::new(), |text, segment| match segment {
+        Segment::Map { key } if !text.is_empty() => format!("{text}.{key}"),
+        _ => format!("{text}{segment}"),
+    })
 }
 
 fn describe_missing_field(name: &str, path: &str, schema: Option<&Value>) -> String {
