@@ -116,20 +116,20 @@ impl<T: Serialize + Send + Sync + 'static> FileWriter<T> {
         ChildSpec::task(name, self, |writer| async move {
             let file = writer.file;
             let mut value = writer.value.clone();
-            let mut is_failing = false;
 
             loop {
-                if !is_failing {
-                    next_change(&mut value).await;
-                }
+                next_change(&mut value).await;
 
-                let error = writer.save().await.err();
-                if !is_failing && let Some(error) = &error {
+                let mut result = writer.save().await;
+                if let Err(error) = &result {
                     tracing::warn!(%error, "Cannot save {} for the next start. {}", file.name, file.if_lost);
                 }
-                is_failing = error.is_some();
+                while result.is_err() {
+                    sleep(WRITE_AGAIN_AFTER).await;
+                    result = writer.save().await;
+                }
 
-                sleep(if is_failing { WRITE_AGAIN_AFTER } else { file.pause }).await;
+                sleep(file.pause).await;
             }
         })
     }

@@ -70,27 +70,23 @@ pub struct OwnReport {
 }
 
 impl State {
-    /// Applies a catalog, and adds the discovered parts to it.
+    /// Stores a catalog unchanged in `self.agreed`. Also stores it in `self.applied`, extended with the results of
+    /// service discovery and with how this peer reaches each node.
     pub(crate) fn apply_catalog(&mut self, applied: AppliedCatalog) {
         self.agreed = Arc::clone(&applied.catalog);
 
-        // Each of the two steps returns `None` if it has nothing to change.
-        let with_discovered = self.discovered.add_to(&self.agreed, applied.managed());
-        let for_this_peer = with_discovered
-            .as_ref()
-            .unwrap_or(&self.agreed)
-            .for_peer(self.members.own());
-        let whole = match for_this_peer.or(with_discovered) {
-            Some(catalog) => Arc::new(catalog),
-            None => Arc::clone(&self.agreed),
-        };
+        let mut catalog = Arc::clone(&self.agreed);
+        if let Some(with_discovered) = self.discovered.add_to(&catalog, applied.managed()) {
+            catalog = Arc::new(with_discovered);
+        }
+        if let Some(for_this_peer) = catalog.for_peer(self.members.own()) {
+            catalog = Arc::new(for_this_peer);
+        }
 
-        // Most revisions change only alerts or plans, and the other parts then have nothing to do.
-        let catalog = if whole == self.applied.catalog {
-            Arc::clone(&self.applied.catalog)
-        } else {
-            whole
-        };
+        // Most revisions change only alerts or plans. Keep the previous `Arc` then, so that its readers see no change.
+        if catalog == self.applied.catalog {
+            catalog = Arc::clone(&self.applied.catalog);
+        }
         self.applied = Arc::new(AppliedCatalog { catalog, ..applied });
     }
 

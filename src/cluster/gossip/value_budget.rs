@@ -35,28 +35,32 @@ pub(super) struct ValueBudget {
 pub(super) struct ByteAllowance(f64);
 
 impl ValueBudget {
-    /// Adds the bytes for the time since the last call. `readers`: the number of other peers; without any, there is
-    /// nothing to send yet.
+    /// Adds the bytes earned since the last call to both allowances. `readers` is the number of other peers; without
+    /// any, there is nothing to send yet.
     pub(super) fn refill(&mut self, readers: usize, now: Instant) {
         if readers == 0 {
             return;
         }
 
+        // Every published byte is sent to each reader. The two allowances get half of the resulting rate each.
         let readers = readers as f64;
-        let total = BYTES_PER_SECOND * (READERS_FULL / readers).min(1.0);
-        let half = (total / readers).max(BYTES_PER_SECOND_MIN) / 2.0;
-        let most = half * BURST.as_secs_f64();
+        let rate_to_all_readers = BYTES_PER_SECOND * (READERS_FULL / readers).min(1.0);
+        let rate_per_allowance = (rate_to_all_readers / readers).max(BYTES_PER_SECOND_MIN) / 2.0;
+        let capacity = rate_per_allowance * BURST.as_secs_f64();
 
-        let Some(before) = self.refilled_at.replace(now) else {
-            self.connections.add_up_to(most, most);
-            self.measurements.add_up_to(half * FIRST_BURST.as_secs_f64(), most);
+        let Some(previous_refill) = self.refilled_at.replace(now) else {
+            // The first call grants the initial bursts.
+            self.connections.add_up_to(capacity, capacity);
+            self.measurements
+                .add_up_to(rate_per_allowance * FIRST_BURST.as_secs_f64(), capacity);
             return;
         };
 
-        let gained = half * now.saturating_duration_since(before).as_secs_f64();
-        let unused = self.connections.add_up_to(gained, most);
-        let unused = self.measurements.add_up_to(gained + unused, most);
-        self.connections.add_up_to(unused, most);
+        // Bytes that do not fit in one allowance go to the other.
+        let gained = rate_per_allowance * now.saturating_duration_since(previous_refill).as_secs_f64();
+        let connections_overflow = self.connections.add_up_to(gained, capacity);
+        let measurements_overflow = self.measurements.add_up_to(gained + connections_overflow, capacity);
+        self.connections.add_up_to(measurements_overflow, capacity);
     }
 }
 

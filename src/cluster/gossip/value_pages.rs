@@ -80,25 +80,19 @@ impl<V: PageValue> SentPages<V> {
         Some((page, BASE64.encode([&[VERSION][..], &body].concat())))
     }
 
-    /// Selects the page to write, and its nodes: the changed ones and, if no page is free, those of short pages.
+    /// Returns the number of the page to overwrite, and the nodes to write on it: as many changed nodes as fit, and the
+    /// nodes whose values the overwrite would lose. Returns `None` if no changed node can be written.
     fn select_page(&self, changed: &[NodeKey], value: impl Fn(&NodeKey) -> V) -> Option<(u8, BTreeSet<NodeKey>)> {
-        // Each page, with the nodes that have to be repeated if it is replaced.
-        let mut pages: Vec<(u8, Vec<NodeKey>)> = (0..V::PAGES).map(|page| (page, Vec::new())).collect();
-        for (node, page) in &self.latest {
-            // A node that has lost its value is repeated only while another page has an earlier value.
-            if value(node) != V::default() || self.has_value_elsewhere(*node, *page) {
-                let (_, repeated) = &mut pages[usize::from(*page)];
-                repeated.push(*node);
-            }
-        }
+        let mut pages = self.nodes_to_repeat_by_page(value);
 
-        let shortest = pages.iter().map(|(_, repeated)| repeated.len()).min()?;
-        let room = V::NODES_PER_PAGE_MAX.saturating_sub(shortest);
+        let fewest_repeated = pages.iter().map(|(_, repeated)| repeated.len()).min()?;
+        let room = V::NODES_PER_PAGE_MAX.saturating_sub(fewest_repeated);
         let mut nodes: BTreeSet<NodeKey> = changed.iter().take(room).copied().collect();
         if nodes.is_empty() {
             return None;
         }
 
+        // The changed nodes are written anyway, so no page has to repeat them.
         for (_, repeated) in &mut pages {
             repeated.retain(|node| !nodes.contains(node));
         }
@@ -112,7 +106,7 @@ impl<V: PageValue> SentPages<V> {
         }
         nodes.extend(repeated);
 
-        // No page was free, so this one also takes the nodes of other short pages.
+        // No page was free. Take over the nodes of other short pages too, which frees those pages for later writes.
         for (_, repeated) in shortest_first {
             // Merging pages of about the same length repeats each value less often than merging any others.
             if repeated.len() > nodes.len() || nodes.len() + repeated.len() > V::NODES_PER_PAGE_MAX {
@@ -121,6 +115,19 @@ impl<V: PageValue> SentPages<V> {
             nodes.extend(repeated);
         }
         Some((selected, nodes))
+    }
+
+    /// Returns each page number with the nodes that must be written again if that page is overwritten.
+    fn nodes_to_repeat_by_page(&self, value: impl Fn(&NodeKey) -> V) -> Vec<(u8, Vec<NodeKey>)> {
+        let mut pages: Vec<(u8, Vec<NodeKey>)> = (0..V::PAGES).map(|page| (page, Vec::new())).collect();
+        for (node, page) in &self.latest {
+            // The default means "no value". It is repeated only to hide an outdated value on another page.
+            if value(node) != V::default() || self.has_value_elsewhere(*node, *page) {
+                let (_, repeated) = &mut pages[usize::from(*page)];
+                repeated.push(*node);
+            }
+        }
+        pages
     }
 
     fn has_value_elsewhere(&self, node: NodeKey, page: u8) -> bool {

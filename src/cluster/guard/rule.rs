@@ -43,6 +43,8 @@ impl CarryRule {
         quote,
     );
 
+    /// Parses a socket (`unix:/run/apps`), a range (`10.3.0.0/16`), or a range with ports (`10.3.0.7:8000-8009`,
+    /// `[fd00::/64]:80`). Returns `None` for any other text.
     fn parse(text: &str) -> Option<Self> {
         if let Some(path) = text.strip_prefix("unix:") {
             return path.starts_with('/').then(|| Self::Socket(path.into()));

@@ -129,6 +129,7 @@ impl dyn Link + '_ {
             .map_err(|error| CallError::Request(WireError::Unreadable(error.to_string())))?;
         let bytes = Bytes::from(query.encode().map_err(CallError::Request)?);
 
+        // The peer can respond to the listed queries immediately, so they must not queue behind slow requests.
         let response = match query {
             Query::Value(_)
             | Query::Desired(_)

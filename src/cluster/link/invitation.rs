@@ -104,22 +104,24 @@ impl Invitation {
 
     /// Presents the invitation for the peer `id`. Returns the response, and the round-trip time.
     pub async fn present(&self, id: &PeerId) -> Result<(Admission, Duration), InvitationError> {
-        let any: IpAddr = if self.address.is_ipv4() {
+        let bind_ip: IpAddr = if self.address.is_ipv4() {
             Ipv4Addr::UNSPECIFIED.into()
         } else {
             Ipv6Addr::UNSPECIFIED.into()
         };
 
-        let endpoint = Endpoint::client(SocketAddr::new(any, 0)).map_err(failed)?;
-        let connecting = endpoint.connect_with(self.client_config().map_err(failed)?, self.address, "invite.evenkeel");
+        let endpoint = Endpoint::client(SocketAddr::new(bind_ip, 0)).map_err(failed)?;
+        let config = self.client_config().map_err(failed)?;
+        let connecting = endpoint.connect_with(config, self.address, "invite.evenkeel");
         let exchange = async {
-            let connection = connecting.map_err(failed)?.await.map_err(|error| self.explain(error))?;
+            let connecting = connecting.map_err(failed)?;
+            let connection = connecting.await.map_err(|error| self.explain(error))?;
             let response = self.send_secret(&connection, id).await;
             let response = response.map_err(|error| match connection.close_reason() {
                 Some(reason) => self.explain(reason),
                 None => failed(error),
             })?;
-            // The error of the parser could quote the key.
+            // Discard the parser's error, because it could quote the cluster key in the response.
             let admission = serde_json::from_slice(&response).map_err(|_| failed("its response cannot be read"))?;
             Ok((admission, connection.stats().path.min_rtt))
         };

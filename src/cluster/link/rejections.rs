@@ -53,12 +53,9 @@ impl Refusals {
 
         let key = (reason, address.ip(), by_other);
         if let Some(entry) = self.seen.get_mut(&key) {
-            entry.seen = SeenRefusal {
-                address,
-                count: entry.seen.count + 1,
-                last: now,
-                ..entry.seen
-            };
+            entry.seen.address = address;
+            entry.seen.count += 1;
+            entry.seen.last = now;
             if now.duration_since(entry.reported) < REPORT_INTERVAL {
                 return false;
             }
@@ -67,14 +64,7 @@ impl Refusals {
         }
 
         if self.seen.len() == REFUSALS_MAX {
-            let oldest = self
-                .seen
-                .iter()
-                .min_by_key(|(_, entry)| entry.seen.last)
-                .map(|(key, _)| *key);
-            if let Some(oldest) = oldest {
-                self.seen.remove(&oldest);
-            }
+            self.evict_oldest_entry();
         }
 
         let seen = SeenRefusal {
@@ -86,6 +76,17 @@ impl Refusals {
         };
         self.seen.insert(key, RefusalEntry { seen, reported: now });
         self.count_report_if_allowed(now)
+    }
+
+    fn evict_oldest_entry(&mut self) {
+        let oldest = self
+            .seen
+            .iter()
+            .min_by_key(|(_, entry)| entry.seen.last)
+            .map(|(key, _)| *key);
+        if let Some(oldest) = oldest {
+            self.seen.remove(&oldest);
+        }
     }
 
     /// Counts a report and returns true, unless there were too many reports in this minute.

@@ -143,6 +143,7 @@ impl PeerTlsConfig {
             TrustSource::Authority(files) => LocalCertificate::read(files)?,
         };
 
+        // Other peers accept only a certificate that names both this peer and the cluster.
         let names = [&id_name, &cluster_name];
         let missing = chain
             .first()
@@ -155,9 +156,9 @@ impl PeerTlsConfig {
             });
         }
 
-        let clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
+        let client_verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
         let client = client_config(&provider, &roots, protocols, chain.clone(), key.clone_key())?;
-        let server = server_config(&provider, clients, protocols, chain, key)?;
+        let server = server_config(&provider, client_verifier, protocols, chain, key)?;
         Ok(Self {
             client: Arc::new(client),
             server: Arc::new(server),
@@ -266,9 +267,10 @@ impl LocalCertificate {
             roots.add(derive_authority(key)?.der().clone())?;
         }
 
+        let [peer_name, _cluster_name] = names;
         let mut parameters = CertificateParams::new(names.map(str::to_owned))?;
         parameters.distinguished_name = DistinguishedName::new();
-        parameters.distinguished_name.push(DnType::CommonName, names[0]);
+        parameters.distinguished_name.push(DnType::CommonName, peer_name);
         parameters.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         parameters.key_usages = vec![KeyUsagePurpose::DigitalSignature];
 
@@ -282,6 +284,7 @@ impl LocalCertificate {
         })
     }
 
+    /// Parses the PEM files with the trusted authorities, the certificate chain and its private key.
     fn read(files: &AuthorityFiles) -> Result<Self, TrustError> {
         let mut roots = RootCertStore::empty();
         for certificate in parse_certificates("authority_file", &files.authorities)? {
@@ -297,11 +300,13 @@ impl LocalCertificate {
             why: error.to_string(),
         })?;
 
-        // The file may also have keys of other certificates. If none fits, rustls returns an error.
+        // The file has at least one key, and may have keys of other certificates. If no key matches, take the first, so
+        // that rustls reports the mismatch later.
         let provider = aws_lc_rs::default_provider();
-        let fits =
+        let matches_certificate =
             |key: &PrivateKeyDer<'static>| CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider).is_ok();
-        let key = keys.swap_remove(keys.iter().position(fits).unwrap_or(0));
+        let key_index = keys.iter().position(matches_certificate).unwrap_or(0);
+        let key = keys.swap_remove(key_index);
         Ok(Self {
             roots: Arc::new(roots),
             chain,

@@ -1,5 +1,6 @@
 //! Runs any part: waits for its events and its deadline, calls its steps, and starts its effects.
 
+use std::convert::Infallible;
 use std::future::poll_fn;
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -23,7 +24,8 @@ pub(super) const TIME_SLICE: Duration = Duration::from_millis(5);
 const STEP_EVENTS_MAX: u64 = 1_024;
 
 impl ChildSpec {
-    /// Creates the specification of a child that is a part.
+    /// Creates the specification of a supervised child that runs the [`Part`] `P`. Each restart creates a new `P` with
+    /// the same setup and inbox.
     pub fn part<P: Part>(context: &PeerContext, setup: P::Setup, inbox: Inbox<P::Event>) -> Self {
         let meter = Arc::new(ChildMeter::with_queue(inbox.counter()));
         let ownership = Arc::new(Mutex::new(()));
@@ -34,7 +36,7 @@ impl ChildSpec {
             meter,
             start_arguments,
             |(context, setup, inbox, ownership, meter)| async move {
-                // Waits until the previous start of the part and its writes have ended.
+                // After a failure, the previous runner and its unfinished writes may still hold this lock.
                 let ownership = Arc::new(ownership.lock_owned().await);
                 let state = context.state.clone();
                 let part = P::start(context, setup).await?;
@@ -48,7 +50,11 @@ impl ChildSpec {
                     meter,
                     ownership,
                 };
-                Ok(async move { runner.run(state).await.err().unwrap_or_default() })
+                let run_until_failure = async move {
+                    let Err(reason) = runner.run(state).await;
+                    reason
+                };
+                Ok(run_until_failure)
             },
         )
     }
@@ -68,42 +74,46 @@ struct Runner<P: Part> {
 
 impl<P: Part> Runner<P> {
     /// Runs the part until it fails, and returns the reason.
-    async fn run(mut self, state: StateCell) -> Result<(), String> {
-        let mut changes = state.subscribe();
+    async fn run(mut self, state: StateCell) -> Result<Infallible, String> {
+        let mut state_changes = state.subscribe();
         let mut waking_event = None;
-        let mut busy = Duration::ZERO;
+        let mut busy_since_yield = Duration::ZERO;
 
         loop {
             let began = sys::now();
-            let state = Arc::clone(&changes.borrow_and_update());
+            let state = Arc::clone(&state_changes.borrow_and_update());
             let (deadline, event_count) = self.step(waking_event, state, began)?;
             self.meter.count_events(event_count);
 
-            busy += sys::now().saturating_duration_since(began);
-            if busy >= TIME_SLICE || event_count == STEP_EVENTS_MAX {
-                busy = Duration::ZERO;
+            busy_since_yield += sys::now().saturating_duration_since(began);
+            if busy_since_yield >= TIME_SLICE || event_count == STEP_EVENTS_MAX {
+                busy_since_yield = Duration::ZERO;
                 yield_now().await;
             }
 
             waking_event = tokio::select! {
-                // The state comes first, so that no result of a lost term is taken.
+                // Check the state first: if this peer has lost leadership, the next step must cancel the leader tasks
+                // before their results are read.
                 biased;
-                _ = changes.changed() => None,
+                _ = state_changes.changed() => None,
                 event = poll_fn(|cx| self.poll_event(cx)) => Some(event?),
+                // `select!` also evaluates a disabled branch, so `began` stands in for a missing deadline.
                 () = sleep_until(deadline.unwrap_or(began).into()), if deadline.is_some() => None,
             };
         }
     }
 
-    /// Runs one step. Returns the deadline of the part, and the number of events.
+    /// Wakes the part, passes it `waking_event` and a batch of ready events, and starts the resulting effects. Returns
+    /// its next deadline and the number of events handled, or the reason why it failed.
     fn step(
         &mut self,
-        mut first: Option<P::Event>,
+        mut waking_event: Option<P::Event>,
         state: Arc<State>,
         began: Instant,
     ) -> Result<(Option<Instant>, u64), String> {
-        if self.term != state.election.leads() {
-            self.term = state.election.leads();
+        let leader_term = state.election.leads();
+        if self.term != leader_term {
+            self.term = leader_term;
             // Dropping the set cancels the tasks of the previous term.
             self.leader_tasks = JoinSet::new();
         }
@@ -116,17 +126,18 @@ impl<P: Part> Runner<P> {
         };
         self.part.on_wake(&mut step);
 
-        let mut events = 0;
-        while events < STEP_EVENTS_MAX && step.now < began + TIME_SLICE {
-            let event = match first.take() {
+        let mut event_count = 0;
+        while event_count < STEP_EVENTS_MAX && step.now < began + TIME_SLICE {
+            let event = match waking_event.take() {
                 Some(event) => event,
+                // Take only an event that is ready now; `run` does the waiting.
                 None => match self.poll_event(&mut Context::from_waker(Waker::noop())) {
                     Poll::Ready(event) => event?,
                     Poll::Pending => break,
                 },
             };
             self.part.on_event(event, &mut step);
-            events += 1;
+            event_count += 1;
             step.now = sys::now();
         }
 
@@ -137,7 +148,7 @@ impl<P: Part> Runner<P> {
 
         match step.failure {
             Some(reason) => Err(reason),
-            None => Ok((deadline, events)),
+            None => Ok((deadline, event_count)),
         }
     }
 

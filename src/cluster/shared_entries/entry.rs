@@ -104,10 +104,11 @@ impl fmt::Debug for SharedEntry {
 }
 
 impl SharedEntry {
-    /// Creates the entry for a change at this peer, which replaces `known`.
+    /// Creates the entry for a change that this peer makes at the time `at_ms`. `replaced` is the current entry with
+    /// the same name, and `writer` is the random id of this process.
     pub(super) fn from_change(
         change: EntryChange,
-        known: Option<&Self>,
+        replaced: Option<&Self>,
         peer: &PeerId,
         writer: u64,
         at_ms: u64,
@@ -119,7 +120,9 @@ impl SharedEntry {
             precedence,
             ..
         } = change;
-        let version_min = known.map_or(0, |known| known.version.saturating_add(1));
+        // Peers of earlier releases compare only versions. So the version reflects the time and the precedence, and
+        // exceeds the replaced version even if the clock is behind.
+        let version_min = replaced.map_or(0, |replaced| replaced.version.saturating_add(1));
         let version = at_ms.max(precedence).max(version_min);
 
         let origin = Some(EntryOrigin {
@@ -127,7 +130,7 @@ impl SharedEntry {
             at_ms,
             precedence,
             writer,
-            seen: seen_versions(known, writer, version),
+            seen: seen_versions(replaced, writer, version),
         });
         Self {
             version,
@@ -191,8 +194,8 @@ impl SharedEntry {
         max_by_key(other, self, order).with_value_from([self, other])
     }
 
-    /// Returns the changes of both entries that no other change has seen, as many as fit in an entry. The winner comes
-    /// first.
+    /// Returns the changes of both entries that no other change has replaced, as many as fit in an entry. The winner
+    /// comes first: the change with the highest precedence, and then the latest time.
     fn concurrent_changes(&self, other: &Self) -> Vec<Self> {
         let mut all: Vec<(&EntryOrigin, &Self)> = self
             .changes()
@@ -202,17 +205,20 @@ impl SharedEntry {
         all.sort_by_key(|(origin, _)| Reverse((origin.precedence, origin.at_ms, origin.id())));
         all.dedup_by_key(|(origin, _)| origin.id());
 
+        // A change replaces all changes that its writer had seen.
         let is_replaced = |origin: &EntryOrigin| all.iter().any(|(later, _)| later.has_seen(origin));
-        let latest = all.iter().filter(|(origin, _)| !is_replaced(origin));
+        let concurrent = all.iter().filter(|(origin, _)| !is_replaced(origin));
 
         let mut changes = Vec::new();
-        let mut bytes = 0;
-        for (origin, change) in latest.take(CHANGES_MAX) {
+        let mut total_bytes = 0;
+        for (origin, change) in concurrent.take(CHANGES_MAX) {
+            // A change may have arrived with only the hash of a value that one of the entries has in full.
             let change = change.with_value_from([self, other]);
-            bytes += change.value.len();
-            if bytes > VALUE_BYTES_MAX {
+            total_bytes += change.value.len();
+            if total_bytes > VALUE_BYTES_MAX {
                 break;
             }
+            // Restore the version that the writer assigned; an earlier merge may have raised the winner's version.
             let (_, version) = origin.id();
             changes.push(Self {
                 version,
@@ -259,30 +265,33 @@ impl SharedEntry {
     }
 }
 
-/// Returns the latest version of each writer that a new change has seen. The change replaces `known`.
-fn seen_versions(known: Option<&SharedEntry>, own_writer: u64, own_version: u64) -> Vec<(u64, u64)> {
-    let replaced: Vec<&EntryOrigin> = known
+/// Returns the version vector of a new change: pairs of a writer and its latest version that the change has seen. The
+/// vector covers the change itself and the history of `replaced_entry`.
+fn seen_versions(replaced_entry: Option<&SharedEntry>, own_writer: u64, own_version: u64) -> Vec<(u64, u64)> {
+    let replaced_origins: Vec<&EntryOrigin> = replaced_entry
         .into_iter()
         .flat_map(SharedEntry::changes)
         .filter_map(|change| change.origin.as_ref())
         .collect();
 
     let mut seen = vec![(own_writer, own_version)];
-    for origin in &replaced {
+    for origin in &replaced_origins {
         seen.extend_from_slice(&origin.seen);
     }
-    if let Some(known) = known
-        && known.origin.is_none()
+    // An entry without an origin comes from an earlier release, which does not record writers.
+    if let Some(replaced_entry) = replaced_entry
+        && replaced_entry.origin.is_none()
     {
-        seen.push((EARLIER_RELEASE, known.version));
+        seen.push((EARLIER_RELEASE, replaced_entry.version));
     }
 
-    // In descending order, so that the highest version of each writer stays.
+    // Keep only the highest version of each writer.
     seen.sort_unstable_by_key(|entry| Reverse(*entry));
     seen.dedup_by_key(|(writer, _)| *writer);
 
-    // The writers of the replaced changes stay in any case.
-    let must_stay = |writer: u64| writer == own_writer || replaced.iter().any(|origin| origin.writer == writer);
+    // With too many writers, forget those with the lowest versions. This writer and the writers of the replaced changes
+    // must stay, or the new change would not be recognized as replacing those changes.
+    let must_stay = |writer: u64| writer == own_writer || replaced_origins.iter().any(|origin| origin.writer == writer);
     seen.sort_by_key(|&(writer, version)| Reverse((must_stay(writer), version)));
     seen.truncate(WRITERS_MAX);
     seen

@@ -91,6 +91,12 @@ pub struct Delivery {
     pub unsaved: BTreeMap<PeerId, String>,
 }
 
+/// The confirmation that a peer has received entries.
+struct Receipt {
+    /// The reason why the peer could not save the entries.
+    disk_error: Option<String>,
+}
+
 impl SharedEntries {
     /// Makes changes, sends them to the living peers, and waits until this peer and those have saved them.
     pub async fn share(&self, changes: Vec<EntryChange>) -> Delivery {
@@ -103,6 +109,8 @@ impl SharedEntries {
         self.deliver(names, true).await
     }
 
+    /// Sends the named entries to all living peers in parallel. If `saves` is true, every peer, including this one,
+    /// also writes them to disk. Returns which peers were not reached or could not save.
     async fn deliver(&self, names: Vec<String>, saves: bool) -> Delivery {
         let state = self.context.state.load();
         let mut calls = JoinSet::new();
@@ -110,13 +118,13 @@ impl SharedEntries {
             let shared_entries = self.clone();
             let names = names.clone();
             calls.spawn(async move {
-                let result = shared_entries.send(&peer, &names, saves).await;
-                (peer, result)
+                let receipt = shared_entries.send(&peer, &names, saves).await;
+                (peer, receipt)
             });
         }
-        let own_result = if saves { self.save().await } else { Ok(()) };
+        let disk_error = if saves { self.save().await.err() } else { None };
 
-        // Lost peers and electors count as unreached, unless they respond.
+        // Lost peers and all electors need the entries too. Each counts as unreached until its receipt is found below.
         let electors = state
             .election
             .electors
@@ -128,16 +136,16 @@ impl SharedEntries {
             ..Delivery::default()
         };
 
-        let mut results = calls.join_all().await;
-        results.push((self.context.own.id.clone(), Some(own_result)));
-        for (peer, result) in results {
+        let mut receipts = calls.join_all().await;
+        receipts.push((self.context.own.id.clone(), Some(Receipt { disk_error })));
+        for (peer, receipt) in receipts {
             delivery.unreached.remove(&peer);
-            match result {
-                None => delivery.silent.push(peer),
-                Some(Ok(())) => {}
-                Some(Err(error)) => {
-                    delivery.unsaved.insert(peer, error);
-                }
+            let Some(receipt) = receipt else {
+                delivery.silent.push(peer);
+                continue;
+            };
+            if let Some(error) = receipt.disk_error {
+                delivery.unsaved.insert(peer, error);
             }
         }
         delivery.unreached.extend(delivery.silent.iter().cloned());
@@ -168,34 +176,37 @@ impl SharedEntries {
         }
     }
 
+    /// Exchanges entries forever: with each new peer at once, and with one peer per interval in round-robin order.
     pub(super) async fn keep_exchanging(self) {
         let mut states = self.context.state.subscribe();
         let mut turn = 0;
-        let mut turn_at = sys::now() + EXCHANGE_INTERVAL;
+        let mut next_turn_at = sys::now() + EXCHANGE_INTERVAL;
 
         loop {
             let peers = self.other_peers();
+            // Forget peers that have left, so that they count as new when they return.
             self.met.send_modify(|met| met.retain(|peer, _| peers.contains(peer)));
 
-            // New peers are due at once, and the others in turn.
-            let mut due: Vec<PeerId> = peers
-                .iter()
-                .filter(|peer| self.is_kept_by(peer).is_none())
-                .cloned()
-                .collect();
-            if turn_at <= sys::now() {
+            let is_new = |peer: &PeerId| self.is_kept_by(peer).is_none();
+            let mut due: Vec<PeerId> = peers.iter().filter(|peer| is_new(peer)).cloned().collect();
+            if next_turn_at <= sys::now() {
                 turn += 1;
-                turn_at = sys::now() + EXCHANGE_INTERVAL;
+                next_turn_at = sys::now() + EXCHANGE_INTERVAL;
                 if !peers.is_empty() {
                     due.push(peers[turn % peers.len()].clone());
                 }
-                // This removes the expired entries.
-                self.merge(|_, _| Vec::new());
+                self.remove_expired_entries();
             }
 
             self.exchange_with_each(due).await;
-            let _ = timeout_at(turn_at.into(), next_change(&mut states)).await;
+            // Wait for the next turn, or for a state change, which may bring a new peer.
+            let _ = timeout_at(next_turn_at.into(), next_change(&mut states)).await;
         }
+    }
+
+    fn remove_expired_entries(&self) {
+        // Every merge removes the expired entries, even if it adds nothing.
+        self.merge(|_, _| Vec::new());
     }
 
     fn other_peers(&self) -> Vec<PeerId> {
@@ -246,21 +257,25 @@ impl SharedEntries {
         }
     }
 
+    /// Compares the entries with those of a peer, then fetches and sends the entries that differ. Returns the kind of
+    /// the peer, which determines the entries that it may have; `None` if it did not respond.
     async fn try_exchange_with(&self, peer: &PeerId) -> Option<Reader> {
-        let assumed_reader = self.kind_of(peer).unwrap_or(self.own_kind());
-        let summary = self.table().summary(self.in_common_with(assumed_reader));
+        // Send one hash of all entries that both peers may have. If its own hash differs, the peer responds with the
+        // rank (version and hash) of each entry.
+        let assumed_kind = self.kind_of(peer).unwrap_or(self.own_kind());
+        let summary = self.table().summary(self.in_common_with(assumed_kind));
         let request = EntriesRequest {
             summary: Some(summary),
             ..self.request()
         };
         let response = self.call(peer, request).await?;
-        let reader = response.parcel.sender();
+        let peer_kind = response.parcel.sender();
         let Some(their_ranks) = response.ranks else {
             // Both peers have the same entries.
-            return Some(reader);
+            return Some(peer_kind);
         };
 
-        let own_ranks = || self.table().ranks(self.in_common_with(reader));
+        let own_ranks = || self.table().ranks(self.in_common_with(peer_kind));
         let to_fetch = differing_names(&their_ranks, &own_ranks());
         for names in to_fetch.chunks(ENTRIES_PER_MESSAGE) {
             let request = EntriesRequest {
@@ -275,20 +290,22 @@ impl SharedEntries {
         let to_send = differing_names(&own_ranks(), &their_ranks);
         for names in to_send.chunks(ENTRIES_PER_MESSAGE) {
             let request = EntriesRequest {
-                parcel: self.pack(names, reader),
+                parcel: self.pack(names, peer_kind),
                 ..self.request()
             };
             self.call(peer, request).await?;
         }
-        Some(reader)
+        Some(peer_kind)
     }
 
-    /// Sends entries to a peer. Returns the result of its disk; `None`: it did not respond.
-    async fn send(&self, peer: &PeerId, names: &[String], saves: bool) -> Option<Result<(), String>> {
-        // Only a peer that says that it keeps secrets gets one.
-        let reader = match self.kind_of(peer).filter(|reader| reader.keeps_secrets) {
-            Some(reader) => reader,
-            None => self.exchange_with(peer).await?,
+    /// Sends the named entries to a peer, and asks it to save them if `saves` is true. Returns `None` if the peer did
+    /// not respond.
+    async fn send(&self, peer: &PeerId, names: &[String], saves: bool) -> Option<Receipt> {
+        // Secrets go only to peers that keep secrets. Unless the peer is known to do so, an exchange finds out whether
+        // it does now.
+        let reader = match self.kind_of(peer) {
+            Some(reader) if reader.keeps_secrets => reader,
+            _ => self.exchange_with(peer).await?,
         };
 
         let mut messages = names.chunks(ENTRIES_PER_MESSAGE).peekable();
@@ -307,13 +324,10 @@ impl SharedEntries {
             disk_error = self.call(peer, request).await?.disk_error;
         }
 
-        match disk_error {
-            Some(error) => Some(Err(error)),
-            None => Some(Ok(())),
-        }
+        Some(Receipt { disk_error })
     }
 
-    /// Returns the entries with these names that a reader may have.
+    /// Packs the named entries for one message, without those that the receiving peer, `reader`, may not have.
     fn pack(&self, names: &[String], reader: Reader) -> Parcel {
         let table = self.table();
         let now = read_clocks();
@@ -321,8 +335,8 @@ impl SharedEntries {
         let mut entries = Vec::new();
         let mut times_left = Vec::new();
         for name in names.iter().take(ENTRIES_PER_MESSAGE) {
-            if let Some((secret, time_left)) = table.read(name, reader, now) {
-                entries.push((name.clone(), secret));
+            if let Some((entry, time_left)) = table.read(name, reader, now) {
+                entries.push((name.clone(), entry));
                 times_left.push(time_left);
             }
         }

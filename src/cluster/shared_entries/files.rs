@@ -40,7 +40,8 @@ impl SavedEntries {
     }
 }
 
-/// Reads the entries that this peer has saved. It gets those that it cannot read from other peers. Blocks.
+/// Reads the entries that this peer has saved, with blocking I/O. Unreadable files are skipped and listed in the
+/// result; the exchange with other peers supplies their entries later.
 pub fn load_entries(data_folder: &DataFolder) -> SavedEntries {
     if data_folder.is_none() {
         return SavedEntries::default();
@@ -48,24 +49,25 @@ pub fn load_entries(data_folder: &DataFolder) -> SavedEntries {
 
     let folder = data_folder.path().join(FOLDER);
     let mut unreadable = Vec::new();
-    if fs::read_dir(&folder).is_err_and(|error| error.kind() != ErrorKind::NotFound) {
+    // A missing folder only means that nothing was saved yet.
+    let is_folder_unreadable = fs::read_dir(&folder).is_err_and(|error| error.kind() != ErrorKind::NotFound);
+    if is_folder_unreadable {
         unreadable.push(folder.clone());
     }
 
     let mut entries = Vec::new();
     for name in saved_names(&folder) {
-        let file = file(&folder, &name);
-        let bytes = file.read().ok().flatten().map(Zeroizing::new);
-        // The error of the parser could quote the secret.
-        let secret = bytes.and_then(|bytes| serde_json::from_slice::<SharedEntry>(&bytes).ok());
-        if let Some(secret) = secret {
-            entries.push((name, secret, KEPT_AFTER_START));
+        let entry_file = file(&folder, &name);
+        if let Some(entry) = read_entry(&entry_file) {
+            let time_left_min = KEPT_AFTER_START;
+            entries.push((name, entry, time_left_min));
         } else {
-            tracing::warn!(file = %file.path().display(), "Cannot read a shared secret");
-            unreadable.push(file.path().to_owned());
+            tracing::warn!(file = %entry_file.path().display(), "Cannot read a shared secret");
+            unreadable.push(entry_file.path().to_owned());
         }
     }
 
+    // `merged` returns `None` if it adds no entry to the empty table.
     let table = EntryTable::default().merged(entries, read_clocks()).unwrap_or_default();
     SavedEntries {
         table: Arc::new(table),
@@ -74,8 +76,16 @@ pub fn load_entries(data_folder: &DataFolder) -> SavedEntries {
     }
 }
 
+/// Returns the entry in a file; `None` if the file is missing, unreadable or invalid.
+fn read_entry(file: &DurableFile) -> Option<SharedEntry> {
+    let bytes = file.read().ok().flatten().map(Zeroizing::new)?;
+    // Discard the parser's error, because it could quote the secret.
+    serde_json::from_slice(&bytes).ok()
+}
+
 impl SharedEntries {
-    /// Saves the current entries. Callers that wait for another one share the next write.
+    /// Writes the entries that changed since the last save to disk. Concurrent calls take turns, and each saves the
+    /// table as it is when its turn comes.
     pub async fn save(&self) -> Result<(), String> {
         let Some(folder) = self.folder.clone() else {
             return Ok(());
@@ -90,6 +100,7 @@ impl SharedEntries {
         };
         let result = write_in_turn(&self.saved, write_current).await;
 
+        // Warn only about the first of consecutive failures.
         let previous_error = self.disk_error.send_replace(result.clone().err());
         if previous_error.is_none()
             && let Err(error) = &result

@@ -157,15 +157,17 @@ impl SharedEntries {
         names
     }
 
-    /// Adds the entries that a function returns for the current table and time.
-    fn merge(&self, entries: impl FnOnce(&EntryTable, u64) -> Vec<(String, SharedEntry, Duration)>) {
-        let own = self.own_kind();
+    /// Merges new entries into the table, and removes expired entries. `make_entries` gets the current table and the
+    /// wall clock in milliseconds, and returns each new entry with its name and the time that it has left at least.
+    fn merge(&self, make_entries: impl FnOnce(&EntryTable, u64) -> Vec<(String, SharedEntry, Duration)>) {
+        let own_kind = self.own_kind();
         let is_changed = self.table.send_if_modified(|current| {
             let now = read_clocks();
             let mut permitted = Vec::new();
-            for (name, secret, time_left) in entries(current, now.wall_ms) {
-                if let Some(secret) = own.read(&name, &secret) {
-                    permitted.push((name, secret, time_left));
+            for (name, entry, time_left) in make_entries(current, now.wall_ms) {
+                // If this peer keeps no secrets, `read` omits a secret entry or removes its value.
+                if let Some(entry) = own_kind.read(&name, &entry) {
+                    permitted.push((name, entry, time_left));
                 }
             }
 

@@ -156,11 +156,11 @@ impl EntryTable {
         Some((reader.read(name, &entry.secret)?, entry.time_left(now)))
     }
 
-    /// Returns the table with the changes in these entries, and without expired ones; `None` if it is the same. Each
-    /// entry comes with the time that it has left at least.
+    /// Returns a copy of the table with `entries` merged in and expired entries removed; `None` if nothing changes.
+    /// Each entry comes with its name and a minimum lifetime, which applies whatever the wall clock says.
     pub(super) fn merged(&self, entries: Vec<(String, SharedEntry, Duration)>, now: Clocks) -> Option<Self> {
-        let mut is_changed = self.entries.values().any(|entry| entry.time_left(now).is_zero());
-        if entries.is_empty() && !is_changed {
+        let has_expired_entries = self.entries.values().any(|entry| entry.time_left(now).is_zero());
+        if entries.is_empty() && !has_expired_entries {
             return None;
         }
 
@@ -170,29 +170,35 @@ impl EntryTable {
         };
         table.entries.retain(|_, entry| !entry.time_left(now).is_zero());
 
+        let mut is_changed = has_expired_entries;
         let mut room = table.room();
         for (name, secret, lifetime) in entries {
-            let new = StoredEntry {
+            let incoming = StoredEntry {
                 secret,
                 arrived_at: now.monotonic,
                 lifetime,
                 ranks: Default::default(),
             };
-            if !is_valid_name(&name) || new.secret.value.len() > VALUE_BYTES_MAX || new.time_left(now).is_zero() {
+            let is_valid = is_valid_name(&name) && incoming.secret.value.len() <= VALUE_BYTES_MAX;
+            if !is_valid || incoming.time_left(now).is_zero() {
                 continue;
             }
 
-            let known = table.entries.get(&name).map(Arc::as_ref);
-            let needs_room = known.is_none() && !name.starts_with(DEREGISTERED_PREFIX);
+            let existing = table.entries.get(&name).map(Arc::as_ref);
+            // Ended registrations have their own limit, which `limit_deregistered` applies below.
+            let needs_room = existing.is_none() && !name.starts_with(DEREGISTERED_PREFIX);
             if needs_room && room == 0 {
                 continue;
             }
-            let Some(merged) = new.merged_with(known, now) else {
+            let Some(merged) = incoming.merged_with(existing, now) else {
+                // The existing entry already includes this change.
                 continue;
             };
 
             table.entries.insert(name, Arc::new(merged));
-            room -= usize::from(needs_room);
+            if needs_room {
+                room -= 1;
+            }
             is_changed = true;
         }
 

@@ -190,7 +190,7 @@ struct SupervisedChild {
     restarts: RestartPolicy,
     phase: ChildPhase,
     /// The caller that waits for the result of the child's first start.
-    first: Option<oneshot::Sender<Result<(), AddChildError>>>,
+    first_start_reply: Option<oneshot::Sender<Result<(), AddChildError>>>,
 }
 
 enum ChildPhase {
@@ -230,7 +230,7 @@ impl Actor for SupervisorActor {
         }
 
         match message {
-            Message::Add(spec, first) => state.add(&myself, *spec, first),
+            Message::Add(spec, reply) => state.add(&myself, *spec, reply),
             Message::Started(index, Ok(cell)) => state.on_child_started(&myself, index, cell),
             Message::Started(index, Err(reason)) => state.on_child_failed(&myself, index, &reason),
             Message::StartAgain(index) => state.restart(&myself, index),
@@ -266,7 +266,7 @@ impl Actor for SupervisorActor {
 }
 
 impl State {
-    fn add(&mut self, myself: &ActorRef<Message>, spec: ChildSpec, first: oneshot::Sender<Result<(), AddChildError>>) {
+    fn add(&mut self, myself: &ActorRef<Message>, spec: ChildSpec, reply: oneshot::Sender<Result<(), AddChildError>>) {
         let index = self
             .board
             .add_with_meter(ChildStatus::starting(&spec.name, spec.critical), spec.meter.clone());
@@ -276,7 +276,7 @@ impl State {
             spec,
             restarts: RestartPolicy::default(),
             phase,
-            first: Some(first),
+            first_start_reply: Some(reply),
         });
     }
 
@@ -296,8 +296,8 @@ impl State {
         let child = &mut self.children[index];
         child.phase = ChildPhase::Running(cell);
         child.restarts.on_child_started(sys::now());
-        if let Some(first) = child.first.take() {
-            let _ = first.send(Ok(()));
+        if let Some(reply) = child.first_start_reply.take() {
+            let _ = reply.send(Ok(()));
         } else {
             tracing::info!(child = child.spec.name, "Component restarted");
         }
@@ -312,12 +312,13 @@ impl State {
         }
     }
 
+    /// Records the failure of a child, and schedules a restart unless the child has failed too often.
     fn on_child_failed(&mut self, myself: &ActorRef<Message>, index: usize, reason: &str) {
         let child = &mut self.children[index];
         let name = child.spec.name.as_str();
         child.phase = ChildPhase::Down;
-        if let Some(first) = child.first.take() {
-            let _ = first.send(Err(AddChildError::NotStarted {
+        if let Some(reply) = child.first_start_reply.take() {
+            let _ = reply.send(Err(AddChildError::NotStarted {
                 child: name.to_owned(),
                 reason: reason.to_owned(),
             }));

@@ -68,6 +68,8 @@ impl DialTarget {
 }
 
 impl LinkMachine {
+    /// Delays the next dial of `address`, and drops the messages that waited for this dial. A dial that led to this
+    /// peer itself, or that duplicates a link, is left out of the failure statistics.
     pub(super) fn on_dial_failed(&mut self, address: SocketAddr, refused: Option<DialRefusal>, now: Instant) {
         let pause = self.random_backoff(address);
         let Some(target) = self.targets.get_mut(&address) else {
@@ -101,8 +103,8 @@ impl LinkMachine {
         }
 
         self.counts.dials_failed += 1;
-        let mut dropped = 0;
-        self.counts.drop_messages(&mut target.outbox, &mut dropped);
+        // Only peers have their own counter of dropped messages; addresses have none.
+        self.counts.drop_messages(&mut target.outbox, &mut 0);
 
         if let Some(id) = target.peer.clone()
             && let Some(peer) = self.peers.get_mut(&id)
@@ -148,16 +150,10 @@ impl LinkMachine {
         }
     }
 
+    /// Dials the addresses that are due, as far as the limit on concurrent dials allows.
     pub(super) fn start_due_dials(&mut self, now: Instant) {
         while !self.is_closed && self.next_dial_slot(now) <= now {
-            let due =
-                |(_, target): &(&SocketAddr, &DialTarget)| self.needs_dial(target, now) && target.not_before <= now;
-            let next = self
-                .targets
-                .iter()
-                .filter(due)
-                .min_by_key(|(address, target)| (target.not_before, **address));
-            let Some(address) = next.map(|(address, _)| *address) else {
+            let Some(address) = self.longest_due_address(now) else {
                 return;
             };
 
@@ -168,6 +164,15 @@ impl LinkMachine {
             self.counts.dials += 1;
             self.outputs.push_back(Output::Dial { token, address });
         }
+    }
+
+    /// Returns the address whose backoff ended first, among those that need a dial now.
+    fn longest_due_address(&self, now: Instant) -> Option<SocketAddr> {
+        self.targets
+            .iter()
+            .filter(|(_, target)| self.needs_dial(target, now) && target.not_before <= now)
+            .min_by_key(|(address, target)| (target.not_before, **address))
+            .map(|(address, _)| *address)
     }
 
     pub(super) fn needs_dial(&self, target: &DialTarget, now: Instant) -> bool {
@@ -204,25 +209,29 @@ impl LinkMachine {
         (peer.link.is_some() || peer.hello.advertised.get() == address).then(|| id.clone())
     }
 
-    /// Returns the entry of an address, and creates it if necessary; `None` if the table is full.
+    /// Returns the entry of an address, and creates it if necessary. In a full table, the new entry replaces an idle
+    /// entry; returns `None` if no entry is idle.
     pub(super) fn get_or_insert_target(&mut self, address: SocketAddr, now: Instant) -> Option<&mut DialTarget> {
         let is_known = self.targets.contains_key(&address);
         if !is_known && self.targets.len() == DIAL_ADDRESSES_MAX {
-            let is_idle = |target: &DialTarget| target.dialing.is_none() && target.wanted_until <= now;
-            let idle = self
-                .targets
-                .iter()
-                .filter(|(_, target)| is_idle(target) && !target.is_own(now));
-            let oldest = idle
-                .min_by_key(|(_, target)| target.wanted_until)
-                .map(|(address, _)| *address)?;
-            self.targets.remove(&oldest);
+            let evicted = self.longest_idle_address(now)?;
+            self.targets.remove(&evicted);
         }
 
-        let own = self.own.advertised.get();
+        let own_address = self.own.advertised.get();
         Some(self.targets.entry(address).or_insert_with(|| DialTarget {
-            is_advertised: address == own,
+            is_advertised: address == own_address,
             ..DialTarget::new(now)
         }))
+    }
+
+    /// Returns the address that has not been needed for the longest time, apart from this peer's own addresses.
+    fn longest_idle_address(&self, now: Instant) -> Option<SocketAddr> {
+        let is_idle = |target: &DialTarget| target.dialing.is_none() && target.wanted_until <= now;
+        self.targets
+            .iter()
+            .filter(|(_, target)| is_idle(target) && !target.is_own(now))
+            .min_by_key(|(_, target)| target.wanted_until)
+            .map(|(address, _)| *address)
     }
 }

@@ -160,7 +160,8 @@ impl LinkMachine {
         ConnectionToken(self.last_token)
     }
 
-    /// Adds a message to an outbox. Returns the connection that carries it, if there is one.
+    /// Queues a message, and dials its destination if that is not linked. Returns the connection that will carry the
+    /// message; `None` if the message waits for a dial or was dropped.
     pub(super) fn send(
         &mut self,
         to: &MessageTarget,
@@ -178,7 +179,7 @@ impl LinkMachine {
             return None;
         }
 
-        let (id, address) = match to {
+        let (peer_id, address) = match to {
             MessageTarget::Peer(id) => {
                 let Some(peer) = self.peers.get(id) else {
                     counts.dropped += 1;
@@ -189,7 +190,8 @@ impl LinkMachine {
             MessageTarget::Address(address) => (self.peer_at(*address), *address),
         };
 
-        if let Some(peer) = id.and_then(|id| self.peers.get_mut(&id)) {
+        // The message waits in the peer's outbox or, if no peer is known at the address, in the outbox of the address.
+        if let Some(peer) = peer_id.and_then(|id| self.peers.get_mut(&id)) {
             let has_evicted = peer.outbox.push_evicting_oldest(channel, bytes);
             if has_evicted {
                 peer.dropped += 1;
@@ -211,6 +213,7 @@ impl LinkMachine {
             self.counts.channels[channel as usize].dropped += 1;
         }
 
+        // The destination is not linked.
         self.keep_dialing(address, DIAL_TIME_AFTER_MESSAGE, now);
         self.start_due_dials(now);
         None
@@ -245,7 +248,8 @@ impl LinkMachine {
         }
 
         let Some(peer) = self.peers.get(&newcomer.hello.id) else {
-            if self.evict_lost_peer_if_full() {
+            let has_room = self.evict_lost_peer_if_full();
+            if has_room {
                 self.accept(newcomer, now);
             } else {
                 self.reject(&newcomer, RejectReason::Full, now);
@@ -257,6 +261,7 @@ impl LinkMachine {
             return;
         };
 
+        // The peer is already linked, and only one of the two connections can stay.
         let existing = ConnectionInfo {
             side,
             incarnation: peer.hello.incarnation,
@@ -277,7 +282,8 @@ impl LinkMachine {
         }
     }
 
-    /// Processes the ping result of the connection `old`, for which `newcomer` waits.
+    /// Accepts or rejects `newcomer`, a second connection with the same peer id as `old`. `answered` is true if the
+    /// ping has shown that `old` still works.
     pub(super) fn on_ping_result(
         &mut self,
         old: ConnectionToken,
@@ -297,7 +303,7 @@ impl LinkMachine {
         let peer = self.peers.get(&newcomer.hello.id);
         let still_uses_old = |peer: &&LinkedPeer| peer.link.is_some_and(|(token, _)| token == old);
         let Some(peer) = peer.filter(still_uses_old) else {
-            // The situation has changed meanwhile, so decide again.
+            // The old connection was closed or replaced during the ping, so decide again.
             self.on_hello(newcomer, now);
             return;
         };
@@ -305,8 +311,10 @@ impl LinkMachine {
         if !answered {
             self.accept(newcomer, now);
         } else if peer.hello.incarnation != newcomer.hello.incarnation {
+            // Two running processes use the same id.
             self.reject(&newcomer, RejectReason::IdTaken, now);
         } else if newcomer.side == ConnectionSide::Dialed {
+            // The other peer has already accepted this duplicate connection, and may have sent messages on it.
             self.accept_and_retire(&newcomer, now);
         } else {
             self.reject(&newcomer, RejectReason::Duplicate, now);
@@ -512,6 +520,7 @@ impl LinkMachine {
 
     // Decisions.
 
+    /// Checks that a hello comes from another peer of this cluster, whose certificate names the id that it claims.
     fn validate_hello(&self, newcomer: &NewConnection) -> Result<(), RejectReason> {
         let hello = &newcomer.hello;
         if hello.cluster != self.own.cluster {
@@ -522,8 +531,8 @@ impl LinkMachine {
         }
 
         if hello.id == self.own.id {
-            let itself = hello.incarnation == self.own.incarnation;
-            return Err(if itself {
+            let is_this_process = hello.incarnation == self.own.incarnation;
+            return Err(if is_this_process {
                 RejectReason::Itself
             } else {
                 RejectReason::IdTaken
@@ -661,9 +670,10 @@ impl LinkMachine {
             }
         }
 
+        // An address with a dial in progress stays, so that the result of the dial can be processed.
         self.targets
             .retain(|_, target| target.peer.as_ref() != Some(id) || target.dialing.is_some());
-        // The dial that is in progress is the last one.
+        // Move `wanted_until` into the past, so that those addresses are not dialed again.
         for target in self.targets.values_mut() {
             if target.peer.as_ref() == Some(id) {
                 target.wanted_until = target.dialed_at;

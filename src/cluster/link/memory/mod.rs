@@ -169,8 +169,12 @@ async fn run_events(shared: Arc<SharedNetwork>) {
             continue;
         };
         let wait = due.saturating_duration_since(sys::now());
-        if !wait.is_zero() && timeout(wait, changed).await.is_ok() {
-            continue;
+        if !wait.is_zero() {
+            let has_changed = timeout(wait, changed).await.is_ok();
+            if has_changed {
+                // The change may have scheduled an earlier event.
+                continue;
+            }
         }
 
         let requests = {

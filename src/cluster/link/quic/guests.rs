@@ -79,7 +79,8 @@ impl GuestList {
         self.open.retain(|invitation| now < invitation.until);
     }
 
-    /// Returns the response to a request from this address; `None` unless it has the secret of an open invitation.
+    /// Admits the guest at `seen_at`, whose `request` is a secret followed by its peer id. Returns the cluster keys,
+    /// one on each line, and the result of the invitation's callback; `None` unless an open invitation has the secret.
     pub(super) fn admit(&self, request: &[u8], seen_at: IpAddr) -> Option<Admission> {
         let (secret, id) = request.split_at_checked(SECRET_BYTES)?;
         let hash = sha256(secret);

@@ -54,6 +54,13 @@ impl QuicState {
     }
 }
 
+/// The reason why a hello or its response was not received.
+enum ExchangeError {
+    ConnectionEnded,
+    /// The message is too long, incomplete or cannot be decoded.
+    Malformed,
+}
+
 /// The reason why the start of a connection failed.
 enum GreetingError {
     /// One side rejected the other.
@@ -111,21 +118,22 @@ pub(super) async fn dial_and_transfer_messages(shared: Arc<QuicState>, token: Co
 
 /// Connects to the peer at `address` and returns the connection with the peer's hello.
 async fn connect(shared: &QuicState, address: SocketAddr) -> Result<(Connection, Hello), GreetingError> {
-    let dialing = shared.client.load_full();
+    let client = shared.client.load_full();
     let own_hello = shared.lock().machine.own_hello().encode();
     let own_hello = own_hello.expect("the bounds of ids and software leave room: model::limits asserts it");
 
     let connecting = shared
         .endpoint
-        .connect_with(dialing.config.clone(), address, &dialing.trust.cluster_name.to_str())
+        .connect_with(client.config.clone(), address, &client.trust.cluster_name.to_str())
         .map_err(|_| GreetingError::Silent)?;
-    let connection = timeout(shared.timing.idle, connecting)
-        .await
-        .map_err(|_| GreetingError::Silent)??;
+    let Ok(connected) = timeout(shared.timing.idle, connecting).await else {
+        return Err(GreetingError::Silent);
+    };
+    let connection = connected?;
 
     match exchange_hello(&connection, &own_hello).await {
-        Some(Ok(HelloResponse::Welcome(hello))) => Ok((connection, hello)),
-        Some(Ok(HelloResponse::Refused { reason, by })) => {
+        Ok(HelloResponse::Welcome(hello)) => Ok((connection, hello)),
+        Ok(HelloResponse::Refused { reason, by }) => {
             connection.close(close::GOODBYE, b"refused");
             Err(GreetingError::Refused(DialRefusal {
                 reason,
@@ -133,7 +141,7 @@ async fn connect(shared: &QuicState, address: SocketAddr) -> Result<(Connection,
                 peer: Some(by),
             }))
         }
-        Some(Err(())) => {
+        Err(ExchangeError::Malformed) => {
             connection.close(close::close_code(RejectReason::Malformed), b"answer");
             Err(GreetingError::Refused(DialRefusal {
                 reason: RejectReason::Malformed,
@@ -141,29 +149,27 @@ async fn connect(shared: &QuicState, address: SocketAddr) -> Result<(Connection,
                 peer: None,
             }))
         }
-        // The connection has ended. Its close reason shows whether the other side rejected the certificate.
-        None => Err(connection.closed().await.into()),
+        // The close reason shows whether the other side rejected the certificate.
+        Err(ExchangeError::ConnectionEnded) => Err(connection.closed().await.into()),
     }
 }
 
-/// Sends the hello and returns the response: `None` if the connection ended before it, `Err` if it cannot be decoded.
-async fn exchange_hello(connection: &Connection, own: &[u8]) -> Option<Result<HelloResponse, ()>> {
-    let (mut to, mut from) = connection.open_bi().await.ok()?;
-    to.write_all(own).await.ok()?;
-    to.finish().ok()?;
-    read_message(&mut from)
-        .await
-        .map(|message| message.and_then(|message| HelloResponse::decode(&message).map_err(drop)))
+/// Sends the hello and returns the response.
+async fn exchange_hello(connection: &Connection, own: &[u8]) -> Result<HelloResponse, ExchangeError> {
+    let (mut to, mut from) = connection.open_bi().await.map_err(|_| ExchangeError::ConnectionEnded)?;
+    to.write_all(own).await.map_err(|_| ExchangeError::ConnectionEnded)?;
+    to.finish().map_err(|_| ExchangeError::ConnectionEnded)?;
+
+    let message = read_message(&mut from).await?;
+    HelloResponse::decode(&message).map_err(|_| ExchangeError::Malformed)
 }
 
-/// Reads a stream to its end: `None` if the connection is lost, `Err` if the message is too long.
-async fn read_message(from: &mut RecvStream) -> Option<Result<Vec<u8>, ()>> {
-    match from.read_to_end(MESSAGE_BYTES_MAX).await {
-        Ok(message) => Some(Ok(message)),
-        Err(quinn::ReadToEndError::TooLong) => Some(Err(())),
-        Err(quinn::ReadToEndError::Read(quinn::ReadError::ConnectionLost(_))) => None,
-        Err(quinn::ReadToEndError::Read(_)) => Some(Err(())),
-    }
+/// Reads a stream to its end.
+async fn read_message(from: &mut RecvStream) -> Result<Vec<u8>, ExchangeError> {
+    from.read_to_end(MESSAGE_BYTES_MAX).await.map_err(|error| match error {
+        quinn::ReadToEndError::Read(quinn::ReadError::ConnectionLost(_)) => ExchangeError::ConnectionEnded,
+        quinn::ReadToEndError::TooLong | quinn::ReadToEndError::Read(_) => ExchangeError::Malformed,
+    })
 }
 
 /// Accepts connections until the endpoint is closed.
@@ -177,7 +183,8 @@ pub(super) async fn accept_connections(shared: Arc<QuicState>) {
 
         let in_progress = HANDSHAKES_MAX - permits.available_permits();
         if in_progress > HANDSHAKES_UNPROVEN_MAX && incoming.may_retry() {
-            // The source address may be forged. The proof costs this peer one small packet and no memory.
+            // The source address may be forged. A QUIC Retry makes the sender prove its address, and costs this peer
+            // one small packet and no memory.
             let _ = incoming.retry();
             continue;
         }
@@ -187,22 +194,22 @@ pub(super) async fn accept_connections(shared: Arc<QuicState>) {
             let remote = canonical(incoming.remote_address());
             let accepted = timeout(shared.handshake_timeout(), accept_and_read_hello(&shared, incoming)).await;
             drop(permit);
-            match accepted {
-                Ok(Ok((connection, response_stream, hello))) => {
+            match accepted.unwrap_or(Err(GreetingError::Silent)) {
+                Ok((connection, response_stream, hello)) => {
                     respond_and_transfer_messages(&shared, connection, response_stream, hello).await;
                 }
-                Ok(Err(GreetingError::Refused(DialRefusal { reason, by_other, .. }))) => {
+                Err(GreetingError::Refused(DialRefusal { reason, by_other, .. })) => {
                     shared.update(|core| core.machine.record_refusal(reason, remote, by_other, sys::now()));
                 }
                 // Invalid packets, or a peer that went away before its hello, leave no trace.
-                Ok(Err(GreetingError::Silent)) | Err(_) => {}
+                Err(GreetingError::Silent) => {}
             }
         });
     }
 }
 
-/// Accepts a connection and returns it with the stream for the response and the peer's hello. One that presents an
-/// invitation ends here.
+/// Accepts a connection and returns it with the stream for the response and the peer's hello. A guest, which presents
+/// an invitation instead of a hello, is served here and results in `GreetingError::Silent`.
 async fn accept_and_read_hello(
     shared: &QuicState,
     incoming: Incoming,
@@ -220,12 +227,12 @@ async fn accept_and_read_hello(
     }
 
     let (response_stream, mut from) = connection.accept_bi().await?;
-    let Some(message) = read_message(&mut from).await else {
-        return Err(connection.closed().await.into());
-    };
-    match message.and_then(|message| Hello::decode(&message).map_err(drop)) {
+    let message = read_message(&mut from).await;
+    let hello = message.and_then(|message| Hello::decode(&message).map_err(|_| ExchangeError::Malformed));
+    match hello {
         Ok(hello) => Ok((connection, response_stream, hello)),
-        Err(()) => {
+        Err(ExchangeError::ConnectionEnded) => Err(connection.closed().await.into()),
+        Err(ExchangeError::Malformed) => {
             connection.close(close::close_code(RejectReason::Malformed), b"hello");
             Err(GreetingError::Refused(DialRefusal {
                 reason: RejectReason::Malformed,

@@ -176,6 +176,7 @@ impl QuicCore {
     }
 }
 
+/// Logs an event, unless too many lines about its peer were logged recently.
 fn log_event(event: &LinkEvent, log_limiter: &mut LogLimiter, now: Instant) {
     let suppressed = match event {
         LinkEvent::Up { peer, .. } | LinkEvent::Lost { peer, .. } | LinkEvent::RedialFailed { peer, .. } => {
@@ -187,7 +188,11 @@ fn log_event(event: &LinkEvent, log_limiter: &mut LogLimiter, now: Instant) {
         }
         LinkEvent::Closed { .. } | LinkEvent::Refused { .. } | LinkEvent::Missed => None,
     };
+    write_log_line(event, suppressed);
+}
 
+/// Writes the log line for an event. `suppressed` is the number of lines about its peer omitted since the last line.
+fn write_log_line(event: &LinkEvent, suppressed: Option<u64>) {
     match event {
         LinkEvent::Up {
             peer,
@@ -228,7 +233,7 @@ fn log_event(event: &LinkEvent, log_limiter: &mut LogLimiter, now: Instant) {
         } => {
             tracing::warn!(%reason, %address, "Another peer rejected the connection with this one: {}", reason.hint());
         }
-        // If the peer belongs to another cluster, its rejection is logged.
+        // Closing the link to a peer of another cluster also causes `Refused`, which is logged.
         LinkEvent::Closed { .. } | LinkEvent::Missed => {}
     }
 }
@@ -268,18 +273,11 @@ struct LoggedLines {
 }
 
 impl LogLimiter {
-    /// Returns the number of lines suppressed since the last one, if a line about this peer may be logged now; `None`
-    /// if it may not.
+    /// Counts a line about this peer against the rate limit. Returns `None` if the line must be suppressed, and
+    /// otherwise the number of lines suppressed since the last logged line.
     fn admit_line(&mut self, peer: &PeerId, now: Instant) -> Option<u64> {
         if !self.0.contains_key(peer) && self.0.len() >= PEERS_MAX {
-            let oldest = self
-                .0
-                .iter()
-                .min_by_key(|(_, logged)| logged.since)
-                .map(|(id, _)| id.clone());
-            if let Some(oldest) = oldest {
-                self.0.remove(&oldest);
-            }
+            self.evict_oldest_peer();
         }
 
         let logged = self.0.entry(peer.clone()).or_insert(LoggedLines {
@@ -298,6 +296,17 @@ impl LogLimiter {
         }
         logged.lines += 1;
         Some(std::mem::take(&mut logged.suppressed))
+    }
+
+    fn evict_oldest_peer(&mut self) {
+        let oldest = self
+            .0
+            .iter()
+            .min_by_key(|(_, logged)| logged.since)
+            .map(|(id, _)| id.clone());
+        if let Some(oldest) = oldest {
+            self.0.remove(&oldest);
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use evenkeel_core::model::bounds::{PATIENT_QUESTIONS_PER_PEER_MAX, QUESTIONS_PER_PEER_MAX};
 use evenkeel_core::sys;
 use quinn::{Connection, ReadError, ReadExactError, ReadToEndError, RecvStream, SendStream, WriteError};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, sleep_until, timeout};
 
@@ -100,15 +100,18 @@ impl QuicConnection {
             return Err(PeerRequestError::TooLong);
         }
 
-        // Acquire this permit first, so that a request that waits for it does not block others.
+        // A slow request takes its extra permit first. Otherwise, it would hold a general permit while it waits, and
+        // block immediate requests.
         let _slow_permit = match timing {
             ResponseTiming::AtOnce => None,
             ResponseTiming::Later => Some(self.slow_requests.acquire().await.map_err(|_| PeerRequestError::Lost)?),
         };
         let _permit = self.requests.acquire().await.map_err(|_| PeerRequestError::Lost)?;
 
-        let (mut to, mut from) = self.connection.open_bi().await.map_err(|_| PeerRequestError::Lost)?;
-        write_message(&mut to, Channel::Query, 0, request)
+        let (mut request_stream, mut response_stream) =
+            self.connection.open_bi().await.map_err(|_| PeerRequestError::Lost)?;
+        let priority_drop = 0;
+        write_message(&mut request_stream, Channel::Query, priority_drop, request)
             .await
             .map_err(|error| match error {
                 WriteError::Stopped(_) => PeerRequestError::NotTaken,
@@ -119,7 +122,7 @@ impl QuicConnection {
             counts.bytes_sent += length as u64;
         });
 
-        match from.read_to_end(Channel::Query.bytes_max()).await {
+        match response_stream.read_to_end(Channel::Query.bytes_max()).await {
             Ok(response) => Ok(Bytes::from(response)),
             Err(ReadToEndError::TooLong) => Err(PeerRequestError::TooLong),
             Err(ReadToEndError::Read(ReadError::Reset(_))) => Err(PeerRequestError::NotTaken),
@@ -184,7 +187,7 @@ async fn wait_for_retirement_grace_period(peer_connection: &QuicConnection) {
     sleep(RETIRED_FOR).await;
 }
 
-/// Writes the queued messages of one channel.
+/// Writes the queued messages of one channel, each on its own stream, until the connection is retired.
 async fn write_messages(
     shared: Arc<QuicState>,
     token: ConnectionToken,
@@ -205,14 +208,15 @@ async fn write_messages(
         };
 
         let length = bytes.len() as u64;
-        let written = timeout(channel.timeout(), async {
-            let mut stream = MessageStream::new(peer_connection.connection.open_uni().await.map_err(drop)?);
-            stream.write_message(channel, priority_drop, bytes).await.map_err(drop)
-        });
-        let written = written.await;
+        let write = async {
+            let stream = peer_connection.connection.open_uni().await?;
+            let mut stream = MessageStream::new(stream);
+            stream.write_message(channel, priority_drop, bytes).await
+        };
+        let written = timeout(channel.timeout(), write).await;
         if channel == Channel::Speed {
-            // Send the parts one after the other. In parallel, all would arrive at the end, and the link would be idle
-            // until they are acknowledged.
+            // Each speed test message gets a lower priority than the previous one, so that QUIC sends them in order. In
+            // parallel, all would arrive at the end, and the link would be idle until they are acknowledged.
             priority_drop = (priority_drop + 1) % PRIORITY_DROP_MAX;
         }
 
@@ -221,8 +225,8 @@ async fn write_messages(
                 counts.sent += 1;
                 counts.bytes_sent += length;
             }
-            Ok(Err(())) => counts.dropped += 1,
-            Err(_) => counts.late += 1,
+            Ok(Err(_write_error)) => counts.dropped += 1,
+            Err(_timed_out) => counts.late += 1,
         });
     }
 }
@@ -281,7 +285,13 @@ async fn read_messages(shared: Arc<QuicState>, token: ConnectionToken, peer_conn
     }
 }
 
-async fn read_message(shared: Arc<QuicState>, token: ConnectionToken, mut stream: RecvStream, large: Arc<Semaphore>) {
+/// Reads the one-way message on a stream, and delivers it to the inbox of its channel.
+async fn read_message(
+    shared: Arc<QuicState>,
+    token: ConnectionToken,
+    mut stream: RecvStream,
+    large_read_permits: Arc<Semaphore>,
+) {
     let Some(channel) = read_channel_number(&mut stream).await.and_then(Channel::from_number) else {
         // The channel is of a later version.
         let _ = stream.stop(close::DROPPED);
@@ -292,16 +302,16 @@ async fn read_message(shared: Arc<QuicState>, token: ConnectionToken, mut stream
         return;
     }
 
-    let max = channel.bytes_max();
+    let bytes_max = channel.bytes_max();
     let read = timeout(2 * channel.timeout(), async {
-        // Many large messages at once could use much memory for one peer. This never fails, because the semaphore is
-        // never closed.
-        let _permit = if max > LARGE_BYTES {
-            large.acquire().await.ok()
+        // Large messages of a peer are read one at a time, to limit memory. `acquire` cannot fail, because the
+        // semaphore is never closed.
+        let _permit = if bytes_max > LARGE_BYTES {
+            large_read_permits.acquire().await.ok()
         } else {
             None
         };
-        stream.read_to_end(max).await
+        stream.read_to_end(bytes_max).await
     });
     let bytes = match read.await {
         Ok(Ok(bytes)) => Bytes::from(bytes),
@@ -312,13 +322,18 @@ async fn read_message(shared: Arc<QuicState>, token: ConnectionToken, mut stream
         }
         // The sender has reset the message, and counts it.
         Ok(Err(ReadToEndError::Read(_))) => return,
-        Err(_) => {
+        Err(_timed_out) => {
             shared.update_counts(channel, |counts| counts.late += 1);
             let _ = stream.stop(close::DROPPED);
             return;
         }
     };
 
+    deliver_message(&shared, token, channel, bytes);
+}
+
+/// Puts a message from the connection `token` into the inbox of its channel, and counts it.
+fn deliver_message(shared: &QuicState, token: ConnectionToken, channel: Channel, bytes: Bytes) {
     let mut core = shared.lock();
     let Some((from, address)) = core.machine.peer_of_connection(token) else {
         return;
@@ -354,37 +369,38 @@ async fn read_requests(shared: Arc<QuicState>, token: ConnectionToken, peer_conn
     }
 }
 
+/// Serves one bidirectional stream: responds to a ping, or passes a request to the inbox and sends its response.
 async fn read_request(
     shared: Arc<QuicState>,
     token: ConnectionToken,
-    mut to: SendStream,
-    mut from: RecvStream,
-    large: Arc<Semaphore>,
+    mut response_stream: SendStream,
+    mut request_stream: RecvStream,
+    large_read_permits: Arc<Semaphore>,
 ) {
-    match read_channel_number(&mut from).await {
+    match read_channel_number(&mut request_stream).await {
         Some(PING) => {
-            // The sender of the ping has a timeout.
-            let _ = to.write_all(&[PING]).await;
+            // If this write fails, the ping times out at its sender.
+            let _ = response_stream.write_all(&[PING]).await;
             return;
         }
         Some(number) if Channel::from_number(number) == Some(Channel::Query) => {}
-        _ => return refuse_request(&mut to, &mut from),
+        _ => return refuse_request(&mut response_stream, &mut request_stream),
     }
 
     let read = timeout(Channel::Query.timeout(), async {
-        let _permit = large.acquire().await.ok();
-        from.read_to_end(Channel::Query.bytes_max()).await
+        let _permit = large_read_permits.acquire().await.ok();
+        request_stream.read_to_end(Channel::Query.bytes_max()).await
     });
     let bytes = match read.await {
         Ok(Ok(bytes)) => Bytes::from(bytes),
         Ok(Err(ReadToEndError::TooLong)) => {
             shared.update_counts(Channel::Query, |counts| counts.oversized += 1);
-            return refuse_request(&mut to, &mut from);
+            return refuse_request(&mut response_stream, &mut request_stream);
         }
-        Ok(Err(_)) => return,
-        Err(_) => {
+        Ok(Err(ReadToEndError::Read(_))) => return,
+        Err(_timed_out) => {
             shared.update_counts(Channel::Query, |counts| counts.late += 1);
-            return refuse_request(&mut to, &mut from);
+            return refuse_request(&mut response_stream, &mut request_stream);
         }
     };
 
@@ -392,36 +408,47 @@ async fn read_request(
     let Some((sender, _)) = shared.lock().machine.peer_of_connection(token) else {
         return;
     };
-    let response = shared.inbox_senders.deliver_request(sender, bytes);
+    let pending_response = shared.inbox_senders.deliver_request(sender, bytes);
     shared.update_counts(Channel::Query, |counts| {
         counts.received += 1;
         counts.bytes_received += length;
-        counts.untaken += u64::from(response.is_none());
+        counts.untaken += u64::from(pending_response.is_none());
     });
-    let Some(response) = response else {
-        return refuse_request(&mut to, &mut from);
+    let Some(pending_response) = pending_response else {
+        return refuse_request(&mut response_stream, &mut request_stream);
     };
 
+    respond_when_ready(&shared, &mut response_stream, pending_response).await;
+}
+
+/// Waits for the response to a request, and writes it. Resets the stream if the response is too long, or if the handler
+/// drops the request.
+async fn respond_when_ready(
+    shared: &Arc<QuicState>,
+    response_stream: &mut SendStream,
+    pending_response: oneshot::Receiver<Bytes>,
+) {
     // A sender that no longer waits stops the stream, so the response is not needed.
-    let canceled = to.stopped();
+    let canceled = response_stream.stopped();
     let response = tokio::select! {
         biased;
-        response = response => response.ok(),
+        response = pending_response => response.ok(),
         _ = canceled => return,
     };
 
     match response {
         Some(bytes) if bytes.len() <= Channel::Query.bytes_max() => {
-            if to.write_all_chunks(&mut [bytes]).await.is_ok() {
-                let _ = to.finish();
+            let written = response_stream.write_all_chunks(&mut [bytes]).await;
+            if written.is_ok() {
+                let _ = response_stream.finish();
             }
         }
         Some(_) => {
             shared.update_counts(Channel::Query, |counts| counts.oversized += 1);
-            let _ = to.reset(close::DROPPED);
+            let _ = response_stream.reset(close::DROPPED);
         }
         None => {
-            let _ = to.reset(close::DROPPED);
+            let _ = response_stream.reset(close::DROPPED);
         }
     }
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use super::packet::{CloseReason, SimulatedPacket};
-use super::{NetworkEvent, NetworkState, SequenceNumber};
+use super::{NetworkEvent, NetworkState, SequenceNumber, SimulatedPeer};
 use crate::link::PeerRequestError;
 use crate::link::machine::{CloseCause, ConnectionToken, DialRefusal};
 use crate::link::silence::SilenceTimer;
@@ -75,7 +75,7 @@ impl NetworkState {
         }
     }
 
-    /// Removes one end, and reports the reason to its link machine.
+    /// Removes one end of a connection, fails its pending requests, and reports the reason to its peer's link machine.
     pub(super) fn remove_end(&mut self, end: SimulatedEnd, why: CloseReason, now: Instant) {
         let Some(connection) = self.connections.get(&end.connection) else {
             return;
@@ -88,17 +88,7 @@ impl NetworkState {
             return;
         };
 
-        let lost: Vec<SequenceNumber> = process
-            .pending_requests
-            .iter()
-            .filter(|(_, (request_token, _))| *request_token == token)
-            .map(|(number, _)| *number)
-            .collect();
-        for number in lost {
-            if let Some((_, sender)) = process.pending_requests.remove(&number) {
-                let _ = sender.send(Err(PeerRequestError::Lost));
-            }
-        }
+        Self::fail_pending_requests(process, token);
 
         if is_accepted {
             let cause = match why {
@@ -119,6 +109,21 @@ impl NetworkState {
             process.machine.on_connect_failed(token, refused, now);
         }
         self.execute_outputs(address, now);
+    }
+
+    /// Fails the requests of a peer that wait for a response on the connection `token`.
+    fn fail_pending_requests(process: &mut SimulatedPeer, token: ConnectionToken) {
+        let lost: Vec<SequenceNumber> = process
+            .pending_requests
+            .iter()
+            .filter(|(_, (request_token, _))| *request_token == token)
+            .map(|(number, _)| *number)
+            .collect();
+        for number in lost {
+            if let Some((_, sender)) = process.pending_requests.remove(&number) {
+                let _ = sender.send(Err(PeerRequestError::Lost));
+            }
+        }
     }
 
     /// Removes one end of a connection. The connection itself is removed later.

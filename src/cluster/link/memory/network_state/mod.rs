@@ -147,6 +147,8 @@ impl NetworkState {
         }
     }
 
+    /// Starts a peer at its advertised address, and kills any previous peer there. Returns the run number, which
+    /// identifies this start, and the inboxes.
     pub(super) fn start_peer(&mut self, own: Hello, timing: LinkTiming) -> (u64, Inboxes) {
         let run = self.next_number();
         let (inbox_senders, inboxes) = InboxSenders::new();
@@ -327,6 +329,7 @@ impl NetworkState {
 
     // Events.
 
+    /// Executes an event that is due. The events of a paused peer are deferred until the peer resumes.
     fn handle_event(&mut self, event: NetworkEvent, now: Instant) {
         if let NetworkEvent::RemoveConnection { connection } = event {
             let is_live = |side| self.running_peer_at(SimulatedEnd { connection, side }).is_some();
@@ -339,8 +342,8 @@ impl NetworkState {
         let Some(address) = self.address_of_event(&event) else {
             return;
         };
-        if let Some(paused) = self.peers.get_mut(&address).and_then(|process| process.paused.as_mut()) {
-            paused.push(event);
+        if let Some(deferred_events) = self.peers.get_mut(&address).and_then(|process| process.paused.as_mut()) {
+            deferred_events.push(event);
             return;
         }
 
@@ -352,8 +355,9 @@ impl NetworkState {
                 first_try,
                 tries,
             } => {
-                // A dead peer sends nothing again, but its last farewell is still sent.
-                if matches!(packet, SimulatedPacket::Close(_)) || self.run_number_at(address) == run {
+                // A killed process sends nothing more, except for a `Close` packet that was already scheduled.
+                let is_close = matches!(packet, SimulatedPacket::Close(_));
+                if is_close || self.run_number_at(address) == run {
                     self.try_to_send(from, packet, first_try, tries, now);
                 }
             }
@@ -384,6 +388,7 @@ impl NetworkState {
                     self.execute_outputs(address, now);
                 }
             }
+            // Handled above, because this event belongs to no single peer.
             NetworkEvent::RemoveConnection { .. } => {}
         }
     }
@@ -417,6 +422,7 @@ impl NetworkState {
         }
     }
 
+    /// Schedules the arrival of a packet or, if the network loses it, a retry within the packet's time limit.
     fn try_to_send(
         &mut self,
         from: SimulatedEnd,
@@ -445,7 +451,8 @@ impl NetworkState {
         }
 
         let Some(limit) = packet.retry_limit() else { return };
-        let retry_at = now + (RETRY_FIRST + 4 * path.delay) * (1 << tries.min(10));
+        let first_backoff = RETRY_FIRST + 4 * path.delay;
+        let retry_at = now + first_backoff * 2_u32.pow(tries.min(10));
         if retry_at.duration_since(first_try) <= limit {
             let run = self.run_number_at(here);
             self.schedule(
@@ -459,6 +466,7 @@ impl NetworkState {
                 },
             );
         } else if let SimulatedPacket::Message(channel, _) = packet {
+            // The message was counted as sent when it left the outbox. Count it as late instead.
             self.update_counts(here, channel, |counts| {
                 counts.sent -= 1;
                 counts.late += 1;

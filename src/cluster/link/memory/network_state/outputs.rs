@@ -3,6 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Instant;
 
+use bytes::Bytes;
+
 use super::connection::{SimulatedConnection, SimulatedEnd};
 use super::packet::{CloseReason, SimulatedPacket, hello_response_packet};
 use super::{GREETING_LIMIT, NetworkEvent, NetworkState, PING_LIMIT, RETIRED_FOR};
@@ -22,6 +24,11 @@ impl NetworkState {
         }
         self.send_queued_messages(address, now);
 
+        self.schedule_deadline(address, now);
+    }
+
+    /// Schedules the next deadline of a link machine, unless the machine will be woken by then anyway.
+    fn schedule_deadline(&mut self, address: SocketAddr, now: Instant) {
         let Some(process) = self.peers.get_mut(&address) else {
             return;
         };
@@ -34,36 +41,24 @@ impl NetworkState {
         }
     }
 
+    /// Executes one output of the link machine of the peer at `address`.
     fn execute_output(&mut self, address: SocketAddr, output: Output, now: Instant) {
-        let end_of = |state: &Self, token| state.peers.get(&address)?.ends.get(&token).copied();
-
         match output {
             Output::Dial { token, address: there } => self.dial(address, token, there, now),
-            Output::Ping { old, newcomer } => {
-                let ping = self.next_number();
-                let Some(process) = self.peers.get_mut(&address) else {
-                    return;
-                };
-                process.pinging.insert(ping, (old, newcomer));
-                let run = process.run;
-                if let Some(end) = end_of(self, old) {
-                    self.send_packet(end, SimulatedPacket::Ping(ping), now);
-                }
-                self.schedule(now + PING_LIMIT, NetworkEvent::NoPong { address, run, ping });
-            }
+            Output::Ping { old, newcomer } => self.send_ping(address, old, newcomer, now),
             Output::Accept { token } => {
-                let Some(end) = end_of(self, token) else { return };
+                let Some(end) = self.end_of(address, token) else { return };
                 if let Some(state) = self.end_state_mut(end) {
                     state.is_accepted = true;
                 }
                 if end.side == SimulatedEnd::ACCEPTING
-                    && let Some(own) = self.with_machine(address, |machine| machine.own_hello().clone())
+                    && let Some(own_hello) = self.with_machine(address, |machine| machine.own_hello().clone())
                 {
-                    self.send_packet(end, hello_response_packet(&HelloResponse::Welcome(own)), now);
+                    self.send_packet(end, hello_response_packet(&HelloResponse::Welcome(own_hello)), now);
                 }
             }
             Output::Reject { token, reason } => {
-                let Some(end) = end_of(self, token) else { return };
+                let Some(end) = self.end_of(address, token) else { return };
                 if end.side == SimulatedEnd::DIALING {
                     self.close_end(end, CloseReason::Refused(reason), now);
                 } else if let Some(by) = self.with_machine(address, |machine| machine.own_hello().id.clone()) {
@@ -72,13 +67,13 @@ impl NetworkState {
                 }
             }
             Output::Retire { token } => {
-                if let Some(end) = end_of(self, token) {
+                if let Some(end) = self.end_of(address, token) {
                     let why = CloseReason::Retired;
                     self.schedule(now + RETIRED_FOR, NetworkEvent::Close { end, why });
                 }
             }
             Output::Close { token, reason } => {
-                if let Some(end) = end_of(self, token) {
+                if let Some(end) = self.end_of(address, token) {
                     self.close_end(end, reason.map_or(CloseReason::Goodbye, CloseReason::Refused), now);
                 }
             }
@@ -88,6 +83,25 @@ impl NetworkState {
                 }
             }
         }
+    }
+
+    /// Pings the connection `old` and schedules the timeout. The connection `newcomer` waits for the result.
+    fn send_ping(&mut self, address: SocketAddr, old: ConnectionToken, newcomer: ConnectionToken, now: Instant) {
+        let ping = self.next_number();
+        let Some(process) = self.peers.get_mut(&address) else {
+            return;
+        };
+        process.pinging.insert(ping, (old, newcomer));
+        let run = process.run;
+        if let Some(end) = self.end_of(address, old) {
+            self.send_packet(end, SimulatedPacket::Ping(ping), now);
+        }
+        self.schedule(now + PING_LIMIT, NetworkEvent::NoPong { address, run, ping });
+    }
+
+    /// Returns the end of the connection `token` at the peer with this address.
+    fn end_of(&self, address: SocketAddr, token: ConnectionToken) -> Option<SimulatedEnd> {
+        self.peers.get(&address)?.ends.get(&token).copied()
     }
 
     fn dial(&mut self, from: SocketAddr, token: ConnectionToken, to: SocketAddr, now: Instant) {
@@ -126,6 +140,7 @@ impl NetworkState {
         self.schedule(now + GREETING_LIMIT, NetworkEvent::GiveUp { end });
     }
 
+    /// Sends the queued messages of the peer at `address` on its accepted connections.
     fn send_queued_messages(&mut self, address: SocketAddr, now: Instant) {
         let Some(process) = self.peers.get_mut(&address) else {
             return;
@@ -139,9 +154,7 @@ impl NetworkState {
             }
 
             for channel in Channel::ONE_WAY {
-                while let Some(Ok(Some(bytes))) =
-                    self.with_machine(address, |machine| machine.next_message(token, channel))
-                {
+                while let Some(bytes) = self.take_queued_message(address, token, channel) {
                     let length = bytes.len() as u64;
                     self.update_counts(address, channel, |counts| {
                         counts.sent += 1;
@@ -151,5 +164,11 @@ impl NetworkState {
                 }
             }
         }
+    }
+
+    /// Takes the next message to send; `None` if the outbox is empty, the connection is retired or the peer is gone.
+    fn take_queued_message(&mut self, address: SocketAddr, token: ConnectionToken, channel: Channel) -> Option<Bytes> {
+        let process = self.peers.get_mut(&address)?;
+        process.machine.next_message(token, channel).ok().flatten()
     }
 }

@@ -15,12 +15,9 @@ use crate::link::{Channel, PeerRequestError, ReceivedMessage};
 use crate::wire::{Hello, HelloResponse, RejectReason};
 
 impl NetworkState {
+    /// Processes a packet that arrives at one end of a connection.
     pub(super) fn on_packet(&mut self, end: SimulatedEnd, packet: SimulatedPacket, now: Instant) {
-        let (kind, bytes) = packet.trace_data();
-        self.trace.write_u8(kind);
-        self.trace.write_u128(now.duration_since(self.began).as_nanos());
-        self.trace.write_u64(end.connection);
-        self.trace.write(bytes);
+        self.add_to_trace(end, &packet, now);
 
         let Some(connection) = self.connections.get(&end.connection) else {
             return;
@@ -30,6 +27,7 @@ impl NetworkState {
             return;
         }
 
+        // The first hello opens the accepting end.
         if let SimulatedPacket::Hello(bytes) = &packet
             && connection.sides[end.side].is_none()
         {
@@ -38,7 +36,8 @@ impl NetworkState {
         }
 
         let Some(state) = self.end_state_mut(end) else {
-            // The connection was closed here, or belongs to a previous process. A reset has no response.
+            // This end was closed, or belongs to a previous process, so reset the connection. A `Close` gets no reset,
+            // or two closed ends would reset each other forever.
             if !matches!(packet, SimulatedPacket::Close(_)) {
                 self.send_packet(end, SimulatedPacket::Close(CloseReason::Reset), now);
             }
@@ -72,6 +71,15 @@ impl NetworkState {
             SimulatedPacket::Pong(ping) => self.on_ping_result(address, ping, true, now),
             SimulatedPacket::Close(why) => self.remove_end(end, why, now),
         }
+    }
+
+    /// Adds the arrival of a packet to the hash by which tests compare simulations.
+    fn add_to_trace(&mut self, end: SimulatedEnd, packet: &SimulatedPacket, now: Instant) {
+        let (kind, bytes) = packet.trace_data();
+        self.trace.write_u8(kind);
+        self.trace.write_u128(now.duration_since(self.began).as_nanos());
+        self.trace.write_u64(end.connection);
+        self.trace.write(bytes);
     }
 
     /// Processes the hello of a peer that dials.
