@@ -34,7 +34,7 @@ pub struct ElectionStore {
     sealed: Option<Arc<str>>,
     cached: Mutex<Vec<(ValueHash, Arc<ClusterValue>)>>,
     /// Values that existed when the elector started and found damage. They may be all that is left of a cluster.
-    spared: Mutex<BTreeSet<ValueHash>>,
+    protected_values: Mutex<BTreeSet<ValueHash>>,
     /// Values that were written but that no ballot names yet: [`ElectionStore::keep`] does not remove them. The lock is
     /// held while the file of a value is written or removed.
     pins: Mutex<BTreeMap<ValueHash, Weak<()>>>,
@@ -68,7 +68,7 @@ impl ElectionStore {
             ballot,
             sealed: None,
             cached: Mutex::default(),
-            spared: Mutex::default(),
+            protected_values: Mutex::default(),
             pins: Mutex::default(),
             in_memory: None,
         }
@@ -130,38 +130,19 @@ impl ElectionStore {
         Ok(())
     }
 
-    /// Returns the files as found, for an elector that starts.
+    /// Loads the stored state when the elector starts, and renames the ballot file if it is unreadable.
     ///
-    /// A ballot that cannot be read is renamed. If anything is damaged, no existing value is removed: a single elector
-    /// then begins a new cluster, and these files are all that is left of the previous one.
+    /// If any file is damaged, all existing value files are protected from removal: a single elector then begins a new
+    /// cluster, and these files are all that is left of the previous cluster.
     pub fn begin(&self) -> StoredState {
-        // With the lock, the start of an earlier elector that still hangs cannot rename the ballot of a later one.
-        let mut spared = sys::lock(&self.spared);
+        // Hold the lock throughout. Otherwise an earlier call that still waits for the disk could rename the valid
+        // ballot that a restarted elector has written since.
+        let mut protected_values = sys::lock(&self.protected_values);
         let mut stored = self.load();
 
-        let aside = self.folder.join(DAMAGED);
-        if self.sealed.is_none()
-            && self.read_ballot().is_err()
-            && let Err(error) = fs::rename(self.ballot.path(), &aside)
-        {
-            stored.damage.push(format!(
-                "{}: the damaged file cannot be renamed: {error}",
-                self.ballot.path().display()
-            ));
-        }
+        self.put_damaged_ballot_aside(&mut stored);
 
-        // An earlier elector may have renamed it and ended before it wrote a new one.
-        stored.put_aside = (!self.ballot.path().exists() && aside.exists()).then_some(aside);
-        if stored.damage.is_empty()
-            && let Some(aside) = &stored.put_aside
-        {
-            stored.damage.push(format!(
-                "{}: the damaged file was renamed, and no new one has been written since",
-                aside.display()
-            ));
-        }
-
-        *spared = if stored.damage.is_empty() {
+        *protected_values = if stored.damage.is_empty() {
             BTreeSet::new()
         } else {
             self.value_files().map(|(hash, _)| hash).collect()
@@ -169,14 +150,44 @@ impl ElectionStore {
         stored
     }
 
-    /// Reads the files. An unreadable ballot counts as forgotten, never as a ballot without promises.
+    /// Renames an unreadable ballot file to [`DAMAGED`], and records the outcome in `stored`.
+    fn put_damaged_ballot_aside(&self, stored: &mut StoredState) {
+        let damaged_path = self.folder.join(DAMAGED);
+        let is_writable = self.sealed.is_none();
+        let must_rename = is_writable && self.read_ballot().is_err();
+        if must_rename && let Err(error) = fs::rename(self.ballot.path(), &damaged_path) {
+            stored.damage.push(format!(
+                "{}: the damaged file cannot be renamed: {error}",
+                self.ballot.path().display()
+            ));
+        }
+
+        // Check the files even if nothing was renamed now: a previous run may have renamed the ballot and ended before
+        // it wrote a new ballot.
+        let has_only_damaged_ballot = !self.ballot.path().exists() && damaged_path.exists();
+        stored.put_aside = has_only_damaged_ballot.then_some(damaged_path);
+        if stored.damage.is_empty()
+            && let Some(damaged_path) = &stored.put_aside
+        {
+            stored.damage.push(format!(
+                "{}: the damaged file was renamed, and no new one has been written since",
+                damaged_path.display()
+            ));
+        }
+    }
+
+    /// Reads the ballot, and checks that the values it refers to are readable. A missing or unreadable ballot counts as
+    /// lost, not as empty, because this peer may already have voted.
     pub fn load(&self) -> StoredState {
         let mut damage = Vec::new();
-        let ballot = self.read_ballot().unwrap_or_else(|error| {
-            damage.push(error);
-            None
-        });
-        let mut ballot = ballot.unwrap_or_else(|| Ballot::lost(MinElectionTimeout::default()));
+        let stored_ballot = match self.read_ballot() {
+            Ok(ballot) => ballot,
+            Err(error) => {
+                damage.push(error);
+                None
+            }
+        };
+        let mut ballot = stored_ballot.unwrap_or_else(|| Ballot::lost(MinElectionTimeout::default()));
 
         let values: BTreeSet<ValueHash> = ballot.values().collect();
         let mut missing = BTreeSet::new();
@@ -233,12 +244,16 @@ impl ElectionStore {
         let file = self.value_file(hash);
         if let Some(values) = &self.in_memory {
             sys::lock(values).insert(hash, bytes.to_vec());
-        } else if !matches!(file.read(), Ok(Some(existing)) if existing == bytes) {
-            file.replace(bytes).map_err(|error| error.to_string())?;
+        } else {
+            let is_on_disk = matches!(file.read(), Ok(Some(content)) if content == bytes);
+            if !is_on_disk {
+                file.replace(bytes).map_err(|error| error.to_string())?;
+            }
         }
 
-        let pinned = pins.get(&hash).and_then(Weak::upgrade);
-        let pin = pinned.unwrap_or_default();
+        // All writers of the same value share one pin.
+        let existing_pin = pins.get(&hash).and_then(Weak::upgrade);
+        let pin = existing_pin.unwrap_or_default();
         pins.insert(hash, Arc::downgrade(&pin));
         drop(pins);
 
@@ -287,7 +302,7 @@ impl ElectionStore {
             if self.sealed.is_some() {
                 return;
             }
-            if !pins.contains_key(&hash) && !sys::lock(&self.spared).contains(&hash) {
+            if !pins.contains_key(&hash) && !sys::lock(&self.protected_values).contains(&hash) {
                 let _ = fs::remove_file(path);
             }
         }

@@ -36,6 +36,8 @@ impl Election {
         }
     }
 
+    /// Returns the answer to a vote request. A real vote may advance the term, and is recorded in the ballot if
+    /// granted. A pre-vote changes nothing.
     fn decide_vote(&mut self, request: &VoteRequest<'_>, now: ClockReading, rng: &mut Rng) -> VoteResult {
         if self.memory() == BallotMemory::Lost {
             return VoteResult::Forgotten;
@@ -49,24 +51,7 @@ impl Election {
             self.adopt_term(request.campaign_term, now, rng);
         }
 
-        let ballot = &self.ballots.latest;
-        let is_new_enough = request.newest >= ballot.accepted_entry_id();
-        // Before the first value, only the list of electors shows that two peers are founding the same cluster.
-        let is_of_this_cluster = ballot.accepted.is_some()
-            || request.newest > EntryId::default()
-            || request.electors == ballot.electors().map(Electors::hash);
-        let is_open = match request.phase {
-            VotePhase::PreVote => request.campaign_term > ballot.term,
-            VotePhase::Vote => {
-                let may_vote_for_sender = match &ballot.vote {
-                    Vote::Open => true,
-                    Vote::For(candidate) => candidate == request.from,
-                    Vote::Forgotten => false,
-                };
-                request.campaign_term == ballot.term && may_vote_for_sender
-            }
-        };
-        if !(is_new_enough && is_of_this_cluster && is_open) {
+        if !self.may_vote_for(request) {
             return VoteResult::Refused;
         }
 
@@ -78,6 +63,29 @@ impl Election {
             }
         }
         VoteResult::Granted
+    }
+
+    /// Returns whether the ballot of this peer allows a vote for the sender of `request`.
+    fn may_vote_for(&self, request: &VoteRequest<'_>) -> bool {
+        let ballot = &self.ballots.latest;
+        let is_candidate_up_to_date = request.newest >= ballot.accepted_entry_id();
+        // Before the first value, only the list of electors shows that two peers are founding the same cluster.
+        let is_of_this_cluster = ballot.accepted.is_some()
+            || request.newest > EntryId::default()
+            || request.electors == ballot.electors().map(Electors::hash);
+        let is_vote_available = match request.phase {
+            VotePhase::PreVote => request.campaign_term > ballot.term,
+            VotePhase::Vote => {
+                let may_vote_for_sender = match &ballot.vote {
+                    Vote::Open => true,
+                    Vote::For(candidate) => candidate == request.from,
+                    Vote::Forgotten => false,
+                };
+                request.campaign_term == ballot.term && may_vote_for_sender
+            }
+        };
+
+        is_candidate_up_to_date && is_of_this_cluster && is_vote_available
     }
 
     /// Returns the number of milliseconds for which this peer grants no votes, rounded up.

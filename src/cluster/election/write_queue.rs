@@ -47,27 +47,35 @@ impl<W, R> WriteQueue<W, R> {
         }
     }
 
-    /// Adds a write, with its key if it has one. `done` are the outcomes in the newest value of this leader, so that
-    /// writes completed under previous leaders are found.
-    pub fn enqueue(&mut self, key: Option<WriteKey>, write: W, sender: R, done: &WriteOutcomes) -> EnqueueResult<R> {
+    /// Queues a write, unless the queue is full or a write with the same id is queued or completed. A retry gets the
+    /// result of the original write. `completed` comes from the newest value of this leader, so it includes writes
+    /// under previous leaders.
+    pub fn enqueue(
+        &mut self,
+        key: Option<WriteKey>,
+        write: W,
+        sender: R,
+        completed: &WriteOutcomes,
+    ) -> EnqueueResult<R> {
         let is_full = self.count_waiting_senders() >= WRITES_WAITING_MAX;
 
         if let Some(key) = &key {
-            let queued = self.undecided.iter_mut().chain(&mut self.waiting);
-            let with_same_id = queued
-                .filter_map(|entry| Some((entry.key.as_ref()?, &mut entry.senders)))
-                .find(|(other_key, _)| other_key.id == key.id);
-            match with_same_id {
-                Some((other_key, _)) if other_key != key => return EnqueueResult::Other(sender),
-                Some(_) if is_full => return EnqueueResult::Full(sender),
-                Some((_, senders)) => {
-                    senders.push(sender);
-                    return EnqueueResult::Waits;
+            let has_same_id = |queued_key: &WriteKey| queued_key.id == key.id;
+            let mut queued = self.undecided.iter_mut().chain(&mut self.waiting);
+            if let Some(original) = queued.find(|entry| entry.key.as_ref().is_some_and(has_same_id)) {
+                // The key also has a fingerprint, which tells a retry from a different write that reuses the id.
+                let is_retry = original.key.as_ref() == Some(key);
+                if !is_retry {
+                    return EnqueueResult::Other(sender);
                 }
-                None => {}
+                if is_full {
+                    return EnqueueResult::Full(sender);
+                }
+                original.senders.push(sender);
+                return EnqueueResult::Waits;
             }
 
-            match done.get(key) {
+            match completed.get(key) {
                 Some(CompletedWrite::Done(revision)) => return EnqueueResult::Done(revision, sender),
                 Some(CompletedWrite::Other) => return EnqueueResult::Other(sender),
                 None => {}

@@ -12,7 +12,6 @@ use evenkeel_core::view::{NodeView, PoolView, View, ViewCell};
 
 use super::publisher::Publisher;
 use super::reported_containers::ContainerReport;
-use crate::part::follow;
 use crate::state::{OwnReport, State};
 
 /// Interval at which all nodes are compared with the values that gossip published, even if the view has not changed:
@@ -36,7 +35,7 @@ pub(super) struct Announced {
     /// True if the publisher has something new to write.
     pub(super) has_changes: bool,
     /// True if the view has another catalog, or other machines behind host names.
-    pub(super) has_other_nodes: bool,
+    pub(super) is_node_set_changed: bool,
 }
 
 /// Finds the changes of the view that gossip has to publish. Keeps the values that were published last.
@@ -46,11 +45,11 @@ pub(super) struct Announcer {
     containers: Arc<ContainerReport>,
     check_interval: Duration,
     check_at: Instant,
-    seen: Option<Arc<View>>,
+    previous_view: Option<Arc<View>>,
     /// Last published health report on each node; `None`: the report was withdrawn, because the node is disabled. At
     /// most two entries for each node: a host name with a single address has one for the address.
     announced: HashMap<NodeKey, Option<NodeHealthReport>>,
-    swept: Option<Instant>,
+    announced_checks_ran_at: Option<Instant>,
     full_check_at: Instant,
     load_at: Instant,
     demand_at: Instant,
@@ -64,9 +63,9 @@ impl Announcer {
             containers: Arc::default(),
             check_interval: gossip_interval / CHECKS_PER_INTERVAL,
             check_at: now,
-            seen: None,
+            previous_view: None,
             announced: HashMap::new(),
-            swept: None,
+            announced_checks_ran_at: None,
             full_check_at: now,
             load_at: now,
             demand_at: now,
@@ -78,7 +77,8 @@ impl Announcer {
         self.check_at
     }
 
-    /// Gives the publisher all changes of the report, and those of the view if that is due.
+    /// Passes changes to the publisher: those of this peer's own report on every call, and those of the view (node
+    /// health, load and demand) at intervals.
     pub(super) fn announce(
         &mut self,
         state: &State,
@@ -90,20 +90,20 @@ impl Announcer {
         if now < self.check_at {
             return Announced {
                 has_changes,
-                has_other_nodes: false,
+                is_node_set_changed: false,
             };
         }
         self.check_at = now + self.check_interval;
 
         let view = view.load();
-        let (reports, has_other_nodes) = self.changed_reports(&view, now);
-        has_changes |= has_other_nodes || !reports.is_empty();
+        let (reports, is_node_set_changed) = self.changed_reports(&view, now);
+        has_changes |= is_node_set_changed || !reports.is_empty();
         for (node, report) in &reports {
             publisher.set_report(*node, report.as_ref());
         }
 
-        if view.own_checks_ran_at() != self.swept {
-            self.swept = view.own_checks_ran_at();
+        if view.own_checks_ran_at() != self.announced_checks_ran_at {
+            self.announced_checks_ran_at = view.own_checks_ran_at();
             has_changes = true;
             publisher.record_checks_on_schedule();
         }
@@ -119,24 +119,27 @@ impl Announcer {
 
         Announced {
             has_changes,
-            has_other_nodes,
+            is_node_set_changed,
         }
     }
 
-    /// Gives the publisher the changes of the report. Returns true if there are any.
+    /// Passes changes of this peer's status, containers and speed test results to the publisher. Returns true if there
+    /// are any.
     fn announce_report(&mut self, state: &State, publisher: &mut Publisher) -> bool {
         let OwnReport { speeds, containers, .. } = &state.report;
         let mut has_changes = publisher.set_status(state.applied.revision(), &state.report);
-        if follow(&mut self.containers, containers) {
+
+        let previous_containers = std::mem::replace(&mut self.containers, Arc::clone(containers));
+        if !Arc::ptr_eq(&previous_containers, containers) {
             has_changes = true;
             publisher.set_containers(containers);
         }
 
-        let before = Arc::clone(&self.speeds);
-        if follow(&mut self.speeds, speeds) {
+        let previous_speeds = std::mem::replace(&mut self.speeds, Arc::clone(speeds));
+        if !Arc::ptr_eq(&previous_speeds, speeds) {
             has_changes = true;
-            for node in before.keys().chain(speeds.keys()) {
-                if before.get(node) != speeds.get(node) {
+            for node in previous_speeds.keys().chain(speeds.keys()) {
+                if previous_speeds.get(node) != speeds.get(node) {
                     publisher.set_speed(*node, speeds.get(node).copied());
                 }
             }
@@ -145,7 +148,8 @@ impl Announcer {
         has_changes
     }
 
-    /// Returns the reports about nodes that have changed, and whether the view has other nodes than the last one.
+    /// Records `view` as announced. Returns the health reports that have changed since the previous call, and whether
+    /// the set of nodes has changed (a new catalog, or new addresses behind host names).
     fn changed_reports(&mut self, view: &Arc<View>, now: Instant) -> (Vec<ChangedReport>, bool) {
         let is_full_check_due = self.full_check_at <= now;
         if is_full_check_due {
@@ -153,34 +157,41 @@ impl Announcer {
         }
 
         let mut reports = Vec::new();
-        let seen = self.seen.replace(Arc::clone(view));
-        let has_other_nodes = seen
+        let previous_view = self.previous_view.replace(Arc::clone(view));
+        let is_node_set_changed = previous_view
             .as_ref()
-            .is_some_and(|seen| !view.has_same_catalog_and_instances_as(seen));
-        if has_other_nodes {
+            .is_some_and(|previous_view| !view.has_same_catalog_and_instances_as(previous_view));
+        if is_node_set_changed {
             self.withdraw_removed_nodes(view, &mut reports);
         }
 
-        // With the same nodes, both views have their pools in the same order. Without `before`, all nodes are checked.
-        let checks_all_nodes = is_full_check_due || has_other_nodes;
-        let mut seen_pools = seen.iter().flat_map(|seen| seen.pools());
+        // Between full checks, skip the pools and nodes that both views share. If the set of nodes is unchanged, both
+        // views list their pools in the same order.
+        let checks_all_nodes = is_full_check_due || is_node_set_changed;
+        let mut previous_pools = previous_view.iter().flat_map(|previous_view| previous_view.pools());
         for pool in view.pools() {
-            let before = if checks_all_nodes { None } else { seen_pools.next() };
-            if before.is_some_and(|before| Arc::ptr_eq(pool, before)) {
+            let previous_pool = if checks_all_nodes { None } else { previous_pools.next() };
+            if previous_pool.is_some_and(|previous_pool| Arc::ptr_eq(pool, previous_pool)) {
                 continue;
             }
-            for node in changed_nodes(pool, before) {
-                let report = (node.settings().admin != AdminState::Disabled).then(|| node.own_report());
-                for key in node.keys() {
-                    let previous = self.announced.insert(key, report);
-                    if previous != Some(report) {
-                        reports.push((key, report));
-                    }
-                }
+            for node in changed_nodes(pool, previous_pool) {
+                self.record_report(node, &mut reports);
             }
         }
 
-        (reports, has_other_nodes)
+        (reports, is_node_set_changed)
+    }
+
+    /// Records this peer's report about `node` as announced, and adds the report to `changes` if it has changed.
+    fn record_report(&mut self, node: &NodeView, changes: &mut Vec<ChangedReport>) {
+        let is_observed = node.settings().admin != AdminState::Disabled;
+        let report = is_observed.then(|| node.own_report());
+        for key in node.keys() {
+            let previous = self.announced.insert(key, report);
+            if previous != Some(report) {
+                changes.push((key, report));
+            }
+        }
     }
 
     /// Withdraws the published reports on nodes that the catalog no longer has.

@@ -26,7 +26,7 @@ pub(super) struct OwnConnections {
     counts: BTreeMap<NodeKey, ConnectionCount>,
     sent: SentPages<ConnectionCount>,
     /// True if other peers may have other numbers.
-    is_changed: bool,
+    may_have_unsent: bool,
 }
 
 impl OwnConnections {
@@ -41,31 +41,35 @@ impl OwnConnections {
             .into_iter()
             .map(|(node, count)| (node, ConnectionCount(count)))
             .collect();
-        self.is_changed |= self.counts != counts;
+        self.may_have_unsent |= self.counts != counts;
         self.counts = counts;
     }
 
-    /// Returns the page to send now, with its text. The largest differences are sent first.
+    /// Returns the number and text of the page to send now, and charges the text to `allowance`. The counts that differ
+    /// most from their last sent values go first.
     pub(super) fn take_page(&mut self, allowance: &mut ByteAllowance) -> Option<(u8, String)> {
         let nodes_max = allowance.affordable_nodes(ConnectionCount::TEXT_BYTES_MAX);
-        if !self.is_changed || nodes_max == 0 {
+        if !self.may_have_unsent || nodes_max == 0 {
             return None;
         }
 
-        let count = |node: &NodeKey| self.counts.get(node).copied().unwrap_or_default();
-        let nodes = self
-            .counts
-            .keys()
-            .chain(self.sent.nodes().filter(|node| !self.counts.contains_key(node)));
-        let differences = nodes.map(|node| (count(node).0.abs_diff(self.sent.get(*node).0), *node));
-        let mut differences: Vec<(u32, NodeKey)> = differences.filter(|(difference, _)| *difference > 0).collect();
+        let current_count = |node: &NodeKey| self.counts.get(node).copied().unwrap_or_default();
+        let newly_idle_nodes = self.sent.nodes().filter(|node| !self.counts.contains_key(node));
+        let mut differences: Vec<(u32, NodeKey)> = Vec::new();
+        for node in self.counts.keys().chain(newly_idle_nodes) {
+            let ConnectionCount(current) = current_count(node);
+            let ConnectionCount(sent) = self.sent.get(*node);
+            if current != sent {
+                differences.push((current.abs_diff(sent), *node));
+            }
+        }
         differences.sort_unstable_by_key(|(difference, node)| (Reverse(*difference), *node));
-        self.is_changed = !differences.is_empty();
+        self.may_have_unsent = !differences.is_empty();
 
         let changed: Vec<NodeKey> = differences.into_iter().take(nodes_max).map(|(_, node)| node).collect();
-        let page = self.sent.write_page(&changed, count)?;
-        allowance.spend(&page.1);
-        Some(page)
+        let (page, text) = self.sent.write_page(&changed, current_count)?;
+        allowance.spend(&text);
+        Some((page, text))
     }
 }
 

@@ -40,8 +40,8 @@ impl PageValue for Figures {
 }
 
 impl Figures {
-    /// Returns the figures to send. All are unknown if the rounded ones are exact enough, or if this peer does not
-    /// observe the node or has no vote on it: such observations are not sent either.
+    /// Encodes the exact measurements of a report, with 0 for unknown values. Returns all zeros if there is nothing to
+    /// send: this peer has no health vote on the node, or the rounded values are precise enough.
     fn from_report(report: Option<&NodeHealthReport>) -> Self {
         let Some(report) = report.filter(|report| report.vote.is_some()) else {
             return Self::default();
@@ -54,7 +54,9 @@ impl Figures {
             .unwrap_or(0);
         let memory = encode_hundredths(report.usage.memory_mb).unwrap_or(0);
 
-        if cpu == 0 && memory == 0 && latency_us < ROUNDED_LATENCY_US_MAX {
+        let is_usage_unknown = cpu == 0 && memory == 0;
+        let is_rounded_latency_enough = latency_us < ROUNDED_LATENCY_US_MAX;
+        if is_usage_unknown && is_rounded_latency_enough {
             return Self::default();
         }
         Self {
@@ -64,10 +66,13 @@ impl Figures {
         }
     }
 
-    /// Replaces rounded values with exact ones. Exact values that are not newer may be outdated, because the page with
-    /// the new ones has not been sent yet. So those that are far from the rounded ones are ignored.
-    pub(super) fn replace_rounded_values(self, report: &mut NodeHealthReport, is_newer: bool) {
-        let is_plausible = |exact: f64, rounded: f64, tolerance: f64| is_newer || (exact - rounded).abs() <= tolerance;
+    /// Replaces the rounded measurements in `report` with the exact values in `self`.
+    ///
+    /// The two are published separately. If `self` was published before the report, it may be outdated, so each exact
+    /// value is used only if it is close to the rounded value.
+    pub(super) fn replace_rounded_values(self, report: &mut NodeHealthReport, is_newer_than_report: bool) {
+        let is_plausible =
+            |exact: f64, rounded: f64, tolerance: f64| is_newer_than_report || (exact - rounded).abs() <= tolerance;
 
         if let Some(rounded) = report.latency
             && self.latency_us > 0

@@ -58,40 +58,42 @@ pub(super) fn decode(text: &str) -> Option<Vec<(NodeKey, u32)>> {
     Some(entries.iter().map(entry).collect())
 }
 
-/// Replaces rounded counts with exact ones. `version`: that of the key with the rounded counts. An exact count with an
-/// earlier version may be outdated, because there was no bandwidth to send the new one. So it is ignored if it is far
-/// from the rounded one.
+/// Merges a peer's rounded counts, which list only its busiest nodes, with its exact counts. Returns the best known
+/// count of each node that is not idle.
+///
+/// An exact count that was published after `rounded_version` always wins. An older exact count may be outdated, so it
+/// is used only as far as it agrees with `rounded`.
 pub(super) fn replace_rounded_counts(
     rounded: &[(NodeKey, u32)],
-    version: u64,
+    rounded_version: u64,
     exact: &ReceivedPages<ConnectionCount>,
 ) -> Vec<(NodeKey, u32)> {
-    let is_near = |first: u32, second: u32| encode_count(first).abs_diff(encode_count(second)) <= 1;
-    let named = rounded.iter().map(|&(node, rounded_count)| {
+    let is_within_one_step = |first: u32, second: u32| encode_count(first).abs_diff(encode_count(second)) <= 1;
+    let listed = rounded.iter().map(|&(node, rounded_count)| {
         let Some((ConnectionCount(exact_count), exact_version)) = exact.get(node) else {
             return (node, rounded_count);
         };
-        let is_current = exact_version > version || is_near(exact_count, rounded_count);
+        let is_current = exact_version > rounded_version || is_within_one_step(exact_count, rounded_count);
         (node, if is_current { exact_count } else { rounded_count })
     });
 
-    // The rounded load names the busiest nodes. If it has room for more, every other node was almost idle.
-    let unnamed_max = if rounded.len() < LOADS_PER_PEER_MAX {
+    // If `rounded` is not full, it lists every node with at least `COUNT_LEAST`, so all other nodes have less.
+    let unlisted_count_max = if rounded.len() < LOADS_PER_PEER_MAX {
         COUNT_LEAST - 1
     } else {
         u32::MAX
     };
-    let is_named = |node: &NodeKey| rounded.binary_search_by_key(node, |(named, _)| *named).is_ok();
-    let unnamed = exact.iter().filter(|(node, _)| !is_named(node));
-    let unnamed = unnamed.map(|(node, (ConnectionCount(count), exact_version))| {
-        if exact_version > version {
+    let is_listed = |node: &NodeKey| rounded.binary_search_by_key(node, |(key, _)| *key).is_ok();
+    let exact_only = exact.iter().filter(|(node, _)| !is_listed(node));
+    let unlisted = exact_only.map(|(node, (ConnectionCount(count), exact_version))| {
+        if exact_version > rounded_version {
             (node, count)
         } else {
-            (node, count.min(unnamed_max))
+            (node, count.min(unlisted_count_max))
         }
     });
 
-    named.chain(unnamed).filter(|(_, count)| *count > 0).collect()
+    listed.chain(unlisted).filter(|(_, count)| *count > 0).collect()
 }
 
 #[expect(

@@ -224,6 +224,7 @@ impl OtherPeerStates {
         }
     }
 
+    /// Records what gossip reports about a peer, and adds the peer if it is new and alive.
     fn update_sighting(&mut self, sighting: Sighting, now: Instant) {
         if sighting.id == self.own {
             return;
@@ -248,10 +249,18 @@ impl OtherPeerStates {
             // Another peer remembers a peer that died before this one started.
             return;
         }
-        let has_room = self.peers.len() < PEERS_MAX - 1 || self.evict_dead_peer();
-        if !has_room {
-            self.refused_total = self.refused_total.saturating_add(1);
-            return;
+        self.add_peer(sighting, now);
+    }
+
+    /// Adds a living peer. If the list is full, the new peer replaces a dead peer, or is ignored if none is dead.
+    fn add_peer(&mut self, sighting: Sighting, now: Instant) {
+        let other_peers_max = PEERS_MAX - 1;
+        if self.peers.len() >= other_peers_max {
+            let has_made_room = self.evict_dead_peer();
+            if !has_made_room {
+                self.refused_total = self.refused_total.saturating_add(1);
+                return;
+            }
         }
 
         let peer = KnownPeer {
@@ -281,9 +290,12 @@ impl OtherPeerStates {
         true
     }
 
+    /// Reevaluates the state of every peer, and removes peers that have been dead for long. Returns the state changes.
     fn update_states(&mut self, now: Instant) -> Vec<PeerStateChange> {
-        let is_stalled =
-            self.stalled_until.is_some_and(|until| now < until) || self.timer_late_after.is_some_and(|late| now > late);
+        // A late timer shows that this process was paused, and may not have read the heartbeats of other peers yet.
+        let was_timer_late_recently = self.stalled_until.is_some_and(|until| now < until);
+        let is_timer_late = self.timer_late_after.is_some_and(|deadline| now > deadline);
+        let is_stalled = was_timer_late_recently || is_timer_late;
 
         let mut changes = Vec::new();
         for (id, peer) in &mut self.peers {
@@ -322,7 +334,14 @@ impl KnownPeer {
         self.dead_since.is_none_or(|since| now < since + shown_for)
     }
 
-    fn evaluate_state(&self, is_stalled: bool, detection: Duration, now: Instant) -> (PeerState, &'static str) {
+    /// Returns the state that follows from the heartbeats and the link of the peer, with a reason for the log.
+    /// `detection` is the time that the failure detector takes to notice a dead peer.
+    fn evaluate_state(
+        &self,
+        is_own_process_stalled: bool,
+        detection: Duration,
+        now: Instant,
+    ) -> (PeerState, &'static str) {
         let is_heard_since_link_change = self.last_heartbeat > self.link_changed;
         if self.link == Some(LinkStatus::Closed) && !is_heard_since_link_change {
             return (PeerState::Dead, "it shut down");
@@ -330,17 +349,21 @@ impl KnownPeer {
 
         let within = |since: Instant, time: Duration| now.saturating_duration_since(since) < time;
         let was_dead = self.state == PeerState::Dead;
-        let is_excused = is_stalled && !was_dead;
+        // While our own process is stalled, silence proves nothing: no peer becomes dead, but a dead peer stays dead.
+        let may_declare_dead = !is_own_process_stalled || was_dead;
+
+        // `is_alive` is the failure detector's verdict, which can be premature. A recent heartbeat overrules that
+        // verdict, but does not revive a dead peer.
         let is_heard_recently = within(self.last_heartbeat, detection.mul_f64(SILENT_DETECTION));
         let is_silent = !self.sighting.is_alive && (was_dead || !is_heard_recently);
 
-        if is_silent && !is_excused {
+        if is_silent && may_declare_dead {
             let has_recent_data = self
                 .link_active_at
                 .is_some_and(|active_at| within(active_at, detection.mul_f64(LINK_ACTIVE_DETECTION)));
             let is_link_active = self.link == Some(LinkStatus::Up) && has_recent_data;
-            let may_miss_heartbeats = within(self.last_heartbeat, detection * MISSING_HEARTBEATS_DETECTIONS);
-            if !was_dead && is_link_active && may_miss_heartbeats {
+            let is_in_grace_period = within(self.last_heartbeat, detection * MISSING_HEARTBEATS_DETECTIONS);
+            if !was_dead && is_link_active && is_in_grace_period {
                 return (
                     PeerState::Suspect,
                     "its heartbeats stopped, but its link is still active",
@@ -351,8 +374,8 @@ impl KnownPeer {
 
         match self.link {
             Some(LinkStatus::Failed) if is_heard_since_link_change => (PeerState::Suspect, "only others reach it"),
-            // A dial also times out if this peer is paused during the handshake.
-            Some(LinkStatus::Failed) if !is_excused => (PeerState::Dead, "its link broke and it cannot be dialed"),
+            // A dial also times out if our own process is paused during the handshake.
+            Some(LinkStatus::Failed) if may_declare_dead => (PeerState::Dead, "its link broke and it cannot be dialed"),
             Some(LinkStatus::Lost | LinkStatus::Failed) => (PeerState::Suspect, "its link broke"),
             Some(LinkStatus::Up | LinkStatus::Closed) | None => (PeerState::Alive, "its heartbeats arrive"),
         }

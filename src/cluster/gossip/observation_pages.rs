@@ -37,8 +37,10 @@ const LATENCY_LEAST: Duration = Duration::from_micros(10);
 const LATENCY_STEPS_NEW: u8 = 2;
 /// Percentage points by which the CPU usage must change to be sent again.
 const CPU_PERCENT_NEW: u8 = 5;
-/// The lowest memory usage that can be encoded, in MB. Its steps are those of latencies.
+/// The lowest memory usage that can be encoded, in MB.
 const MEMORY_LEAST_MB: f64 = 0.1;
+/// The ratio between two steps of a memory usage.
+const MEMORY_STEP: f64 = LATENCY_STEP;
 /// The shortest lag in milliseconds. A replica with less lag counts as up to date.
 const LAG_LEAST_MS: f64 = 100.0;
 /// The ratio between two steps of a lag (25 %): 100 steps reach from 100 ms to years. The choice of replicas for reads
@@ -118,11 +120,14 @@ struct EncodedMeasurements {
 }
 
 impl ObservationPages {
-    /// Sets the report about a node; `None`: this peer no longer observes it. Without a vote or an ejection, nothing is
-    /// published about the node: few of many peers observe it.
+    /// Stores the report about a node, and marks its page for sending if the report has changed enough.
+    ///
+    /// Removes the node if there is no report, or the report has neither a health vote nor an ejection. That is common
+    /// in a large cluster, where only a few peers check each node.
     pub(super) fn set_report(&mut self, node: NodeKey, report: Option<&NodeHealthReport>) {
         let Some(report) = report.filter(|report| report.vote.is_some() || report.ejected) else {
-            if self.nodes.remove(&node).is_some() {
+            let removed = self.nodes.remove(&node);
+            if removed.is_some() {
                 self.mark_page_changed(node, PageChange::Votes);
             }
             return;
@@ -135,7 +140,7 @@ impl ObservationPages {
             }
             Some(previous) if previous.measures.are_far_from(entry.measures) => PageChange::Measures,
             Some(_) => return,
-            // A node with a host name has a second report, on its address.
+            // The limit allows two reports for each node: one for its host name and one for its address.
             None if self.nodes.len() >= NODES_MAX * 2 => return,
             None => PageChange::Votes,
         };
@@ -147,17 +152,23 @@ impl ObservationPages {
 
     /// Returns the pages to send now, with their texts; `None`: the page is deleted.
     pub(super) fn take_changes(&mut self, now: Instant) -> Vec<(u16, Option<String>)> {
+        self.sent_at.resize(usize::from(self.page_count()), None);
+        let is_long_ago = |sent_at: Instant| now.saturating_duration_since(sent_at) >= MEASURES_EVERY;
+
         let mut changes = Vec::new();
         for page in 0..self.page_count() {
             let slot = usize::from(page);
-            self.sent_at.resize(usize::from(self.page_count()), None);
-            let waits = |sent_at: Instant| now.saturating_duration_since(sent_at) < MEASURES_EVERY;
-            match self.changed.get(slot).copied().unwrap_or_default() {
-                PageChange::Nothing => continue,
-                PageChange::Measures if self.sent_at[slot].is_some_and(waits) => continue,
-                PageChange::Measures | PageChange::Votes => self.changed[slot] = PageChange::Nothing,
+            let is_due = match self.changed.get(slot).copied().unwrap_or_default() {
+                PageChange::Nothing => false,
+                PageChange::Measures => self.sent_at[slot].is_none_or(is_long_ago),
+                PageChange::Votes => true,
+            };
+            if !is_due {
+                continue;
             }
+            self.changed[slot] = PageChange::Nothing;
 
+            // An empty page has no text. Other peers need its deletion only if the page was sent before.
             let text = self.encode_page(page);
             let was_sent = self.sent_at[slot].is_some();
             self.sent_at[slot] = text.is_some().then_some(now);
@@ -235,18 +246,12 @@ impl EncodedNode {
             memory: report
                 .usage
                 .memory_mb
-                .map_or(0, |mb| encode_logarithmic(mb, MEMORY_LEAST_MB, LATENCY_STEP, u8::MAX)),
+                .map_or(0, |mb| encode_logarithmic(mb, MEMORY_LEAST_MB, MEMORY_STEP, u8::MAX)),
         };
 
-        let replication = report.replication.map(|replication| match replication.role {
-            PostgresRole::Primary => (PRIMARY, replication.timeline),
-            PostgresRole::Replica { lag_ms } => {
-                let lag = lag_ms.map_or(0, |ms| {
-                    encode_logarithmic(ms.into(), LAG_LEAST_MS, LAG_STEP, PRIMARY - 1)
-                });
-                (lag, replication.timeline)
-            }
-        });
+        let replication = report
+            .replication
+            .map(|state| (encode_role(state.role), state.timeline));
 
         Self {
             flags,
@@ -320,12 +325,8 @@ impl EncodedNode {
             reached_before: self.flags & REACHED_BEFORE != 0,
             latency: decode_latency(self.measures.latency),
             usage: ResourceUsage {
-                cpu_percent: self
-                    .measures
-                    .cpu
-                    .checked_sub(1)
-                    .map(|percent| f64::from(percent.min(100))),
-                memory_mb: decode_logarithmic(self.measures.memory, MEMORY_LEAST_MB, LATENCY_STEP),
+                cpu_percent: decode_cpu(self.measures.cpu),
+                memory_mb: decode_logarithmic(self.measures.memory, MEMORY_LEAST_MB, MEMORY_STEP),
             },
             replication: self.replication.map(|(role, timeline)| ReplicationState {
                 role: decode_role(role),
@@ -359,10 +360,11 @@ pub(super) fn decode_page(text: &str) -> Result<Vec<(NodeKey, NodeHealthReport)>
     let mut rest = entries;
     let mut nodes = Vec::new();
     while !rest.is_empty() {
-        match EncodedNode::read(&mut rest) {
-            Some((node, entry)) if nodes.len() < OBSERVATIONS_PER_PAGE_MAX => nodes.push((node, entry.to_report())),
-            _ => return Err(PageError::Length(bytes.len())),
+        let (node, entry) = EncodedNode::read(&mut rest).ok_or(PageError::Length(bytes.len()))?;
+        if nodes.len() >= OBSERVATIONS_PER_PAGE_MAX {
+            return Err(PageError::Length(bytes.len()));
         }
+        nodes.push((node, entry.to_report()));
     }
     Ok(nodes)
 }
@@ -389,6 +391,22 @@ fn decode_latency(code: u8) -> Option<Duration> {
 )]
 fn encode_cpu(percent: f64) -> u8 {
     percent.clamp(0.0, 100.0).round() as u8 + 1
+}
+
+/// Decodes a CPU usage: code 0 means unknown, and codes 1 to 101 mean 0 to 100 %.
+fn decode_cpu(code: u8) -> Option<f64> {
+    code.checked_sub(1).map(|percent| f64::from(percent.min(100)))
+}
+
+/// Encodes a role in one byte: the highest bit marks a primary, and the other bits are a replica's lag (0: unknown).
+fn encode_role(role: PostgresRole) -> u8 {
+    match role {
+        PostgresRole::Primary => PRIMARY,
+        PostgresRole::Replica { lag_ms: None } => 0,
+        PostgresRole::Replica { lag_ms: Some(ms) } => {
+            encode_logarithmic(ms.into(), LAG_LEAST_MS, LAG_STEP, PRIMARY - 1)
+        }
+    }
 }
 
 fn decode_role(code: u8) -> PostgresRole {

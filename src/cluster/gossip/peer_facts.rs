@@ -22,8 +22,9 @@ pub(super) struct PeerFacts {
 }
 
 impl PeerFacts {
-    /// Reads the value of a key, which is empty if it was deleted, and returns whether it is valid; `None`: the key is
-    /// about something else.
+    /// Stores the fact that a peer has published under `key`. `text` is empty if the key was deleted.
+    ///
+    /// Returns `Some(true)` if the text is valid, `Some(false)` if it is invalid, and `None` if the key is not a fact.
     pub(super) fn read(&mut self, key: &str, text: &str) -> Option<bool> {
         match key {
             keys::API => self.api = displayable_text(text),

@@ -23,7 +23,7 @@ pub(super) struct PeerReadState {
     /// Version up to which chitchat no longer knows which keys were deleted.
     last_gc_version: u64,
     /// True if reports about nodes and their load are to be read again although they have not changed.
-    repeats_events: bool,
+    must_reread: bool,
     /// The rounded load at its last read, and the version of its key.
     load: Vec<(NodeKey, u32)>,
     load_version: u64,
@@ -40,7 +40,7 @@ impl PeerReadState {
             id,
             max_version: 0,
             last_gc_version: 0,
-            repeats_events: false,
+            must_reread: false,
             load: Vec::new(),
             load_version: 0,
             reported_load: None,
@@ -52,7 +52,7 @@ impl PeerReadState {
 
     /// Marks reports about nodes and their load to be read again.
     pub(super) fn mark_for_reread(&mut self) {
-        self.repeats_events = true;
+        self.must_reread = true;
         self.reported_load = None;
     }
 
@@ -66,19 +66,17 @@ impl PeerReadState {
         update: &mut GossipUpdate,
         at: Instant,
     ) -> u64 {
-        // If this peer was paused for minutes, chitchat replaces the whole state. Then the versions do not decrease.
-        let is_replaced = self.max_version > 0 && state.last_gc_version() > self.max_version.max(self.last_gc_version);
-        let is_reset = state.max_version() < self.max_version || is_replaced;
-        if self.id != *id || is_reset {
-            // After a reset, all keys are sent again, and older ones may be gone without a deletion.
+        let has_restarted = self.id != *id;
+        if has_restarted || self.was_reset(state) {
+            // Forget all that was read: current keys arrive again, and other keys may have vanished without a deletion.
             *self = Self::new(id.clone());
             update.events.push(Event::Forgotten { observer: peer.clone() });
         }
 
         self.last_gc_version = state.last_gc_version();
-        let repeats_events = std::mem::take(&mut self.repeats_events);
-        let last_version = std::mem::replace(&mut self.max_version, state.max_version());
-        if self.max_version == last_version && !repeats_events {
+        let must_reread = std::mem::take(&mut self.must_reread);
+        let last_read_version = std::mem::replace(&mut self.max_version, state.max_version());
+        if self.max_version == last_read_version && !must_reread {
             return 0;
         }
 
@@ -87,42 +85,56 @@ impl PeerReadState {
             .nth(GOSSIP_KEYS_PER_PEER_MAX)
             .is_some();
         let mut unreadable = u64::from(has_too_many_keys);
-        unreadable += self.read_observations(peer, state, last_version, repeats_events, update);
-        for (key, value) in readable_values(state).filter(|(_, value)| value.version > last_version) {
+        unreadable += self.read_observations(peer, state, last_read_version, must_reread, update);
+        for (key, value) in readable_values(state).filter(|(_, value)| value.version > last_read_version) {
             let is_valid = self.read_value(peer, key, value, update, at);
             unreadable += u64::from(!is_valid);
         }
 
-        self.report_load(peer, repeats_events, update, at);
+        self.report_load(peer, must_reread, update, at);
         unreadable
     }
 
-    /// Reads the pages about the health of nodes that have changed since `last_version`, or all observations with
-    /// `repeats_events`. Returns the number of pages that could not be read.
+    /// Returns whether chitchat has discarded its copy of the peer's state and started over since the last read.
+    fn was_reset(&self, state: &NodeState) -> bool {
+        let has_version_decreased = state.max_version() < self.max_version;
+
+        // chitchat also starts over if the peer has garbage-collected deletions that we have not seen, for example
+        // because our process was paused for minutes. In that case the version need not decrease.
+        let was_read_before = self.max_version > 0;
+        let newest_seen_version = self.max_version.max(self.last_gc_version);
+        let has_missed_deletions = was_read_before && state.last_gc_version() > newest_seen_version;
+
+        has_version_decreased || has_missed_deletions
+    }
+
+    /// Adds an event to `update` for each page of health observations that has changed since `last_read_version`, or
+    /// whose nodes have new exact measurements (figures). With `must_reread`, adds an event for every page. Returns the
+    /// number of pages that could not be read.
     fn read_observations(
         &mut self,
         peer: &PeerId,
         state: &NodeState,
-        last_version: u64,
-        repeats_events: bool,
+        last_read_version: u64,
+        must_reread: bool,
         update: &mut GossipUpdate,
     ) -> u64 {
         let mut unreadable = 0;
 
-        // Read the exact figures first, because they refine the values on the other pages.
-        let mut refined: BTreeSet<NodeKey> = BTreeSet::new();
-        for (key, value) in readable_values(state).filter(|(_, value)| value.version > last_version) {
+        // Read the exact figures first, because `decode_page` puts them in place of the rounded values.
+        let mut nodes_with_new_figures: BTreeSet<NodeKey> = BTreeSet::new();
+        for (key, value) in readable_values(state).filter(|(_, value)| value.version > last_read_version) {
             let Some(page) = keys::parse_figures_key(key) else {
                 continue;
             };
             let is_valid = self.figures.read_page(page, text_of(value), value.version);
             unreadable += u64::from(!is_valid);
-            refined.extend(self.figures.page_nodes(page));
+            nodes_with_new_figures.extend(self.figures.page_nodes(page));
         }
 
         for (key, value) in readable_values(state) {
-            let is_new = value.version > last_version || repeats_events;
-            if !is_new && refined.is_empty() {
+            let must_report_page = value.version > last_read_version || must_reread;
+            if !must_report_page && nodes_with_new_figures.is_empty() {
                 continue;
             }
             let Some(page) = keys::parse_observation_page_key(key) else {
@@ -133,8 +145,8 @@ impl PeerReadState {
                 continue;
             };
 
-            // Each event costs a comparison with the view.
-            if is_new || nodes.iter().any(|(node, _)| refined.contains(node)) {
+            // Skip unaffected pages, because each event costs a comparison with the view.
+            if must_report_page || nodes.iter().any(|(node, _)| nodes_with_new_figures.contains(node)) {
                 update.events.push(Event::Heard {
                     observer: peer.clone(),
                     page,
@@ -146,11 +158,11 @@ impl PeerReadState {
     }
 
     /// Adds an event with the load of the peer, if that differs from the last event.
-    fn report_load(&mut self, peer: &PeerId, repeats_events: bool, update: &mut GossipUpdate, at: Instant) {
+    fn report_load(&mut self, peer: &PeerId, must_reread: bool, update: &mut GossipUpdate, at: Instant) {
         let loads = load::replace_rounded_counts(&self.load, self.load_version, &self.connections);
         let is_new = match &self.reported_load {
             Some(reported) => *reported != loads,
-            None => repeats_events || !loads.is_empty(),
+            None => must_reread || !loads.is_empty(),
         };
 
         if is_new {
@@ -218,6 +230,7 @@ impl PeerReadState {
         update: &mut GossipUpdate,
     ) -> bool {
         let text = text_of(value);
+        // Try each kind of key in turn. A parser returns `None` for keys of another kind.
         if let Some(is_valid) = self.facts.read(key, text) {
             return is_valid;
         }
@@ -225,8 +238,8 @@ impl PeerReadState {
             return self.connections.read_page(page, text, value.version);
         }
 
-        if let Some(list) = reported_containers::parse_if_container_list(key, text) {
-            let Some(nodes) = list else { return false };
+        if let Some(decoded_list) = reported_containers::parse_if_container_list(key, text) {
+            let Some(nodes) = decoded_list else { return false };
             update.containers.push((peer.clone(), key.to_owned(), nodes));
             return true;
         }
@@ -235,12 +248,12 @@ impl PeerReadState {
             // Ignore keys of later versions.
             return true;
         };
-        let results = if value.is_deleted() {
+        let decoded_results = if value.is_deleted() {
             Some(Vec::new())
         } else {
             speed_test_pages::decode_page(text)
         };
-        let Some(nodes) = results else { return false };
+        let Some(nodes) = decoded_results else { return false };
         update.speeds.push(SpeedPage {
             observer: peer.clone(),
             page,

@@ -29,9 +29,8 @@ use crate::link::PeerLink;
 #[derive(Debug, Default)]
 pub(super) struct GossipReader {
     peers: BTreeMap<PeerId, PeerReadState>,
-    /// Every incarnation in the state, with the order of its appearance and its peer; `None`: this peer, or an invalid
-    /// id.
-    order: BTreeMap<ChitchatId, (u64, Option<PeerId>)>,
+    /// Every incarnation in the state.
+    incarnations: BTreeMap<ChitchatId, SeenIncarnation>,
     next: u64,
     /// Id of this cluster as published, once known.
     cluster: Option<String>,
@@ -41,6 +40,15 @@ pub(super) struct GossipReader {
     departed: BTreeMap<PeerId, SocketAddr>,
     /// Number of values that could not be read.
     unreadable_values_total: u64,
+}
+
+/// One run of a peer's process that has appeared in the gossip state.
+#[derive(Debug)]
+struct SeenIncarnation {
+    /// Incarnations that appeared later have higher numbers.
+    order: u64,
+    /// `None` for this peer itself, and for an invalid id.
+    peer: Option<PeerId>,
 }
 
 /// The result of reading the whole gossip state once.
@@ -78,7 +86,10 @@ impl GossipReader {
 
     /// Ignores the peer at an address until it restarts, because it belongs to another cluster.
     pub(super) fn ignore_peer_at(&mut self, address: SocketAddr) {
-        let there = self.order.keys().filter(|id| id.gossip_advertise_addr == address);
+        let there = self
+            .incarnations
+            .keys()
+            .filter(|id| id.gossip_advertise_addr == address);
         self.foreign.extend(there.cloned());
     }
 
@@ -103,8 +114,8 @@ impl GossipReader {
         }
 
         // If the clock was set back, the incarnation of a new process is lower. Then the one that appeared last counts.
-        let incarnations = self.order.iter().filter(|(id, _)| is_same(id));
-        let latest = incarnations.max_by_key(|(_, (order, _))| *order);
+        let incarnations = self.incarnations.iter().filter(|(id, _)| is_same(id));
+        let latest = incarnations.max_by_key(|(_, seen)| seen.order);
         latest.is_some_and(|(id, _)| self.foreign.contains(id))
     }
 
@@ -129,7 +140,7 @@ impl GossipReader {
     /// Resets the reader for a new chitchat, which has no state. Returns events that invalidate everything that was
     /// read.
     pub(super) fn reset(&mut self) -> Vec<Event> {
-        self.order.clear();
+        self.incarnations.clear();
         std::mem::take(&mut self.peers)
             .into_keys()
             .map(|observer| Event::Forgotten { observer })
@@ -143,7 +154,8 @@ impl GossipReader {
         }
     }
 
-    /// Reads the state. `live` has the incarnations that are alive according to phi.
+    /// Returns a sighting of each other peer, and the changes in `states` since the last call. `live` has the
+    /// incarnations that the failure detector considers alive.
     pub(super) fn read(
         &mut self,
         own: &ChitchatId,
@@ -153,17 +165,18 @@ impl GossipReader {
     ) -> GossipUpdate {
         self.record_order(own, states);
         self.record_foreign(states);
-        let chosen = self.choose_incarnations(states, live);
+        let incarnations = self.choose_incarnations(states, live);
 
         let has_departed = |state: &NodeState| state.contains_key(keys::LEAVING) && is_transient(state);
         let (departed, mut chosen): (Vec<_>, Vec<_>) =
-            chosen.into_iter().partition(|(_, id)| has_departed(&states[*id]));
+            incarnations.into_iter().partition(|(_, id)| has_departed(&states[*id]));
         self.departed = departed
             .into_iter()
             .map(|(peer, id)| (peer, id.gossip_advertise_addr))
             .collect();
 
-        // Invented names must not displace known peers, nor dead peers living ones.
+        // If there are too many peers, keep living before dead peers, and then known before new peers (`false` sorts
+        // first), so that invented names cannot displace known peers. This peer itself counts toward the limit.
         chosen.sort_by_key(|(peer, id)| (!live.contains(id), !self.peers.contains_key(peer)));
         chosen.truncate(PEERS_MAX - 1);
 
@@ -178,11 +191,11 @@ impl GossipReader {
 
         for (peer, id) in chosen {
             let Some(state) = states.get(id) else { continue };
-            let read = self
+            let read_state = self
                 .peers
                 .entry(peer.clone())
                 .or_insert_with(|| PeerReadState::new(id.clone()));
-            let unreadable = read.read_changes(&peer, id, state, &mut update, now);
+            let unreadable = read_state.read_changes(&peer, id, state, &mut update, now);
             self.unreadable_values_total = self.unreadable_values_total.saturating_add(unreadable);
             update.sightings.push(read_sighting(peer, id, state, live.contains(id)));
         }
@@ -191,15 +204,16 @@ impl GossipReader {
 
     /// Numbers the new incarnations in the order of their appearance, and forgets those that are gone.
     fn record_order(&mut self, own: &ChitchatId, states: &BTreeMap<ChitchatId, NodeState>) {
-        self.order.retain(|id, _| states.contains_key(id));
+        self.incarnations.retain(|id, _| states.contains_key(id));
         for id in states.keys() {
-            if !self.order.contains_key(id) {
+            if !self.incarnations.contains_key(id) {
                 let peer = if id.node_id == own.node_id {
                     None
                 } else {
                     id.node_id.parse().ok()
                 };
-                self.order.insert(id.clone(), (self.next, peer));
+                self.incarnations
+                    .insert(id.clone(), SeenIncarnation { order: self.next, peer });
                 self.next += 1;
             }
         }
@@ -217,7 +231,8 @@ impl GossipReader {
         }
     }
 
-    /// Chooses the incarnation to read for each other peer of this cluster.
+    /// Chooses the incarnation to read for each other peer of this cluster; a peer that has restarted has several.
+    /// Prefers an incarnation that has values, then one that is alive, then the one that appeared last.
     fn choose_incarnations<'s>(
         &self,
         states: &'s BTreeMap<ChitchatId, NodeState>,
@@ -226,16 +241,16 @@ impl GossipReader {
         let rank = |id: &ChitchatId| {
             // The heartbeats of a new process can arrive before its values.
             let has_values = states[id].max_version() > 0;
-            let order = self.order.get(id).map(|(order, _)| *order);
+            let order = self.incarnations.get(id).map(|seen| seen.order);
             (has_values, live.contains(id), order)
         };
 
         let mut chosen: BTreeMap<PeerId, &ChitchatId> = BTreeMap::new();
         for id in states.keys().filter(|id| !self.foreign.contains(*id)) {
-            let Some((_, Some(peer))) = self.order.get(id) else {
+            let Some(peer) = self.incarnations.get(id).and_then(|seen| seen.peer.as_ref()) else {
                 continue;
             };
-            if chosen.get(peer).is_none_or(|other| rank(other) < rank(id)) {
+            if chosen.get(peer).is_none_or(|best_so_far| rank(best_so_far) < rank(id)) {
                 chosen.insert(peer.clone(), id);
             }
         }

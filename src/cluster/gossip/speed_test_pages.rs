@@ -15,6 +15,10 @@ use super::keys::SPEED_PAGES;
 const VERSION: u8 = 1;
 /// Bytes of an entry: key (6), flags (1), time (4), latency, download and upload speed (4 each).
 const ENTRY_BYTES: usize = 23;
+const TIME_OFFSET: usize = 7;
+const LATENCY_OFFSET: usize = 11;
+const DOWNLOAD_OFFSET: usize = 15;
+const UPLOAD_OFFSET: usize = 19;
 /// Maximum number of nodes on a page: 50 % more than the average, because a hash spreads nodes evenly.
 const NODES_PER_PAGE_MAX: usize = NODES_MAX * 3 / 2 / SPEED_PAGES as usize;
 
@@ -184,9 +188,9 @@ pub(super) fn decode_page(text: &str) -> Option<Vec<(NodeKey, NodeSpeed)>> {
 fn decode_entry(entry: &[u8; ENTRY_BYTES]) -> (NodeKey, NodeSpeed) {
     let [a, b, c, d, e, f, flags, ..] = *entry;
     let has = |bit: u8| flags & bit != 0;
-    let number =
+    let u32_at =
         |offset: usize| u32::from_be_bytes([entry[offset], entry[offset + 1], entry[offset + 2], entry[offset + 3]]);
-    let thousandths = |offset: usize| f64::from(number(offset)) / 1e3;
+    let thousandths_at = |offset: usize| f64::from(u32_at(offset)) / 1e3;
 
     let reaches_endpoints = if has(REACHES) {
         Some(true)
@@ -196,10 +200,10 @@ fn decode_entry(entry: &[u8; ENTRY_BYTES]) -> (NodeKey, NodeSpeed) {
         None
     };
     let speed = NodeSpeed {
-        at_s: number(7),
-        latency_ms: has(LATENCY).then(|| thousandths(11)),
-        download_mbps: has(DOWNLOAD).then(|| thousandths(15)),
-        upload_mbps: has(UPLOAD).then(|| thousandths(19)),
+        at_s: u32_at(TIME_OFFSET),
+        latency_ms: has(LATENCY).then(|| thousandths_at(LATENCY_OFFSET)),
+        download_mbps: has(DOWNLOAD).then(|| thousandths_at(DOWNLOAD_OFFSET)),
+        upload_mbps: has(UPLOAD).then(|| thousandths_at(UPLOAD_OFFSET)),
         reaches_endpoints,
     };
     (NodeKey::from_bytes([a, b, c, d, e, f]), speed)

@@ -78,10 +78,12 @@ impl Transport for LinkTransport {
 
 #[async_trait]
 impl Socket for LinkSocket {
+    /// Queues a message on the link. A message that begins an exchange is dropped if the peer at `to` has left, or to
+    /// limit the traffic. Responses are always sent, because the waiting peer would otherwise begin again.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-        let is_response = !matches!(message, ChitchatMessage::Syn { .. });
+        let begins_exchange = matches!(message, ChitchatMessage::Syn { .. });
         let now = sys::now();
-        if !is_response {
+        if begins_exchange {
             if self.deserted.load().contains(&to) {
                 return Ok(());
             }
@@ -93,11 +95,14 @@ impl Socket for LinkSocket {
 
         let mut bytes = Vec::new();
         message.serialize(&mut bytes);
-        if is_response {
+        if begins_exchange {
+            let is_within_budget = self.budget.try_spend(bytes.len(), now);
+            if !is_within_budget {
+                self.counts.count_skipped_exchange();
+                return Ok(());
+            }
+        } else {
             self.budget.spend(bytes.len(), now);
-        } else if !self.budget.try_spend(bytes.len(), now) {
-            self.counts.count_skipped_exchange();
-            return Ok(());
         }
 
         self.counts.count_sent(bytes.len());

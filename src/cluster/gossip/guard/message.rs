@@ -33,6 +33,8 @@ const OPERATION_NODE: u8 = 0;
 const OPERATION_VALUE: u8 = 1;
 const OPERATION_LAST_VERSION: u8 = 2;
 const STATUS_MAX: u8 = 2;
+const VERSION_BYTES: usize = 8;
+const GENERATION_BYTES: usize = 8;
 
 const CUT: GossipMessageError = GossipMessageError::Malformed("it is incomplete");
 
@@ -128,16 +130,16 @@ impl<'a> MessageParser<'a> {
 
             let length = usize::from(self.parse_u16()?);
             let block = self.take_bytes(length)?;
-            let before = unpacked.len();
+            let block_start = unpacked.len();
             match kind {
                 BLOCK_PLAIN => unpacked.extend_from_slice(block),
                 BLOCK_PACKED => {
-                    unpacked.resize(before + BLOCK_BYTES_MAX, 0);
-                    let room = &mut unpacked[before..];
-                    let length = unpacker.decompress_to_buffer(block, room);
-                    let length = length
+                    unpacked.resize(block_start + BLOCK_BYTES_MAX, 0);
+                    let room = &mut unpacked[block_start..];
+                    let unpacked_length = unpacker
+                        .decompress_to_buffer(block, room)
                         .map_err(|_| GossipMessageError::Malformed("one of its blocks cannot be decompressed"))?;
-                    unpacked.truncate(before + length);
+                    unpacked.truncate(block_start + unpacked_length);
                 }
                 _ => return Err(GossipMessageError::Malformed("one of its blocks has an unknown type")),
             }
@@ -148,20 +150,22 @@ impl<'a> MessageParser<'a> {
         }
     }
 
-    /// Parses the rest as operations of a delta, and checks their order.
+    /// Parses the remaining bytes as the operations of a delta, and checks their order: a `Node` operation names a
+    /// peer, and may be followed either by values with increasing versions or by one `LastVersion`.
     pub(super) fn parse_operations(mut self) -> Result<Vec<DeltaOperation<'a>>, GossipMessageError> {
-        const ORDER: GossipMessageError = GossipMessageError::Malformed("its operations are in an unexpected order");
+        const WRONG_ORDER: GossipMessageError =
+            GossipMessageError::Malformed("its operations are in an unexpected order");
         let mut operations: Vec<DeltaOperation<'a>> = Vec::new();
-        let mut last_version = 0;
+        let mut previous_version = 0;
 
         while !self.0.is_empty() {
             let start = self.0;
-            let before = operations.last().map(|operation| operation.kind);
+            let previous_kind = operations.last().map(|operation| operation.kind);
             let kind = match self.parse_byte()? {
                 OPERATION_NODE => {
                     let id = self.parse_id()?;
-                    self.take_bytes(16)?;
-                    last_version = 0;
+                    let _collected_and_start_versions = self.take_bytes(2 * VERSION_BYTES)?;
+                    previous_version = 0;
                     OperationKind::Node(id)
                 }
                 OPERATION_VALUE => {
@@ -170,18 +174,21 @@ impl<'a> MessageParser<'a> {
                     let version = u64::from_le_bytes(self.parse_array()?);
                     let status = self.parse_byte()?;
 
-                    let belongs_to_node = matches!(before, Some(OperationKind::Node(_) | OperationKind::Value { .. }));
-                    if status > STATUS_MAX || version <= last_version || !belongs_to_node {
-                        return Err(ORDER);
+                    let belongs_to_node = matches!(
+                        previous_kind,
+                        Some(OperationKind::Node(_) | OperationKind::Value { .. })
+                    );
+                    if status > STATUS_MAX || version <= previous_version || !belongs_to_node {
+                        return Err(WRONG_ORDER);
                     }
-                    last_version = version;
+                    previous_version = version;
                     OperationKind::Value { key, value }
                 }
                 OPERATION_LAST_VERSION => {
-                    self.take_bytes(8)?;
-                    // After a value with a later version, it would end the task of chitchat.
-                    if !matches!(before, Some(OperationKind::Node(_))) {
-                        return Err(ORDER);
+                    let _version = self.take_bytes(VERSION_BYTES)?;
+                    // After a value, this operation could lower the version, which would crash the task of chitchat.
+                    if !matches!(previous_kind, Some(OperationKind::Node(_))) {
+                        return Err(WRONG_ORDER);
                     }
                     OperationKind::LastVersion
                 }
@@ -209,7 +216,7 @@ impl<'a> MessageParser<'a> {
     fn parse_id(&mut self) -> Result<IncarnationId<'a>, GossipMessageError> {
         let start = self.0;
         let name = self.parse_text()?;
-        self.take_bytes(8)?;
+        let _generation = self.take_bytes(GENERATION_BYTES)?;
 
         let ip: IpAddr = match self.parse_byte()? {
             4 => Ipv4Addr::from(self.parse_array::<4>()?).into(),

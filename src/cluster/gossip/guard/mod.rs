@@ -88,6 +88,21 @@ pub(super) struct FilteredMessage {
     pub(super) left_out: u64,
 }
 
+/// The content of a message of the gossip handshake. A digest lists the peers that the sender knows, and a delta has
+/// the values that the receiver lacks.
+enum MessageBody<'a> {
+    Syn {
+        digest: Vec<DigestEntry<'a>>,
+    },
+    SynAck {
+        digest: Vec<DigestEntry<'a>>,
+        delta: Vec<DeltaOperation<'a>>,
+    },
+    Ack {
+        delta: Vec<DeltaOperation<'a>>,
+    },
+}
+
 /// The sender of a message, as the link knows it.
 #[derive(Clone, Copy)]
 struct Sender<'a> {
@@ -115,7 +130,7 @@ struct AcceptedId {
     name: Box<str>,
     heartbeat: u64,
     /// Time of the last increase of the heartbeat.
-    risen: Instant,
+    last_heartbeat_at: Instant,
     /// The keys, with the length of the longest accepted value of each in bytes.
     keys: BTreeMap<Box<str>, usize>,
 }
@@ -162,10 +177,12 @@ impl MessageFilter {
     pub(super) fn count_living(&self, now: Instant, within: Duration) -> usize {
         self.ids
             .values()
-            .filter(|accepted| now.saturating_duration_since(accepted.risen) < within)
+            .filter(|accepted| now.saturating_duration_since(accepted.last_heartbeat_at) < within)
             .count()
     }
 
+    /// Validates a message, and returns a copy without the ids and values that exceed this peer's limits. `unpacked` is
+    /// an empty buffer for decompression.
     fn filter_message(
         &mut self,
         sender: Sender<'_>,
@@ -173,49 +190,78 @@ impl MessageFilter {
         unpacked: &mut Vec<u8>,
         now: Instant,
     ) -> Result<FilteredMessage, GossipMessageError> {
-        let mut rest = MessageParser(message);
-        let kind = rest.parse_kind()?;
-        let lines = match kind {
-            Kind::Syn | Kind::SynAck => Some(rest.parse_digest()?),
-            Kind::Ack => None,
-            Kind::BadCluster => return Err(GossipMessageError::Cluster),
-        };
-
-        let mut operations = None;
-        if kind == Kind::Syn {
-            if rest.parse_text()? != self.cluster {
-                return Err(GossipMessageError::Cluster);
-            }
-        } else {
-            rest.decompress_delta(&mut self.unpacker, unpacked)?;
-            operations = Some(MessageParser(unpacked).parse_operations()?);
-        }
-        if !rest.0.is_empty() {
-            return Err(GossipMessageError::Malformed("it has extra bytes at the end"));
-        }
-
-        // Check everything before recording any of it.
-        for line in lines.iter().flatten() {
-            self.check_id(&line.id)?;
-        }
-        if let Some(operations) = &operations {
-            self.check_delta(operations)?;
-        }
+        let body = self.parse_body(message, unpacked)?;
 
         let mut admitted = FilteredMessage {
             bytes: Vec::with_capacity(message.len()),
             left_out: 0,
         };
         admitted.bytes.extend_from_slice(&message[..HEAD_BYTES]);
-        if let Some(lines) = lines {
-            self.admit_digest(sender, &lines, &mut admitted, now);
-        }
-        if let Some(operations) = operations {
-            self.admit_delta(&operations, &mut admitted);
-        } else {
-            self.cluster.serialize(&mut admitted.bytes);
+
+        // All checks come first, because admitting records ids and keys, and a rejected message must leave no trace.
+        match body {
+            MessageBody::Syn { digest } => {
+                self.check_digest(&digest)?;
+                self.admit_digest(sender, &digest, &mut admitted, now);
+                self.cluster.serialize(&mut admitted.bytes);
+            }
+            MessageBody::SynAck { digest, delta } => {
+                self.check_digest(&digest)?;
+                self.check_delta(&delta)?;
+                self.admit_digest(sender, &digest, &mut admitted, now);
+                self.admit_delta(&delta, &mut admitted);
+            }
+            MessageBody::Ack { delta } => {
+                self.check_delta(&delta)?;
+                self.admit_delta(&delta, &mut admitted);
+            }
         }
         Ok(admitted)
+    }
+
+    /// Parses a whole message, and rejects it if it is from another cluster. A delta is decompressed into `unpacked`.
+    fn parse_body<'a>(
+        &mut self,
+        message: &'a [u8],
+        unpacked: &'a mut Vec<u8>,
+    ) -> Result<MessageBody<'a>, GossipMessageError> {
+        let mut parser = MessageParser(message);
+        let body = match parser.parse_kind()? {
+            Kind::Syn => {
+                let digest = parser.parse_digest()?;
+                let cluster = parser.parse_text()?;
+                if cluster != self.cluster {
+                    return Err(GossipMessageError::Cluster);
+                }
+                MessageBody::Syn { digest }
+            }
+            Kind::SynAck => {
+                let digest = parser.parse_digest()?;
+                parser.decompress_delta(&mut self.unpacker, unpacked)?;
+                let delta = MessageParser(unpacked).parse_operations()?;
+                MessageBody::SynAck { digest, delta }
+            }
+            Kind::Ack => {
+                parser.decompress_delta(&mut self.unpacker, unpacked)?;
+                let delta = MessageParser(unpacked).parse_operations()?;
+                MessageBody::Ack { delta }
+            }
+            Kind::BadCluster => return Err(GossipMessageError::Cluster),
+        };
+
+        let MessageParser(unparsed) = parser;
+        if !unparsed.is_empty() {
+            return Err(GossipMessageError::Malformed("it has extra bytes at the end"));
+        }
+        Ok(body)
+    }
+
+    /// Validates all ids of a digest.
+    fn check_digest(&self, digest: &[DigestEntry<'_>]) -> Result<(), GossipMessageError> {
+        for entry in digest {
+            self.check_id(&entry.id)?;
+        }
+        Ok(())
     }
 
     /// Validates all ids of a delta, and then all its values.
@@ -241,10 +287,12 @@ impl MessageFilter {
         Ok(())
     }
 
+    /// Records the ids of a digest and appends the digest to `admitted`, without the new ids for which there is no
+    /// room.
     fn admit_digest(
         &mut self,
         sender: Sender<'_>,
-        lines: &[DigestEntry<'_>],
+        digest: &[DigestEntry<'_>],
         admitted: &mut FilteredMessage,
         now: Instant,
     ) {
@@ -253,9 +301,11 @@ impl MessageFilter {
         admitted.bytes.extend_from_slice(&[0; 2]);
 
         let mut count: u16 = 0;
-        for line in lines {
-            if line.id.bytes == self.own || self.admit_id(sender, line, now) {
-                admitted.bytes.extend_from_slice(line.bytes);
+        for entry in digest {
+            let is_this_peer = entry.id.bytes == self.own;
+            let is_admitted = is_this_peer || self.record_id_if_room(sender, entry, now);
+            if is_admitted {
+                admitted.bytes.extend_from_slice(entry.bytes);
                 count += 1;
             } else {
                 admitted.left_out += 1;
@@ -265,66 +315,69 @@ impl MessageFilter {
         admitted.bytes[count_offset..][..2].copy_from_slice(&count.to_le_bytes());
     }
 
-    fn admit_id(&mut self, sender: Sender<'_>, line: &DigestEntry<'_>, now: Instant) -> bool {
-        let DigestEntry { id, heartbeat, .. } = *line;
+    /// Records the id and heartbeat of a digest entry. Returns false if the id is new and there is no room for it.
+    fn record_id_if_room(&mut self, sender: Sender<'_>, entry: &DigestEntry<'_>, now: Instant) -> bool {
+        let DigestEntry { id, heartbeat, .. } = *entry;
         if let Some(accepted) = self.ids.get_mut(id.bytes) {
             if heartbeat > accepted.heartbeat {
                 accepted.heartbeat = heartbeat;
-                accepted.risen = now;
+                accepted.last_heartbeat_at = now;
             }
             return true;
         }
 
-        if self.ids.len() >= INDIRECT_IDS_MAX {
-            let is_sender = id.name == sender.id.as_str() && id.address == sender.address;
-            let starts = || self.ids.values().filter(|accepted| *accepted.name == *id.name).count();
-            if !is_sender || self.ids.len() >= GOSSIP_IDS_MAX || starts() >= STARTS_MAX {
-                return false;
-            }
+        if !self.has_room_for_id(&id, sender) {
+            return false;
         }
 
         let accepted = AcceptedId {
             name: Box::from(id.name),
             heartbeat,
-            risen: now,
+            last_heartbeat_at: now,
             keys: BTreeMap::new(),
         };
         self.ids.insert(Box::from(id.bytes), accepted);
         true
     }
 
+    /// Returns whether a new id fits within the limits.
+    fn has_room_for_id(&self, id: &IncarnationId<'_>, sender: Sender<'_>) -> bool {
+        if self.ids.len() < INDIRECT_IDS_MAX {
+            return true;
+        }
+
+        // The remaining room is reserved for peers that announce themselves, so that invented ids cannot keep them out.
+        let is_sender = id.name == sender.id.as_str() && id.address == sender.address;
+        let incarnations = self.ids.values().filter(|accepted| *accepted.name == *id.name);
+        is_sender && self.ids.len() < GOSSIP_IDS_MAX && incarnations.count() < STARTS_MAX
+    }
+
+    /// Appends a delta to `admitted`, without operations about unknown peers and values for which there is no room.
     fn admit_delta(&mut self, operations: &[DeltaOperation<'_>], admitted: &mut FilteredMessage) {
-        let mut plain = Vec::new();
-        let mut current_id = None;
+        let mut admitted_operations = Vec::new();
+        let mut current_peer = None;
         for DeltaOperation { bytes, kind } in operations {
             if let OperationKind::Node(id) = kind {
-                // chitchat accepts values only for peers that a digest named, but values of this peer from any sender.
-                current_id = self.ids.get_mut(id.bytes);
+                // The following operations are about this id. They are skipped unless a digest has named the id. Our
+                // own id is never in `ids`, so no sender can overwrite our values, which chitchat would allow.
+                current_peer = self.ids.get_mut(id.bytes);
             }
-            let Some(accepted) = current_id.as_deref_mut() else {
+            let Some(peer) = current_peer.as_deref_mut() else {
                 continue;
             };
 
             let has_room = match *kind {
                 OperationKind::Node(_) | OperationKind::LastVersion => true,
-                OperationKind::Value { key, value } => {
-                    accepted.count_value_if_room(key, value.len(), &mut self.held_bytes)
-                }
+                OperationKind::Value { key, value } => peer.count_value_if_room(key, value.len(), &mut self.held_bytes),
             };
             if has_room {
-                plain.extend_from_slice(bytes);
+                admitted_operations.extend_from_slice(bytes);
             } else {
                 admitted.left_out += 1;
             }
         }
 
-        for block in plain.chunks(BLOCK_BYTES_MAX) {
-            let length = u16::try_from(block.len()).unwrap_or(u16::MAX);
-            admitted.bytes.push(BLOCK_PLAIN);
-            admitted.bytes.extend_from_slice(&length.to_le_bytes());
-            admitted.bytes.extend_from_slice(block);
-        }
-        admitted.bytes.push(BLOCKS_END);
+        write_plain_blocks(&admitted_operations, &mut admitted.bytes);
     }
 
     fn remove_silent_ids(&mut self, now: Instant) {
@@ -334,7 +387,7 @@ impl MessageFilter {
         self.forget_at = now + FORGET_EVERY;
 
         self.ids.retain(|_, accepted| {
-            let stays = now.saturating_duration_since(accepted.risen) < self.remembered;
+            let stays = now.saturating_duration_since(accepted.last_heartbeat_at) < self.remembered;
             if !stays {
                 let freed: usize = accepted.keys.iter().map(|(key, longest)| key.len() + longest).sum();
                 self.held_bytes -= freed;
@@ -365,6 +418,17 @@ impl AcceptedId {
         }
         true
     }
+}
+
+/// Appends serialized operations to `message` as uncompressed blocks, followed by the end marker.
+fn write_plain_blocks(operations: &[u8], message: &mut Vec<u8>) {
+    for block in operations.chunks(BLOCK_BYTES_MAX) {
+        let length = u16::try_from(block.len()).unwrap_or(u16::MAX);
+        message.push(BLOCK_PLAIN);
+        message.extend_from_slice(&length.to_le_bytes());
+        message.extend_from_slice(block);
+    }
+    message.push(BLOCKS_END);
 }
 
 fn check_value(operation: &OperationKind<'_>) -> Result<(), GossipMessageError> {

@@ -96,7 +96,7 @@ struct Gossip {
     /// Notified when a key of any peer changes.
     changed: Arc<Notify>,
     /// True while a task waits for `changed`.
-    is_listening: bool,
+    is_waiting_for_change: bool,
     _listener: ListenerHandle,
     seeds: HostNameSeeds,
     deserted: DesertedAddresses,
@@ -136,26 +136,28 @@ impl Part for Gossip {
             deserted: DesertedAddresses::default(),
         };
 
-        // The first message already has the status, so that a restart does not seem to have ended.
+        // Put the status into the very first message. Without its "restarting" flag, other peers would conclude that
+        // this peer has finished restarting.
         let state = context.state.load();
         let mut publisher = Publisher::new(settings.setup);
         publisher.set_status(state.applied.revision(), &state.report);
-        let values = publisher.texts().chain(static_values(settings)).collect();
-        let chitchat = spawn_chitchat(chitchat_config(settings, own.clone()), values, &transport).await;
+        let initial_values = publisher.texts().chain(static_values(settings)).collect();
+        let chitchat = spawn_chitchat(chitchat_config(settings, own.clone()), initial_values, &transport).await;
         let chitchat = chitchat.map_err(|error| error.to_string())?;
 
         let changed = Arc::new(Notify::new());
         let notify = Arc::clone(&changed);
+        let all_keys_prefix = "";
         let listener = chitchat
             .chitchat()
             .lock()
             .await
-            .subscribe_event("", move |_| notify.notify_one());
+            .subscribe_event(all_keys_prefix, move |_| notify.notify_one());
 
         // The new chitchat starts empty, so the values of other peers are forgotten and read again.
         let mut memory = memory.lock_owned().await;
-        let forgotten = memory.reader.reset();
-        memory.unsent.extend(forgotten);
+        let forget_events = memory.reader.reset();
+        memory.unsent.extend(forget_events);
         context.state.update(|state| {
             state.speeds = Arc::default();
             state.containers = Arc::default();
@@ -174,7 +176,7 @@ impl Part for Gossip {
             own,
             chitchat,
             changed,
-            is_listening: false,
+            is_waiting_for_change: false,
             _listener: listener,
             started_at: now,
             tick_at: now,
@@ -200,7 +202,7 @@ impl Part for Gossip {
             }
             Event::Changed => {
                 self.must_sync = true;
-                self.is_listening = false;
+                self.is_waiting_for_change = false;
             }
             Event::Resolved(name, answer) => self.seeds.record_lookup(&name, &answer, step.now),
             Event::Ended(Ok(())) => step.fail("the loop of gossip ended".to_owned()),
@@ -208,6 +210,8 @@ impl Part for Gossip {
         }
     }
 
+    /// Does the work that is due: resolves seeds, collects local changes and synchronizes with chitchat. Returns the
+    /// time of the next step.
     fn advance(&mut self, step: &mut Step<Event>) -> Option<Instant> {
         let now = step.now;
         while let Some(name) = self.seeds.take_due_name(now) {
@@ -224,8 +228,8 @@ impl Part for Gossip {
             .announcer
             .announce(&step.state, &self.context.view, &mut self.publisher, now);
         self.must_sync |= announced.has_changes;
-        if announced.has_other_nodes {
-            // Some reports of other peers were about nodes that the view did not have.
+        if announced.is_node_set_changed {
+            // Other peers may have reported on the new nodes before the view had them, so read their reports again.
             self.memory.reader.mark_for_reread();
         }
 
@@ -237,8 +241,8 @@ impl Part for Gossip {
             self.must_sync = !is_synced;
         }
 
-        if !self.must_sync && !self.is_listening {
-            self.is_listening = true;
+        if !self.must_sync && !self.is_waiting_for_change {
+            self.is_waiting_for_change = true;
             let changed = Arc::clone(&self.changed);
             step.spawn(async move {
                 changed.notified().await;
@@ -288,7 +292,8 @@ impl Gossip {
             .expect_timer_by(self.tick_at + interval * LATE_INTERVALS);
     }
 
-    /// Takes over what the links know: distances, the cluster id and signs of life. Forgets links that are of no use.
+    /// Copies the distances, the cluster id and the counts of received datagrams from the links. Forgets links to peers
+    /// that belong to another cluster or have left permanently.
     fn read_links(&mut self, now: Instant) {
         let links = self.setup.link.known();
         let GossipMemory {
@@ -299,6 +304,7 @@ impl Gossip {
         } = &mut *self.memory;
 
         let measured = measure_distances(&links.peers, distances);
+        // While events wait for the view, do not add to the backlog: a later call measures again.
         if measured != *distances && unsent.is_empty() {
             distances.clone_from(&measured);
             unsent.push_back(view::Event::Distances(measured));

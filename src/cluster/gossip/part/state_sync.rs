@@ -18,28 +18,30 @@ use crate::gossip::Seed;
 const STARTING_TIME: Duration = Duration::from_secs(10);
 
 impl Gossip {
-    /// Publishes the changes of this peer and reads those of other peers. Returns false if that has to be repeated.
+    /// Publishes the changes of this peer and reads those of other peers. Returns false if the caller must try again,
+    /// because chitchat is locked or the event queue of the view is full.
     pub(super) fn sync_state(&mut self, now: Instant) -> bool {
         let chitchat = self.chitchat.chitchat();
-        // The loop of chitchat runs on this thread, and does not wait while it has the lock.
+        // The lock should be free: the task of chitchat runs on this thread, and does not wait while holding the lock.
         let Ok(mut chitchat) = chitchat.try_lock() else {
             return false;
         };
 
         let live: BTreeSet<ChitchatId> = chitchat.live_nodes().cloned().collect();
-        // A peer counts as living only after several heartbeats.
+        // Peers count as live only after several heartbeats, so shortly after the start, count all known peers instead.
         let is_starting = now.saturating_duration_since(self.started_at) < STARTING_TIME;
-        let peers_with_own = if is_starting {
+        let cluster_size = if is_starting {
             chitchat.node_states().len()
         } else {
             live.len()
         };
-        let other_peers = peers_with_own.saturating_sub(1);
+        let other_peers = cluster_size.saturating_sub(1);
         self.publisher
             .write_changes(chitchat.self_node_state(), other_peers, now);
 
         // Nothing more is read until the events of the last read are sent.
-        if !self.send_to_view() {
+        let is_backlog_sent = self.send_to_view();
+        if !is_backlog_sent {
             return false;
         }
 
@@ -56,10 +58,10 @@ impl Gossip {
         self.memory.unsent.extend(update.events);
 
         // Most reads find only new heartbeats.
-        let is_changed = self.memory.membership.take_changed();
-        if self.is_list_due || is_changed {
+        let have_peers_changed = self.memory.membership.take_changed();
+        if self.is_list_due || have_peers_changed {
             self.is_list_due = false;
-            self.publish_peers(is_changed);
+            self.publish_peers(have_peers_changed);
         }
         self.send_to_view()
     }
@@ -134,10 +136,27 @@ impl Gossip {
         guarded
     }
 
-    /// Publishes the list of peers and the living members. `is_changed`: more than heartbeats has changed.
-    fn publish_peers(&self, is_changed: bool) {
-        let rows: Vec<PeerRow> = self
-            .memory
+    /// Writes the list of peers and the living members to the shared state. Wakes its readers only if the peers or the
+    /// members have changed; new heartbeats alone are no change.
+    fn publish_peers(&self, have_peers_changed: bool) {
+        let rows = self.peer_rows();
+        let members = living_members(self.context.own.clone(), self.setup.settings.setup.is_transient, &rows);
+        let members = members.with_guarded(self.guarded_peers(&rows));
+
+        self.context.state.update_and_wake_if(|state| {
+            state.levels = Arc::new(state.levels.updated(&rows, state.election.electors.as_ref()));
+            state.peers = Arc::new(rows);
+            let have_members_changed = *state.members != members;
+            if have_members_changed {
+                state.members = Arc::new(members);
+            }
+            have_peers_changed || have_members_changed
+        });
+    }
+
+    /// Returns a row for each other peer, with its state and the facts that it has published.
+    fn peer_rows(&self) -> Vec<PeerRow> {
+        self.memory
             .membership
             .peers()
             .map(|peer| {
@@ -161,20 +180,7 @@ impl Gossip {
                     election: peer.sighting.election.clone(),
                 }
             })
-            .collect();
-
-        let members = living_members(self.context.own.clone(), self.setup.settings.setup.is_transient, &rows);
-        let members = members.with_guarded(self.guarded_peers(&rows));
-
-        self.context.state.update_and_wake_if(|state| {
-            state.levels = Arc::new(state.levels.updated(&rows, state.election.electors.as_ref()));
-            state.peers = Arc::new(rows);
-            let has_other_members = *state.members != members;
-            if has_other_members {
-                state.members = Arc::new(members);
-            }
-            is_changed || has_other_members
-        });
+            .collect()
     }
 }
 
@@ -182,7 +188,8 @@ impl Gossip {
 fn living_members(own: Member, is_transient: bool, rows: &[PeerRow]) -> Members {
     let living = || rows.iter().filter(|row| row.state != PeerState::Dead && !row.leaving);
 
-    // A peer of an earlier release counts on all others to check their share of the nodes.
+    // Earlier releases publish `software` but no `setup`. They expect every peer to run its share of the health checks,
+    // so no member is marked as transient while such a release is running.
     let has_earlier_release = living().any(|row| row.software.is_some() && row.setup.is_none());
     let mut transient = BTreeSet::new();
     if !has_earlier_release {
