@@ -41,19 +41,13 @@ pub(super) fn report_conflicts(reader: &mut DocumentReader, traffic: &TrafficSec
     report_request_loops(reader, traffic);
 }
 
-/// Reports addresses of the DNS server that are in `used`, or twice in its own list. It needs the TCP port too.
+/// Reports addresses in `listen` of the DNS server that conflict with each other or with `used`, which has the TCP
+/// addresses in use and their owners. The DNS server listens on TCP as well as UDP.
 fn report_dns_conflicts(reader: &mut DocumentReader, listen: &[SocketAddr], mut used: Vec<(SocketAddr, String)>) {
-    // Beside an IPv4 address in the list, `[::]` accepts only IPv6.
-    let is_only_v6 = |address: &SocketAddr| {
-        address.is_ipv6() && listen.iter().any(|own| own.is_ipv4() && own.port() == address.port())
-    };
-
     for address in listen {
-        let is_separate =
-            |other: &SocketAddr| address.is_ipv4() != other.is_ipv4() && (is_only_v6(address) || is_only_v6(other));
         let conflict = used
             .iter()
-            .filter(|(other, _)| !is_separate(other))
+            .filter(|(other, _)| !are_separated_by_ip_version(*address, *other, listen))
             .find_map(|(other, owner)| conflict_reason(*address, *other, owner));
         if let Some(why) = conflict {
             let hint = "remove it, or choose another address or port";
@@ -62,6 +56,19 @@ fn report_dns_conflicts(reader: &mut DocumentReader, listen: &[SocketAddr], mut 
 
         used.push((*address, "this list".to_owned()));
     }
+}
+
+/// Returns true if one address is IPv4 and the other accepts only IPv6. An address such as `[::]:53` accepts only IPv6
+/// if `dns_listen` also has an IPv4 address with the same port.
+fn are_separated_by_ip_version(first: SocketAddr, second: SocketAddr, dns_listen: &[SocketAddr]) -> bool {
+    if first.is_ipv4() == second.is_ipv4() {
+        return false;
+    }
+
+    let ipv6 = if first.is_ipv6() { first } else { second };
+    dns_listen
+        .iter()
+        .any(|address| address.is_ipv4() && address.port() == ipv6.port())
 }
 
 /// Warns of sockets at an address that the machine does not have, and of floating addresses at which nothing listens.
@@ -76,6 +83,7 @@ pub(super) fn warn_of_missing(reader: &mut DocumentReader, settings: &Settings, 
         sockets.push(("dns.listen".to_owned(), *address));
     }
 
+    // Only listeners and the DNS server count here, so the API and the cluster are added to `sockets` afterwards.
     for floating in &peer.addresses {
         if !sockets.iter().any(|(_, bound)| receives_at(bound.ip(), floating.ip())) {
             let message = "this peer never takes the address, because no listener accepts connections there; \
@@ -124,8 +132,8 @@ fn report_request_loops(reader: &mut DocumentReader, traffic: &TrafficSections) 
     }
 }
 
-/// Returns true if a pool hands connections to an HTTP listener on purpose: both use the PROXY protocol, and only `tcp`
-/// listeners use the pool, so that nothing can return to it. A `tcp` listener shares its port with HTTPS in this way.
+/// Returns true if `pool` forwards to an HTTP `listener` of this peer on purpose, as when a `tcp` listener shares its
+/// port with HTTPS. Both must use the PROXY protocol, and no HTTP request may reach the pool, which would be a loop.
 fn is_next_listener(traffic: &TrafficSections, pool: &Pool, listener: &ListenerSettings) -> bool {
     let is_http = |listener: &ListenerSettings| matches!(listener.protocol, Protocol::Http(_));
     if pool.proxy_protocol.is_none() || !listener.proxy_protocol || !is_http(listener) {
@@ -137,14 +145,14 @@ fn is_next_listener(traffic: &TrafficSections, pool: &Pool, listener: &ListenerS
         return false;
     }
 
-    let leads_from_http = |Route { when, then, .. }: &Route| {
+    let sends_http_to_pool = |Route { when, then, .. }: &Route| {
         let applies_to_http =
             when.listeners.is_empty() || http_listeners.iter().any(|other| when.listeners.contains(&other.name));
         let names_node = pool.nodes.iter().any(|node| then.node() == Some(&node.id));
         let names_pool = then.pools().any(|name| *name == pool.name);
         applies_to_http && (names_node || names_pool)
     };
-    !traffic.catalog.routes.iter().any(leads_from_http)
+    !traffic.catalog.routes.iter().any(sends_http_to_pool)
 }
 
 /// Returns the reason why sockets cannot listen on both `this` and `other`; `None` if they can. `owner` names the user

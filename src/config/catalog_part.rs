@@ -63,15 +63,15 @@ pub(crate) struct CatalogSections {
 /// otherwise remove a pool. Only the values of sites are checked here, because the peer may run a later version.
 /// The path `-` is the standard input.
 pub(crate) fn read_catalog_sections(path: &Path) -> Result<CatalogSections, DocumentError> {
-    let (shown, text): (Arc<str>, String) = if path == Path::new("-") {
+    let (source_name, text): (Arc<str>, String) = if path == Path::new("-") {
         (STANDARD_INPUT.into(), read_standard_input()?)
     } else {
         (path.display().to_string().into(), read_file(path, CATALOG)?)
     };
-    let mut root = parse_toml(&shown, &text)?;
+    let mut root = parse_toml(&source_name, &text)?;
 
     check_section_names(&root)?;
-    // Values without quotes are errors in every section.
+    // The conversion serves only as a check: it rejects text without quotes, also in sections that are skipped.
     for (_, value) in &root.0 {
         value.to_json()?;
     }
@@ -84,7 +84,10 @@ pub(crate) fn read_catalog_sections(path: &Path) -> Result<CatalogSections, Docu
 
     let desired = catalog_document(&root)?;
     if desired.is_empty() {
-        let origin = ValueOrigin::File { path: shown, line: 0 };
+        let origin = ValueOrigin::File {
+            path: source_name,
+            line: 0,
+        };
         let fault = DocumentFault::new(origin, "", "the file has no catalog part");
         let hint = format!("{CATALOG}; add a [[site]] or a [[pool]]");
         return Err(fault.with_hint(hint).into());
@@ -118,19 +121,23 @@ fn check_section_names(root: &DocumentTable) -> Result<(), DocumentError> {
     if errors.count() > 0 { Err(errors) } else { Ok(()) }
 }
 
-/// Returns the errors in the sites of a document with their long forms. The peer does not know their lines.
+/// Checks the pools, routes and certificates that the sites in `root` were expanded to, and returns the errors that
+/// belong to a site. The peer that gets the catalog could not tell their line numbers.
 fn check_sites(mut reader: DocumentReader, root: &DocumentTable, sites: &SitePlaces) -> Result<(), DocumentError> {
     let parts: DocumentTable = PARTS
         .iter()
         .filter_map(|part| Some((*part, root.get(part)?.clone())))
         .collect();
     reader.read(&parts, ValueOrigin::Default, CatalogParts::read);
+
+    // Only references to pools are checked. Sections such as [[tls]] are in the settings files of the peers.
     for reference in reader.broken_references() {
         if reference.targets == ["pool"] {
             reader.report_reference(&reference);
         }
     }
 
+    // After this, an error in a generated pool or route has the key of its site.
     sites.reword_errors(&mut reader.faults);
     let mut faults = reader.faults.faults;
     faults.retain(|fault| fault.key.starts_with("site"));

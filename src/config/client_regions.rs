@@ -51,13 +51,7 @@ pub(super) fn find_problems(peer: &PeerSettings) -> Vec<MissingPart> {
 
 /// Finds a region with countries or continents, if this peer has to locate clients and has no GeoIP database.
 fn find_missing_database(peer: &PeerSettings) -> Option<MissingPart> {
-    let locates_clients = match &peer.dns {
-        Some(dns) if !dns.listen.is_empty() => true,
-        // The other peers answer queries, and send clients to the peers in their region.
-        Some(_) if peer.cluster.is_some() => false,
-        _ => !peer.proxy.listeners.is_empty(),
-    };
-    if peer.geo.is_some() || !locates_clients {
+    if peer.geo.is_some() || !locates_clients(peer) {
         return None;
     }
 
@@ -86,8 +80,21 @@ fn find_missing_database(peer: &PeerSettings) -> Option<MissingPart> {
     Some(MissingPart::new("region", region.name.as_str(), key, message))
 }
 
-/// Finds routes for clients in a region in which there are none. In a cluster, there may be a peer in the region, whose
-/// clients are there.
+/// Returns true if this peer has to find the regions of clients itself, for DNS queries or at its listeners.
+fn locates_clients(peer: &PeerSettings) -> bool {
+    let answers_dns = peer.dns.as_ref().is_some_and(|dns| !dns.listen.is_empty());
+    if answers_dns {
+        return true;
+    }
+
+    // The peers that answer DNS queries already send each client to a peer in the client's region.
+    let other_peers_answer_dns = peer.dns.is_some() && peer.cluster.is_some();
+    let has_listeners = !peer.proxy.listeners.is_empty();
+    has_listeners && !other_peers_answer_dns
+}
+
+/// Finds routes whose `when.region` names a region to which no setting assigns clients. Finds nothing in a cluster,
+/// because another peer may be in that region, and so are its clients by default.
 fn find_routes_without_clients(peer: &PeerSettings) -> Vec<MissingPart> {
     if peer.cluster.is_some() {
         return Vec::new();
@@ -95,11 +102,14 @@ fn find_routes_without_clients(peer: &PeerSettings) -> Vec<MissingPart> {
 
     let regions = peer.catalog.regions();
     let has_clients = |name: &RegionName| {
-        let is_located = |region: &Region| !region.clients.is_empty() || is_located_by_country(region);
-        *name == peer.region || regions.iter().any(|region| region.name == *name && is_located(region))
+        let assigns_clients = |region: &Region| !region.clients.is_empty() || is_located_by_country(region);
+        *name == peer.region
+            || regions
+                .iter()
+                .any(|region| region.name == *name && assigns_clients(region))
     };
 
-    let mut found = Vec::new();
+    let mut problems = Vec::new();
     for route in peer.catalog.routes().iter().filter(|route| route.enabled) {
         let named: BTreeSet<&RegionName> = regions_in_conditions(&route.when).into_iter().collect();
         for name in named.into_iter().filter(|name| !has_clients(name)) {
@@ -112,10 +122,10 @@ fn find_routes_without_clients(peer: &PeerSettings) -> Vec<MissingPart> {
                 "no client is in region \"{name}\", because no setting assigns clients to it; {cure}, with the \
                  addresses of the clients"
             );
-            found.push(MissingPart::new("route", route.name.as_str(), "when.region", message));
+            problems.push(MissingPart::new("route", route.name.as_str(), "when.region", message));
         }
     }
-    found
+    problems
 }
 
 fn is_located_by_country(region: &Region) -> bool {

@@ -67,27 +67,39 @@ pub(super) fn apply(reader: &mut DocumentReader, root: &mut DocumentTable, envir
         let Some(text) = read_text(environment, name) else {
             continue;
         };
-        let value = match parse_variable(name, section, key, text) {
-            Ok(value) => value,
-            Err(errors) => {
-                for fault in errors.faults {
-                    reader.faults.push(fault);
-                }
-                continue;
+        apply_variable(reader, root, name, section, key, text);
+    }
+}
+
+/// Sets `key` in every `section` of `root` to `text`, the value of the variable `name`. Reports an invalid value.
+fn apply_variable(
+    reader: &mut DocumentReader,
+    root: &mut DocumentTable,
+    name: &str,
+    section: &str,
+    key: &str,
+    text: &str,
+) {
+    let value = match parse_variable(name, section, key, text) {
+        Ok(value) => value,
+        Err(errors) => {
+            for fault in errors.faults {
+                reader.faults.push(fault);
             }
-        };
-
-        let origin = value.origin.clone();
-        let tables = find_sections(root, section, &origin);
-        if tables.is_empty() && section.starts_with("pool.scaling") {
-            let message = "it has no effect, because no pool is scaled; add `scaling` with a driver to a pool";
-            reader.warn_at(origin, name, message);
+            return;
         }
+    };
 
-        // A pool without health checks does not have their keys.
-        for table in tables.into_iter().filter(|table| table.text("type") != Some("none")) {
-            table.set(key, value.clone());
-        }
+    let origin = value.origin.clone();
+    let tables = find_sections(root, section, &origin);
+    if tables.is_empty() && section.starts_with("pool.scaling") {
+        let message = "it has no effect, because no pool is scaled; add `scaling` with a driver to a pool";
+        reader.warn_at(origin, name, message);
+    }
+
+    // A health check with type = "none" has no keys such as `interval`.
+    for table in tables.into_iter().filter(|table| table.text("type") != Some("none")) {
+        table.set(key, value.clone());
     }
 }
 
@@ -98,25 +110,26 @@ fn permissive_catalog() -> DocumentTable {
     [("pool", pools.at(&ValueOrigin::Default))].into_iter().collect()
 }
 
-/// Parses the value of the variable `name` as its key does, by reading a catalog that has the value.
+/// Parses `text`, the value of the variable `name`, by the rules for `key` in `section`. To apply these rules, it
+/// writes the value into a dummy catalog and reads that catalog.
 fn parse_variable(name: &str, section: &str, key: &str, text: &str) -> Result<DocumentValue, DocumentError> {
-    // The other systems also write `True`, and count intervals in seconds.
+    // These variables come from other load balancers, which accept `True` for `true`, and `30` for `30s`.
     let word = match text.parse::<u64>() {
         Ok(seconds) if key == "interval" => format!("{seconds}s"),
         _ => text.to_lowercase(),
     };
 
     let origin = ValueOrigin::Environment { name: name.to_owned() };
-    let mut root = permissive_catalog();
-    for table in find_sections(&mut root, section, &ValueOrigin::Default) {
+    let mut dummy_catalog = permissive_catalog();
+    for table in find_sections(&mut dummy_catalog, section, &ValueOrigin::Default) {
         table.set(key, ValueContent::Word(word.clone()).at(&origin));
     }
     let mut reader = DocumentReader::for_file(None, &[]);
-    reader.read(&root, ValueOrigin::Default, CatalogParts::read);
+    reader.read(&dummy_catalog, ValueOrigin::Default, CatalogParts::read);
 
-    // The reader lists a valid value in the syntax of the file, which for these keys is also that of JSON.
-    let listed = reader.settings.iter().find(|setting| setting.origin == origin);
-    if let Some(value) = listed.and_then(|setting| serde_json::from_str(&setting.value).ok()) {
+    // `reader.settings` has each accepted value as TOML text. For these keys, that text is also valid JSON.
+    let accepted = reader.settings.iter().find(|setting| setting.origin == origin);
+    if let Some(value) = accepted.and_then(|setting| serde_json::from_str(&setting.value).ok()) {
         return Ok(ValueContent::from_json(&value, &origin).at(&origin));
     }
 
@@ -222,18 +235,22 @@ fn parse_regional_node(part: &str, earlier: &[Value]) -> Result<Value, String> {
 /// Warns if one of the variables for strategies has no effect, because the other one was probably meant.
 pub(super) fn warn_of_confused_strategies(reader: &mut DocumentReader, pools: &[Pool], environment: &Environment) {
     let is_set = |name: &str| read_text(environment, name).is_some();
-    let has_regions = pools
+    let may_span_regions = pools
         .iter()
         .any(|pool| pool.scaling.is_some() || pool.nodes.iter().any(|node| node.region != pool.nodes[0].region));
     let has_only_regional_endpoints = is_set(REGIONAL_ENDPOINTS) && pools.len() == 1;
 
-    let (name, message) = if is_set(REGION_STRATEGY) && !has_regions && !pools.is_empty() {
+    let has_no_region_to_select = !may_span_regions && !pools.is_empty();
+    let has_one_node_per_region = may_span_regions && has_only_regional_endpoints;
+    let sets_only_node_strategy = is_set(NODE_STRATEGY) && !is_set(REGION_STRATEGY);
+
+    let (name, message) = if is_set(REGION_STRATEGY) && has_no_region_to_select {
         let cause = "it has no effect: it selects a region, and no pool has nodes in several";
         (
             REGION_STRATEGY,
             format!("{cause}; to select a node, set {NODE_STRATEGY}"),
         )
-    } else if is_set(NODE_STRATEGY) && !is_set(REGION_STRATEGY) && has_regions && has_only_regional_endpoints {
+    } else if sets_only_node_strategy && has_one_node_per_region {
         let cause = format!("it selects a node in a region, and {REGIONAL_ENDPOINTS} has one for each region");
         (
             NODE_STRATEGY,

@@ -23,15 +23,17 @@ pub(super) fn complete(reader: &mut DocumentReader, dns: &mut DnsSettings, liste
         sys::outgoing_address,
     );
 
-    let names_peers = dns.names.iter().any(|name| name.pool.is_none());
-    if dns.public_addresses.is_empty() && names_peers {
+    // A DNS name without a pool resolves to the public addresses of the peers.
+    let resolves_to_peers = dns.names.iter().any(|name| name.pool.is_none());
+    if dns.public_addresses.is_empty() && resolves_to_peers {
         let message = "no answer names this peer, because it has no listener with a known address; write the address \
             for clients, or [] if answers need not name it";
         reader.warn(KEY, message);
     }
 
     let private = dns.public_addresses.iter().find(|address| is_private(**address));
-    let may_be_in_answers = names_peers || dns.listen.is_empty();
+    let other_peers_answer = dns.listen.is_empty();
+    let may_be_in_answers = resolves_to_peers || other_peers_answer;
     if may_be_in_answers && let Some(private) = private {
         let message = format!(
             "answers name this peer with {private}, which only its own network can reach; write the address for \
@@ -46,11 +48,11 @@ fn find_public_addresses(
     listening: impl Iterator<Item = IpAddr>,
     outgoing_address: impl Fn(IpAddr) -> Option<IpAddr>,
 ) -> Vec<IpAddr> {
-    let mut found: Vec<IpAddr> = Vec::new();
+    let mut public_addresses: Vec<IpAddr> = Vec::new();
     for address in listening {
-        let reached = match address {
+        let candidates = match address {
             IpAddr::V4(Ipv4Addr::UNSPECIFIED) => [outgoing_address(address), None],
-            // It includes all IPv4 addresses.
+            // A listener at `[::]` accepts IPv4 as well as IPv6.
             IpAddr::V6(Ipv6Addr::UNSPECIFIED) => [
                 outgoing_address(Ipv4Addr::UNSPECIFIED.into()),
                 outgoing_address(address),
@@ -58,13 +60,13 @@ fn find_public_addresses(
             _ => [Some(address.to_canonical()), None],
         };
 
-        for address in reached.into_iter().flatten() {
-            if !found.contains(&address) && found.len() < PUBLIC_ADDRESSES_MAX {
-                found.push(address);
+        for candidate in candidates.into_iter().flatten() {
+            if !public_addresses.contains(&candidate) && public_addresses.len() < PUBLIC_ADDRESSES_MAX {
+                public_addresses.push(candidate);
             }
         }
     }
-    found
+    public_addresses
 }
 
 /// Returns true if only machines in the same network can reach an address.

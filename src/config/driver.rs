@@ -87,8 +87,9 @@ pub(super) fn read_driver(s: &mut SectionReader<'_>, data_dir: &Path) -> Option<
     Some((name, DriverSettings::Exec(settings)))
 }
 
-/// Reads the keys for containers, which have this command and environment. Returns `None` if they are invalid, and
-/// `Some(None)` if they have no effect, as for a driver of another type.
+/// Reads the keys of a Docker driver. `command` and `environment` are already read, and are `None` if they are invalid.
+///
+/// The outer `Option` is `None` if a key is invalid. The inner one is the value for `DriverKeys::docker`.
 #[cfg(feature = "docker")]
 fn read_docker(
     s: &mut SectionReader<'_>,
@@ -98,13 +99,14 @@ fn read_docker(
     use evenkeel_core::sys::NamedFile;
     use evenkeel_driver::DockerSettings;
 
-    let settings = DockerSettings::read(s)?;
+    let docker_keys = DockerSettings::read(s)?;
     let settings = DockerSettings {
         command: command?,
         environment: environment?,
-        ..settings
+        ..docker_keys
     };
     if !s.is_checking() {
+        // The keys have no effect, for example because the driver has another type.
         return Some(None);
     }
 
@@ -112,6 +114,7 @@ fn read_docker(
         s.report(s.fault(&fault.key, fault.why));
     }
     if let Some(path) = &settings.registry_login_file {
+        // Only checks that the file can be read.
         NamedFile::new("registry_login_file", path).read_secret(s)?;
     }
 

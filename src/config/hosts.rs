@@ -26,7 +26,8 @@ struct Entrance<'p> {
 }
 
 impl Entrance<'_> {
-    /// Restricts conditions to the requests for a host that arrive here; `None` if none of these matches.
+    /// Narrows `when` to the requests for `host` that arrive at this listener with this scheme. Returns `None` if
+    /// `when` requires another listener or scheme.
     fn restrict(self, when: &Conditions, host: &HostPattern) -> Option<Conditions> {
         if when.scheme.is_some_and(|scheme| scheme != self.scheme) {
             return None;
@@ -129,13 +130,13 @@ impl<'p> Hosts<'p> {
                 continue;
             }
 
-            let open_pool = self.describe_open_pool(search, position);
+            let bypass = self.check_login_for_bypass(search, position);
             if !search.has_steps_left() {
                 let message = "there are too many routes to check whether other hosts avoid this and later logins";
                 warn_of_route(reader, route, message);
                 return;
             }
-            if let Some(message) = open_pool {
+            if let Some(message) = bypass {
                 warn_of_route(reader, route, message);
             }
         }
@@ -154,9 +155,14 @@ impl<'p> Hosts<'p> {
             }
 
             for host in named_hosts(&route.when) {
-                if host.as_str().contains('*') || !seen.insert(host) {
+                if host.as_str().contains('*') {
                     continue;
                 }
+                let is_new_host = seen.insert(host);
+                if !is_new_host {
+                    continue;
+                }
+
                 if self.is_redirected(search, host)
                     && let Some(message) = self.peer.describe_missing_certificate(self.catalog, host.as_str())
                 {
@@ -167,16 +173,17 @@ impl<'p> Hosts<'p> {
         }
     }
 
-    /// Describes a way on which requests for another host reach a pool that the route at this position protects.
-    fn describe_open_pool(&self, search: &EndSearch<'p>, position: usize) -> Option<String> {
-        let login = self.routes[position];
-        let own_hosts = named_hosts(&login.when);
+    /// Returns a warning if a client can bypass the login of `self.routes[position]`: by asking for a host that the
+    /// login does not cover, the client reaches the same pool.
+    fn check_login_for_bypass(&self, search: &EndSearch<'p>, position: usize) -> Option<String> {
+        let login_route = self.routes[position];
+        let login_hosts = named_hosts(&login_route.when);
         // The requests for a dashboard reach no pool.
-        if login.then.dashboard.is_some() || own_hosts.is_empty() {
+        if login_route.then.dashboard.is_some() || login_hosts.is_empty() {
             return None;
         }
 
-        let protected = self.find_protected_pools(search, position, &own_hosts);
+        let protected = self.find_protected_pools(search, position, &login_hosts);
         let leads_to_protected = |route: &'p Route| {
             self.pool_of(route)
                 .is_some_and(|pool| protected.contains(&ReachedPool::Named(pool)))
@@ -188,19 +195,21 @@ impl<'p> Hosts<'p> {
             .filter(|&route| leads_to_protected(route))
             .flat_map(|route| named_hosts(&route.when));
 
-        let any_host = Conditions {
+        // Try requests like those that need the login, but at every listener and for other hosts: first a host that no
+        // route names, then the hosts of the routes to the protected pools.
+        let similar_requests = Conditions {
             any: Vec::new(),
             listeners: Vec::new(),
-            ..login.when.clone()
+            ..login_route.when.clone()
         };
-        let needs_login = |host: &HostPattern| own_hosts.iter().any(|own| matches_host(own, host));
+        let needs_login = |host: &HostPattern| login_hosts.iter().any(|pattern| matches_host(pattern, host));
         iter::once(&self.other_host)
             .chain(hosts_of_protected_pools)
             .filter(|host| !needs_login(host))
-            .find_map(|host| self.find_open_way(search, &any_host, host, &protected))
+            .find_map(|host| self.find_bypass_for_host(search, &similar_requests, host, &protected))
     }
 
-    /// Returns the pools that requests for these hosts reach after the login at this position.
+    /// Returns the pools that requests for `hosts` reach after they pass the login of `self.routes[position]`.
     fn find_protected_pools(
         &self,
         search: &EndSearch<'p>,
@@ -208,15 +217,17 @@ impl<'p> Hosts<'p> {
         hosts: &[&HostPattern],
     ) -> HashSet<ReachedPool<'p>> {
         let login = self.routes[position];
-        // A route before the login ends the search for routes, so the login is not meant for its pool.
-        let is_behind_login = |end: &Route| self.routes[position..].iter().any(|later| ptr::eq(*later, end));
+        // A request that ends at an earlier route never gets to the login, so its pool does not count as protected.
+        let is_behind_login =
+            |final_route: &Route| self.routes[position..].iter().any(|later| ptr::eq(*later, final_route));
 
         let mut protected = HashSet::new();
         for &entrance in &self.entrances {
             for when in hosts.iter().filter_map(|host| entrance.restrict(&login.when, host)) {
-                for end in search.find(&when, |_| false) {
-                    if end.is_none_or(is_behind_login)
-                        && let Some(pool) = self.pool_at(entrance, end)
+                for final_route in find_final_routes(search, &when) {
+                    // Without a final route, the request passes all routes and goes to the pool of the listener.
+                    if final_route.is_none_or(is_behind_login)
+                        && let Some(pool) = self.pool_at(entrance, final_route)
                     {
                         protected.insert(pool);
                     }
@@ -226,8 +237,8 @@ impl<'p> Hosts<'p> {
         protected
     }
 
-    /// Returns the warning for the first way on which requests for a host reach a protected pool without any login.
-    fn find_open_way(
+    /// Returns a warning if requests for `host` that match `when` can reach a `protected` pool without any login.
+    fn find_bypass_for_host(
         &self,
         search: &EndSearch<'p>,
         when: &Conditions,
@@ -235,26 +246,28 @@ impl<'p> Hosts<'p> {
         protected: &HashSet<ReachedPool<'p>>,
     ) -> Option<String> {
         for &entrance in &self.entrances {
-            let Some(when) = entrance.restrict(when, host) else {
+            let Some(requests) = entrance.restrict(when, host) else {
                 continue;
             };
 
-            for end in search.find(&when, is_protecting) {
-                if let Some(pool) = self.pool_at(entrance, end)
+            // The search leaves out the requests that match a protecting route.
+            for final_route in search.find(&requests, is_protecting) {
+                if let Some(pool) = self.pool_at(entrance, final_route)
                     && protected.contains(&pool)
                 {
-                    return Some(self.describe_open_way(host, entrance, end, pool));
+                    return Some(self.describe_bypass(host, entrance, final_route, pool));
                 }
             }
         }
         None
     }
 
-    fn describe_open_way(
+    /// Formats the warning that requests for `host` reach `pool` without a login.
+    fn describe_bypass(
         &self,
         host: &HostPattern,
         entrance: Entrance<'_>,
-        end: Option<&Route>,
+        final_route: Option<&Route>,
         pool: ReachedPool<'_>,
     ) -> String {
         let host = if *host == self.other_host {
@@ -266,7 +279,7 @@ impl<'p> Hosts<'p> {
             ReachedPool::Named(name) => format!("pool \"{name}\""),
             ReachedPool::OfUnknownListener => "its pool".to_owned(),
         };
-        let way = match (end, entrance.listener) {
+        let way = match (final_route, entrance.listener) {
             (Some(route), _) => format!("by route \"{}\"", route.name),
             (None, Some(listener)) => format!("as the pool of listener \"{}\"", listener.name),
             (None, None) => "as the pool of the listener".to_owned(),
@@ -307,32 +320,39 @@ impl<'p> Hosts<'p> {
     fn find_ends(&self, search: &EndSearch<'p>, entrance: Entrance<'_>, host: &HostPattern) -> Vec<Option<&'p Route>> {
         entrance
             .restrict(&Conditions::default(), host)
-            .map(|when| search.find(&when, |_| false))
+            .map(|when| find_final_routes(search, &when))
             .unwrap_or_default()
     }
 
-    /// Returns a route that comes before those of labels and leaves them no requests, if containers may have labels.
+    /// Returns a catch-all route that takes all requests before they reach the routes generated from Docker labels.
+    /// Returns `None` if there is no such route, or if labels are not used.
     fn find_route_that_hides_labels(&self, search: &EndSearch<'p>) -> Option<&'p Route> {
         let reads_labels = self
             .peer
             .sources
             .iter()
             .any(|source| source.source(&self.peer.id).kind() == "docker");
-        if !reads_labels && !self.routes.iter().any(|route| is_route_of_label(route)) {
+        let uses_labels = reads_labels || self.routes.iter().any(|route| is_route_of_label(route));
+        if !uses_labels {
             return None;
         }
 
-        // The labels are hidden only if such a route ends the search at every entrance.
-        let mut hiding = Vec::new();
+        // The labels are hidden only if every listener and scheme has a catch-all route.
+        let mut catch_all_routes = Vec::new();
         for &entrance in &self.entrances {
-            let last_end = self.find_ends(search, entrance, &self.other_host).pop().flatten()?;
-            if last_end.priority == u16::MAX {
+            let mut final_routes = self.find_ends(search, entrance, &self.other_host);
+            let last_resort = final_routes.pop()?;
+            // There is no catch-all route if the remaining requests go to the pool of the listener.
+            let catch_all = last_resort?;
+
+            let comes_after_labels = catch_all.priority == u16::MAX;
+            if comes_after_labels {
                 return None;
             }
-            hiding.push(last_end);
+            catch_all_routes.push(catch_all);
         }
 
-        hiding.into_iter().find(|route| !is_redirect_to_https(route))
+        catch_all_routes.into_iter().find(|route| !is_redirect_to_https(route))
     }
 
     /// Returns true if requests for a host may be redirected to HTTPS at this peer, and not at a proxy before it.
@@ -345,6 +365,11 @@ impl<'p> Hosts<'p> {
             .flatten()
             .any(is_redirect_to_https)
     }
+}
+
+/// Returns all final routes that requests with these conditions may reach; `None` stands for the listener's pool.
+fn find_final_routes<'p>(search: &EndSearch<'p>, when: &Conditions) -> Vec<Option<&'p Route>> {
+    search.find(when, |_| false)
 }
 
 pub(super) fn matches_host(pattern: &HostPattern, host: &HostPattern) -> bool {

@@ -128,15 +128,16 @@ fn find_missing_features(peer: &PeerSettings, route: &Route) -> Vec<MissingPart>
     found
 }
 
-/// Finds actions of a route that need HTTP requests, if all of its listeners have only connections.
+/// Finds actions of a route that need HTTP requests, if the route names only listeners that do not speak HTTP.
 fn find_http_actions_for_tcp(peer: &PeerSettings, route: &Route) -> Vec<MissingPart> {
     let Route { when, then, .. } = route;
     let is_tcp = |name: &ListenerName| {
         let listener = peer.proxy.listeners.iter().find(|listener| listener.name == *name);
         listener.is_some_and(|listener| !matches!(listener.protocol, Protocol::Http(_)))
     };
-    // With a condition that needs HTTP, the route never matches, which is reported.
-    if when.listeners.is_empty() || when.needs_http() || !when.listeners.iter().all(is_tcp) {
+    let is_only_for_tcp = !when.listeners.is_empty() && when.listeners.iter().all(is_tcp);
+    // If a condition needs HTTP, the route never matches, and gets a warning about that instead.
+    if !is_only_for_tcp || when.needs_http() {
         return Vec::new();
     }
 

@@ -124,6 +124,8 @@ fn read_text(
     read_with_values(kind, path, text, folder, sources, &[])
 }
 
+/// Parses and checks the `text` of a settings file. Environment variables, flags and the `builder_values` of an
+/// embedding program override its keys. Both the settings and the error come with the warnings.
 fn read_with_values(
     kind: FileKind,
     path: &str,
@@ -157,6 +159,7 @@ fn read_with_values(
         warn_of_probable_mistakes(&mut reader, settings, kind, sources, is_embedded);
     }
 
+    // Messages must name the [[site]] that the user wrote, not the pools and routes generated from it.
     let mut warnings = reader.take_warnings();
     for warning in &mut warnings {
         warning.key = sites.reword(&warning.key);

@@ -13,27 +13,28 @@ use super::compat;
 use super::descriptions::descriptions;
 use super::sources::{Environment, FILE_VARIABLE, SettingsSources};
 
-/// Returns the environment variables that set a key of a section, the weakest first. Keys in lists have none, nor have
-/// those of `[alerts]`, which are the same for all peers, and of `[geoip]`.
+/// Returns the environment variables that set `key` in `section`. A later variable overrides an earlier one. There are
+/// none for repeated sections such as `[[pool]]`, for `[geoip]`, and for `[alerts]`, which all peers share.
 pub(super) fn variables_of(section: &str, key: &str) -> Vec<String> {
     let is_within = |outer: &str| {
         section
             .strip_prefix(outer)
             .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
     };
-    let lists = descriptions()
+    let repeated_sections = descriptions()
         .iter()
         .filter(|description| description.header.starts_with("[["))
-        .map(|list| list.name.as_str());
-    if lists.chain(["alerts", "geoip"]).any(is_within) {
+        .map(|description| description.name.as_str());
+    let mut sections_without_variables = repeated_sections.chain(["alerts", "geoip"]);
+    if sections_without_variables.any(is_within) {
         return Vec::new();
     }
 
-    let own = format!("EVENKEEL_{}_{key}", section.replace('.', "_")).to_ascii_uppercase();
-    if own == "EVENKEEL_LOG_LEVEL" {
-        vec!["LOG_LEVEL".to_owned(), own]
+    let variable = format!("EVENKEEL_{}_{key}", section.replace('.', "_")).to_ascii_uppercase();
+    if variable == "EVENKEEL_LOG_LEVEL" {
+        vec!["LOG_LEVEL".to_owned(), variable]
     } else {
-        vec![own]
+        vec![variable]
     }
 }
 

@@ -30,11 +30,19 @@ const HTTP_KEYS: [&str; 9] = [
     "buffer",
 ];
 
+/// A pool that gets traffic from a listener.
+struct Target<'p> {
+    listener: &'p ListenerSettings,
+    pool: &'p Pool,
+    /// The setting that sends the traffic to the pool, such as `listener "web" pool`.
+    key: String,
+}
+
 /// Warns if clients cannot use the nodes of a pool, because a listener does not speak the protocol of their health
 /// checks. The checks would succeed, and every request would fail. Also warns of settings for HTTP that do not apply.
 pub(super) fn warn_of_protocol_mismatches(reader: &mut DocumentReader, peer: &PeerSettings, table: &Table) {
     let mut warned = HashSet::new();
-    for (listener, pool, key) in find_targets(peer, table) {
+    for Target { listener, pool, key } in find_targets(peer, table) {
         if let Some(mismatch) = find_mismatch(listener, pool, key)
             && warned.insert(mismatch.key.clone())
         {
@@ -98,21 +106,23 @@ fn find_tls_to_postgres(listener: &ListenerSettings, pool: &Pool) -> Option<Miss
     Some(MissingPart::new("pool", pool.name.as_str(), &key, message))
 }
 
-/// Returns each listener with the pools that do not use HTTP/1.1 and that it leads to, and the key that says so.
-fn find_targets<'p>(peer: &'p PeerSettings, table: &Table) -> Vec<(&'p ListenerSettings, &'p Pool, String)> {
-    let pools: Vec<&Pool> = peer
+/// Returns each way in which a listener reaches a pool that does not speak HTTP/1.1: as its own pool, or by a route.
+fn find_targets<'p>(peer: &'p PeerSettings, table: &Table) -> Vec<Target<'p>> {
+    let non_http_pools: Vec<&Pool> = peer
         .catalog
         .pools()
         .iter()
         .filter(|pool| non_http_protocol(pool).is_some())
         .collect();
 
-    let mut found = Vec::new();
+    let mut targets = Vec::new();
     for listener in &peer.proxy.listeners {
-        if let Some(pool) = pools.iter().find(|pool| pool.name == listener.pool)
+        // The pool of a listener gets no traffic if routes cover everything that the listener accepts.
+        if let Some(pool) = non_http_pools.iter().find(|pool| pool.name == listener.pool)
             && !cover_listener(table, listener)
         {
-            found.push((listener, *pool, format!("listener \"{}\" pool", listener.name)));
+            let key = format!("listener \"{}\" pool", listener.name);
+            targets.push(Target { listener, pool, key });
         }
     }
 
@@ -122,16 +132,17 @@ fn find_targets<'p>(peer: &'p PeerSettings, table: &Table) -> Vec<(&'p ListenerS
             continue;
         }
 
-        for pool in pools.iter().filter(|pool| leads_to(&route.then, pool)) {
+        for pool in non_http_pools.iter().filter(|pool| leads_to(&route.then, pool)) {
             let action = find_key_of_pool(&route.then, &pool.name);
             for listener in &peer.proxy.listeners {
                 if applies_at(route, listener) {
-                    found.push((listener, *pool, format!("route \"{}\" then.{action}", route.name)));
+                    let key = format!("route \"{}\" then.{action}", route.name);
+                    targets.push(Target { listener, pool, key });
                 }
             }
         }
     }
-    found
+    targets
 }
 
 fn applies_at(route: &Route, listener: &ListenerSettings) -> bool {
@@ -177,7 +188,11 @@ fn warn_of_http_settings_for_tcp(reader: &mut DocumentReader, peer: &PeerSetting
 
     let mut seen = HashSet::new();
     for listener in tcp {
-        if http_pools.contains(&listener.pool) || !seen.insert(&listener.pool) {
+        if http_pools.contains(&listener.pool) {
+            continue;
+        }
+        let is_new_pool = seen.insert(&listener.pool);
+        if !is_new_pool {
             continue;
         }
         let Some(pool) = peer.catalog.pool(&listener.pool) else {
@@ -217,15 +232,14 @@ fn keys_for_requests(pool: &Pool) -> Vec<&'static str> {
 
 /// Returns the protocol of the nodes in a pool according to their health checks, if it is not HTTP/1.1.
 fn non_http_protocol(pool: &Pool) -> Option<&'static str> {
-    // A check at another port says nothing about the port for requests.
-    let has_check_ports = pool.nodes.iter().any(|node| node.check_port.is_some());
-    let checks = pool
-        .checks
-        .iter()
-        // The `check_port` of a node applies to the first check.
-        .skip(usize::from(has_check_ports))
-        .filter(|check| check.port.is_none());
-    let kinds: Vec<&CheckKind> = checks.map(|check| &check.kind).collect();
+    // A check at another port says nothing about the port for requests. A check uses another port if it has a `port`,
+    // or if it is the first check and a node has a `check_port`.
+    let mut checks = pool.checks.iter();
+    if pool.nodes.iter().any(|node| node.check_port.is_some()) {
+        checks.next();
+    }
+    let checks_at_request_port = checks.filter(|check| check.port.is_none());
+    let kinds: Vec<&CheckKind> = checks_at_request_port.map(|check| &check.kind).collect();
 
     if kinds.iter().any(|kind| matches!(kind, CheckKind::Http(_))) {
         return None;

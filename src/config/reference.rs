@@ -40,11 +40,13 @@ pub(super) fn reference() -> String {
     page + "\n" + INHERITED
 }
 
+/// Returns the text for the column "what it does": the doc of a key, its requirements, its flag and its variables.
 fn format_description(section: &str, key: &KeyDescription) -> String {
     let mut text = key.doc.to_owned();
     if let Some(condition) = key.only_with {
         text += &format!(" Only with {}.", format_cell(condition));
     }
+    // `LOGINS` is the level of version 0.1, so only later keys need a note.
     if let Some(level) = key.level.filter(|level| *level > CatalogLevel::LOGINS) {
         text += &format!(" All peers need version {}.", level.version());
     }
@@ -52,13 +54,11 @@ fn format_description(section: &str, key: &KeyDescription) -> String {
         text += &format!(" Flag: `{flag}`.");
     }
 
-    let inherited = VARIABLES
+    let compat_variables = VARIABLES
         .iter()
         .filter(|(_, variable_section, variable_key)| *variable_section == section && *variable_key == key.name);
-    let variables = variables_of(section, key.name)
-        .into_iter()
-        .rev()
-        .chain(inherited.map(|(name, ..)| (*name).to_owned()));
+    let strongest_first = variables_of(section, key.name).into_iter().rev();
+    let variables = strongest_first.chain(compat_variables.map(|(name, ..)| (*name).to_owned()));
     let names: Vec<String> = variables.map(|name| format!("`{name}`")).collect();
     if !names.is_empty() {
         text += &format!(" Environment: {}.", names.join(", "));

@@ -79,17 +79,21 @@ pub(super) fn report_broken_references(
     }
 }
 
+/// Decides how to report a reference to a section that the file does not have.
 fn severity(reference: &Reference, file: &FileFacts) -> Severity {
     use Severity::{Error, Ignored, Warning};
 
-    let target = reference.targets[0];
-    let section = reference.section.as_str();
+    let missing_section = reference.targets[0];
+    let referring_section = reference.section.as_str();
 
-    let is_from_catalog = section.split('.').next().is_some_and(|top| PARTS.contains(&top));
+    let is_from_catalog = referring_section
+        .split('.')
+        .next()
+        .is_some_and(|top| PARTS.contains(&top));
     let may_get_other_catalog = file.has_cluster || !file.follows_file;
-    if target == "pool" && !is_from_catalog && may_get_other_catalog {
+    if missing_section == "pool" && !is_from_catalog && may_get_other_catalog {
         return if file.has_pools {
-            // The pools of the file may only be those of the first catalog.
+            // The file may have only the initial catalog, to which the pool can be added later.
             Warning("`evenkeel apply` has to add it")
         } else {
             // A peer without pools of its own serves those of the cluster, or those that somebody applies.
@@ -98,31 +102,51 @@ fn severity(reference: &Reference, file: &FileFacts) -> Severity {
     }
 
     let is_in_peer_files = matches!(
-        target,
+        missing_section,
         "tls" | "command" | "driver" | "webhook" | "files" | "oidc" | "jwt"
     );
     if is_in_peer_files && file.kind == FileKind::Catalog {
         return Ignored;
     }
 
-    match (target, section) {
+    match (missing_section, referring_section) {
         ("tls", "pool") if file.has_cluster => Warning("this peer does not use the nodes of the pool"),
         ("tls" | "command", "pool.health") => Warning("this peer cannot check the nodes"),
         ("tls" | "command", "acme") => Warning("this peer cannot order certificates"),
         ("tls", "webhook") => Warning("no alert can be sent"),
 
-        ("driver", _) if reference.name == FailoverDriver::STATIC => Ignored,
-        ("driver", "pool.health") if !file.has_cluster => Warning("the nodes cannot be checked"),
-        ("driver", _) if !file.has_cluster => Warning("no node is moved, started or stopped"),
-        ("driver", _) if section == "pool.health" || !file.has_drivers => Ignored,
-        ("driver" | "webhook", _) if file.has_cluster => Warning("another peer must have it"),
-
+        ("driver", _) => severity_of_missing_driver(reference, file),
+        ("webhook", _) if file.has_cluster => Warning("another peer must have it"),
         ("webhook", _) => Warning("no alerts are sent to it"),
         ("files", _) => Warning("this peer responds with 404"),
         ("oidc" | "jwt", _) => Warning("this peer responds with 503"),
         ("listener", _) if file.has_listeners => Warning("no request on this peer matches it"),
         ("listener", _) => Ignored,
         _ => Error,
+    }
+}
+
+/// Decides how to report a reference to a driver that the settings of a peer do not have.
+fn severity_of_missing_driver(reference: &Reference, file: &FileFacts) -> Severity {
+    if reference.name == FailoverDriver::STATIC {
+        return Severity::Ignored;
+    }
+
+    let is_for_health_check = reference.section.as_str() == "pool.health";
+    if !file.has_cluster {
+        let consequence = if is_for_health_check {
+            "the nodes cannot be checked"
+        } else {
+            "no node is moved, started or stopped"
+        };
+        return Severity::Warning(consequence);
+    }
+
+    // In a cluster, other peers may run the driver.
+    if is_for_health_check || !file.has_drivers {
+        Severity::Ignored
+    } else {
+        Severity::Warning("another peer must have it")
     }
 }
 
@@ -138,32 +162,41 @@ fn warn_of_reference(reader: &mut DocumentReader, reference: Reference, conseque
     reader.warn_at(reference.origin, &reference.key, message);
 }
 
-/// Warns of sections that nothing uses. `is_embedded`: a program may call any pool.
+/// Warns of sections that nothing uses. Pools are exempt if the peer `is_embedded` in a program, which may call any
+/// pool.
 pub(super) fn warn_of_unused_sections(reader: &mut DocumentReader, peer: &PeerSettings, is_embedded: bool) {
     if !is_embedded {
         warn_of_unused_pools(reader, peer);
     }
 
-    // If the file does not determine the catalog, nothing is known.
+    // A catalog from the cluster or from `evenkeel apply` may use sections that this file does not use.
     if peer.cluster.is_some() || !peer.follow_file {
         return;
     }
 
-    // A driver that locates nodes is useful without a pool: it keeps track of nodes that somebody else has started.
-    let is_unlocated_driver = |name: &str| name.parse().is_ok_and(|name| is_unlocated(&name, peer));
     for (section, message) in USED_BY_CATALOG {
         let used = reader.referenced_in(section);
         let unused_keys: Vec<String> = reader
             .names_in(&[section])
             .into_iter()
             .filter(|name| !used.contains(*name))
-            .filter(|name| section != "driver" || is_unlocated_driver(name))
+            .filter(|name| needs_reference(section, name, peer))
             .map(|name| format!("{section} \"{name}\""))
             .collect();
         for key in unused_keys {
             reader.warn(&key, message);
         }
     }
+}
+
+/// Returns true if the `section` with this name has no effect unless the catalog refers to it.
+fn needs_reference(section: &str, name: &str, peer: &PeerSettings) -> bool {
+    if section != "driver" {
+        return true;
+    }
+
+    // A driver that locates nodes is useful without a pool: it keeps track of nodes that somebody else has started.
+    name.parse().is_ok_and(|driver| is_unlocated(&driver, peer))
 }
 
 fn warn_of_unused_pools(reader: &mut DocumentReader, peer: &PeerSettings) {

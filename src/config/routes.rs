@@ -33,22 +33,9 @@ pub(super) fn warn_of_unmatched_requests(
         .collect();
     let search = EndSearch::new(table);
 
-    // Routes of the catalog may take the host of a label on purpose.
+    // Routes generated from Docker labels get no warning, because a written route may override them on purpose.
     for route in routes.iter().filter(|route| !is_route_of_label(route)) {
-        let reason = match unreachable.get(&route.name) {
-            Some(UnreachableReason::Contradiction) => {
-                Some("its conditions exclude each other; change `when`".to_owned())
-            }
-            Some(UnreachableReason::Taken(takers)) => {
-                let takers: Vec<&Route> = routes.iter().filter(|taker| takers.contains(&&taker.name)).collect();
-                Some(describe_covering_routes(reader, route, &takers))
-            }
-            // A peer need not have listeners for both HTTP and HTTPS.
-            None if route.site.is_some() && route.when.scheme.is_some() => None,
-            None => no_requests_reason(route, listeners).map(str::to_owned),
-        };
-
-        let first_problem = reason
+        let first_problem = never_matches_reason(reader, route, unreachable.get(&route.name), routes, listeners)
             .map(|reason| format!("it never matches: {reason}"))
             .or_else(|| describe_bypass(route, &search, is_http))
             .or_else(|| describe_health_path_conflict(route, listeners))
@@ -57,6 +44,29 @@ pub(super) fn warn_of_unmatched_requests(
         if let Some(message) = first_problem {
             reader.warn(&format!("route \"{}\"", route.name), message);
         }
+    }
+}
+
+/// Returns why `route` never matches, or `None` if it may match. `unreachable` is what the route table says about it.
+fn never_matches_reason(
+    reader: &DocumentReader,
+    route: &Route,
+    unreachable: Option<&UnreachableReason<'_>>,
+    routes: &[Route],
+    listeners: &[ListenerSettings],
+) -> Option<String> {
+    match unreachable {
+        Some(UnreachableReason::Contradiction) => Some("its conditions exclude each other; change `when`".to_owned()),
+        Some(UnreachableReason::Taken(names)) => {
+            let covering: Vec<&Route> = routes
+                .iter()
+                .filter(|candidate| names.contains(&&candidate.name))
+                .collect();
+            Some(describe_covering_routes(reader, route, &covering))
+        }
+        // A site generates its route for one scheme even if the peer has no listener for that scheme.
+        None if route.site.is_some() && route.when.scheme.is_some() => None,
+        None => no_requests_reason(route, listeners).map(str::to_owned),
     }
 }
 
@@ -78,29 +88,32 @@ pub(super) fn warn_of_unknown_listeners(reader: &mut DocumentReader, listeners: 
 }
 
 /// Describes the routes that take all requests of `route`, with a hint.
-fn describe_covering_routes(reader: &DocumentReader, route: &Route, takers: &[&Route]) -> String {
+fn describe_covering_routes(reader: &DocumentReader, route: &Route, covering_routes: &[&Route]) -> String {
     let with_origin = |name: String| match reader.origin(&name) {
         ValueOrigin::Catalog => name,
         origin => format!("{name} ({origin})"),
     };
-    let named: Vec<String> = takers
+    let names: Vec<String> = covering_routes
         .iter()
-        .map(|taker| with_origin(format!("route \"{}\"", taker.name)))
+        .map(|covering| with_origin(format!("route \"{}\"", covering.name)))
         .collect();
-    let (come, them) = if named.len() == 1 {
+    let (verbs, those_routes) = if names.len() == 1 {
         ("comes first and takes", "that route")
     } else {
         ("come first and take", "them")
     };
 
     let hint = if route.site.is_some() {
-        format!("give {them} priority = 65535")
-    } else if takers.iter().any(|taker| taker.priority < route.priority) {
-        format!("give it a lower `priority` than {them}")
+        format!("give {those_routes} priority = 65535")
+    } else if covering_routes
+        .iter()
+        .any(|covering| covering.priority < route.priority)
+    {
+        format!("give it a lower `priority` than {those_routes}")
     } else {
-        format!("write it before {them}")
+        format!("write it before {those_routes}")
     };
-    format!("{} {come} all of its requests; {hint}", named.join(" and "))
+    format!("{} {verbs} all of its requests; {hint}", names.join(" and "))
 }
 
 /// Describes an earlier route that serves some of the requests which `route` protects or refuses.
@@ -225,19 +238,20 @@ fn describe_health_path_conflict(route: &Route, listeners: &[ListenerSettings]) 
     let has_scheme =
         |listener: &&ListenerSettings| route.when.scheme.is_none_or(|scheme| listener.may_have_scheme(scheme));
 
-    let mut taken = None;
+    let mut conflicting_path = None;
     for listener in listeners_of_route(route, listeners)?.into_iter().filter(has_scheme) {
         // A route with a path applies only to HTTP requests.
         if let Protocol::Http(http) = &listener.protocol {
+            // One listener with no health path, or with a different one, is enough for the route to get requests.
             let health_path = http.health_path.as_deref()?;
             if !is_only_for_health_path(&route.when, health_path) {
                 return None;
             }
-            taken = Some(health_path);
+            conflicting_path = Some(health_path);
         }
     }
 
-    taken.map(|health_path| {
+    conflicting_path.map(|health_path| {
         format!(
             "it gets no GET and HEAD requests: its listeners have health_path = \"{health_path}\", so they respond to \
              these themselves; remove the route, or change `health_path`"
@@ -245,26 +259,26 @@ fn describe_health_path_conflict(route: &Route, listeners: &[ListenerSettings]) 
     })
 }
 
-/// Describes a host of a route whose HTTPS connections one of the routes with `passthrough` takes, wherever that
-/// stands.
+/// Returns a warning if one of the `passthrough` routes takes the HTTPS connections for a host of `route`. The order of
+/// the two routes does not matter.
 fn describe_passed_through_host(route: &Route, passthrough: &[&Route]) -> Option<String> {
     if !route.enabled || route.when.scheme == Some(Scheme::Http) {
         return None;
     }
 
-    let takes = |other: &Route, host: &HostPattern| {
-        let names_host = other.when.server_names.iter().any(|name| matches_host(name, host));
-        names_host && other.when.listeners.is_empty() && other.when.not.is_empty()
+    let takes_host = |tls_route: &Route, host: &HostPattern| {
+        let names_host = tls_route.when.server_names.iter().any(|name| matches_host(name, host));
+        names_host && tls_route.when.listeners.is_empty() && tls_route.when.not.is_empty()
     };
-    let (host, other) = route.when.hosts.iter().find_map(|host| {
-        let other = passthrough.iter().find(|other| takes(other, host))?;
-        Some((host, other))
+    let (host, tls_route) = route.when.hosts.iter().find_map(|host| {
+        let tls_route = passthrough.iter().find(|tls_route| takes_host(tls_route, host))?;
+        Some((host, tls_route))
     })?;
 
     Some(format!(
         "it gets no HTTPS requests for {host}, because route \"{}\" passes them through; add not = {{ server_name = \
          \"{host}\" }} there, or scheme = \"http\" here",
-        other.name
+        tls_route.name
     ))
 }
 

@@ -157,13 +157,15 @@ fn implied_pool(route: &DocumentTable, listeners: &[ListenerPool]) -> Option<Doc
         let name = name.content.as_text()?;
         listeners.iter().find(|listener| listener.name == name)
     };
-    let meant: Vec<&ListenerPool> = match route.get("when").and_then(|when| when.as_table()?.get("listener")) {
+    let listener_names = route.get("when").and_then(|when| when.as_table()?.get("listener"));
+    let route_listeners: Vec<&ListenerPool> = match listener_names {
+        // If one of the names is unknown, no pool is implied.
         Some(names) => names.elements().iter().map(find_listener).collect::<Option<_>>()?,
         None => listeners.iter().filter(|listener| !listener.is_tcp).collect(),
     };
 
-    let first = meant.first()?;
-    if meant.iter().any(|listener| listener.pool != first.pool) {
+    let first = route_listeners.first()?;
+    if route_listeners.iter().any(|listener| listener.pool != first.pool) {
         return None;
     }
 

@@ -16,32 +16,35 @@ pub(crate) struct SkippedSection {
     pub(crate) unless_listener: Option<String>,
 }
 
-/// Returns the skipped sections of a document.
+/// Returns a warning for each section that `evenkeel apply` skips although the user may expect it to take effect. In
+/// the whole settings file of a peer, that is only true of listeners which the peer does not have yet.
 pub(super) fn find_skipped_sections(root: &DocumentTable) -> Vec<SkippedSection> {
     let is_whole_settings = MARKS_OF_SETTINGS.iter().any(|key| root.get(key).is_some());
 
     let mut skipped = Vec::new();
     for (key, value) in &root.0 {
         let is_applied = key == "site" || PARTS.contains(&key.as_str());
-        if is_applied || (is_whole_settings && key != "listener") {
+        let is_skip_expected = is_whole_settings && key != "listener";
+        if is_applied || is_skip_expected {
             continue;
         }
 
         for section in value.elements() {
             let name = section.as_table().and_then(|table| table.text("name"));
-            let key = name.map_or_else(|| key.clone(), |name| format!("{key} {name:?}"));
+            let label = name.map_or_else(|| key.clone(), |name| format!("{key} {name:?}"));
+            let listener_name = if is_whole_settings {
+                name.map(str::to_owned)
+            } else {
+                None
+            };
 
             skipped.push(SkippedSection {
                 warning: Warning {
                     origin: section.origin.clone(),
-                    key,
+                    key: label,
                     message: MESSAGE.to_owned(),
                 },
-                unless_listener: if is_whole_settings {
-                    name.map(str::to_owned)
-                } else {
-                    None
-                },
+                unless_listener: listener_name,
             });
         }
     }

@@ -39,7 +39,7 @@ section! {
 
 impl KeyFiles {
     /// Returns the three files of a certificate authority, each with its key.
-    fn of_authority(&self) -> [(&'static str, Option<NamedFile<'_>>); 3] {
+    fn authority_files(&self) -> [(&'static str, Option<NamedFile<'_>>); 3] {
         [
             ("authority_file", &self.authority_file),
             ("certificate_file", &self.certificate_file),
@@ -48,18 +48,24 @@ impl KeyFiles {
         .map(|(key, path)| (key, path.as_deref().map(|path| NamedFile::new(key, path))))
     }
 
-    /// Reads the keys or certificates that authenticate peers. Without any, all processes on this machine are trusted,
-    /// unless the key `beyond_loopback` has an address that other machines can reach.
+    /// Reads the cluster key or the certificates that authenticate peers. Returns `None` after reporting an error. With
+    /// neither, all processes on this machine are trusted. That is an error if there is an `exposed_setting`: the name
+    /// of a setting whose address other machines can reach.
     pub(super) fn read_trust(
         &self,
         s: &mut SectionReader<'_>,
         cluster: &ClusterName,
-        beyond_loopback: Option<&str>,
+        exposed_setting: Option<&str>,
     ) -> Option<TrustSource> {
-        match (&self.key_file, self.of_authority().map(|(_, file)| file)) {
-            (None, [None, None, None]) => match beyond_loopback {
+        let authority_files = self.authority_files().map(|(_, file)| file);
+        match (&self.key_file, authority_files) {
+            (None, [None, None, None]) => match exposed_setting {
                 None => Some(TrustSource::Keys(KeyRing::of_loopback(cluster))),
-                Some(key) => s.reject(key, "connections to peers on other machines need a cluster key", CREATE),
+                Some(setting) => s.reject(
+                    setting,
+                    "connections to peers on other machines need a cluster key",
+                    CREATE,
+                ),
             },
             (Some(path), [None, None, None]) => read_key_ring(s, "key_file", path).map(TrustSource::Keys),
             (Some(_), _) => {
@@ -70,12 +76,12 @@ impl KeyFiles {
                     hint,
                 )
             }
-            (None, [Some(authority), Some(certificate), Some(key_file)]) => {
+            (None, [Some(authority), Some(certificate), Some(private_key_file)]) => {
                 // All files are read first, so that the errors of each are reported.
                 let authorities = authority.read_secret(s);
                 let certificate = certificate.read_secret(s);
-                let key = key_file.read_secret(s);
-                key_file.warn_if_world_readable(s);
+                let key = private_key_file.read_secret(s);
+                private_key_file.warn_if_world_readable(s);
 
                 Some(TrustSource::Authority(AuthorityFiles {
                     authorities: authorities?.to_vec(),
@@ -84,10 +90,10 @@ impl KeyFiles {
                 }))
             }
             (None, _) => {
-                let (key, _) = self.of_authority().into_iter().find(|(_, file)| file.is_none())?;
+                let (missing_setting, _) = self.authority_files().into_iter().find(|(_, file)| file.is_none())?;
                 let hint = "a certificate authority needs three files: authority_file, certificate_file, \
                     certificate_key_file";
-                s.reject(key, "it is missing", hint)
+                s.reject(missing_setting, "it is missing", hint)
             }
         }
     }
@@ -105,7 +111,7 @@ impl KeyFiles {
             return None;
         }
 
-        let files = self.of_authority().into_iter().filter_map(|(_, file)| file);
+        let files = self.authority_files().into_iter().filter_map(|(_, file)| file);
         for (file, validity) in files.zip(trust.validity()) {
             warn_of_expiry(s, file, validity);
         }

@@ -90,10 +90,10 @@ pub(super) fn read_cluster(s: &mut SectionReader<'_>, id: Option<&PeerId>) -> Op
     let id = id?;
 
     let listen = check_listen(s, &keys)?;
-    let advertise = keys
+    let written_advertise = keys
         .advertise
         .map(|(ip, port)| SocketAddr::new(ip, port.unwrap_or(listen.port())));
-    if let Some(address) = advertise
+    if let Some(address) = written_advertise
         && address.port() == 0
     {
         let hint = format!("write \"{}\"", SocketAddr::new(address.ip(), PORT));
@@ -102,13 +102,12 @@ pub(super) fn read_cluster(s: &mut SectionReader<'_>, id: Option<&PeerId>) -> Op
 
     let founders = choose_founders(s, keys.electors, keys.expect, keys.existing)?;
 
-    let trust = keys
-        .files
-        .read_trust(s, &keys.name, key_beyond_loopback(listen, advertise))?;
+    let exposed_setting = key_beyond_loopback(listen, written_advertise);
+    let trust = keys.files.read_trust(s, &keys.name, exposed_setting)?;
     keys.files.check_trust(s, &trust, &keys.name, id)?;
     let cookie_keys = keys.files.read_cookie_keys(s)?;
 
-    let advertise = advertise
+    let advertise = written_advertise
         .and_then(AdvertisedAddress::new)
         .or_else(|| detect_advertise(s, listen, &keys.seeds));
 

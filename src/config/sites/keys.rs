@@ -96,21 +96,9 @@ pub(super) struct PassedKeys {
 }
 
 impl PassedKeys {
+    /// Copies the keys of a site or path without checking their values. Rejects more than one destination.
     fn read(s: &mut SectionReader<'_>) -> Option<Self> {
-        for (name, key_use, doc) in KEYS {
-            let allowed = match (name, key_use) {
-                ("nodes", _) | (_, Pool) => || "as in `[[pool]]`".to_owned(),
-                (_, Protection) => || "as in `[route.then]`, or false".to_owned(),
-                _ => || "as in `[route.then]`".to_owned(),
-            };
-            let field = unchecked_value(allowed).optional("none");
-            let field = if key_use == Pool {
-                field.only_with_keys("`nodes`", &["nodes"])
-            } else {
-                field
-            };
-            field.read(s, Declaration { name, doc });
-        }
+        Self::declare_keys(s);
 
         let destinations: Vec<_> = DESTINATIONS.iter().filter(|key| s.is_set(key)).collect();
         if let [first, second, ..] = destinations[..] {
@@ -126,6 +114,24 @@ impl PassedKeys {
             table,
             origin: s.key_origin(""),
         })
+    }
+
+    /// Declares all `KEYS` to the reader, so that it accepts them and lists them in the settings reference.
+    fn declare_keys(s: &mut SectionReader<'_>) {
+        for (name, key_use, doc) in KEYS {
+            let allowed = match (name, key_use) {
+                ("nodes", _) | (_, Pool) => || "as in `[[pool]]`".to_owned(),
+                (_, Protection) => || "as in `[route.then]`, or false".to_owned(),
+                _ => || "as in `[route.then]`".to_owned(),
+            };
+            let field = unchecked_value(allowed).optional("none");
+            let field = if key_use == Pool {
+                field.only_with_keys("`nodes`", &["nodes"])
+            } else {
+                field
+            };
+            field.read(s, Declaration { name, doc });
+        }
     }
 
     /// Returns the keys for one place, without those that a path switches off with `false`.

@@ -8,24 +8,28 @@ use super::keys::PassedKeys;
 /// The actions with which a route may keep clients away from a node.
 const GUARDS: [&str; 5] = ["login", "check", "refuse", "answer", "redirect"];
 
-/// Returns the prefix of the rewrite of a `[[site.path]]` if it is that path with a last slash. `None` also if a
-/// written route guards only the form with the slash: the added slash would lead around that route.
+/// Returns `rewrite.prefix` of a `[[site.path]]` if requests need a trailing slash to match it: the path is `/api`, and
+/// the prefix is `/api/`.
+///
+/// Returns `None` if one of `routes` restricts access to only one of these two forms. If a login covered only `/api/`,
+/// a request for `/api` would bypass the login and then get the slash.
 pub(super) fn prefix_to_complete<'k>(
-    own_path: &str,
+    site_path: &str,
     keys: &'k PassedKeys,
     routes: &[DocumentValue],
 ) -> Option<&'k str> {
     let prefix = keys.table.get("rewrite")?.as_table()?.text("prefix")?;
 
-    // A prefix is percent-encoded, and a path is not.
-    let with_slash = format!("{own_path}/");
-    if own_path.is_empty() || *path::normalize(prefix.as_bytes()) != *with_slash.as_bytes() {
+    let is_whole_site = site_path.is_empty();
+    let with_slash = format!("{site_path}/");
+    // The prefix is percent-encoded and the path is not, so the prefix is normalized first.
+    if is_whole_site || *path::normalize(prefix.as_bytes()) != *with_slash.as_bytes() {
         return None;
     }
 
     for route in routes.iter().filter_map(DocumentValue::as_table) {
-        let is_guard = tables(route, "then").any(|then| GUARDS.iter().any(|key| then.get(key).is_some()));
-        if is_guard && tables(route, "when").any(|when| tells_apart(when, own_path, &with_slash)) {
+        let restricts_access = tables(route, "then").any(|then| GUARDS.iter().any(|key| then.get(key).is_some()));
+        if restricts_access && tables(route, "when").any(|when| matches_only_one(when, site_path, &with_slash)) {
             return None;
         }
     }
@@ -34,14 +38,14 @@ pub(super) fn prefix_to_complete<'k>(
 }
 
 /// Returns true if conditions have patterns that match only one of two paths.
-fn tells_apart(when: &DocumentTable, one: &str, other: &str) -> bool {
+fn matches_only_one(when: &DocumentTable, one: &str, other: &str) -> bool {
     let matches = |path: &str| {
         let mut patterns = values(when, "path").filter_map(|pattern| pattern.content.as_text());
         patterns.any(|pattern| matches_pattern(pattern.as_bytes(), path.as_bytes(), false))
     };
     let mut nested = tables(when, "any").chain(tables(when, "not"));
 
-    matches(one) != matches(other) || nested.any(|when| tells_apart(when, one, other))
+    matches(one) != matches(other) || nested.any(|when| matches_only_one(when, one, other))
 }
 
 fn values<'t>(table: &'t DocumentTable, key: &str) -> impl Iterator<Item = &'t DocumentValue> {

@@ -130,28 +130,35 @@ impl<'s> Scope<'s> {
 }
 
 impl LongForm {
-    /// Adds one of all sites. `covered` has the names of the written certificates.
+    /// Adds the pools, routes and certificate that `site` stands for. `certified_names` are the names that already have
+    /// a `[[certificate]]` in the file.
     pub(super) fn add_site(
         &mut self,
         site: &Site,
-        all: &[Site],
-        covered: &[SiteName],
+        all_sites: &[Site],
+        certified_names: &[SiteName],
         written_routes: &[DocumentValue],
     ) {
-        let hosts: Vec<SiteHost> = site.hosts.iter().map(|host| SiteHost::new(host, site, all)).collect();
+        let hosts: Vec<SiteHost> = site
+            .hosts
+            .iter()
+            .map(|host| SiteHost::new(host, site, all_sites))
+            .collect();
         let scopes = scopes_longest_first(site, &hosts);
 
         if site.dashboard.is_none() {
+            // The first matching destination takes a request, so `/api/v2` must come before `/api`.
             for scope in &scopes {
                 self.add_last_slash(scope, written_routes);
                 self.add_destination(scope);
             }
         }
 
+        // Logins, limits and headers apply in the opposite order: the whole site first, then longer and longer paths.
         for scope in scopes.iter().rev() {
             if scope.is_whole_site() && site.https {
                 self.add_https_redirect(scope);
-                self.add_certificate(scope, covered);
+                self.add_certificate(scope, certified_names);
             }
             self.add_protections(scope, &scopes);
             self.add_headers(scope);
@@ -185,13 +192,14 @@ impl LongForm {
         }
     }
 
-    /// Adds a route for each login and limit, which leaves out the longer paths that have the same key.
-    fn add_protections(&mut self, scope: &Scope<'_>, all: &[Scope<'_>]) {
+    /// Adds a route for each login and limit of `scope`. A path below it can override them: if `/admin` has its own
+    /// `login`, the route for the login of the whole site excludes `/admin`.
+    fn add_protections(&mut self, scope: &Scope<'_>, all_scopes: &[Scope<'_>]) {
         for (key, value) in scope.keys.used_for(KeyUse::Protection) {
-            let excluded_paths = all
+            let excluded_paths = all_scopes
                 .iter()
-                .filter(|other| other.is_below(scope) && other.keys.table.get(key).is_some())
-                .map(|other| other.path)
+                .filter(|inner| inner.is_below(scope) && inner.keys.table.get(key).is_some())
+                .map(|inner| inner.path)
                 .collect();
             let when = SiteConditions {
                 excluded_paths,
@@ -217,8 +225,10 @@ impl LongForm {
         }
     }
 
+    /// Adds the route that serves the requests of `scope`, and a pool if the scope has `nodes`.
     fn add_destination(&mut self, scope: &Scope<'_>) {
         let origin = &scope.keys.origin;
+        // Translates the key and value in the site to a key and value of `[route.then]`.
         let destination = match scope.keys.used_for(KeyUse::Destination).next() {
             Some(("nodes", nodes)) => {
                 let pool_name = self.add_pool(scope, nodes);
@@ -226,9 +236,10 @@ impl LongForm {
             }
             Some(("files", folder)) => Some(("files", scope.expand_to_table("folder", folder))),
             Some(("redirect", url)) => Some(("redirect", scope.expand_to_table("to", url))),
-            // The pool of the listener is not meant for the rest of a site that consists of paths.
+            Some(same_as_in_route) => Some(same_as_in_route),
+            // Only the paths of this site have destinations. Other requests must not reach the listener's pool.
             None if scope.is_whole_site() => Some(("refuse", ValueContent::from(404).at(origin))),
-            written => written,
+            None => None,
         };
 
         let rewrite = scope.keys.used_for(KeyUse::Rewrite);

@@ -46,7 +46,7 @@ pub(in crate::config) fn warn_of_sites(reader: &mut DocumentReader, peer: &PeerS
 /// Warns once if sites redirect to port 443, and this peer has HTTPS only at other ports.
 fn warn_of_https_port(reader: &mut DocumentReader, catalog: &Catalog, listeners: &[ListenerSettings]) {
     let mut tls_ports = Vec::new();
-    let mut redirects_clients = false;
+    let mut has_direct_http_listener = false;
     for listener in listeners
         .iter()
         .filter(|listener| matches!(listener.protocol, Protocol::Http(_)))
@@ -56,7 +56,7 @@ fn warn_of_https_port(reader: &mut DocumentReader, catalog: &Catalog, listeners:
         if listener.tls.is_some() {
             tls_ports.push(listener.address.port());
         } else if !is_behind_proxy {
-            redirects_clients = true;
+            has_direct_http_listener = true;
         }
     }
 
@@ -64,13 +64,13 @@ fn warn_of_https_port(reader: &mut DocumentReader, catalog: &Catalog, listeners:
     let Some(port) = tls_ports.iter().find(|port| **port != 0) else {
         return;
     };
-    if !redirects_clients || tls_ports.contains(&443) {
+    if !has_direct_http_listener || tls_ports.contains(&443) {
         return;
     }
 
-    let has_no_port = |route: &&Route| redirect_url(route).is_some_and(|url| url == "https://{host}{target}");
-    let mut redirects_without_port = catalog.routes().iter().filter(has_no_port);
-    if let Some(site) = redirects_without_port.find_map(|route| route.site.as_ref()) {
+    let redirects_to_443 = |route: &&Route| redirect_url(route).is_some_and(|url| url == "https://{host}{target}");
+    let mut redirects = catalog.routes().iter().filter(redirects_to_443);
+    if let Some(site) = redirects.find_map(|route| route.site.as_ref()) {
         let message = format!(
             "clients are redirected to port 443, but this peer has HTTPS at port {port}; write https_port = {port} in \
              each site, or https_port = 443 if that port is forwarded"
@@ -122,29 +122,33 @@ fn leads_to_itself(route: &Route, url: &str, catalog: &Catalog) -> bool {
         return false;
     };
     let path = target.split(['?', '#']).next().unwrap_or_default();
-    if matches!(path, "{target}" | "{path}") {
+    let keeps_request_path = matches!(path, "{target}" | "{path}");
+    if keeps_request_path {
         return true;
     }
 
     // Another path of the site, or a written route, may serve the target.
     let path = if path.is_empty() { "/" } else { path };
-    let may_serve = |other: &&Route| {
-        let patterns = &other.when.paths;
-        let has_path = patterns
-            .iter()
-            .any(|pattern| matches_pattern(pattern.as_str().as_bytes(), path.as_bytes(), false));
-        let is_written = other.site.is_none() && other.then.end.is_some();
-        let is_of_site = other.site == route.site && is_destination(other);
-
-        (is_written || is_of_site) && (patterns.is_empty() || has_path)
-    };
-    let first = catalog
+    let serving_route = catalog
         .routes()
         .iter()
-        .filter(may_serve)
-        .min_by_key(|other| other.priority);
+        .filter(|candidate| may_serve_target(candidate, route, path))
+        .min_by_key(|candidate| candidate.priority);
 
-    first.is_some_and(|first| first.name == route.name)
+    serving_route.is_some_and(|serving| serving.name == route.name)
+}
+
+/// Returns true if `candidate` may be the final route for `path` in the site that has the route `redirect`.
+fn may_serve_target(candidate: &Route, redirect: &Route, path: &str) -> bool {
+    let patterns = &candidate.when.paths;
+    let matches_path = patterns.is_empty()
+        || patterns
+            .iter()
+            .any(|pattern| matches_pattern(pattern.as_str().as_bytes(), path.as_bytes(), false));
+    let is_written_final_route = candidate.site.is_none() && candidate.then.end.is_some();
+    let is_destination_of_site = candidate.site == redirect.site && is_destination(candidate);
+
+    matches_path && (is_written_final_route || is_destination_of_site)
 }
 
 /// Returns the path and the query of a URL if it stays in the site of a route.

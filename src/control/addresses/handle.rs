@@ -147,25 +147,27 @@ impl AddressHandle {
         self.status.borrow().problems.clone()
     }
 
-    /// Responds to a request of a peer; `None`: the part is overloaded or has stopped.
+    /// Responds to a request of a peer. Returns `None` if the task that manages the floating addresses is overloaded or
+    /// has stopped.
     pub async fn handle_request(&self, from: PeerId, request: AddressRequest) -> Option<AddressResponse> {
         match request {
             AddressRequest::Read => Some(AddressResponse::Report(self.report())),
             AddressRequest::Report(report) => {
-                let is_shared = report.claims.iter().any(|claim| self.has(claim.address));
+                let has_common_address = report.claims.iter().any(|claim| self.has(claim.address));
                 if !self.settings.is_empty() {
                     self.events.try_send(Event::Report(from, report)).ok()?;
                 }
-                Some(if is_shared {
+                Some(if has_common_address {
                     AddressResponse::Received
                 } else {
                     AddressResponse::Ignored
                 })
             }
             AddressRequest::Move { address, to } => {
-                let (reply, result) = oneshot::channel();
+                let (reply, receiver) = oneshot::channel();
                 self.events.try_send(Event::Move(address, to, reply)).ok()?;
-                let result = timeout(CALL_TIMEOUT, result).await.ok()?.ok()?;
+                let received_in_time = timeout(CALL_TIMEOUT, receiver).await.ok()?;
+                let result = received_in_time.ok()?;
                 Some(AddressResponse::Move(result))
             }
         }

@@ -131,20 +131,22 @@ impl Kernel {
                 .collect();
         }
 
-        let listed = list_interfaces().and_then(|interfaces| Ok((interfaces, netlink::list_addresses()?)));
-        // The lists are incomplete if they change while they are read. The last result stays valid then.
-        let Ok((interfaces, addresses)) = listed else {
+        // Listing fails if a list changes while it is read. Without new observations, the previous ones stay valid.
+        let Ok(interfaces) = list_interfaces() else {
             return Vec::new();
         };
-        let inspect = |floating: &mut KernelAddress| {
-            (
-                floating.settings.ip(),
-                floating
-                    .inspect(&interfaces, &addresses)
-                    .unwrap_or_else(KernelObservation::NoInterface),
-            )
+        let Ok(addresses) = netlink::list_addresses() else {
+            return Vec::new();
         };
-        self.0.iter_mut().map(inspect).collect()
+
+        let mut observed = Vec::new();
+        for floating in &mut self.0 {
+            let observation = floating
+                .refresh_interface(&interfaces, &addresses)
+                .unwrap_or_else(KernelObservation::NoInterface);
+            observed.push((floating.settings.ip(), observation));
+        }
+        observed
     }
 
     /// Carries out operations, and then reads the frames that have arrived.
@@ -163,8 +165,9 @@ impl Kernel {
             let address = settings.ip();
 
             for (_, operation) in operations.iter().filter(|(target, _)| *target == address) {
-                // An address that cannot be removed expires, and frames are repeated.
-                if let Err(error) = interface.apply(address, *operation)
+                let result = interface.apply(address, *operation);
+                // Only a failed `Set` matters: an address that is not removed expires, and frames are sent again.
+                if let Err(error) = result
                     && matches!(operation, KernelOperation::Set)
                 {
                     observed.push((address, KernelObservation::Failed(HoldError::Kernel(error.to_string()))));
@@ -187,9 +190,11 @@ impl Kernel {
 }
 
 impl KernelAddress {
-    fn inspect(
+    /// Finds the interface for this address, stores it in `self.interface`, and returns its state. The error says why
+    /// this peer cannot hold the address.
+    fn refresh_interface(
         &mut self,
-        all: &[ListedInterface],
+        interfaces: &[ListedInterface],
         addresses: &[InterfaceAddress],
     ) -> Result<KernelObservation, HoldError> {
         let ip = self.settings.ip();
@@ -199,46 +204,52 @@ impl KernelAddress {
             return Err(HoldError::Configured);
         }
 
-        let found = find_interface(&self.settings, all, addresses)?;
-        if !found
+        let current = find_interface(&self.settings, interfaces, addresses)?;
+        if !current
             .flags
             .contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING)
         {
-            return Err(HoldError::InterfaceDown(found.name.clone()));
+            return Err(HoldError::InterfaceDown(current.name.clone()));
         }
 
+        // If a command routes the address, the peer sends no Ethernet frames to announce it.
         let ethernet = if self.settings.command.is_none() {
-            Some(found.ethernet()?)
+            Some(current.ethernet()?)
         } else {
             None
         };
         let hardware = ethernet.map(|(hardware, _)| hardware);
-        let is_known = self
+        let is_unchanged = self
             .interface
             .as_ref()
-            .is_some_and(|known| known.index == found.index && known.hardware() == hardware);
-        if !is_known {
-            let with_socket = match ethernet {
-                Some((hardware, link)) => {
-                    let socket = open_frame_socket(ip, &link).map_err(|error| HoldError::Kernel(error.to_string()))?;
-                    Some((hardware, socket))
-                }
-                None => None,
-            };
-            self.interface = Some(Interface {
-                index: found.index,
-                ethernet: with_socket,
-            });
+            .is_some_and(|previous| previous.index == current.index && previous.hardware() == hardware);
+        if !is_unchanged {
+            self.interface = Some(Interface::open(current.index, ip, ethernet)?);
         }
 
         Ok(KernelObservation::Interface {
             hardware,
-            has_address: entries_with_ip().any(|entry| entry.interface == found.index),
+            has_address: entries_with_ip().any(|entry| entry.interface == current.index),
         })
     }
 }
 
 impl Interface {
+    /// Creates the interface. With `ethernet`, opens a socket for the frames about `ip`.
+    fn open(index: u32, ip: IpAddr, ethernet: Option<(HardwareAddress, LinkAddr)>) -> Result<Self, HoldError> {
+        let with_socket = match ethernet {
+            Some((hardware, link)) => {
+                let socket = open_frame_socket(ip, &link).map_err(|error| HoldError::Kernel(error.to_string()))?;
+                Some((hardware, socket))
+            }
+            None => None,
+        };
+        Ok(Self {
+            index,
+            ethernet: with_socket,
+        })
+    }
+
     fn hardware(&self) -> Option<HardwareAddress> {
         self.ethernet.as_ref().map(|(hardware, _)| *hardware)
     }
@@ -283,8 +294,10 @@ impl ListedInterface {
     }
 }
 
+/// Lists the network interfaces of this machine, each once.
 fn list_interfaces() -> io::Result<Vec<ListedInterface>> {
-    // Each interface has one entry for itself, which has no address if the interface has no hardware address.
+    // `getifaddrs` returns one entry for each interface, with its link address if it has one. It also returns one entry
+    // for each IP address; `as_link_addr` skips these.
     let listed = getifaddrs()?.filter_map(|entry| {
         let link = match &entry.address {
             Some(address) => Some(*address.as_link_addr()?),
@@ -307,25 +320,28 @@ fn list_interfaces() -> io::Result<Vec<ListedInterface>> {
 /// Returns the interface in the settings, or else the one with the smallest network that fits the address.
 fn find_interface<'a>(
     settings: &FloatingAddress,
-    all: &'a [ListedInterface],
+    interfaces: &'a [ListedInterface],
     addresses: &[InterfaceAddress],
 ) -> Result<&'a ListedInterface, HoldError> {
     if let Some(name) = &settings.interface {
-        return all
+        return interfaces
             .iter()
             .find(|interface| interface.name == *name)
             .ok_or_else(|| HoldError::NoInterface(name.clone()));
     }
 
     let candidates = addresses.iter().filter_map(|entry| {
-        let interface = all.iter().find(|interface| interface.index == entry.interface)?;
+        let interface = interfaces.iter().find(|interface| interface.index == entry.interface)?;
         let is_loopback = interface.flags.contains(InterfaceFlags::IFF_LOOPBACK);
+        // Peers set floating addresses with a short lifetime. Only the other addresses show an interface's networks.
         let is_floating = entry.lifetime <= LIFETIME;
         let network = &entry.address;
-        let fits = network.contains(settings.ip()) || settings.address.contains(network.address());
-        (fits && !is_floating && !is_loopback).then_some((network, interface))
+        let overlaps = network.contains(settings.ip()) || settings.address.contains(network.address());
+        let is_candidate = overlaps && !is_floating && !is_loopback;
+        is_candidate.then_some((network, interface))
     });
 
+    // Networks that contain the floating address come first. Among equals, the longest prefix wins.
     let best = candidates.max_by_key(|(network, _)| (network.contains(settings.ip()), network.prefix_bits()));
     best.map(|(_, interface)| interface).ok_or(HoldError::NoNetwork)
 }
