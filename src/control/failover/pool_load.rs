@@ -83,22 +83,23 @@ impl PoolLoads {
         facts: &Facts<'_>,
     ) -> Option<NodeLoad> {
         let is_usable = |node: &NodeId| facts.nodes.get(node).is_some_and(|node| node.is_usable);
-        let nodes = pool
+        let remaining_nodes = pool
             .nodes
             .iter()
-            .filter(|node| counts_for_scaling(node, region, facts) && node.id != *left_out);
-        let count = nodes.filter(|node| is_usable(&node.id)).count();
-        if count == 0 {
+            .filter(|node| counts_for_scaling(node, region, facts) && node.id != *left_out)
+            .filter(|node| is_usable(&node.id))
+            .count();
+        if remaining_nodes == 0 {
             return None;
         }
 
         let history = self.0.get(&(pool.name.clone(), region.clone()))?;
         let total = history.average()?;
         // Two decimal places: every peer must read the same number from the catalog.
-        let share = |load: f64| (load / count as f64 * 100.0).round() / 100.0;
+        let per_node = |load: f64| (load / remaining_nodes as f64 * 100.0).round() / 100.0;
         Some(NodeLoad {
-            requests_per_s: total.requests_per_s.map(share),
-            connections: share(total.connections),
+            requests_per_s: total.requests_per_s.map(per_node),
+            connections: per_node(total.connections),
         })
     }
 
@@ -125,32 +126,35 @@ impl PoolLoads {
 }
 
 impl LoadHistory {
+    /// Records a sample, and drops the samples that the average over `period` no longer needs. `connections` is the
+    /// current number of connections; `requests` is the running total of requests, if it is known.
     fn add(&mut self, connections: f64, requests: Option<u64>, period: Duration, now: Instant) {
         let last = self.counters.back().copied();
-        let passed = last.map_or(Duration::ZERO, |last| now.saturating_duration_since(last.at));
-        let before = last.map_or(0.0, |last| last.connection_seconds);
-        self.is_unused = connections == 0.0 && requests.is_some() && last.is_some_and(|last| last.requests == requests);
+        let elapsed = last.map_or(Duration::ZERO, |last| now.saturating_duration_since(last.at));
+        let connection_seconds_so_far = last.map_or(0.0, |last| last.connection_seconds);
+        let has_no_new_requests = requests.is_some() && last.is_some_and(|last| last.requests == requests);
+        self.is_unused = connections == 0.0 && has_no_new_requests;
         let latest = LoadCounters {
             at: now,
             requests,
-            connection_seconds: before + connections * passed.as_secs_f64(),
+            connection_seconds: connection_seconds_so_far + connections * elapsed.as_secs_f64(),
         };
 
+        // A request rate needs a total at both ends of the history, so start over once the total is known.
         if requests.is_some() && last.is_some_and(|last| last.requests.is_none()) {
             self.counters.clear();
         }
 
-        // The latest counters are replaced until they are old enough to be kept.
-        let kept = self.counters.iter().nth_back(1);
-        if kept.is_some_and(|kept| now.saturating_duration_since(kept.at) < period / COUNTERS_KEPT) {
+        // To keep the history short, overwrite the last sample while the sample before it is still recent.
+        let age = |sample: &LoadCounters| now.saturating_duration_since(sample.at);
+        let second_to_last = self.counters.iter().nth_back(1);
+        if second_to_last.is_some_and(|sample| age(sample) < period / COUNTERS_KEPT) {
             self.counters.pop_back();
         }
         self.counters.push_back(latest);
-        while self
-            .counters
-            .get(1)
-            .is_some_and(|second| now.saturating_duration_since(second.at) >= period)
-        {
+
+        // Drop the oldest sample as long as the remaining samples cover the whole period.
+        while self.counters.get(1).is_some_and(|sample| age(sample) >= period) {
             self.counters.pop_front();
         }
     }

@@ -102,7 +102,7 @@ pub(super) fn node_facts(
     let mut nodes = BTreeMap::new();
     for pool in pools {
         for node in &pool.nodes {
-            let used = usage.get(&node.settings().id);
+            let driver_usage = usage.get(&node.settings().id);
             let verdict = pool.cluster_verdict(node);
             let facts = NodeFacts {
                 address: node.settings().address.clone(),
@@ -111,10 +111,12 @@ pub(super) fn node_facts(
                 has_address: !node.addresses.is_empty(),
                 connections: node.live.in_flight_everywhere(),
                 // The values of the driver are newer than those from gossip.
-                cpu_percent: used.and_then(|used| used.cpu_percent).or(node.usage.cpu_percent),
-                memory_mb: used.and_then(|used| used.memory_mb).or(node.usage.memory_mb),
+                cpu_percent: driver_usage
+                    .and_then(|usage| usage.cpu_percent)
+                    .or(node.usage.cpu_percent),
+                memory_mb: driver_usage.and_then(|usage| usage.memory_mb).or(node.usage.memory_mb),
                 score: (node.usage != ResourceUsage::default()).then(|| node.measured_score()),
-                // The last result remains after a pool has lost its speed tests, and no other one replaces it.
+                // If speed tests were turned off for the pool, the last result is stale and must not count.
                 reaches_endpoints: pool
                     .settings()
                     .speed_test

@@ -82,28 +82,27 @@ enum ScalingDemand {
 impl ScalingTimers {
     /// Updates the loads and timers on a peer that is not the leader.
     pub(super) fn update_timers(&mut self, facts: &Facts<'_>, now: Instant) {
-        let scaled = scaled_pools(facts);
-        self.retain_pools(&scaled);
+        let all_scaled = scaled_pools(facts);
+        self.retain_pools(&all_scaled);
         // Only the leader probes servers.
-        self.down.update_down_nodes(std::iter::empty(), facts, now);
-        for (pool, region, scaling) in &scaled {
+        let unreachable_servers = std::iter::empty();
+        self.down.update_down_nodes(unreachable_servers, facts, now);
+
+        for (pool, region, scaling) in &all_scaled {
             let is_held = facts.managed.shifts.contains_key(region) || facts.managed.plan_in(region).is_some();
             // Only the leader knows which nodes are lost.
             let lost = LostNodes::default();
             let count = lost.count_remaining(pool, region, facts);
             let ended = self.down.count_ended_nodes(pool, region, &lost, facts, now);
-            self.evaluate_load(
-                ScaledPool {
-                    pool,
-                    region,
-                    scaling,
-                    count,
-                    ended,
-                },
-                is_held,
-                facts,
-                now,
-            );
+            let scaled = ScaledPool {
+                pool,
+                region,
+                scaling,
+                count,
+                ended,
+            };
+            // This records the load. Only the leader acts on the demand that is returned.
+            self.evaluate_load(scaled, is_held, facts, now);
         }
     }
 
@@ -133,18 +132,19 @@ impl ScalingTimers {
 
         let key = (pool.name.clone(), region.clone());
         let previous = self.low.remove(&key);
-        let period = match &demand {
+        let low_period = match &demand {
             ScalingDemand::Less(_) if !is_held => Some(LowLoadPeriod {
                 since: previous.map_or(now, |previous| previous.since),
                 seen: now,
             }),
+            // A short gap in the measurements does not end a period of low load.
             ScalingDemand::Unknown => previous.filter(|low| now.saturating_duration_since(low.seen) < MISSING_MAX),
             ScalingDemand::Less(_) | ScalingDemand::More(_) | ScalingDemand::Nothing => None,
         };
-        if let Some(period) = period {
-            self.low.insert(key, period);
+        if let Some(low_period) = low_period {
+            self.low.insert(key, low_period);
         }
-        (demand, period.map(|period| period.since))
+        (demand, low_period.map(|low_period| low_period.since))
     }
 
     /// Returns the scaling that a pool needs. A node is not stopped if another one would soon have to start.
@@ -195,13 +195,7 @@ impl Machine {
             let is_held = facts.managed.shifts.contains_key(region) || self.has_plan_in(region, facts);
             match self.scaling.evaluate_load(scaled, is_held, facts, now) {
                 (ScalingDemand::More(evidence), _) => {
-                    let has_cooled_down =
-                        is_cooldown_over(pool, region, scaling.cooldown_out, &[PlanKind::Start], facts);
-                    let is_delayed = self.is_retry_delayed(PlanKind::Start, None, &pool.name, region);
-                    // A plan in progress may solve the problem, so this is not recorded as a rejection.
-                    if has_cooled_down && !is_delayed && !self.has_plan_in(region, facts) {
-                        self.start_node_or_make_room(pool, region, evidence, facts, now, out);
-                    }
+                    self.start_node_if_due(scaled, evidence, facts, now, out);
                 }
                 (ScalingDemand::Less(evidence), Some(low_since)) => {
                     let lasted = now.saturating_duration_since(low_since);
@@ -212,9 +206,31 @@ impl Machine {
                 }
                 (ScalingDemand::Less(_) | ScalingDemand::Unknown | ScalingDemand::Nothing, _) => {}
             }
+
+            // Look for a plan again, because the scaling above may just have requested one.
             if !is_held && !self.has_plan_in(region, facts) {
                 self.stop_surplus_node(scaled, facts, now, out);
             }
+        }
+    }
+
+    /// Starts a node of a pool that needs one, unless a cooldown, a retry delay or another plan is in the way.
+    fn start_node_if_due(
+        &mut self,
+        scaled: ScaledPool<'_>,
+        evidence: String,
+        facts: &Facts<'_>,
+        now: Instant,
+        out: &mut Vec<Output>,
+    ) {
+        let ScaledPool {
+            pool, region, scaling, ..
+        } = scaled;
+        let has_cooled_down = is_cooldown_over(pool, region, scaling.cooldown_out, &[PlanKind::Start], facts);
+        let is_delayed = self.is_retry_delayed(PlanKind::Start, None, &pool.name, region);
+        // A plan in progress may solve the problem, so this is not recorded as a rejection.
+        if has_cooled_down && !is_delayed && !self.has_plan_in(region, facts) {
+            self.start_node_or_make_room(pool, region, evidence, facts, now, out);
         }
     }
 
@@ -415,15 +431,17 @@ fn demand_by_thresholds(forecast: &StopForecast<'_>, scaling: &Scaling) -> Scali
         evidence.push(format!("{}: {mean:.1} per node, less than {down}", metric.name()));
     }
 
-    match (are_all_low, are_all_known) {
-        (true, false) => ScalingDemand::Unknown,
-        (true, true) if !evidence.is_empty() => ScalingDemand::Less(evidence.join(", ")),
-        _ => ScalingDemand::Nothing,
+    if are_all_low && !are_all_known {
+        ScalingDemand::Unknown
+    } else if are_all_low && !evidence.is_empty() {
+        ScalingDemand::Less(evidence.join(", "))
+    } else {
+        ScalingDemand::Nothing
     }
 }
 
-/// Returns whether enough time has passed since the last of these kinds of plans ended for a pool in a region, by the
-/// clocks of the leaders.
+/// Returns whether `cooldown` has passed, by the wall clock, since a plan of any kind in `plans` last ended for a pool
+/// in a region.
 pub(super) fn is_cooldown_over(
     pool: &Pool,
     region: &RegionName,
@@ -436,26 +454,26 @@ pub(super) fn is_cooldown_over(
         stopped_ms,
         failed_starts,
     } = facts.managed.scaling_results(&pool.name, region);
-    let ended = plans.iter().map(|plan| {
+    let end_times_ms = plans.iter().map(|plan| {
         if *plan == PlanKind::Start {
             started_ms
         } else {
             stopped_ms
         }
     });
-    // The clock of an earlier leader may have been ahead. A time that is a day ahead was wrong.
-    let last_ms = ended
+    // An earlier leader with a wrong clock may have recorded the end. Ignore times a day or more in the future.
+    let last_end_ms = end_times_ms
         .filter(|ended_ms| ended_ms.saturating_sub(facts.wall_now_ms) < DAY_MS)
         .max();
 
     // Each start that failed since the last successful one doubles the cooldown.
-    let times = 1_u32 << failed_starts.min(FAILURES_COUNTED_MAX);
+    let backoff_factor = 1_u32 << failed_starts.min(FAILURES_COUNTED_MAX);
     let cooldown = match plans {
-        [PlanKind::Start] if failed_starts > 0 => cooldown.max(COOLDOWN_MIN) * times,
+        [PlanKind::Start] if failed_starts > 0 => cooldown.max(COOLDOWN_MIN) * backoff_factor,
         _ => cooldown,
     };
     let cooldown_ms = u64::try_from(cooldown.as_millis()).unwrap_or(u64::MAX);
-    last_ms.is_none_or(|last_ms| facts.wall_now_ms.saturating_sub(last_ms) >= cooldown_ms)
+    last_end_ms.is_none_or(|last_end_ms| facts.wall_now_ms.saturating_sub(last_end_ms) >= cooldown_ms)
 }
 
 /// Part of a limit that a predicted load may reach. The load varies, and should not exceed the limit soon after.

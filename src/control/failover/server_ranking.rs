@@ -78,13 +78,15 @@ pub(super) fn rank_servers(
                     found,
                 });
             }
+            // The list of excluded servers is full.
             Some(_) => {}
             None => {
                 let failures = facts.managed.server_failures(&server.id);
-                let failed_at = failed_probes.failed_at(&server.id);
-                let has_failed = failed_at.is_some() || has_failed_recently(failures, facts);
-                let nodes = node_counts.get(&server.id).copied().unwrap_or_default();
-                let rank = (has_failed, failed_at, nodes, failures.count, position);
+                let probe_failed_at = failed_probes.failed_at(&server.id);
+                let has_failed = probe_failed_at.is_some() || has_failed_recently(failures, facts);
+                let node_count = node_counts.get(&server.id).copied().unwrap_or_default();
+                // The lowest rank is the best: `false` sorts before `true`, and `None` before the oldest failure.
+                let rank = (has_failed, probe_failed_at, node_count, failures.count, position);
                 usable.push((rank, server));
             }
         }
@@ -148,21 +150,25 @@ fn was_left_with_same_load(server: &Server, node: &Node, reason: &PlanReason, fa
     if !may_follow_node(reason.trigger) {
         return false;
     }
-    let is_move = |attempt: &&PlanAttempt| {
+    let is_completed_move = |attempt: &&PlanAttempt| {
         attempt.plan.kind == PlanKind::Move && attempt.plan.node == node.id && attempt.outcome == PlanOutcome::Done
     };
-    let moves = facts.managed.attempts.iter().filter(is_move);
+    let moves = facts.managed.attempts.iter().filter(is_completed_move);
     let Some(arrived_ms) = moves.clone().map(|attempt| attempt.ended_ms).max() else {
         return false;
     };
 
-    let there_for = Duration::from_millis(facts.wall_now_ms.saturating_sub(arrived_ms));
-    let is_left = |attempt: &PlanAttempt| {
+    // The load came along if it began soon after the node arrived at its current server.
+    let since_arrival = Duration::from_millis(facts.wall_now_ms.saturating_sub(arrived_ms));
+    let time_until_load_began = since_arrival.saturating_sub(reason.lasted);
+    let load_came_along = time_until_load_began < CAME_ALONG_WITHIN;
+
+    let left_server_under_load = |attempt: &PlanAttempt| {
         attempt.plan.from.as_ref() == Some(&server.id)
             && may_follow_node(&attempt.plan.trigger)
             && facts.wall_now_ms.abs_diff(attempt.ended_ms) < DAY_MS
     };
-    there_for.saturating_sub(reason.lasted) < CAME_ALONG_WITHIN && moves.clone().any(is_left)
+    load_came_along && moves.clone().any(left_server_under_load)
 }
 
 /// Returns the address of a node that is moved by the catalog alone: the host of the server, with the port of the

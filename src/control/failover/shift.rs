@@ -129,6 +129,7 @@ impl ShiftTracker {
         !self.not_before.contains_key(name)
     }
 
+    /// Records when the current step of a shift began, and the traffic counters of each region at that time.
     fn track_step(&mut self, name: &RegionName, shift: &ManagedShift, facts: &Facts<'_>, now: Instant) {
         let counted = traffic_by_region(facts);
         if let Some(step) = self.steps.get_mut(name)
@@ -136,7 +137,8 @@ impl ShiftTracker {
             && step.stays_percent == shift.stays_percent
             && step.is_returning == shift.is_returning
         {
-            // A region that gets its nodes back during the step may have had traffic before it.
+            // Still the same step. A region that appears during the step needs a baseline too, so that its earlier
+            // traffic does not count for this step.
             for (region, traffic) in counted {
                 step.counted.entry(region).or_insert(traffic);
             }
@@ -166,15 +168,18 @@ impl ShiftTracker {
         shift: &ManagedShift,
         facts: &Facts<'_>,
     ) -> Option<ShiftTraffic> {
-        let mut new = BTreeMap::new();
-        new.add_increase(&self.steps.get(name)?.counted, &traffic_by_region(facts));
+        let baseline = &self.steps.get(name)?.counted;
+        let mut increases = BTreeMap::new();
+        increases.add_increase(baseline, &traffic_by_region(facts));
+
         let mut traffic = ShiftTraffic::default();
-        for (region, new) in new {
-            match &shift.to {
-                _ if region == *name => traffic.here += new,
-                // A drill tests the region that takes the traffic.
-                Some(to) if shift.kind == ShiftKind::Drill && region != *to => {}
-                _ => traffic.elsewhere += new,
+        for (region, increase) in increases {
+            // A drill tests only the region that takes the traffic.
+            let is_outside_drill = shift.kind == ShiftKind::Drill && shift.to.as_ref().is_some_and(|to| region != *to);
+            if region == *name {
+                traffic.here += increase;
+            } else if !is_outside_drill {
+                traffic.elsewhere += increase;
             }
         }
 
@@ -237,37 +242,39 @@ impl ShiftTracker {
     ) -> Option<ShiftChange> {
         let step = self.steps.get(name)?;
 
-        let is_over = shift.until_ms.is_some_and(|until_ms| until_ms <= facts.wall_now_ms);
+        let has_expired = shift.until_ms.is_some_and(|until_ms| until_ms <= facts.wall_now_ms);
         let mut nodes = facts.catalog.nodes().map(|(_, node)| node).filter(|node| !node.backup);
         let has_nodes = nodes.any(|node| facts.region_of(node) == name);
-        if !has_nodes && (is_over || shift.kind == ShiftKind::Lost) {
+        if !has_nodes && (has_expired || shift.kind == ShiftKind::Lost) {
             // No traffic can return step by step: the region has no nodes any more, or only backup nodes.
             return Some(end_shift(name, shift));
         }
 
+        let time_at_step = now.saturating_duration_since(step.entered);
         match shift.kind {
             // `drill.rs` ends drills, because the end includes a result.
-            ShiftKind::Unknown | ShiftKind::Drill => return None,
+            ShiftKind::Unknown | ShiftKind::Drill => None,
             ShiftKind::Operator if !shift.is_returning => {
-                // Traffic that an operator left in the region has no usable node.
-                let is_lost =
+                // The operator may have left some traffic in the region. If the region fails, that traffic leaves too.
+                let must_withdraw =
                     policy.enabled && shift.stays_percent > 0 && self.has_failed_for_long(name, policy, facts, now);
-                if is_lost {
+                if must_withdraw {
                     let why = format!("none of its nodes was usable for {} s", policy.after.as_secs());
-                    return Some(withdraw_traffic(name, shift, why));
-                }
-                if !is_over {
-                    return None;
+                    Some(withdraw_traffic(name, shift, why))
+                } else if has_expired {
+                    self.next_return_change(name, shift, time_at_step, policy, facts, now)
+                } else {
+                    None
                 }
             }
+            // Only the network to the region had failed, not its nodes, so all traffic can return at once.
             ShiftKind::Lost if self.well_since.contains_key(name) && was_only_cut_off(name, shift, facts, now) => {
-                return Some(end_shift(name, shift));
+                Some(end_shift(name, shift))
             }
-            ShiftKind::Operator | ShiftKind::Lost => {}
+            ShiftKind::Operator | ShiftKind::Lost => {
+                self.next_return_change(name, shift, time_at_step, policy, facts, now)
+            }
         }
-
-        let time_at_step = now.saturating_duration_since(step.entered);
-        self.next_return_change(name, shift, time_at_step, policy, facts, now)
     }
 
     /// Returns traffic to a healthy region step by step, and takes it away again if the region fails meanwhile.
@@ -280,24 +287,24 @@ impl ShiftTracker {
         facts: &Facts<'_>,
         now: Instant,
     ) -> Option<ShiftChange> {
-        let well_for = self
+        let healthy_for = self
             .well_since
             .get(name)
             .map(|since| now.saturating_duration_since(*since));
         if !shift.is_returning {
-            // If traffic was taken away because of errors, the region looked healthy the whole time. So the time at
-            // this step counts too.
-            let is_due = well_for.is_some_and(|well_for| well_for.min(time_at_step) >= policy.stable);
+            // A region that lost its traffic because of errors looked healthy the whole time. So the shift must also
+            // have been at this step for `policy.stable`.
+            let is_due = healthy_for.is_some_and(|healthy_for| healthy_for.min(time_at_step) >= policy.stable);
             return is_due.then(|| return_more_traffic(name, shift));
         }
 
-        if well_for.is_none() {
+        if healthy_for.is_none() {
             let why = "its nodes failed again while its traffic returned".to_owned();
             return Some(withdraw_traffic(name, shift, why));
         }
-        let counted = self.traffic_since_step(name, shift, facts)?;
-        if has_more_errors(counted.here, counted.elsewhere, policy) {
-            let why = format!("{counted}, at {} % of its traffic", shift.stays_percent);
+        let step_traffic = self.traffic_since_step(name, shift, facts)?;
+        if has_more_errors(step_traffic.here, step_traffic.elsewhere, policy) {
+            let why = format!("{step_traffic}, at {} % of its traffic", shift.stays_percent);
             return Some(withdraw_traffic(name, shift, why));
         }
 

@@ -34,6 +34,7 @@ impl Machine {
                 && is_stoppable(node, pool, facts)
                 && !self.is_stop_delayed(&node.id, pool, region, facts)
         });
+        // Prefer a node that is not usable, and then the node that was started last.
         let Some((node, _)) = stoppable.max_by_key(|(node, plan_id)| (!is_usable(node, facts), *plan_id)) else {
             return;
         };

@@ -183,6 +183,7 @@ impl TriggerTimers {
                     *timer = None;
                     continue;
                 }
+                // A short gap in the measurements does not reset the timer.
                 TriggerState::NotKnown => {
                     *timer = timer.filter(|timer| now.saturating_duration_since(timer.seen) < MISSING_MAX);
                     continue;
@@ -193,6 +194,7 @@ impl TriggerTimers {
             timer.seen = now;
             let required_duration = (row.lasts)(failover);
             let duration = now.saturating_duration_since(timer.since);
+            // The first trigger that is due gives the reason. The loop goes on to update the remaining timers.
             if reason.is_none() && duration >= required_duration {
                 let evidence = if required_duration.is_zero() {
                     finding

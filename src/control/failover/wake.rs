@@ -34,6 +34,7 @@ impl Machine {
             is_cooldown_over(pool, region, Duration::ZERO, &[PlanKind::Start], facts)
                 && !self.is_retry_delayed(PlanKind::Start, None, &pool.name, region)
         };
+        // The lowest rank wins: regions that are not shifted come first, and among equals the preferred region.
         let rank = |region: &&RegionName| (facts.managed.shifts.contains_key(*region), *region != preferred);
         let is_waking = regions.iter().any(|region| self.has_plan_in(region, facts));
 

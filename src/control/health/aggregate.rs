@@ -29,13 +29,9 @@ impl CheckObservation<'_> {
     }
 }
 
-/// Combines the observations of all checks of a node. Among equal ones the first counts.
+/// Combines the observations of all checks of a node. The worst vote wins, and a check with that vote gives the text.
 pub(super) fn combine_observations(mut parts: Vec<CheckObservation<'_>>) -> Observation {
-    let lacks_critical_vote = parts
-        .iter()
-        .any(|part| part.check.critical && part.observation.vote.is_none());
-    let worst = parts.iter().filter_map(CheckObservation::vote).max();
-    let vote = worst.filter(|worst| *worst == Health::Down || !lacks_critical_vote);
+    let vote = combine_votes(&parts);
 
     if let [only] = &mut parts[..] {
         return Observation {
@@ -44,18 +40,25 @@ pub(super) fn combine_observations(mut parts: Vec<CheckObservation<'_>>) -> Obse
         };
     }
 
-    let agrees = |part: &&CheckObservation<'_>| part.vote() == vote;
+    let has_same_vote = |part: &&CheckObservation<'_>| part.vote() == vote;
     // A check that has run has a more useful text than one that has not.
-    let quoted = parts.iter().filter(agrees).find(|part| part.has_current_result());
-    let quoted = quoted.or_else(|| parts.iter().find(agrees)).or(parts.first());
-    let last_result = quoted.map_or_else(String::new, |quoted| match vote {
-        Some(_) => format!("{}: {}", quoted.check.name, quoted.observation.last_result),
-        None => quoted.observation.last_result.clone(),
+    let deciding = parts
+        .iter()
+        .filter(has_same_vote)
+        .find(|part| part.has_current_result())
+        .or_else(|| parts.iter().find(has_same_vote))
+        .or(parts.first());
+    let last_result = deciding.map_or_else(String::new, |deciding| match vote {
+        Some(_) => format!("{}: {}", deciding.check.name, deciding.observation.last_result),
+        None => deciding.observation.last_result.clone(),
     });
 
     let reached_before = if vote == Some(Health::Down) {
-        // A vote of down counts as much as the checks that cause it.
-        parts.iter().filter(agrees).any(|part| part.observation.reached_before)
+        // For a node that is down, it matters only whether the failing checks have ever reached the node.
+        parts
+            .iter()
+            .filter(has_same_vote)
+            .any(|part| part.observation.reached_before)
     } else {
         parts.iter().any(|part| part.observation.reached_before)
     };
@@ -73,8 +76,20 @@ pub(super) fn combine_observations(mut parts: Vec<CheckObservation<'_>>) -> Obse
         last_result,
         checks_total: observed().map(|observation| observation.checks_total).sum(),
         checks_failed: observed().map(|observation| observation.checks_failed).sum(),
-        streak: quoted.map_or(0, |quoted| quoted.observation.streak),
+        streak: deciding.map_or(0, |deciding| deciding.observation.streak),
     }
+}
+
+/// Returns the worst vote of the checks. Returns `None` while a critical check without a vote could make it worse.
+fn combine_votes(parts: &[CheckObservation<'_>]) -> Option<Health> {
+    let lacks_critical_vote = parts
+        .iter()
+        .any(|part| part.check.critical && part.observation.vote.is_none());
+    let worst = parts.iter().filter_map(CheckObservation::vote).max()?;
+    if lacks_critical_vote && worst != Health::Down {
+        return None;
+    }
+    Some(worst)
 }
 
 /// Combines the observations of the machines behind the host name of a node. The node is degraded if only some of them
@@ -91,6 +106,7 @@ pub(super) fn combine_machines(machines: &[Observation]) -> Observation {
         _ => Some(Health::Degraded),
     };
 
+    // A machine without a vote is chosen only if no machine has a vote.
     let worst = machines.iter().max_by_key(|machine| machine.vote);
     let last_result = worst.map_or_else(String::new, |worst| match worst.vote {
         None => worst.last_result.clone(),

@@ -125,8 +125,8 @@ pub(super) fn grade_report(report: &ProbeReport) -> Result<Health, CheckFailure>
 fn combine_failures(failures: Vec<ProbeReport>) -> Finding {
     let tried = failures.len();
     let fault = |report: &ProbeReport| grade_report(report).err().unwrap_or(CheckFailure::Soft);
-    let rank = |report: &ProbeReport| match fault(report) {
-        // No connection is carried to such an address either, so the other addresses decide.
+    let precedence = |report: &ProbeReport| match fault(report) {
+        // Traffic never goes to a forbidden address either, so the other addresses decide.
         CheckFailure::Forbidden => 0,
         CheckFailure::Hard => 1,
         CheckFailure::Soft => 2,
@@ -134,18 +134,17 @@ fn combine_failures(failures: Vec<ProbeReport>) -> Finding {
         CheckFailure::Ours => 4,
     };
 
-    // `max_by_key` returns the last of equal elements. Reversed, that is the first address, which is the one that
-    // people know.
-    match failures.into_iter().rev().max_by_key(rank) {
+    // Among equal failures, report the first address. That needs `rev`, because `max_by_key` returns the last maximum.
+    match failures.into_iter().rev().max_by_key(precedence) {
         Some(report) => {
-            let more = if tried > 1 {
+            let suffix = if tried > 1 {
                 format!(" (none of {tried} addresses responds)")
             } else {
                 String::new()
             };
             Finding {
                 connect: report.connect,
-                ..Finding::new(Err(fault(&report)), format!("{report}{more}"))
+                ..Finding::new(Err(fault(&report)), format!("{report}{suffix}"))
             }
         }
         None => {

@@ -36,23 +36,28 @@ pub fn dead_nodes_child(view: ViewCell) -> ChildSpec {
             let current_view = view.load();
             let down_before = std::mem::take(&mut down);
             for pool in current_view.pools() {
-                // While all nodes are down, clients may connect to any of them. They must leave once they can.
+                let cut_when_down = pool.settings().cut_when_down;
+                // While all nodes are down, clients may connect to any of them. Once a node works again, those
+                // connections are closed too, so that the clients move to the working node.
                 let can_move_clients =
-                    pool.settings().cut_when_down && pool.instances.iter().any(|node| node.is_usable() && works(node));
+                    cut_when_down && pool.instances.iter().any(|node| node.is_usable() && works(node));
 
                 for node in pool.instances.iter().filter(|node| !works(node)) {
                     let is_down = node.state.verdict == Verdict::Down;
-                    let mut is_newly_down = false;
-                    if is_down && down.insert(node.key) {
-                        is_newly_down = !down_before.contains(&node.key);
+                    let is_newly_down = is_down && !down_before.contains(&node.key) && !down.contains(&node.key);
+                    if is_down {
+                        down.insert(node.key);
                     }
 
                     if node.live.in_flight() == 0 {
                         continue;
                     }
-                    if pool.settings().cut_when_down && is_down && (is_newly_down || can_move_clients) {
+                    let must_close_now = cut_when_down && is_down && (is_newly_down || can_move_clients);
+                    if must_close_now {
                         tokio::spawn(close_connections(view.clone(), Arc::clone(node)));
-                    } else if watched.insert(node.key) {
+                    } else if !watched.contains(&node.key) {
+                        // The watcher closes the connections only if the machine stops responding.
+                        watched.insert(node.key);
                         watchers.spawn(watch(view.clone(), Arc::clone(node)));
                     }
                 }
@@ -103,7 +108,8 @@ async fn watch(view: ViewCell, node: Arc<NodeView>) -> NodeKey {
 /// Returns true if the machine of a node responds to a connection, even if it refuses it.
 async fn responds(node: &NodeView) -> bool {
     if node.settings().is_carried {
-        // Without a trunk, its connections have failed already.
+        // Another peer relays the connections to this node. Without a trunk to that peer they have failed already, so
+        // there is nothing to close, and the node counts as responding.
         let Ok((_, mut stream)) = Carrier::open(node.live.best_trunk(), node.key, CONNECT_TIMEOUT) else {
             return true;
         };

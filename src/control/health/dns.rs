@@ -143,12 +143,14 @@ impl NameSchedule {
         restored
     }
 
-    /// Returns the number of a name. A new name is due at once. `saved`: its addresses from before a restart; empty
-    /// if there are none.
+    /// Registers a name unless it is known, and returns its number. A new name is due for a lookup at once. `saved`:
+    /// its addresses from before a restart; empty if there are none.
     pub(super) fn register(&mut self, query: &NameQuery, saved: Vec<IpAddr>, now: Instant) -> usize {
         if let Some(&number) = self.numbers.get(query) {
             let entry = self.names.get_mut(number).and_then(Option::as_mut);
-            if let Some(entry) = entry.filter(|entry| entry.addresses.is_empty()) {
+            if let Some(entry) = entry
+                && entry.addresses.is_empty()
+            {
                 entry.addresses = saved;
             }
             return number;
@@ -253,7 +255,7 @@ impl NameSchedule {
         self.schedule.bring_forward(index, now + AGAIN_AFTER_FAILURE);
     }
 
-    /// Applies the result of a query.
+    /// Applies the result of a query, and schedules the next query. Returns how the addresses of the name have changed.
     pub(super) fn apply_result(
         &mut self,
         index: usize,
@@ -262,32 +264,26 @@ impl NameSchedule {
     ) -> AddressChange {
         self.schedule.finish(index);
         let Some(name) = &mut self.names[index] else {
+            // The name was removed while the query was running.
             self.free.push(index);
             return AddressChange::Kept;
         };
 
-        let answer = match lookup.map(|resolved| name.add_missing_addresses(resolved)) {
-            Ok((resolved, _)) if resolved.addresses.is_empty() && resolved.instances.is_empty() => {
-                Err("no host in its SRV records has an address".to_owned())
-            }
-            Ok(answer) => Ok(answer),
-            Err(error) => Err(error.to_string()),
-        };
-        let (resolved, is_incomplete) = match answer {
-            Ok(answer) => answer,
-            Err(why) => {
+        let (resolved, is_incomplete) = match lookup {
+            Ok(resolved) => name.add_missing_addresses(resolved),
+            Err(error) => {
                 self.schedule.set_due_time(index, now + AGAIN_AFTER_FAILURE);
-                if !name.has_no_address() {
-                    return AddressChange::Kept;
-                }
-                if name.restore_addresses(&self.saved) {
-                    return AddressChange::Moved;
-                }
-                return AddressChange::Nowhere(why);
+                return name.use_last_known_addresses(&self.saved, error.to_string());
             }
         };
+        if resolved.addresses.is_empty() && resolved.instances.is_empty() {
+            self.schedule.set_due_time(index, now + AGAIN_AFTER_FAILURE);
+            let why = "no host in its SRV records has an address".to_owned();
+            return name.use_last_known_addresses(&self.saved, why);
+        }
 
-        if name.is_family_newly_missing(&resolved.addresses) {
+        let is_family_newly_missing = name.record_missing_family(&resolved.addresses);
+        if is_family_newly_missing {
             // The response may be wrong: some name servers return no error when they fail.
             self.schedule.set_due_time(index, now + AGAIN_AFTER_FAILURE);
             return AddressChange::Kept;
@@ -322,8 +318,21 @@ impl NameSchedule {
 }
 
 impl NameEntry {
-    /// Adds the last known addresses for which name servers failed: those of one family, or all of an instance. Removes
-    /// instances that never had any. Also returns whether a family is missing that the name may have.
+    /// Handles a failed query: keeps the current addresses, or else restores the saved ones. `why` is the error.
+    fn use_last_known_addresses(&mut self, saved: &SavedHostAddresses, why: String) -> AddressChange {
+        if !self.has_no_address() {
+            return AddressChange::Kept;
+        }
+        let is_restored = self.restore_addresses(saved);
+        if is_restored {
+            AddressChange::Moved
+        } else {
+            AddressChange::Nowhere(why)
+        }
+    }
+
+    /// Fills the gaps in a partly failed lookup with the last known addresses, and removes SRV instances that still
+    /// have no address. Returns the result, and whether the lookup failed for an address family that a host may have.
     fn add_missing_addresses(&self, mut resolved: ResolvedName) -> (ResolvedName, bool) {
         let ResolvedName {
             addresses,
@@ -339,11 +348,11 @@ impl NameEntry {
 
         for instance in instances.iter_mut() {
             let previous = self.instances.iter().find(|previous| previous.host == instance.host);
-            let known: &[IpAddr] = previous.map_or(&[], |previous| &previous.addresses);
+            let previous_addresses: &[IpAddr] = previous.map_or(&[], |previous| &previous.addresses);
             if partial_hosts.contains(&instance.host) {
-                is_incomplete |= Self::restore_failed_family(&mut instance.addresses, known);
+                is_incomplete |= Self::restore_failed_family(&mut instance.addresses, previous_addresses);
             } else if instance.addresses.is_empty() {
-                instance.addresses = known.to_vec();
+                instance.addresses = previous_addresses.to_vec();
             }
         }
 
@@ -359,9 +368,9 @@ impl NameEntry {
         had_family || lacks_ipv4
     }
 
-    /// Returns whether a response has addresses of one family although the name had both, and is the first one to do
-    /// so.
-    fn is_family_newly_missing(&mut self, addresses: &[IpAddr]) -> bool {
+    /// Records whether a response has only IPv4 or only IPv6 addresses although the name had both. Returns true for
+    /// the first such response in a row.
+    fn record_missing_family(&mut self, addresses: &[IpAddr]) -> bool {
         let lacks_family = !addresses.is_empty()
             && machines::has_both_families(&self.addresses)
             && !machines::has_both_families(addresses);

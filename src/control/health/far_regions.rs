@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_cluster::supervise::ChildSpec;
-use evenkeel_core::model::Health;
+use evenkeel_core::model::{Health, NodeKey};
 use evenkeel_core::sys::Rng;
 use evenkeel_core::view::{NodeView, View, ViewCell};
 use tokio::task::JoinSet;
@@ -37,18 +37,15 @@ pub fn far_regions_child(view: ViewCell, backend: CheckBackend) -> ChildSpec {
                 let groups = far_nodes(&view);
                 let far_keys: HashSet<_> = groups.iter().flatten().map(|node| node.key).collect();
 
-                for node in view.pools().flat_map(|pool| pool.instances.iter()) {
-                    if !far_keys.contains(&node.key) && !node.settings().is_carried {
-                        node.live.set_lacks_trunk(false);
-                    }
-                }
+                clear_stale_marks(&view, &far_keys);
 
+                let are_all_due = round == 0;
                 let mut tests = JoinSet::new();
                 for nodes in groups {
                     let is_unreachable = nodes.iter().any(|node| node.live.lacks_trunk());
                     // A region that is new or back is tested at once.
                     let is_new = !nodes.iter().any(|node| far_keys_before.contains(&node.key));
-                    let is_due = round == 0 || is_unreachable || is_new;
+                    let is_due = are_all_due || is_unreachable || is_new;
                     if !is_due {
                         continue;
                     }
@@ -63,6 +60,16 @@ pub fn far_regions_child(view: ViewCell, backend: CheckBackend) -> ChildSpec {
             }
         },
     )
+}
+
+/// Clears the mark "unreachable" of all nodes that are not in `far_keys`, and so are not tested. Nodes that another
+/// peer carries are left alone, because their trunks decide about the mark.
+fn clear_stale_marks(view: &View, far_keys: &HashSet<NodeKey>) {
+    for node in view.pools().flat_map(|pool| pool.instances.iter()) {
+        if !far_keys.contains(&node.key) && !node.settings().is_carried {
+            node.live.set_lacks_trunk(false);
+        }
+    }
 }
 
 /// Returns the usable nodes that could take over for the region of this peer, and that it does not check, by pool and
@@ -88,7 +95,8 @@ fn far_nodes(view: &View) -> Vec<Vec<Arc<NodeView>>> {
     groups.into_values().collect()
 }
 
-/// Checks some of these nodes, and marks all of them if this peer gets no connection.
+/// Checks a random sample of the nodes. Marks all nodes as unreachable if this peer reaches none in the sample, and as
+/// reachable otherwise.
 async fn test_nodes(checker: ManualChecker, view: Arc<View>, nodes: Vec<Arc<NodeView>>) {
     let first = Rng::new().below(nodes.len());
     let mut is_reached = false;
@@ -98,11 +106,12 @@ async fn test_nodes(checker: ManualChecker, view: Arc<View>, nodes: Vec<Arc<Node
             ..NodeFilter::default()
         };
         let rows = checker.check_nodes(&view, &filter).await.items;
-        is_reached = rows.is_empty()
-            || rows
+        let is_unreachable = !rows.is_empty()
+            && rows
                 .iter()
-                .any(|row| row.found != Some(Health::Down) || row.connect_ms.is_some());
-        if is_reached {
+                .all(|row| row.found == Some(Health::Down) && row.connect_ms.is_none());
+        if !is_unreachable {
+            is_reached = true;
             break;
         }
     }

@@ -34,7 +34,7 @@ pub(super) fn machines_of_host(ips: &[IpAddr], port: u16, uses_ipv6: bool) -> Ve
 pub(super) fn machines_of_service(instances: &[ServiceInstance], uses_ipv6: bool) -> Vec<Instance> {
     let best_priority = instances.iter().map(|instance| instance.priority).min();
     // Weights are scaled down only if one exceeds the maximum.
-    let heaviest = instances
+    let full_scale = instances
         .iter()
         .map(|instance| instance.weight)
         .max()
@@ -44,8 +44,8 @@ pub(super) fn machines_of_service(instances: &[ServiceInstance], uses_ipv6: bool
     let mut machines = Vec::new();
     let mut lowest_addresses = HashSet::new();
     for instance in instances {
-        let scaled = u32::from(instance.weight) * u32::from(Weight::MAX) / u32::from(heaviest);
-        // A weight of 0 means hardly any requests, but some.
+        let scaled = u32::from(instance.weight) * u32::from(Weight::MAX) / u32::from(full_scale);
+        // In SRV records, 0 means few requests rather than none, so it becomes the default weight of 1.
         let weight = u16::try_from(scaled)
             .ok()
             .and_then(Weight::new)
@@ -56,6 +56,7 @@ pub(super) fn machines_of_service(instances: &[ServiceInstance], uses_ipv6: bool
         };
 
         for machine in machines_of_host(&instance.addresses, instance.port, uses_ipv6) {
+            // Several records may lead to the same machine, which is identified by its lowest address.
             let is_new = lowest_addresses.insert(machine.addresses.iter().min().copied());
             if is_new {
                 machines.push(Instance {
@@ -66,7 +67,7 @@ pub(super) fn machines_of_service(instances: &[ServiceInstance], uses_ipv6: bool
         }
     }
 
-    // Each host can have as many addresses as a name, but the view uses only this number.
+    // All hosts together may have more machines than the view accepts for one node.
     machines.truncate(ADDRESSES_PER_NODE_MAX);
     machines
 }

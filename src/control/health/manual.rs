@@ -166,7 +166,7 @@ impl ManualChecker {
         let jobs = select_checks(view, filter);
         let mut left_out = jobs.len().saturating_sub(CHECKS_MAX);
         let mut waiting = jobs.into_iter().take(CHECKS_MAX).enumerate();
-        let until = sys::now() + TOTAL_TIMEOUT;
+        let deadline = sys::now() + TOTAL_TIMEOUT;
 
         let mut running = JoinSet::new();
         let mut done = Vec::new();
@@ -177,14 +177,18 @@ impl ManualChecker {
                 let checker = self.clone();
                 running.spawn(async move { (position, checker.check_node(&job).await) });
             }
-            match timeout_at(until.into(), running.join_next()).await {
-                Ok(Some(Ok(rows))) => done.push(rows),
-                Ok(Some(Err(_))) => left_out += 1,
-                Ok(None) => break,
-                Err(_) => {
-                    left_out += running.len() + waiting.len();
-                    break;
-                }
+
+            let Ok(joined) = timeout_at(deadline.into(), running.join_next()).await else {
+                left_out += running.len() + waiting.len();
+                break;
+            };
+            let Some(task_result) = joined else {
+                // All checks have ended.
+                break;
+            };
+            match task_result {
+                Ok((position, rows)) => done.push((position, rows)),
+                Err(_panic) => left_out += 1,
             }
         }
 
@@ -195,20 +199,23 @@ impl ManualChecker {
         }
     }
 
+    /// Runs one check at each address of a node, after resolving its host name if necessary. Returns a row per address.
     async fn check_node(&self, job: &ManualCheck) -> Vec<ManualCheckResult> {
         let address = &job.node.address;
         let began = sys::now();
-        let (ips, resolve_ms) = match &address.host {
-            _ if !job.addresses.is_empty() => (job.addresses.iter().map(SocketAddr::ip).collect::<Vec<IpAddr>>(), None),
-            Host::Name(name) if address.literal().is_none() => {
-                let resolved = self.names.resolve(name).await;
-                let took = Some(to_ms(sys::now() - began));
-                match resolved {
-                    Ok(resolved) => (resolved.addresses, took),
-                    Err(error) => return vec![job.unresolved_result(took, &error.to_string())],
-                }
+        let (ips, resolve_ms) = if !job.addresses.is_empty() {
+            (job.addresses.iter().map(SocketAddr::ip).collect::<Vec<IpAddr>>(), None)
+        } else if let Host::Name(name) = &address.host
+            && address.literal().is_none()
+        {
+            let resolved = self.names.resolve(name).await;
+            let took = Some(to_ms(sys::now() - began));
+            match resolved {
+                Ok(resolved) => (resolved.addresses, took),
+                Err(error) => return vec![job.unresolved_result(took, &error.to_string())],
             }
-            _ => (address.literal().iter().map(SocketAddr::ip).collect(), None),
+        } else {
+            (address.literal().iter().map(SocketAddr::ip).collect(), None)
         };
 
         let mut rows = Vec::new();

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use evenkeel_cluster::state::StateCell;
 use evenkeel_core::model::{Check, CheckKind, CheckTarget, CommandName, DriverName, NodeId, ResourceUsage};
 use evenkeel_core::probe::{self, ProbeError, ProbePhase, ProbeReport, ProbeSuccess};
-use evenkeel_core::sys::command::{CommandError, Commands, Program};
+use evenkeel_core::sys::command::{CommandError, CommandResult, Commands, Program};
 use evenkeel_core::sys::{self, ProcessMonitor, spawn_blocking};
 use evenkeel_core::tls::{ClientConfigs, NodeTlsCell};
 use tokio::time::timeout;
@@ -66,7 +66,7 @@ impl From<ClientConfigs> for NodeChecker {
 impl NodeChecker {
     /// Runs one check of one address.
     pub(super) async fn run_check(&self, target: &CheckTarget, check: &Check) -> ProbeReport {
-        // A command gets the address and connects to it. Only the state of a container needs no connection.
+        // The guard applies to every check that connects to the node, including commands. Docker checks do not connect.
         if !matches!(check.kind, CheckKind::Docker(_))
             && let Some(state) = &self.state
             && let Err(error) = state.load().connection_guard().check(&target.host, target.address)
@@ -80,22 +80,26 @@ impl NodeChecker {
             CheckKind::Exec(command) => Box::pin(self.run_command(command, target, check.timeout)).await,
             _ => {
                 let report = probe::run_check(target, check, &self.tls.load()).await;
-                let now = sys::now();
-                if report.usage != ResourceUsage::default() {
-                    self.processes.record_self_report(&target.node, now);
-                    return report;
-                }
-
-                let is_asked_where_it_serves = check.port.is_none() && report.outcome.is_ok();
-                if is_asked_where_it_serves && !self.processes.has_recent_self_report(&target.node, now) {
-                    return ProbeReport {
-                        usage: self.process_usage(target.address, now),
-                        ..report
-                    };
-                }
-                report
+                self.add_process_usage(report, target, check)
             }
         }
+    }
+
+    /// Adds the resource usage of the node's process on this machine to a report, unless the node reports its own.
+    fn add_process_usage(&self, mut report: ProbeReport, target: &CheckTarget, check: &Check) -> ProbeReport {
+        let now = sys::now();
+        let reports_own_usage = report.usage != ResourceUsage::default();
+        if reports_own_usage {
+            self.processes.record_self_report(&target.node, now);
+            return report;
+        }
+
+        // The process is found by its address, and a separate port for checks may belong to another process.
+        let passed_on_traffic_port = check.port.is_none() && report.outcome.is_ok();
+        if passed_on_traffic_port && !self.processes.has_recent_self_report(&target.node, now) {
+            report.usage = self.process_usage(target.address, now);
+        }
+        report
     }
 
     /// Returns the latest resource usage of a node that is a process on this machine, and starts a new measurement if
@@ -134,62 +138,30 @@ impl NodeChecker {
             // The command waits for a node that does not respond.
             Err(CommandError::TimedOut(_)) => Err(ProbeError::TimedOut(ProbePhase::Answer)),
             Err(CommandError::Failed(why)) => Err(ProbeError::Own(why)),
-            Ok(ended) => {
-                let output = ended.first_stdout_line();
-                let output_or = |fallback: &str| {
-                    if output.is_empty() {
-                        fallback.to_owned()
-                    } else {
-                        output.clone()
-                    }
-                };
-                match ended.status.code() {
-                    Some(0) => Ok(ProbeSuccess::Well(output_or("ok"))),
-                    Some(1) => Ok(ProbeSuccess::Degraded(output_or("warning"))),
-                    Some(2) => Err(ProbeError::Unwell(output_or("critical"))),
-                    _ => Err(ProbeError::Own(format!(
-                        "{}: {}",
-                        ended.status,
-                        output_or(&ended.last_stderr_line())
-                    ))),
-                }
-            }
+            Ok(ended) => command_outcome(&ended),
         };
         ProbeReport::of(outcome, sys::now() - began)
     }
 
+    /// Checks a node by asking a driver for the state of its container.
     async fn check_container(&self, driver: &DriverName, target: &CheckTarget, within: Duration) -> ProbeReport {
         let began = sys::now();
-        let container = timeout(within, self.containers.of_node(driver.clone(), target.node.clone())).await;
+        let query = self.containers.of_node(driver.clone(), target.node.clone());
+        let container = match timeout(within, query).await {
+            Ok(response) => response,
+            Err(_elapsed) => Err("the state of its container was not available in time".to_owned()),
+        };
 
         let mut usage = ResourceUsage::default();
         let outcome = match container {
-            Err(_) => Err(ProbeError::Own(
-                "the state of its container was not available in time".to_owned(),
-            )),
-            Ok(Err(why)) => Err(ProbeError::Own(why)),
-            Ok(Ok(None)) => Err(ProbeError::Unwell("its container is not running".to_owned())),
-            Ok(Ok(Some(container))) => {
+            Err(why) => Err(ProbeError::Own(why)),
+            Ok(None) => Err(ProbeError::Unwell("its container is not running".to_owned())),
+            Ok(Some(container)) => {
                 usage = ResourceUsage {
                     cpu_percent: container.cpu_percent,
                     memory_mb: container.memory_mb,
                 };
-                let moved = container
-                    .location
-                    .as_ref()
-                    .and_then(|location| location.find_new_address(target.address, false));
-                match (moved, container.is_healthy) {
-                    (Some(now), _) => {
-                        let before = target.address;
-                        Err(ProbeError::Unwell(format!(
-                            "its container is now at {now}; another container may be at {before}"
-                        )))
-                    }
-                    (None, Some(true)) => Ok(ProbeSuccess::Well("healthy".to_owned())),
-                    (None, Some(false)) => Err(ProbeError::Unwell("unhealthy, or not healthy yet".to_owned())),
-                    // The image of the container has no health check.
-                    (None, None) => Ok(ProbeSuccess::Well("running".to_owned())),
-                }
+                container_outcome(&container, target.address)
             }
         };
 
@@ -197,6 +169,47 @@ impl NodeChecker {
             usage,
             ..ProbeReport::of(outcome, sys::now() - began)
         }
+    }
+}
+
+/// Converts the exit code and the output of a check command to the outcome of the check.
+fn command_outcome(ended: &CommandResult) -> Result<ProbeSuccess, ProbeError> {
+    let output = ended.first_stdout_line();
+    let output_or = |fallback: &str| {
+        if output.is_empty() {
+            fallback.to_owned()
+        } else {
+            output.clone()
+        }
+    };
+    match ended.status.code() {
+        Some(0) => Ok(ProbeSuccess::Well(output_or("ok"))),
+        Some(1) => Ok(ProbeSuccess::Degraded(output_or("warning"))),
+        Some(2) => Err(ProbeError::Unwell(output_or("critical"))),
+        _ => Err(ProbeError::Own(format!(
+            "{}: {}",
+            ended.status,
+            output_or(&ended.last_stderr_line())
+        ))),
+    }
+}
+
+/// Returns the outcome of the check of a running container, which is expected at `address`.
+fn container_outcome(container: &evenkeel_driver::NodeUsage, address: SocketAddr) -> Result<ProbeSuccess, ProbeError> {
+    let is_from_driver = false;
+    if let Some(location) = &container.location
+        && let Some(new_address) = location.find_new_address(address, is_from_driver)
+    {
+        return Err(ProbeError::Unwell(format!(
+            "its container is now at {new_address}; another container may be at {address}"
+        )));
+    }
+
+    match container.is_healthy {
+        Some(true) => Ok(ProbeSuccess::Well("healthy".to_owned())),
+        Some(false) => Err(ProbeError::Unwell("unhealthy, or not healthy yet".to_owned())),
+        // The image of the container has no health check.
+        None => Ok(ProbeSuccess::Well("running".to_owned())),
     }
 }
 

@@ -15,7 +15,7 @@ use super::{HealthMonitor, MonitoredNode};
 use crate::health::check_addresses::CheckResult;
 use crate::health::vote::{CheckFailure, Finding};
 
-/// Returns the result of a check of such a node.
+/// Returns the result of a check of a node that its driver does not find at the address in the catalog.
 fn problem_finding(problem: &AddressProblem) -> Finding {
     let (failure, text) = match problem {
         AddressProblem::ContainerGone => (
@@ -50,10 +50,11 @@ impl HealthMonitor {
         }
     }
 
-    /// Removes the address from a node with such a problem, and restores it when the problem is over.
+    /// Copies the problem that a driver reports with the address of a node, if any, to the node, and runs its checks
+    /// again if that is a change. While a node has a problem, its address gets no requests.
     pub(super) fn update_address_problem(&mut self, index: usize, now: Instant) {
         let node = &mut self.nodes[index];
-        // A host name is resolved regularly, and leads to running containers.
+        // Nodes with a host name are exempt: the name is resolved regularly, and leads to running containers.
         let problem = if node.name.is_some() {
             None
         } else {

@@ -76,19 +76,21 @@ impl HealthMonitor {
     pub(super) fn set_addresses(&mut self, index: usize, ips: &[IpAddr], now: Instant) {
         let former = self.find_addresses_to_keep(index, ips, now);
         let node = &mut self.nodes[index];
+        // A claim records an address of this node that another node has got since.
         let had_address = !node.addresses.is_empty() || !node.claims.is_empty();
         node.claims.retain(|claim| ips.contains(&claim.address.ip()));
 
-        let found: Vec<SocketAddr> = ips.iter().map(|ip| SocketAddr::new(*ip, node.address.port)).collect();
-        let mut addresses: Vec<SocketAddr> = found
+        let resolved: Vec<SocketAddr> = ips.iter().map(|ip| SocketAddr::new(*ip, node.address.port)).collect();
+        let mut usable: Vec<SocketAddr> = resolved
             .iter()
             .copied()
             .filter(|address| !node.has_lost_address_to_other_node(*address))
             .collect();
-        if addresses.is_empty() {
-            // If the node had lost all of its addresses before, it is already down.
+        if usable.is_empty() {
+            // Other nodes have taken over all resolved addresses. `remove_lost_addresses` finds that none is left, and
+            // marks the node as down. A node without addresses is down already.
             if !node.addresses.is_empty() {
-                node.addresses = found;
+                node.addresses = resolved;
                 node.former = None;
                 self.remove_lost_addresses(index, now);
             }
@@ -98,19 +100,19 @@ impl HealthMonitor {
         let is_new = |address: &SocketAddr| {
             !node.addresses.contains(address) && node.claims.iter().all(|claim| claim.address != *address)
         };
-        let new: Vec<SocketAddr> = addresses.iter().copied().filter(is_new).collect();
+        let added: Vec<SocketAddr> = usable.iter().copied().filter(is_new).collect();
         // The address that responded last stays the first, so that traffic does not move each time a DNS server
         // shuffles its response.
         if let Some(first) = node.addresses.first()
-            && let Some(position) = addresses.iter().position(|address| address == first)
+            && let Some(position) = usable.iter().position(|address| address == first)
         {
-            addresses[..=position].rotate_right(1);
+            usable[..=position].rotate_right(1);
         }
 
-        let is_elsewhere = self.replace_addresses(index, addresses, former);
+        let is_elsewhere = self.replace_addresses(index, usable, former);
         self.restart_checks(index, is_elsewhere, now);
         self.queue_observation(index);
-        self.contest_addresses(index, &new, had_address, now);
+        self.contest_addresses(index, &added, had_address, now);
     }
 
     /// Checks a node at once after its addresses have changed. `is_elsewhere`: none of its earlier ones is left.

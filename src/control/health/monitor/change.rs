@@ -80,10 +80,10 @@ impl HealthMonitor {
 
         let mut gone = Vec::new();
         for (id, &index) in &self.numbers {
-            let known = &self.nodes[index];
-            let is_same = enabled
-                .get(id)
-                .is_some_and(|node| node.address == known.address && node.is_carried == known.observed.is_carried);
+            let monitored = &self.nodes[index];
+            let is_same = enabled.get(id).is_some_and(|node| {
+                node.address == monitored.address && node.is_carried == monitored.observed.is_carried
+            });
             if !is_same {
                 gone.push(index);
             }
@@ -131,12 +131,14 @@ impl HealthMonitor {
         }
     }
 
+    /// Begins to monitor a node of the catalog, starting from its `saved` addresses and observation.
     fn add_node(&mut self, node: &Node, pool: &Pool, saved: SavedNodeState, now: Instant) {
         let has_saved_addresses = !saved.addresses.is_empty();
         let observed = ObservedNode::new(node, pool.observe);
         let index = self.insert_node(MonitoredNode::new(&node.id, &pool.name, observed, node.address.clone()));
         self.numbers.insert(node.id.clone(), index);
 
+        // If the node had several machines, `restore_machines` below restores them with their addresses.
         let saved_addresses = if saved.machines.is_empty() {
             saved.addresses
         } else {
@@ -320,17 +322,18 @@ impl HealthMonitor {
         self.end_address_family_trial(index);
 
         let checks = pool.checks_of(settings);
-        let numbers = self.nodes[index].checks.clone();
-        let ports_now = numbers.iter().map(|&number| self.checks[number].check.port);
-        let has_same_ports = ports_now.eq(checks.iter().map(|check| check.port));
+        let check_numbers = self.nodes[index].checks.clone();
+        let current_ports = check_numbers.iter().map(|&number| self.checks[number].check.port);
+        let has_same_ports = current_ports.eq(checks.iter().map(|check| check.port));
+        // Checks are updated in place if their ports are unchanged. Otherwise all of them are replaced.
         if has_same_ports {
-            for (number, check) in numbers.into_iter().zip(checks) {
+            for (number, check) in check_numbers.into_iter().zip(checks) {
                 self.apply_check_settings(number, settings, pool, check, now);
             }
         } else {
-            let current = self.combined_observation(index);
+            let observation = self.combined_observation(index);
             self.remove_checks(index);
-            self.add_checks(index, checks_with_transport(settings, pool), &current, now);
+            self.add_checks(index, checks_with_transport(settings, pool), &observation, now);
             if self.nodes[index].is_group() {
                 self.suspend_checks(index);
             }
@@ -348,8 +351,8 @@ impl HealthMonitor {
         }
 
         for machine in self.nodes[index].machines.clone() {
-            let settings = self.nodes[machine].to_instance().settings(settings);
-            self.apply_node_settings(machine, &settings, pool, is_known, now);
+            let machine_settings = self.nodes[machine].to_instance().settings(settings);
+            self.apply_node_settings(machine, &machine_settings, pool, is_known, now);
         }
     }
 
@@ -359,45 +362,49 @@ impl HealthMonitor {
         let transport = pool.transport_of(settings, &check);
         if checked.transport != transport {
             checked.transport = transport;
-            // As for a check of another type, the result in progress does not count.
+            // Clearing the addresses discards the result of a check in progress, which uses the old transport.
             checked.checked_addresses.clear();
             if checked.machine.needs_checks(now) {
                 self.schedule_check(number, now);
             }
         }
 
-        let checked = &mut self.checks[number];
-        let index = checked.node;
-        if *checked.check != *check {
-            let has_other_kind = checked.check.kind != check.kind;
-            let interval = check.interval;
-            let is_sooner = interval < checked.check.interval;
-            checked.machine.apply_settings(&check);
-            checked.check = check;
-            let needs_checks = checked.machine.needs_checks(now);
-
-            if has_other_kind {
-                // The result of the earlier type of check says nothing about the new one.
-                checked.checked_addresses.clear();
-                if needs_checks {
-                    self.schedule_check(number, now);
-                } else if !checked.has_reason_to_run() {
-                    self.schedule.clear_due_time(number);
-                }
-            } else if is_sooner && needs_checks && !self.nodes[index].addresses.is_empty() {
-                self.schedule
-                    .bring_forward(number, now + interval.mul_f64(self.rng.fraction()));
-            }
-            self.queue_observation(index);
+        if *self.checks[number].check != *check {
+            self.replace_check(number, check, now);
         }
 
         let checked = &mut self.checks[number];
-        if checked.round == FirstRoundStatus::Open
-            && !checked.runs_regularly()
-            && !self.nodes[index].addresses.is_empty()
-        {
+        let has_address = !self.nodes[checked.node].addresses.is_empty();
+        // The first round of checks must not wait for a check that this peer does not run.
+        if checked.round == FirstRoundStatus::Open && !checked.runs_regularly() && has_address {
             checked.round = FirstRoundStatus::Done;
         }
+    }
+
+    /// Replaces the settings of a check, and reschedules it if its kind has changed or its interval is shorter.
+    fn replace_check(&mut self, number: usize, check: Arc<Check>, now: Instant) {
+        let checked = &mut self.checks[number];
+        let index = checked.node;
+        let has_other_kind = checked.check.kind != check.kind;
+        let interval = check.interval;
+        let has_shorter_interval = interval < checked.check.interval;
+        checked.machine.apply_settings(&check);
+        checked.check = check;
+        let needs_checks = checked.machine.needs_checks(now);
+
+        if has_other_kind {
+            // The result of the earlier type of check says nothing about the new one.
+            checked.checked_addresses.clear();
+            if needs_checks {
+                self.schedule_check(number, now);
+            } else if !checked.has_reason_to_run() {
+                self.schedule.clear_due_time(number);
+            }
+        } else if has_shorter_interval && needs_checks && !self.nodes[index].addresses.is_empty() {
+            self.schedule
+                .bring_forward(number, now + interval.mul_f64(self.rng.fraction()));
+        }
+        self.queue_observation(index);
     }
 
     /// Counts the checks of the first round that have no result yet.

@@ -56,7 +56,8 @@ impl MonitoredNode {
 }
 
 impl HealthMonitor {
-    /// Compares new addresses of a node with those of nodes that have host names. `has_moved`: the node had other
+    /// Handles rivals: other nodes whose host names last resolved to one of the new `addresses` of this node. A rival
+    /// loses the address or keeps it in doubt, and its name is resolved again. `has_moved`: this node had other
     /// addresses before.
     pub(super) fn contest_addresses(&mut self, index: usize, addresses: &[SocketAddr], has_moved: bool, now: Instant) {
         if addresses.is_empty() {
@@ -64,13 +65,15 @@ impl HealthMonitor {
         }
 
         for (rival_name, rival) in self.find_rivals(index, addresses) {
+            // Nodes of one pool are different servers, so they cannot share an address. Nodes of different pools can.
             let takes_over = has_moved && self.nodes[rival].pool == self.nodes[index].pool;
             let rival_loses = takes_over || self.names.is_expired(rival_name, now);
             if !rival_loses && self.names.was_resolved_recently(rival_name, now) {
                 continue;
             }
 
-            // After a takeover, responses may come from a cache until the old one has expired.
+            // After a takeover, DNS caches may repeat the rival's old address until its TTL ends. Only a later
+            // response confirms that the rival still has the address.
             let confirmed_from = match self.names.valid_until(rival_name) {
                 Some(until) if takes_over => until.max(now) + CACHED_LONGER,
                 _ => now,

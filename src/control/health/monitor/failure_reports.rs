@@ -71,8 +71,9 @@ impl HealthMonitor {
     }
 
     /// Runs the checks of a node soon, unless it is being checked frequently already. If a check is in progress,
-    /// another one follows. `note` gets each check that runs, and whether it is the first one of the node.
-    fn schedule_recheck(&mut self, index: usize, now: Instant, note: impl Fn(&mut NodeCheck, bool)) {
+    /// another one follows. `record_reason` is called for each check that will run, with `true` for the node's first
+    /// check, so that the caller can record why it runs.
+    fn schedule_recheck(&mut self, index: usize, now: Instant, record_reason: impl Fn(&mut NodeCheck, bool)) {
         let node = &self.nodes[index];
         if node.addresses.is_empty() {
             return;
@@ -81,15 +82,15 @@ impl HealthMonitor {
         for (position, &number) in node.checks.iter().enumerate() {
             let is_first = position == 0;
             let checked = &mut self.checks[number];
-            // If other peers observe the node, this peer needs to know only whether it can send requests there.
-            let is_observed = is_first || checked.machine.is_observing();
-            if !is_observed || !checked.machine.needs_check_after_hint() {
+            // If only other peers observe the node, the first check is enough: it shows whether requests can go there.
+            let is_run_here = is_first || checked.machine.is_observing();
+            if !is_run_here || !checked.machine.needs_check_after_hint() {
                 continue;
             }
             if !self.schedule.is_in_progress(number) {
                 self.schedule.bring_forward(number, checked.earliest_start(now));
             }
-            note(checked, is_first);
+            record_reason(checked, is_first);
         }
     }
 

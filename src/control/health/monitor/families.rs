@@ -83,8 +83,8 @@ impl HealthMonitor {
         }
     }
 
-    /// Tries the other family if the machines of a node do not respond, or if they use IPv6, and changes to it if it
-    /// responds. `name`: the number of its host name.
+    /// Chooses between IPv4 and IPv6 for a node. Tries the unused family if all machines in use are down, or to return
+    /// to IPv4, and switches once that family responds. `name`: the number of the node's host name.
     pub(super) fn update_address_family(&mut self, index: usize, name: usize, now: Instant) {
         if !self.names.has_unused_family(name) {
             self.end_address_family_trial(index);
@@ -98,40 +98,47 @@ impl HealthMonitor {
         }
 
         let (former, used) = self.former_and_used_machines(index);
-        let is_silent = !used.is_empty() && used.iter().all(|number| self.vote(*number) == Some(Health::Down));
+        let are_all_down = !used.is_empty() && used.iter().all(|number| self.vote(*number) == Some(Health::Down));
         let was_reached = used
             .iter()
             .any(|number| self.combined_observation(*number).reached_before);
         let responds = |number: &usize| matches!(self.vote(*number), Some(Health::Up | Health::Degraded));
-        if is_silent && former.iter().any(responds) {
+        if are_all_down && former.iter().any(responds) {
+            // The last switch has failed, and the former family still works: switch back.
             self.switch_address_family(index, name, now);
             return;
         }
 
         let family = &mut self.nodes[index].expansion.family;
-        family.set_silent(is_silent, now);
+        family.set_silent(are_all_down, now);
+        if family.wants_other_family(was_reached, now) {
+            self.advance_address_family_trial(index, name, are_all_down, now);
+        } else {
+            self.end_address_family_trial(index);
+        }
+    }
+
+    /// Switches to the unused family if the machine on trial has passed a check. If it has failed, or no machine is on
+    /// trial, starts the next trial when that is due. `are_all_down`: no machine in use responds.
+    fn advance_address_family_trial(&mut self, index: usize, name: usize, are_all_down: bool, now: Instant) {
         let FamilyChoice {
             candidate, tried_at, ..
-        } = *family;
-        if !family.wants_other_family(was_reached, now) {
-            self.end_address_family_trial(index);
-            return;
-        }
-
+        } = self.nodes[index].expansion.family;
         if let Some(candidate) = candidate {
             let observation = self.combined_observation(candidate);
             match observation.vote {
                 Some(Health::Down) => self.end_address_family_trial(index),
-                // Without regular checks, a machine counts as up before its first result.
+                // The streak proves that a check has run: without regular checks, a machine is up from the start.
                 Some(_) if observation.streak > 0 => {
                     self.switch_address_family(index, name, now);
                     return;
                 }
+                // Wait for the first result.
                 _ => return,
             }
         }
 
-        if is_silent || has_elapsed(tried_at, TRY_INTERVAL, now) {
+        if are_all_down || has_elapsed(tried_at, TRY_INTERVAL, now) {
             self.start_address_family_trial(index, name, now);
         }
     }
@@ -195,6 +202,7 @@ impl HealthMonitor {
             // The peer does not wait for this result when it starts.
             checked.round = FirstRoundStatus::Done;
             if !checked.runs_regularly() {
+                // Such a check runs only while the machine is suspected.
                 checked.machine.mark_suspected(SuspicionCause::Gone);
                 self.schedule_check(number, now);
             }

@@ -142,6 +142,8 @@ impl HealthMonitor {
         }
     }
 
+    /// Applies the machines that the host name of a node resolves to: updates existing machines, adds new ones, and
+    /// marks the rest as missing.
     fn set_machines(&mut self, index: usize, machines: &[Instance], now: Instant) {
         if !self.nodes[index].is_group() {
             self.split_into_machines(index, now);
@@ -153,12 +155,12 @@ impl HealthMonitor {
             .map(|machine| machine.key(&node.id, &node.address))
             .collect();
         for (machine, key) in machines.iter().zip(&resolved_keys) {
-            let known = self.nodes[index]
+            let existing = self.nodes[index]
                 .machines
                 .iter()
                 .copied()
                 .find(|&number| self.nodes[number].key == *key);
-            match known {
+            match existing {
                 Some(number) => self.update_machine(number, machine),
                 None => self.add_machine(index, machine, &Observation::default(), now),
             }
@@ -196,27 +198,29 @@ impl HealthMonitor {
         }
     }
 
-    /// Turns a node into a single machine if its host name leads to one, and the node has no other one left.
+    /// Turns a group of machines back into a plain node, if one machine is left and the host name resolves only to that
+    /// machine. The node takes over the addresses and the health of the machine.
     fn merge_last_machine(&mut self, index: usize, now: Instant) {
         let node = &self.nodes[index];
-        let [last] = node.machines[..] else { return };
-        let Some(number) = node.name else { return };
+        let [last_machine] = node.machines[..] else { return };
+        let Some(name) = node.name else { return };
 
-        let found = self
+        let resolved = self
             .names
-            .machines(number, node.address.port, node.expansion.family.uses_ipv6);
-        let [Instance { addresses, rank: None }] = &found[..] else {
+            .machines(name, node.address.port, node.expansion.family.uses_ipv6);
+        // A machine with a rank comes from an SRV record, and stays in a group.
+        let [Instance { addresses, rank: None }] = &resolved[..] else {
             return;
         };
-        let last_addresses = &self.nodes[last].addresses;
+        let last_addresses = &self.nodes[last_machine].addresses;
         if !last_addresses.iter().any(|address| addresses.contains(address)) {
             return;
         }
 
-        let observation = self.combined_observation(last);
-        self.nodes[index].addresses = self.nodes[last].addresses.clone();
+        let observation = self.combined_observation(last_machine);
+        self.nodes[index].addresses = self.nodes[last_machine].addresses.clone();
         self.nodes[index].machines.clear();
-        self.remove_nodes(&[last]);
+        self.remove_nodes(&[last_machine]);
 
         let is_observed = self.nodes[index].observed.is_observed_here(&self.members);
         for number in self.nodes[index].checks.clone() {

@@ -144,9 +144,8 @@ struct FormerAddresses {
 }
 
 impl HealthMonitor {
-    /// Creates a watch for every node that is not disabled. All nodes that this peer observes are due at once. If no
-    /// other peer is alive, they are due at `start_by` at the latest, so that a peer that will share the nodes with
-    /// others does not check all of them first.
+    /// Creates a monitor for all nodes that are not disabled. Checks begin at once if another peer is alive. A peer
+    /// that is alone waits for others until `start_by`, so that it does not check nodes that they will observe.
     pub(super) fn new(
         catalog: &Catalog,
         saved: HashMap<NodeKey, SavedNodeState>,
@@ -222,20 +221,23 @@ impl HealthMonitor {
         let observing = node.observed.is_observed_here(&self.members);
         let has_address = !node.addresses.is_empty();
 
-        let mut changes = false;
+        let mut has_any_changed = false;
         for &number in &node.checks {
             let checked = &mut self.checks[number];
-            if !checked.machine.set_observing(observing) {
+            let has_changed = checked.machine.set_observing(observing);
+            if !has_changed {
                 continue;
             }
-            changes = true;
+            has_any_changed = true;
             if observing && checked.machine.needs_checks(now) {
+                // Spread the checks of known nodes over the interval, and check the other nodes at once.
                 let spread = if is_known(&node.id) { self.rng.fraction() } else { 0.0 };
                 let due = now + checked.check.interval.mul_f64(spread);
                 if has_address {
                     self.schedule.bring_forward(number, due);
                 }
             } else if !observing {
+                // The first round of checks must not wait for a check that this peer no longer runs.
                 if checked.round != FirstRoundStatus::Done && has_address {
                     checked.round = FirstRoundStatus::Done;
                     self.round_left -= 1;
@@ -246,7 +248,7 @@ impl HealthMonitor {
             }
         }
 
-        if changes {
+        if has_any_changed {
             self.queue_observation(index);
         }
     }
@@ -268,6 +270,7 @@ impl HealthMonitor {
             return None;
         }
 
+        // Find the next due check that has to connect. Checks of nodes with an address problem end right here.
         let number = loop {
             let number = self.schedule.take_due(now)?;
             let checked = &mut self.checks[number];
@@ -280,6 +283,7 @@ impl HealthMonitor {
         };
 
         let checked = &mut self.checks[number];
+        // If the node accepts connections but does not respond, a check that only connects would prove nothing.
         let is_silent = checked.machine.is_silent() || checked.is_for_silence;
         checked.is_for_response = is_silent && !checked.check.needs_response();
         let check = checked.effective_check();
@@ -340,16 +344,17 @@ impl HealthMonitor {
 
         let key = node.key;
         let is_main_check = node.checks[0] == number;
-        let is_silent = checked.is_for_silence && finding.result == Err(CheckFailure::Soft);
+        // Another peer reported that the node does not respond, and the quick check that followed has failed too.
+        let failed_quick_check = checked.is_for_silence && finding.result == Err(CheckFailure::Soft);
         let status_before = DatabaseStatus::from_check_state(&checked.machine);
 
         self.correct_replication_lag(index, &mut finding, now);
-        let suspicion = self.record_finding(number, finding, is_silent, now);
+        let suspicion = self.record_finding(number, finding, failed_quick_check, now);
         if is_main_check && let Some(responding) = responding {
             self.prefer_responding_address(number, responding);
         }
         self.handle_status_change(number, status_before, now);
-        self.schedule_next_check(number, began, is_silent, now);
+        self.schedule_next_check(number, began, failed_quick_check, now);
 
         self.queue_observation(index);
         match &self.nodes[index].expansion.machine {
@@ -357,7 +362,10 @@ impl HealthMonitor {
             None => self.review_former_addresses(index, now),
         }
 
-        if is_main_check { Some((key, suspicion?)) } else { None }
+        if !is_main_check {
+            return None;
+        }
+        suspicion.map(|change| (key, change))
     }
 
     /// Compares the log position of a database with those of its primary, and corrects the lag that it reports.
@@ -370,33 +378,36 @@ impl HealthMonitor {
         }
     }
 
-    /// Applies a finding to the vote of a check, and gives other peers a hint if it is news to them. `is_silent`: the
-    /// node responds to no request of another peer, and has failed the quick check that followed.
+    /// Applies a finding to the vote of a check, and gives other peers a hint if it is news to them. Returns how the
+    /// suspicion of the node changes. `failed_quick_check`: another peer reported that the node does not respond, and
+    /// the node has failed the check with a short timeout that followed.
     fn record_finding(
         &mut self,
         number: usize,
         mut finding: Finding,
-        is_silent: bool,
+        failed_quick_check: bool,
         now: Instant,
     ) -> Option<SuspicionChange> {
         let checked = &mut self.checks[number];
         let is_soft_failure = finding.result == Err(CheckFailure::Soft);
-        if is_silent || (checked.is_for_response && is_soft_failure) {
-            // The node is only suspected. To be down, it has to fail its own check with the usual timeout.
+        if failed_quick_check || (checked.is_for_response && is_soft_failure) {
+            // Only the regular check with its usual timeout may take the node down. `Ours` does not count against it.
             finding.result = Err(CheckFailure::Ours);
         }
 
         let reason = checked.reason();
+        // Whether the finding is news depends on the state before it is applied.
         let is_news_if_bad = checked.machine.would_failure_be_news() && checked.check.critical;
-        // If few nodes are down, all peers check them often.
+        // A recovery needs a hint only in a large outage. Otherwise all peers check the failed nodes often anyway.
         let is_news_if_good = checked.machine.would_success_be_news() && self.outage.is_limiting();
 
         let mut suspicion = checked.machine.apply_finding(&finding, reason, now);
-        if is_silent {
+        if failed_quick_check {
             checked.machine.note_silence();
         }
-        if is_soft_failure && reason.suspicion && checked.machine.is_silent() {
-            suspicion = Some(if is_silent {
+        let confirms_silence = is_soft_failure && reason.suspicion && checked.machine.is_silent();
+        if confirms_silence {
+            suspicion = Some(if failed_quick_check {
                 SuspicionChange::Silent
             } else {
                 SuspicionChange::Confirmed
@@ -411,9 +422,10 @@ impl HealthMonitor {
             Err(CheckFailure::Ours | CheckFailure::Forbidden) => false,
             Err(_) => is_news_if_bad || suspicion == Some(SuspicionChange::Raised),
         };
-        // The peer that sent the hint has told the other peers too.
+        // If a hint caused this check, the sender of that hint has told the other peers already.
         if is_news && !reason.hint && !self.members.is_alone() {
-            self.hints.add_hint(checked.node, false, now);
+            let is_silent = false;
+            self.hints.add_hint(checked.node, is_silent, now);
         }
         suspicion
     }
@@ -432,7 +444,7 @@ impl HealthMonitor {
     }
 
     /// Schedules the next run of a check that has just ended.
-    fn schedule_next_check(&mut self, number: usize, began: Instant, is_silent: bool, now: Instant) {
+    fn schedule_next_check(&mut self, number: usize, began: Instant, failed_quick_check: bool, now: Instant) {
         let checked = &mut self.checks[number];
         let state = &mut checked.machine;
         if state.is_suspected() && checked.suspected_meanwhile {
@@ -447,8 +459,9 @@ impl HealthMonitor {
         }
 
         let checked = &self.checks[number];
-        if checked.hinted || checked.exchange_broke || is_silent {
-            // The check that has just ended began before the failure that others saw, or had a short timeout.
+        let was_failure_reported_meanwhile = checked.hinted || checked.exchange_broke;
+        if was_failure_reported_meanwhile || failed_quick_check {
+            // The result is not conclusive: the check began before the reported failure, or had a short timeout.
             self.schedule.bring_forward(number, checked.earliest_start(now));
         }
     }

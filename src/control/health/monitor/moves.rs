@@ -27,12 +27,13 @@ impl MonitoredNode {
 }
 
 impl HealthMonitor {
-    /// Returns the addresses that a node has to keep for a while because its name leads to `ips` now; `None`: it moves
-    /// at once, or has one of these addresses already.
+    /// Returns the former addresses that a node keeps using until it responds at `ips`, to which its name resolves now.
+    /// Returns `None` if the node has to move at once, or if `ips` still contains a former address.
     pub(super) fn find_addresses_to_keep(&self, index: usize, ips: &[IpAddr], now: Instant) -> Option<FormerAddresses> {
         let node = &self.nodes[index];
         let is_serving = match self.vote(index) {
             Some(vote) => vote != Health::Down,
+            // This peer has no vote on a node that only other peers check, and assumes that the node works.
             None => !node.observed.is_observed_here(&self.members),
         };
         let former = node.former.clone().unwrap_or_else(|| FormerAddresses {
@@ -50,13 +51,14 @@ impl HealthMonitor {
             }
         }
 
+        // If another node of the pool has one of the new addresses, the servers have swapped their addresses.
         let is_new = |address: &SocketAddr| address.port() == node.address.port && ips.contains(&address.ip());
-        let has_changed_places = self
+        let has_swapped = self
             .nodes
             .iter()
             .filter(|other| !other.is_gone && other.pool == node.pool && other.id != node.id)
             .any(|other| other.addresses.iter().any(is_new));
-        if has_changed_places { None } else { Some(former) }
+        if has_swapped { None } else { Some(former) }
     }
 
     /// Replaces the addresses of a node that is a single machine. Returns whether none of its earlier ones is left.
@@ -85,17 +87,19 @@ impl HealthMonitor {
         let node = &self.nodes[index];
         let Some(former) = &node.former else { return };
 
-        let lasts = missing_address_lifetime(node.observed.is_observed_here(&self.members));
-        let is_over = now.saturating_duration_since(former.since) >= lasts;
+        let lifetime = missing_address_lifetime(node.observed.is_observed_here(&self.members));
+        let has_expired = now.saturating_duration_since(former.since) >= lifetime;
         // The address that responded last is the first.
-        let is_at_new = node
+        let is_new_address_first = node
             .addresses
             .first()
             .is_some_and(|first| !former.addresses.contains(first));
         let vote = self.vote(index);
-        let has_moved = is_at_new && matches!(vote, Some(Health::Up | Health::Degraded));
+        let responds_at_new_address = is_new_address_first && matches!(vote, Some(Health::Up | Health::Degraded));
 
-        if !has_moved && !is_over && vote != Some(Health::Down) {
+        let must_drop_former = responds_at_new_address || has_expired || vote == Some(Health::Down);
+        if !must_drop_former {
+            // If this peer checks the node, it tries the new addresses again soon.
             if vote.is_some() {
                 self.schedule.bring_forward(node.checks[0], now + CHECK_INTERVAL);
             }
@@ -106,7 +110,8 @@ impl HealthMonitor {
         let Some(former) = node.former.take() else { return };
         node.addresses.retain(|address| !former.addresses.contains(address));
         node.addresses_changed = true;
-        self.restart_checks(index, !has_moved, now);
+        let are_measurements_stale = !responds_at_new_address;
+        self.restart_checks(index, are_measurements_stale, now);
         self.queue_observation(index);
     }
 }

@@ -79,7 +79,8 @@ impl NodeCheck {
         }
     }
 
-    /// Returns the settings of the check that begins now.
+    /// Returns the settings of the check that begins now. They differ from the configured ones for a node that seems
+    /// not to respond: `is_for_response` makes the check wait for a response, and `is_for_silence` cuts its timeout.
     pub(super) fn effective_check(&self) -> Arc<Check> {
         if !self.is_for_response && !self.is_for_silence {
             return Arc::clone(&self.check);

@@ -42,22 +42,30 @@ impl HealthMonitor {
     /// once, before the cluster has a verdict.
     pub(super) fn handle_status_change(&mut self, number: usize, previous: DatabaseStatus, now: Instant) {
         let checked = &self.checks[number];
-        let after = DatabaseStatus::from_check_state(&checked.machine);
-        let is_promotion = previous.role.is_some() && previous.role != after.role;
-        // The peer that sent the hint has told the other peers too.
-        if is_promotion && !checked.is_for_hint && !self.members.is_alone() {
-            self.hints.add_hint(checked.node, false, now);
+        let current = DatabaseStatus::from_check_state(&checked.machine);
+        let has_role_changed = previous.role.is_some() && previous.role != current.role;
+        // If a hint caused this check, the sender of that hint has told the other peers already.
+        if has_role_changed && !checked.is_for_hint && !self.members.is_alone() {
+            let is_silent = false;
+            self.hints.add_hint(checked.node, is_silent, now);
         }
 
-        if previous.is_failing == after.is_failing || !after.role.is_some_and(|(is_primary, _)| is_primary) {
-            return;
+        let is_primary = current.role.is_some_and(|(is_primary, _timeline)| is_primary);
+        if is_primary && previous.is_failing != current.is_failing {
+            let primary = checked.node;
+            let failing_since = current.is_failing.then_some(now);
+            self.expedite_other_databases(primary, failing_since, now);
         }
-        let node = checked.node;
-        let pool = self.nodes[node].pool.clone();
-        for other in 0..self.checks.len() {
-            let other_node = self.checks[other].node;
-            if other_node != node && self.is_database_check(other) && self.nodes[other_node].pool == pool {
-                self.expedite_check(other, after.is_failing.then_some(now), now);
+    }
+
+    /// Checks the other databases in the pool of the node `primary` more often while that node fails. With `None`, they
+    /// return to their usual interval.
+    fn expedite_other_databases(&mut self, primary: usize, failing_since: Option<Instant>, now: Instant) {
+        let pool = self.nodes[primary].pool.clone();
+        for number in 0..self.checks.len() {
+            let node = self.checks[number].node;
+            if node != primary && self.is_database_check(number) && self.nodes[node].pool == pool {
+                self.expedite_check(number, failing_since, now);
             }
         }
     }
