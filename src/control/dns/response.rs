@@ -2,6 +2,7 @@
 //! to flood others from a forged address.
 
 use std::net::IpAddr;
+use std::ops::Range;
 use std::time::Duration;
 
 use super::directory::AddressFamily;
@@ -20,6 +21,9 @@ pub(super) const EDNS_BYTES: usize = 11;
 /// Length of a record with an address, besides the address. Its name refers to the question.
 const RECORD_BYTES: usize = 12;
 
+/// Positions of the record counts in the header of a message (RFC 1035 section 4.1.1).
+const ANSWER_COUNT_BYTES: Range<usize> = 6..8;
+const AUTHORITY_COUNT_LOW_BYTE: usize = 9;
 /// Flag in the third byte of a message: the response comes from a server that is responsible for the name.
 const IS_AUTHORITATIVE: u8 = 0x04;
 /// Response codes (RFC 1035 section 4.1.1). `BADVERS` is 16, of which the EDNS record has the higher bits.
@@ -113,11 +117,8 @@ pub(super) fn write_response(query: &DnsQuery<'_>, answer: &DnsAnswer, out: &mut
     };
     write_empty_response(query.message, Some(query.question_end), flags, code, out);
 
-    let mut scope = 0;
-    // The numbers of answers and of authorities.
-    let (answers, authorities) = match answer {
-        DnsAnswer::Addresses(addresses, ttl, client_bits) => {
-            scope = *client_bits;
+    let (answer_count, authority_count) = match answer {
+        DnsAnswer::Addresses(addresses, ttl, _) => {
             for address in addresses {
                 match address {
                     IpAddr::V4(address) => write_record(HEADER_BYTES, A, *ttl, &address.octets(), out),
@@ -144,16 +145,25 @@ pub(super) fn write_response(query: &DnsQuery<'_>, answer: &DnsAnswer, out: &mut
         DnsAnswer::Refused | DnsAnswer::BadVersion => (0, 0),
     };
 
-    out[6..8].copy_from_slice(&u16::try_from(answers).unwrap_or(u16::MAX).to_be_bytes());
-    out[9] = authorities;
+    out[ANSWER_COUNT_BYTES].copy_from_slice(&u16::try_from(answer_count).unwrap_or(u16::MAX).to_be_bytes());
+    out[AUTHORITY_COUNT_LOW_BYTE] = authority_count;
 
     if let Some(edns) = &query.edns {
-        let code = if matches!(answer, DnsAnswer::BadVersion) {
+        let subnet_scope = match answer {
+            DnsAnswer::Addresses(_, _, client_bits) => *client_bits,
+            _ => 0,
+        };
+        let extended_code = if matches!(answer, DnsAnswer::BadVersion) {
             BAD_VERSION_HIGH
         } else {
             0
         };
-        write_edns_record(code, edns.dnssec_ok, &response_options(edns, scope), out);
+        write_edns_record(
+            extended_code,
+            edns.dnssec_ok,
+            &response_options(edns, subnet_scope),
+            out,
+        );
     }
 }
 

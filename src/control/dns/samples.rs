@@ -98,7 +98,8 @@ pub(super) fn regions() -> Vec<Region> {
     all.into()
 }
 
-/// Returns the view of a peer in region `ap` with the pool `web`. `change` adapts the pool.
+/// Returns the view of a peer in region `ap` with the pool `web`. `change` adapts the pool. The state of each node is
+/// `U` (up), `D` (down), `x` (draining) or `h` (was up when its last observer disappeared).
 pub(super) fn view(
     nodes: &[SampleNode<'_>],
     regions: Vec<Region>,
@@ -146,6 +147,7 @@ pub(super) fn view(
     }
     let view = view.after(changes, sys::now());
 
+    // The nodes in state `h` are up now. An empty observation withdraws their only vote.
     let mut changes = ViewChanges::default();
     for (id, _, address, _) in nodes.iter().filter(|(.., state)| *state == 'h') {
         let node = NodeKey::of(&id.parse().unwrap(), &address.parse().unwrap());

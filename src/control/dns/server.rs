@@ -80,20 +80,15 @@ impl DnsServer {
         }
     }
 
-    /// Answers queries until a part of the server fails. Dropping the future stops the server.
+    /// Answers queries on a dedicated thread until a part of the server fails. Dropping the future stops the server.
     pub async fn run(self) {
+        // Dropping this future drops `stop_on_drop`, which completes `stopped`.
         let (stop_on_drop, stopped) = oneshot::channel::<()>();
         let (failure_sender, failure) = oneshot::channel();
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
         let started = runtime.and_then(|runtime| {
             sys::spawn_thread("dns", move || {
-                let error = runtime.block_on(async {
-                    tokio::select! {
-                        // `stop_on_drop` is dropped with the future of `run`.
-                        _ = stopped => None,
-                        error = self.serve() => Some(error),
-                    }
-                });
+                let error = runtime.block_on(self.serve_until(stopped));
                 let _ = failure_sender.send(error);
             })
         });
@@ -108,13 +103,21 @@ impl DnsServer {
         drop(stop_on_drop);
     }
 
+    /// Answers queries until `stopped` completes. Returns the error if the server fails before that.
+    async fn serve_until(self, stopped: oneshot::Receiver<()>) -> Option<io::Error> {
+        tokio::select! {
+            _ = stopped => None,
+            error = self.serve() => Some(error),
+        }
+    }
+
     /// Answers queries on all sockets. Returns the error that ended a part of the server.
     async fn serve(self) -> io::Error {
         let tls = self.sources.context.tls.clone();
         let mut updater = DirectoryUpdater::new(self.sources, sys::now());
         let mut update = || {
-            let before = self.directory.load_full();
-            if let Some(directory) = updater.rebuild_if_changed(&before, sys::now()) {
+            let current = self.directory.load_full();
+            if let Some(directory) = updater.rebuild_if_changed(&current, sys::now()) {
                 self.directory.store(Arc::new(directory));
             }
         };
@@ -130,7 +133,7 @@ impl DnsServer {
             sys::now(),
         );
         let responder = Arc::new(responder);
-        let places = Arc::new(Semaphore::new(DNS_CONNECTIONS_MAX));
+        let connection_slots = Arc::new(Semaphore::new(DNS_CONNECTIONS_MAX));
 
         let mut tasks = JoinSet::new();
         for bound in &self.sockets.0 {
@@ -139,7 +142,7 @@ impl DnsServer {
                 (Err(error), _) | (_, Err(error)) => return error,
             };
             tasks.spawn(serve_udp(udp, Arc::clone(&responder)));
-            tasks.spawn(serve_tcp(tcp, Arc::clone(&responder), Arc::clone(&places)));
+            tasks.spawn(serve_tcp(tcp, Arc::clone(&responder), Arc::clone(&connection_slots)));
         }
 
         let mut ticks = interval(UPDATE_INTERVAL);
@@ -168,10 +171,10 @@ async fn serve_udp(socket: std::net::UdpSocket, responder: Arc<Responder>) -> io
     let mut rng = Rng::new();
     let mut response = Vec::new();
     let mut buffers = vec![vec![0; BUFFER_BYTES]; BUFFERS];
-    let mut messages = [RecvMeta::default(); BUFFERS];
+    let mut metadata = [RecvMeta::default(); BUFFERS];
     loop {
         let mut slices: Vec<IoSliceMut<'_>> = buffers.iter_mut().map(|buffer| IoSliceMut::new(buffer)).collect();
-        let receive = || state.recv((&socket).into(), &mut slices, &mut messages);
+        let receive = || state.recv((&socket).into(), &mut slices, &mut metadata);
         let count = match socket.async_io(Interest::READABLE, receive).await {
             Ok(count) => count,
             Err(error) => {
@@ -182,14 +185,16 @@ async fn serve_udp(socket: std::net::UdpSocket, responder: Arc<Responder>) -> io
         };
 
         let now = sys::now();
-        for (received, buffer) in messages.iter().zip(&buffers).take(count) {
+        for (received, buffer) in metadata.iter().zip(&buffers).take(count) {
+            // The kernel may put several datagrams of one sender into a buffer, each `stride` bytes long.
             for bytes in buffer[..received.len].chunks(received.stride.max(1)) {
                 let message = ReceivedQuery {
                     bytes,
                     from: received.addr.ip().to_canonical(),
                     transport: DnsTransport::Udp,
                 };
-                if !responder.respond(message, now, &mut rng, &mut response) {
+                let has_response = responder.respond(message, now, &mut rng, &mut response);
+                if !has_response {
                     continue;
                 }
 
@@ -207,27 +212,31 @@ async fn serve_udp(socket: std::net::UdpSocket, responder: Arc<Responder>) -> io
     }
 }
 
-/// Accepts TCP connections with queries, up to the number of `places`.
-async fn serve_tcp(listener: std::net::TcpListener, responder: Arc<Responder>, places: Arc<Semaphore>) -> io::Error {
+/// Accepts TCP connections and answers their queries. `connection_slots` limits the connections of all clients.
+async fn serve_tcp(
+    listener: std::net::TcpListener,
+    responder: Arc<Responder>,
+    connection_slots: Arc<Semaphore>,
+) -> io::Error {
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => return error,
     };
 
     loop {
-        let Ok(place) = Arc::clone(&places).acquire_owned().await else {
+        let Ok(slot) = Arc::clone(&connection_slots).acquire_owned().await else {
             return pending().await;
         };
 
         match listener.accept().await {
             Ok((stream, from)) => {
-                let Some(permit) = responder.limits.admit_connection(from.ip()) else {
+                let Some(client_permit) = responder.limits.admit_connection(from.ip()) else {
                     continue;
                 };
                 let responder = Arc::clone(&responder);
                 tokio::spawn(async move {
-                    let _places = (place, permit);
-                    // The client has closed the connection, was too slow, or sent no query.
+                    let _held_until_closed = (slot, client_permit);
+                    // An error only means that the client has closed the connection, was too slow, or sent no query.
                     let _ = serve_connection(stream, from, &responder).await;
                 });
             }

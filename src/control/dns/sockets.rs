@@ -81,16 +81,18 @@ impl DnsSockets {
     }
 }
 
-/// Returns the inherited sockets at an address; `None`: there are none. If one of the two is missing, it is bound.
+/// Takes the TCP and UDP sockets that the previous process had at an address. If only one was inherited, binds the
+/// missing socket at the same address. Returns `None` if neither was inherited.
 fn take_inherited(
-    address: SocketAddr,
+    configured: SocketAddr,
     only_v6: bool,
     inherited: &mut SharedSockets,
 ) -> io::Result<Option<BoundAddress>> {
-    let tcp = inherited.take_tcp(PURPOSE, address).pop();
-    let address = tcp.as_ref().map_or(Ok(address), TcpListener::local_addr)?;
-    let udp = inherited.take_udp(PURPOSE, address).pop();
-    let address = udp.as_ref().map_or(Ok(address), UdpSocket::local_addr)?;
+    // Both sockets need the same port, so the actual address of an inherited socket overrides the configured address.
+    let tcp = inherited.take_tcp(PURPOSE, configured).pop();
+    let tcp_address = tcp.as_ref().map_or(Ok(configured), TcpListener::local_addr)?;
+    let udp = inherited.take_udp(PURPOSE, tcp_address).pop();
+    let address = udp.as_ref().map_or(Ok(tcp_address), UdpSocket::local_addr)?;
 
     let (tcp, udp) = match (tcp, udp) {
         (None, None) => return Ok(None),

@@ -444,16 +444,16 @@ pub(super) fn find_owner(id: &NodeId, driver: &DriverName, facts: &Facts<'_>) ->
 
 /// Returns the peer that has moved, started or located a node, according to the catalog.
 fn find_recorded_owner(id: &NodeId, driver: &DriverName, facts: &Facts<'_>) -> Option<PeerId> {
-    // If users have changed the address since the move, the move does not count any more. A node whose pool was removed
-    // still runs where the move has left it.
-    let is_at = |address: &str| {
+    // A record is outdated once users give the node another address. A node that has left the catalog with its pool
+    // still runs at the recorded address.
+    let is_still_valid = |recorded_address: &str| {
         facts
             .node(id)
-            .is_none_or(|(_, node)| node.address.to_string() == address)
+            .is_none_or(|(_, node)| node.address.to_string() == recorded_address)
     };
     let moved = facts.managed.nodes.get(id).and_then(|managed| managed.moved.as_ref());
     if let Some(moved) = moved
-        && is_at(&moved.address)
+        && is_still_valid(&moved.address)
         && moved.executor.is_some()
     {
         return moved.executor.clone();
@@ -465,7 +465,7 @@ fn find_recorded_owner(id: &NodeId, driver: &DriverName, facts: &Facts<'_>) -> O
 
     // The peer may have located a node that no plan has touched.
     let record = facts.managed.containers.get(id)?;
-    let is_current = record.driver == *driver && is_at(&record.address);
+    let is_current = record.driver == *driver && is_still_valid(&record.address);
     is_current.then(|| record.executor.clone())
 }
 

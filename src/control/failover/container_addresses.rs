@@ -8,6 +8,7 @@
 //! network of the container and belongs neither to the container nor to the gateway.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use evenkeel_cluster::catalog::{ContainerAddressChange, ManagedState, NodeContainer, PlanAttempt};
@@ -41,23 +42,25 @@ pub(super) struct ContainerTracker {
 }
 
 impl Machine {
-    /// Writes to the catalog that a container has another address than its node, or that it has to be recorded.
+    /// Requests at most one catalog write: the new addresses of nodes whose containers have changed their address, or
+    /// else the changes to the records of containers.
     pub(super) fn write_container_changes(&mut self, facts: &Facts<'_>, now: Instant, out: &mut Vec<Output>) {
-        let recent = self.containers.find_recent_plans(facts, now);
-        let recorded = self.containers.find_record_changes(facts, now);
+        // Both calls update timers, so they run even if it is too early for another write.
+        let recent_plans = self.containers.find_recent_plans(facts, now);
+        let record_changes = self.containers.find_record_changes(facts, now);
         if let Some(written_at) = self.containers.written_at
             && now.saturating_duration_since(written_at) < WRITE_AGAIN_AFTER
         {
             return;
         }
 
-        let relocated: Vec<ContainerAddressChange> = container_nodes(facts, &recent)
+        let address_changes: Vec<ContainerAddressChange> = container_nodes(facts, &recent_plans)
             .filter_map(|node| find_new_address(node, facts))
             .collect();
-        let write = if !relocated.is_empty() {
-            FailoverWrite::Relocate(relocated)
-        } else if !recorded.is_empty() {
-            FailoverWrite::Containers(recorded)
+        let write = if !address_changes.is_empty() {
+            FailoverWrite::Relocate(address_changes)
+        } else if !record_changes.is_empty() {
+            FailoverWrite::Containers(record_changes)
         } else {
             return;
         };
@@ -112,32 +115,33 @@ impl ContainerTracker {
             .iter()
             .filter(|(id, container)| is_record_outdated(id, container, facts));
         let mut changes: BTreeMap<NodeId, Option<NodeContainer>> = outdated.map(|(id, _)| (id.clone(), None)).collect();
+
         let mut records_per_peer: BTreeMap<&PeerId, usize> = BTreeMap::new();
         for container in records.values() {
             *records_per_peer.entry(&container.executor).or_default() += 1;
         }
 
         for (id, (container, since)) in &self.unrecorded {
-            let is_counted = records
-                .get(id)
-                .is_some_and(|before| before.executor == container.executor);
-            let count = records_per_peer.entry(&container.executor).or_default();
-            let has_room = is_counted || *count < LOCATED_CONTAINERS_MAX;
-
-            let drops_former_peer = records
-                .get(id)
-                .is_some_and(|before| before.former.len() > container.former.len());
+            let old_record = records.get(id);
+            let drops_former_peer = old_record.is_some_and(|old| old.former.len() > container.former.len());
             let delay = if drops_former_peer {
                 FORMER_RECORDED_FOR
             } else {
                 RECORDED_AFTER
             };
-            if has_room && now.saturating_duration_since(*since) >= delay {
-                if !is_counted {
-                    *count += 1;
-                }
-                changes.insert(id.clone(), Some(container.clone()));
+            if now.saturating_duration_since(*since) < delay {
+                continue;
             }
+
+            let is_new_for_peer = old_record.is_none_or(|old| old.executor != container.executor);
+            if is_new_for_peer {
+                let record_count = records_per_peer.entry(&container.executor).or_default();
+                if *record_count >= LOCATED_CONTAINERS_MAX {
+                    continue;
+                }
+                *record_count += 1;
+            }
+            changes.insert(id.clone(), Some(container.clone()));
         }
         changes
     }
@@ -220,20 +224,23 @@ pub(super) fn had_recent_plan(node: &Node, recent: &BTreeSet<PlanId>, facts: &Fa
         return true;
     }
 
-    // Plans that are no longer listed may have ended as recently as the oldest listed one.
-    let is_list_too_short = attempts.len() >= ATTEMPTS_MAX && attempts.first().is_some_and(is_recent);
+    // `attempts` holds only the latest ended plans. If it is full and even its oldest entry is recent, a recent plan
+    // may have been dropped. That plan could concern any node that was moved or started.
+    let may_miss_recent_plans = attempts.len() >= ATTEMPTS_MAX && attempts.first().is_some_and(is_recent);
     let was_moved = nodes.get(&node.id).is_some_and(|managed| !managed.moves_ms.is_empty());
-    is_list_too_short && (was_moved || started.contains_key(&node.id))
+    may_miss_recent_plans && (was_moved || started.contains_key(&node.id))
 }
 
+/// Returns the change of address that a node needs if its container is no longer at the address in the catalog.
 fn find_new_address(node: &Node, facts: &Facts<'_>) -> Option<ContainerAddressChange> {
-    // Without a driver, the node was moved away from its container.
     let moved = facts
         .managed
         .nodes
         .get(&node.id)
         .and_then(|managed| managed.moved.as_ref());
-    if moved.is_some_and(|moved| moved.executor.is_none()) {
+    let was_moved_without_driver = moved.is_some_and(|moved| moved.executor.is_none());
+    if was_moved_without_driver {
+        // Such a move points the node away from its container on purpose.
         return None;
     }
 
@@ -242,9 +249,10 @@ fn find_new_address(node: &Node, facts: &Facts<'_>) -> Option<ContainerAddressCh
         Some(moved) => moved.executor.as_ref(),
         None => facts.managed.started.get(&node.id).map(|started| &started.executor),
     };
-    let locations = facts.locations.get(&node.id)?;
-    // Several peers may have a container of the node. One that a plan left behind does not count.
-    let locations: Vec<_> = locations
+    // Several peers may have a container of the node. After a move or start, only the peer of that plan counts.
+    let locations: Vec<_> = facts
+        .locations
+        .get(&node.id)?
         .iter()
         .filter(|(peer, _)| planned_executor.is_none_or(|planned| planned == peer))
         .collect();
@@ -256,20 +264,12 @@ fn find_new_address(node: &Node, facts: &Facts<'_>) -> Option<ContainerAddressCh
         return None;
     }
 
-    // Users may write any address, but an address from a driver, or at which a driver has located the container, always
-    // belongs to the container. An address that now belongs to another node is wrong in any case.
+    // An address that a user wrote may differ from the container's on purpose, for example that of a proxy. The node
+    // follows its container anywhere only if the old address was the container's, or now leads to another node.
+    let is_from_driver = moved.is_some() || facts.managed.started.contains_key(&node.id);
     let record = facts.managed.containers.get(&node.id);
     let is_recorded = record.is_some_and(|record| record.is_at(&node.address));
-    let is_taken = || {
-        let mut others = facts
-            .locations
-            .iter()
-            .filter(|(id, _)| **id != node.id)
-            .flat_map(|(_, all)| all);
-        others.any(|(_, location)| location.networks.is_empty() && location.published.contains(&old_address))
-    };
-    let follows_container =
-        moved.is_some() || facts.managed.started.contains_key(&node.id) || is_recorded || is_taken();
+    let follows_container = is_from_driver || is_recorded || is_taken_by_other_node(old_address, &node.id, facts);
 
     let (executor, new_address) = locations
         .iter()
@@ -283,6 +283,16 @@ fn find_new_address(node: &Node, facts: &Facts<'_>) -> Option<ContainerAddressCh
         to: address.to_string(),
         executor: executor.clone(),
     })
+}
+
+/// Returns whether a driver reports `address` as published by another node that has no container network.
+fn is_taken_by_other_node(address: SocketAddr, node: &NodeId, facts: &Facts<'_>) -> bool {
+    facts
+        .locations
+        .iter()
+        .filter(|(id, _)| *id != node)
+        .flat_map(|(_, locations)| locations)
+        .any(|(_, location)| location.networks.is_empty() && location.published.contains(&address))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use evenkeel_core::model::{DriverName, NodeId, PeerId, PlanId};
+use evenkeel_core::model::{DriverName, Node, NodeId, PeerId, PlanId, Pool};
 use evenkeel_driver::{ContainerAddresses, DriverAction, Effect, EffectNode};
 
 use super::container_addresses::had_recent_plan;
@@ -22,9 +22,11 @@ const STOP_AGAIN_AFTER: Duration = Duration::from_secs(20);
 pub(super) type StopOrders = BTreeMap<(NodeId, PeerId), Instant>;
 
 impl Machine {
-    /// Orders former peers of nodes to stop them.
+    /// Orders peers to stop their leftover copies of nodes that have moved to another peer. The first order is due
+    /// after [`COPY_AGE_MIN`], and is repeated for as long as the copy runs.
     pub(super) fn stop_copies(&mut self, facts: &Facts<'_>, now: Instant, out: &mut Vec<Output>) {
-        let due = std::mem::take(&mut self.stop_orders);
+        // The loop refills `stop_orders`, so copies that have disappeared are forgotten.
+        let previous_due_times = std::mem::take(&mut self.stop_orders);
         let recent = self.containers.find_recent_plans(facts, now);
         let duplicates = facts
             .managed
@@ -44,28 +46,13 @@ impl Machine {
                 let Some(copy) = find_copy(id, peer, facts) else {
                     continue;
                 };
-                let due_at = due.get(&key).copied().unwrap_or(now + COPY_AGE_MIN);
+                let due_at = previous_due_times.get(&key).copied().unwrap_or(now + COPY_AGE_MIN);
                 if now < due_at || may_be_outdated {
                     self.stop_orders.insert(key, due_at);
                     continue;
                 }
 
-                let effect = Effect {
-                    action: DriverAction::Stop,
-                    // The order belongs to no plan. Its id is higher than those of all existing plans of the node, and
-                    // lower than the next one.
-                    plan_id: PlanId::of_revision(facts.revision),
-                    term: facts.term,
-                    node: EffectNode {
-                        id: id.clone(),
-                        pool: pool.name.clone(),
-                        region: facts.region_of(node).clone(),
-                        address: copy.published.first().map(ToString::to_string),
-                    },
-                    from: None,
-                    to: None,
-                    again: false,
-                };
+                let effect = make_stop_effect(pool, node, copy, facts);
                 self.stop_orders.insert(key, now + STOP_AGAIN_AFTER);
                 out.push(Output::StopCopy {
                     executor: peer.clone(),
@@ -77,7 +64,27 @@ impl Machine {
     }
 }
 
-/// Returns the peers that may still run a node although a driver has moved it to this peer, each with its driver.
+/// Creates the request that asks a driver to stop a copy of a node.
+fn make_stop_effect(pool: &Pool, node: &Node, copy: &ContainerAddresses, facts: &Facts<'_>) -> Effect {
+    Effect {
+        action: DriverAction::Stop,
+        // The order belongs to no plan. Its id is higher than those of all existing plans of the node, and
+        // lower than the next one.
+        plan_id: PlanId::of_revision(facts.revision),
+        term: facts.term,
+        node: EffectNode {
+            id: node.id.clone(),
+            pool: pool.name.clone(),
+            region: facts.region_of(node).clone(),
+            address: copy.published.first().map(ToString::to_string),
+        },
+        from: None,
+        to: None,
+        again: false,
+    }
+}
+
+/// Returns the peers that may still run a node although a driver has moved it to `executor`, each with its driver.
 pub(super) fn find_former_peers(id: &NodeId, executor: &PeerId, facts: &Facts<'_>) -> BTreeMap<PeerId, DriverName> {
     if !was_moved_to(executor, id, facts) {
         return BTreeMap::new();
@@ -89,13 +96,13 @@ pub(super) fn find_former_peers(id: &NodeId, executor: &PeerId, facts: &Facts<'_
     let mut former = record.former.clone();
     former.insert(record.executor.clone(), record.driver.clone());
     former.retain(|peer, driver| {
-        let is_unknown = || {
+        let cannot_report_copy = || {
             facts
                 .executors
                 .get(peer)
                 .is_none_or(|executor| executor.failing.contains_key(driver))
         };
-        peer != executor && (find_copy(id, peer, facts).is_some() || is_unknown())
+        peer != executor && (find_copy(id, peer, facts).is_some() || cannot_report_copy())
     });
     former
 }

@@ -65,13 +65,13 @@ impl DownNodes {
             .iter()
             .filter(|node| counts_for_scaling(node, region, facts) && !lost.contains(&node.id));
         let down = nodes.filter_map(|node| Some((node, self.time_down_for_good(node, pool, now)?)));
+        // The replacement needs a server: another one, or the same one if the old container has ended.
         let replaceable = down.filter(|(node, _)| {
-            // A container that has ended can start again on its server.
             node.admin == AdminState::Enabled
                 && (has_other_server(node, region, facts) || has_ended(node, pool, facts))
                 && !has_failed_to_stop(&node.id, facts)
         });
-        let longest_down = replaceable.max_by_key(|(_, lasted)| *lasted)?;
+        let longest_down = replaceable.max_by_key(|(_, down_for)| *down_for)?;
 
         is_at_max_nodes(pool, region, lost, facts).then_some(longest_down)
     }

@@ -36,6 +36,7 @@ impl ShiftTracker {
             .find_map(|region| find_due_drill(region, facts))
     }
 
+    /// Returns the change that ends the drill of region `name`, if a problem has occurred or its time is over.
     fn find_drill_end(
         &self,
         name: &RegionName,
@@ -43,28 +44,28 @@ impl ShiftTracker {
         policy: &RegionFailoverPolicy,
         facts: &Facts<'_>,
     ) -> Option<DrillChange> {
-        let counted = self.traffic_since_step(name, shift, facts)?;
+        let traffic = self.traffic_since_step(name, shift, facts)?;
         let is_over = shift.until_ms.is_some_and(|until_ms| until_ms <= facts.wall_now_ms);
-        // Without the drill, the other regions would have the error rate of this region.
-        let is_worse = has_more_errors(counted.elsewhere, counted.here, policy);
+        // The drill harms clients if the requests that it shifts away fail more often than those that stay.
+        let is_worse_elsewhere = has_more_errors(traffic.elsewhere, traffic.here, policy);
         let obstacle = drill_obstacle(name, shift.to.as_ref(), Some(shift.begun), facts)
-            .or_else(|| is_worse.then(|| "the other regions had more errors".to_owned()));
+            .or_else(|| is_worse_elsewhere.then(|| "the other regions had more errors".to_owned()));
 
         let (outcome, why) = match obstacle {
-            Some(obstacle) => (DrillOutcome::Stopped, format!("{obstacle}; {counted}")),
+            Some(obstacle) => (DrillOutcome::Stopped, format!("{obstacle}; {traffic}")),
             None if !is_over => return None,
-            None if counted.elsewhere.tries < ANSWERS_LEAST => (
+            None if traffic.elsewhere.tries < ANSWERS_LEAST => (
                 DrillOutcome::Inconclusive,
-                format!("too few responses in other regions for a result; {counted}"),
+                format!("too few responses in other regions for a result; {traffic}"),
             ),
-            None => (DrillOutcome::Passed, counted.to_string()),
+            None => (DrillOutcome::Passed, traffic.to_string()),
         };
 
         let counts = DrillCounts {
-            answers_here: counted.here.tries,
-            errors_here: counted.here.errors,
-            answers_elsewhere: counted.elsewhere.tries,
-            errors_elsewhere: counted.elsewhere.errors,
+            answers_here: traffic.here.tries,
+            errors_here: traffic.here.errors,
+            answers_elsewhere: traffic.elsewhere.tries,
+            errors_elsewhere: traffic.elsewhere.errors,
         };
         Some(DrillChange::End {
             region: name.clone(),
@@ -88,8 +89,9 @@ fn find_due_drill(region: &Region, facts: &Facts<'_>) -> Option<DrillChange> {
         return None;
     }
     let last_scheduled_ms = last.and_then(|drill| drill.scheduled_ms);
-    let late = Duration::from_millis(facts.wall_now_ms.saturating_sub(scheduled_ms));
-    if last_scheduled_ms >= Some(scheduled_ms) || late >= SKIPPED_WITHIN {
+    let is_already_handled = last_scheduled_ms.is_some_and(|last_ms| last_ms >= scheduled_ms);
+    let overdue_by = Duration::from_millis(facts.wall_now_ms.saturating_sub(scheduled_ms));
+    if is_already_handled || overdue_by >= SKIPPED_WITHIN {
         return None;
     }
 
@@ -107,7 +109,8 @@ fn find_due_drill(region: &Region, facts: &Facts<'_>) -> Option<DrillChange> {
             duration_ms: u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX),
             scheduled_ms: Some(scheduled_ms),
         }),
-        Some(_) if late < LATE_MAX => None,
+        // The obstacle may still go away in time.
+        Some(_) if overdue_by < LATE_MAX => None,
         Some(why) => Some(DrillChange::Skip {
             region: region.name.clone(),
             scheduled_ms,
@@ -116,13 +119,11 @@ fn find_due_drill(region: &Region, facts: &Facts<'_>) -> Option<DrillChange> {
     }
 }
 
-/// Returns the reason why a drill cannot begin, or why the one that began with revision `begun` cannot go on.
+/// Returns the reason why a drill that shifts traffic away from region `name` cannot begin or go on. `begun` is the
+/// revision at which the drill began; `None`: it has not begun yet.
 fn drill_obstacle(name: &RegionName, to: Option<&RegionName>, begun: Option<u64>, facts: &Facts<'_>) -> Option<String> {
-    let other_shift = facts
-        .managed
-        .shifts
-        .iter()
-        .find(|(_, shift)| Some(shift.begun) != begun);
+    let is_this_drill = |shift: &ManagedShift| begun == Some(shift.begun);
+    let other_shift = facts.managed.shifts.iter().find(|(_, shift)| !is_this_drill(shift));
     if let Some((shifted, _)) = other_shift {
         return Some(format!("traffic of region \"{shifted}\" is already shifted"));
     }

@@ -11,7 +11,7 @@ use evenkeel_cluster::catalog::{CatalogChange, CatalogWriteError, ContainerAddre
 use evenkeel_cluster::link::PeerCall;
 use evenkeel_cluster::wire::Query;
 use evenkeel_core::model::{
-    CheckTarget, DriverName, Host, Node, NodeAddress, PeerId, Pool, PoolName, RegionName, Server, Term,
+    CheckTarget, DriverName, Host, Member, Members, Node, NodeAddress, PeerId, Pool, PoolName, RegionName, Server, Term,
 };
 use evenkeel_core::probe;
 use evenkeel_core::sys::NameResolver;
@@ -49,7 +49,7 @@ fn drop_revision(written: Result<u64, FailoverWriteError>) -> Result<(), String>
 
 impl EffectRunner {
     /// Carries out an output of the failover machine as the leader of this term. Returns the input that results. Events
-    /// and responses to operators are handled by the part instead.
+    /// and responses to operators are handled by the caller instead.
     pub(super) async fn perform(self, output: Output, term: Term) -> Option<Input> {
         match output {
             Output::Probe(probe) => {
@@ -83,16 +83,7 @@ impl EffectRunner {
                 driver,
                 effect,
             } => {
-                let node = &effect.node.id;
-                let stopping = self.run_effect(&executor, &driver, &effect, term);
-                match timeout(EFFECT_LIMIT, stopping).await {
-                    Ok(Some(Ok(_))) => tracing::warn!(%node, peer = %executor, "Stopped the second copy of a node"),
-                    Ok(Some(Err(why))) => {
-                        tracing::warn!(%node, peer = %executor, why, "Cannot stop the second copy of a node");
-                    }
-                    // The next order gets the result.
-                    Ok(None) | Err(_) => {}
-                }
+                self.stop_copy(&executor, &driver, &effect, term).await;
                 None
             }
             Output::Fence {
@@ -125,6 +116,21 @@ impl EffectRunner {
                 Some(Input::Verified { plan_id, found })
             }
             Output::Tell(_) | Output::Reply { .. } => None,
+        }
+    }
+
+    /// Orders a peer to stop its leftover copy of a node, and logs the result.
+    async fn stop_copy(&self, executor: &PeerId, driver: &DriverName, effect: &Effect, term: Term) {
+        let stopping = self.run_effect(executor, driver, effect, term);
+        let Ok(Some(result)) = timeout(EFFECT_LIMIT, stopping).await else {
+            // The peer is slow or does not respond. The order is repeated if the copy keeps running.
+            return;
+        };
+
+        let node = &effect.node.id;
+        match result {
+            Ok(_) => tracing::warn!(%node, peer = %executor, "Stopped the second copy of a node"),
+            Err(why) => tracing::warn!(%node, peer = %executor, why, "Cannot stop the second copy of a node"),
         }
     }
 
@@ -254,7 +260,8 @@ impl EffectRunner {
         }
     }
 
-    /// Lets a driver probe servers until the best one that works is known. `effects`: the probe of each server.
+    /// Lets a driver probe `servers`, which are sorted best first, until the best one that works is known. `effects`
+    /// has the probe of each server. Returns the results so far, or `executor` as the error if it does not respond.
     async fn probe_with_driver(
         &self,
         servers: Vec<Server>,
@@ -263,15 +270,15 @@ impl EffectRunner {
         effects: Vec<Effect>,
         term: Term,
     ) -> ProbeResults {
-        let places = Arc::new(Semaphore::new(PROBES_MAX));
+        let permits = Arc::new(Semaphore::new(PROBES_MAX));
         let mut probing = JoinSet::new();
         for (rank, effect) in effects.into_iter().enumerate() {
             let runner = self.clone();
-            let places = Arc::clone(&places);
+            let permits = Arc::clone(&permits);
             let executor = executor.clone();
             let driver = driver.clone();
             probing.spawn(async move {
-                let _place = places.acquire().await;
+                let _permit = permits.acquire().await;
                 let probe = runner.run_effect(&executor, &driver, &effect, term);
                 let answered = timeout(EFFECT_LIMIT, probe).await;
                 let answer = answered.unwrap_or_else(|_| Some(Err("the driver did not finish in time".to_owned())));
@@ -279,30 +286,26 @@ impl EffectRunner {
             });
         }
 
-        let mut answers: Vec<Option<Result<String, String>>> = vec![None; servers.len()];
-        // The best server that responds is chosen, so the results of those behind it are not needed.
-        let is_best_awaited = |answers: &[Option<Result<String, String>>]| {
-            let best_not_failed = answers.iter().find(|answer| !matches!(answer, Some(Err(_))));
-            best_not_failed.is_some_and(Option::is_none)
-        };
-        while is_best_awaited(&answers)
-            && let Some(answered) = probing.join_next().await
+        let mut results_by_rank = vec![None; servers.len()];
+        while is_best_server_undecided(&results_by_rank)
+            && let Some(joined) = probing.join_next().await
         {
-            match answered {
-                // The executor itself does not respond.
-                Ok((_, None)) => return Err(executor),
-                Ok((rank, answer)) => answers[rank] = answer,
-                Err(_) => {}
-            }
+            let Ok((rank, answer)) = joined else { continue };
+            let Some(result) = answer else {
+                return Err(executor);
+            };
+            results_by_rank[rank] = Some(result);
         }
 
-        let found = servers.into_iter().zip(answers);
-        Ok(found
-            .filter_map(|(server, answer)| Some((server.id, answer?)))
-            .collect())
+        let finished = servers
+            .into_iter()
+            .zip(results_by_rank)
+            .filter_map(|(server, result)| Some((server.id, result?)));
+        Ok(finished.collect())
     }
 
-    /// Orders an effect that belongs to no plan, and waits for its result; `None`: the executor does not respond.
+    /// Orders an effect that belongs to no plan, and repeats the order until the effect has ended. Returns the note of
+    /// the driver or the reason for the failure; `None`: the executor does not respond.
     async fn run_effect(
         &self,
         executor: &PeerId,
@@ -319,6 +322,7 @@ impl EffectRunner {
                 Some(ExecutorResponse::Done(done)) => return Some(Ok(done.note)),
                 Some(ExecutorResponse::Failed { why } | ExecutorResponse::Unable { why }) => return Some(Err(why)),
                 Some(ExecutorResponse::NoFence { challenge }) => {
+                    // The executor accepts the order only after the leader has returned its challenge.
                     let node = effect.node.id.clone();
                     self.send_order(executor, ExecutorRequest::Fence { node, term, challenge }, term)
                         .await;
@@ -335,6 +339,7 @@ impl EffectRunner {
                     sleep(EFFECT_AGAIN_AFTER).await;
                 }
                 None => {
+                    // Either the executor is silent, or `send_order` could not confirm the leadership and sent nothing.
                     let is_leader = self.handle.catalog.confirm_leadership(term, AUTHORITY_LIMIT).await;
                     if is_leader {
                         return None;
@@ -344,6 +349,18 @@ impl EffectRunner {
             }
         }
     }
+}
+
+/// Returns whether an unfinished probe (`None`) ranks before every successful probe, so its server may still be chosen.
+fn is_best_server_undecided(results_by_rank: &[Option<Result<String, String>>]) -> bool {
+    for result in results_by_rank {
+        match result {
+            None => return true,
+            Some(Ok(_)) => return false,
+            Some(Err(_)) => {}
+        }
+    }
+    false
 }
 
 /// Timeout for the checks at another peer.
@@ -368,24 +385,20 @@ impl PeerCall for AddressCheck {
 }
 
 impl FailoverHandle {
-    /// Lets a peer of this region check an address. If none responds, this peer does, unless the region is private.
+    /// Asks the peers of a region in turn to check an address, and then a fallback peer unless the region is private.
+    /// Returns the report of the passed check, or the reason for the failure.
     pub(super) async fn check_in(&self, region: &RegionName, check: AddressCheck) -> Result<String, String> {
         let context = self.context();
         let state = context.state.load();
         let members = &state.members;
         let is_private = state.applied.catalog.is_private(region);
 
-        // A guarded peer may refuse the address, so it comes last, and its failure leaves the others a chance.
+        // Guarded peers may refuse to connect to the address, so they come last. Otherwise this peer comes first.
         let mut peers: Vec<_> = members.iter().filter(|peer| peer.region == *region).collect();
         peers.sort_by_key(|peer| (members.is_guarded(&peer.id), peer.id != context.own.id));
         peers.truncate(PEERS_ASKED_MAX);
         if !is_private {
-            let mut stand_ins = std::iter::once(members.own()).chain(members.others());
-            peers.push(
-                stand_ins
-                    .find(|peer| !members.is_guarded(&peer.id))
-                    .unwrap_or(members.own()),
-            );
+            peers.push(select_fallback_peer(members));
         }
 
         let mut failure = format!(
@@ -393,14 +406,15 @@ impl FailoverHandle {
             if is_private { "private " } else { "" }
         );
         for peer in peers {
-            let found = if peer.id == context.own.id {
+            let response = if peer.id == context.own.id {
                 Some(self.check_here(&check).await)
             } else {
                 context.call(&peer.id, check.clone(), CHECK_LIMIT).await
             };
-            match found {
+            match response {
+                // A guarded peer may only have refused to connect to the address, so the next peer is asked.
                 Some(Err(reason)) if members.is_guarded(&peer.id) => failure = reason,
-                Some(found) => return found,
+                Some(result) => return result,
                 None => {}
             }
         }
@@ -408,17 +422,18 @@ impl FailoverHandle {
     }
 
     /// Checks an address from this peer with the critical checks of the pool.
-    pub async fn check_here(&self, AddressCheck { pool, address }: &AddressCheck) -> Result<String, String> {
+    pub async fn check_here(&self, check: &AddressCheck) -> Result<String, String> {
         /// Maximum number of addresses to check. A further address hardly improves the chance of a response.
         const ADDRESSES_MAX: usize = 2;
         let pool = self
             .context()
             .view
             .load()
-            .pool(pool)
-            .map(|pool| Arc::clone(pool.settings()));
-        let pool = pool.ok_or_else(|| "its pool no longer exists".to_owned())?;
+            .pool(&check.pool)
+            .map(|pool| Arc::clone(pool.settings()))
+            .ok_or_else(|| "its pool no longer exists".to_owned())?;
 
+        let address = &check.address;
         let ips = match &address.host {
             Host::Ip(ip) => vec![*ip],
             Host::Name(name) => {
@@ -436,28 +451,31 @@ impl FailoverHandle {
                 .check_socket_address(&pool, address, SocketAddr::new(ip, address.port))
                 .await
             {
-                Ok(found) => return Ok(found),
+                Ok(report) => return Ok(report),
                 Err(why) => failures.push(why),
             }
         }
         Err(failures.join("; "))
     }
 
+    /// Runs the critical checks of a pool against `resolved`, as if a node were there. Returns the reports of all
+    /// checks, or the first failure.
     async fn check_socket_address(
         &self,
         pool: &Pool,
         address: &NodeAddress,
         resolved: SocketAddr,
     ) -> Result<String, String> {
-        // If nodes have a port of their own for the first check, the port of this node is unknown.
         let check_port = pool.nodes.iter().find_map(|node| node.check_port);
         let node = Node::new("probed".parse().map_err(|_| String::new())?, address.clone());
         let node = Node { check_port, ..node };
 
-        let mut found = Vec::new();
+        let mut reports = Vec::new();
         for check in &pool.checks_of(&node) {
+            // Nodes can override the port of the first check. If any node does, the port to use here is unknown.
             let is_port_known = check_port.is_none() || check.name != pool.checks.first().name;
-            if !check.critical || !check.kind.connects() || !is_port_known {
+            let should_run = check.critical && check.kind.connects() && is_port_known;
+            if !should_run {
                 continue;
             }
 
@@ -476,12 +494,21 @@ impl FailoverHandle {
 
             let report = probe::run_check(&target, check, &self.tls.load()).await;
             match &report.outcome {
-                Ok(_) => found.push(report.to_string()),
-                // The server responds. It cannot have the id of a node that is not there yet.
-                Err(error) if error.is_other_server() => found.push("it responds".to_owned()),
+                Ok(_) => reports.push(report.to_string()),
+                // The check expects the id of the placeholder node, which no server has. A response is enough.
+                Err(error) if error.is_other_server() => reports.push("it responds".to_owned()),
                 Err(_) => return Err(report.to_string()),
             }
         }
-        Ok(found.join("; "))
+        Ok(reports.join("; "))
     }
+}
+
+/// Returns the peer that checks an address if no peer of its region does: this peer, unless it is guarded and another
+/// peer is not.
+fn select_fallback_peer(members: &Members) -> &Member {
+    let mut peers = std::iter::once(members.own()).chain(members.others());
+    peers
+        .find(|peer| !members.is_guarded(&peer.id))
+        .unwrap_or(members.own())
 }

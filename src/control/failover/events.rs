@@ -56,23 +56,19 @@ fn record_shifts(
     record: &mut impl FnMut(String, u64, EventKind),
 ) {
     for (region, shift) in &after.shifts {
-        let previous = before.shifts.get(region);
-        match previous.filter(|previous| previous.begun == shift.begun) {
-            None => {
-                let event = shift_event(region, shift);
-                record(
-                    format!("shift-{}", shift.begun),
-                    shift.at_ms,
-                    EventKind::ShiftBegun(event),
-                );
-            }
-            Some(previous)
-                if (previous.stays_percent, previous.is_returning) != (shift.stays_percent, shift.is_returning) =>
-            {
-                let id = format!("shift-{}-{}-{}", shift.begun, shift.step_ms, shift.stays_percent);
-                record(id, shift.step_ms, EventKind::ShiftTurned(shift_event(region, shift)));
-            }
-            Some(_) => {}
+        let same_shift_before = before
+            .shifts
+            .get(region)
+            .filter(|previous| previous.begun == shift.begun);
+        let Some(previous) = same_shift_before else {
+            let id = format!("shift-{}", shift.begun);
+            record(id, shift.at_ms, EventKind::ShiftBegun(shift_event(region, shift)));
+            continue;
+        };
+
+        if previous.stays_percent != shift.stays_percent || previous.is_returning != shift.is_returning {
+            let id = format!("shift-{}-{}-{}", shift.begun, shift.step_ms, shift.stays_percent);
+            record(id, shift.step_ms, EventKind::ShiftTurned(shift_event(region, shift)));
         }
     }
 

@@ -87,9 +87,10 @@ impl Machine {
         }
     }
 
-    /// Requests the move of a node for an alert. If no other node works in its region, scaling first starts one, and
-    /// then stops the node of the alert if it has started that one, too. The alert repeats its request until a plan for
-    /// its node begins.
+    /// Requests the move of a node for an alert, which repeats its request until a plan for that node begins.
+    ///
+    /// If the node is the only usable one in a scaled region, an extra node is started first and the request is
+    /// refused. A later request finds that start among the ended plans, and goes ahead.
     fn move_as_remedy(&mut self, mut request: PlanRequest<'_>, facts: &Facts<'_>, now: Instant, out: &mut Vec<Output>) {
         let PlanRequest {
             node,
@@ -98,18 +99,14 @@ impl Machine {
             ticket,
             ..
         } = request;
-        let evidence = sanitize_text(&request.reason.evidence);
-        let is_start_for_this_alert = |attempt: &&PlanAttempt| {
-            let is_recent = facts.wall_now_ms.saturating_sub(attempt.ended_ms) < HOUR_MS;
-            is_recent && attempt.plan.kind == PlanKind::Start && attempt.plan.evidence == evidence
-        };
         let scaling = pool.scaling.as_ref().filter(|scaling| scaling.enabled);
         let is_scaled = scaling.is_some_and(|scaling| scaled_regions(pool, scaling, facts).contains(region));
 
-        match facts.managed.attempts.iter().rev().find(is_start_for_this_alert) {
+        match find_start_for_alert(&request.reason, facts) {
             Some(start) => {
                 let was_started_by_scaling = node.is_some_and(|node| facts.managed.started.contains_key(&node.id));
                 if was_started_by_scaling && start.outcome == PlanOutcome::Done {
+                    // The extra node replaces the node of the alert, so no move is needed.
                     request.plan = PlanKind::Stop;
                     request.mode = Some(FailoverMode::Graceful);
                 }
@@ -119,6 +116,7 @@ impl Machine {
                 start.by.clone_from(&request.by);
                 self.request_plan(&start, facts, now, out);
 
+                // If the start was rejected and the region is idle, the move goes ahead without an extra node.
                 if let Some(ticket) = ticket
                     && self.has_plan_in(region, facts)
                 {
@@ -132,6 +130,15 @@ impl Machine {
         }
         self.request_plan(&request, facts, now, out);
     }
+}
+
+/// Returns the latest plan of the past hour that tried to start a node for an alert. The evidence identifies the alert.
+fn find_start_for_alert<'f>(reason: &PlanReason, facts: &'f Facts<'_>) -> Option<&'f PlanAttempt> {
+    let evidence = sanitize_text(&reason.evidence);
+    facts.managed.attempts.iter().rev().find(|attempt| {
+        let is_recent = facts.wall_now_ms.saturating_sub(attempt.ended_ms) < HOUR_MS;
+        is_recent && attempt.plan.kind == PlanKind::Start && attempt.plan.evidence == evidence
+    })
 }
 
 /// Returns the write that closes a plan for an operator, or the refusal if the plan can still go on.

@@ -32,18 +32,19 @@ struct StopPlan<'a> {
 }
 
 impl Machine {
-    /// Stops nodes that were started for a pool that was removed or is not scaled in their region. Users may have put
-    /// their servers in another region since the start.
+    /// Stops nodes that scaling started for a pool that has been removed, or is no longer scaled in their region.
     pub(super) fn stop_orphans(&mut self, facts: &Facts<'_>, now: Instant, out: &mut Vec<Output>) {
-        let nodes = facts
+        // Users may have put the server of a node in another region since the node started.
+        let started_nodes = facts
             .catalog
             .nodes()
             .filter(|(_, node)| facts.managed.started.contains_key(&node.id));
-        let regions: BTreeMap<&NodeId, &RegionName> =
-            nodes.map(|(_, node)| (&node.id, facts.region_of(node))).collect();
+        let current_regions: BTreeMap<&NodeId, &RegionName> = started_nodes
+            .map(|(_, node)| (&node.id, facts.region_of(node)))
+            .collect();
 
         for (id, started) in &facts.managed.started {
-            let region = regions.get(id).copied().unwrap_or(&started.region);
+            let region = current_regions.get(id).copied().unwrap_or(&started.region);
             let Some(driver) = &started.driver else { continue };
             let Some(why) = orphan_reason(started, region, facts) else {
                 continue;
@@ -55,12 +56,12 @@ impl Machine {
                 .executors
                 .get(&executor)
                 .is_some_and(|peer| peer.drivers.contains_key(driver));
-            if is_planned
+            let must_wait = is_planned
                 || !has_driver
                 || self.has_plan_in(region, facts)
                 || self.is_retry_delayed(PlanKind::Stop, Some(id), &started.pool, region)
-                || has_failed_to_stop(id, facts)
-            {
+                || has_failed_to_stop(id, facts);
+            if must_wait {
                 continue;
             }
 
@@ -160,14 +161,15 @@ impl Machine {
         let mut plan = pending.make_plan(node, pool, None, Vec::new(), facts);
         plan.node.clone_from(id);
         if node.is_none() {
-            // The node may have been moved since its start.
+            // The node has left the catalog, so its location comes from its last move, or else from its start.
             let moved = facts.managed.nodes.get(id).and_then(|managed| managed.moved.as_ref());
-            let (address, server) = moved.map_or((&started.address, &started.server), |moved| {
-                (&moved.address, &moved.server)
-            });
+            let (address, server) = match moved {
+                Some(moved) => (&moved.address, &moved.server),
+                None => (&started.address, &started.server),
+            };
             plan.from_address = Some(address.clone());
             plan.from = server.clone();
-            // It gets no requests, so it needs no drain.
+            // The node gets no requests, so it needs no drain.
             plan.step = PlanStep::Act;
         }
 

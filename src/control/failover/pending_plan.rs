@@ -55,6 +55,33 @@ pub(super) struct PlanRequest<'a> {
 }
 
 impl PendingPlan {
+    /// Creates the state of a requested plan whose preparation begins now.
+    pub(super) fn from_request(
+        request: &PlanRequest<'_>,
+        driver: Option<DriverName>,
+        executor: Option<PeerId>,
+        ranked: ServerRanking,
+        now: Instant,
+    ) -> Self {
+        Self {
+            began: now,
+            plan: request.plan,
+            node: request.node.map(|node| node.id.clone()),
+            pool: request.pool.name.clone(),
+            region: request.region.clone(),
+            reason: request.reason.clone(),
+            by: request.by.clone(),
+            ticket: request.ticket,
+            to: request.to.clone(),
+            ignores_limits: request.ignores_limits,
+            mode: request.mode,
+            executor,
+            driver,
+            ranked,
+            proposed: None,
+        }
+    }
+
     pub(super) fn plan_key(&self) -> String {
         plan_key(self.plan, self.node.as_ref(), &self.pool, &self.region)
     }
@@ -82,7 +109,8 @@ impl PendingPlan {
         Some(server.id.clone())
     }
 
-    /// Creates the plan that is written to the catalog.
+    /// Creates the plan that is written to the catalog. `node` is `None` if the catalog does not have the node, as
+    /// before a start. `to` is the chosen server, and `candidates` are the servers that were considered.
     pub(super) fn make_plan(
         &self,
         node: Option<&Node>,
@@ -98,12 +126,13 @@ impl PendingPlan {
         };
         let scaling = pool.scaling.as_ref();
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let (drain_timeout_ms, verify_timeout) = match (self.plan, scaling) {
+        let (drain_ms, verify_timeout) = match (self.plan, scaling) {
             (PlanKind::Stop, Some(scaling)) => (ms(scaling.drain_timeout), scaling.verify_timeout),
             (PlanKind::Start, Some(scaling)) => (0, scaling.verify_timeout),
             _ => (drain_timeout_ms(&failover, mode), failover.verify_timeout),
         };
 
+        // A driver reports the new address later. Without a driver, the address follows from the chosen server.
         let server = to.and_then(|to| facts.catalog.server(to));
         let address = match (&self.driver, server, node) {
             (None, Some(server), Some(node)) => Some(address_on_server(&server.address, node, facts).to_string()),
@@ -112,7 +141,7 @@ impl PendingPlan {
         let from = node.and_then(|node| self.find_current_server(node, facts));
         let snapshot = |id: &ServerId| facts.catalog.server(id).map(ServerSnapshot::of);
 
-        let step = match (self.plan, mode, &self.driver) {
+        let first_step = match (self.plan, mode, &self.driver) {
             (PlanKind::Move | PlanKind::Stop, FailoverMode::Graceful, _) => PlanStep::Drain,
             // Without a driver, the same write also moves the node.
             (PlanKind::Move, FailoverMode::Immediate, None) => PlanStep::Verify,
@@ -133,9 +162,9 @@ impl PendingPlan {
             from_server: from.as_ref().and_then(snapshot),
             to_server: to.and_then(snapshot),
             written: None,
-            step,
+            step: first_step,
             address,
-            drain_timeout_ms,
+            drain_timeout_ms: drain_ms,
             verify_timeout_ms: ms(verify_timeout),
             trigger: self.reason.trigger.to_owned(),
             evidence: sanitize_text(&self.reason.evidence),
@@ -172,28 +201,35 @@ pub(super) fn select_executor(driver: &DriverName, request: &PlanRequest<'_>, fa
         .executors
         .iter()
         .filter(|(_, executor)| executor.drivers.contains_key(driver));
-    let workload = |peer: &PeerId| {
-        let started = facts.managed.started.iter();
-        let started = started
-            .filter(|(id, node)| facts.managed.locate_started_node(id, node).1 == peer)
-            .count();
-        let plans = facts
-            .managed
-            .plans
-            .values()
-            .filter(|plan| plan.executor.as_ref() == Some(peer))
-            .count();
-        started + plans
-    };
-
     let best = with_driver.min_by_key(|(peer, executor)| {
         let is_owner = owner.as_ref() == Some(*peer);
         let is_outside = executor.is_outside(request.region);
         let is_in_region = executor.region == *request.region;
-        // `false` comes before `true`.
-        (!is_owner, is_outside, !is_in_region, workload(peer), (*peer).clone())
+        // The smallest key wins, and `false` is less than `true`. A peer without a configured region is neither in the
+        // region nor outside it.
+        (
+            !is_owner,
+            is_outside,
+            !is_in_region,
+            count_nodes_and_plans(peer, facts),
+            (*peer).clone(),
+        )
     });
     best.map(|(peer, _)| peer.clone())
+}
+
+/// Counts the started nodes that a peer runs, plus the plans that it carries out.
+fn count_nodes_and_plans(peer: &PeerId, facts: &Facts<'_>) -> usize {
+    let managed = facts.managed;
+    let nodes = managed.started.iter().filter(|(id, node)| {
+        let (_address, executor) = managed.locate_started_node(id, node);
+        executor == peer
+    });
+    let plans = managed
+        .plans
+        .values()
+        .filter(|plan| plan.executor.as_ref() == Some(peer));
+    nodes.count() + plans.count()
 }
 
 /// Creates the probe of the candidate servers for a plan.

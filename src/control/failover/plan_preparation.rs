@@ -3,7 +3,9 @@
 use std::time::Instant;
 
 use evenkeel_core::model::bounds::CANDIDATES_TOLD_MAX;
-use evenkeel_core::model::{FailoverDriver, FailoverPolicy, Node, PlanKind, Pool, ServerCandidate, ServerId};
+use evenkeel_core::model::{
+    DriverName, FailoverDriver, FailoverPolicy, Node, PlanKind, Pool, RegionName, ServerCandidate, ServerId,
+};
 
 use super::constraint::{
     ConstraintViolation, ONE_PLAN_IN_A_REGION, PlanProposal, find_owner, find_unavailable_owner, find_violation,
@@ -17,8 +19,8 @@ use super::server_ranking::{PlacementRequest, ServerRanking, exclusion_reason, r
 use super::started_nodes::find_stop_driver;
 
 impl Machine {
-    /// Checks a requested plan against the constraints. If it violates none, starts to probe servers for it, or writes
-    /// it to the catalog.
+    /// Begins to prepare a requested plan, or rejects it. A plan that needs a server has its candidates probed first,
+    /// and continues in [`Self::on_servers_probed`]. Any other plan is written to the catalog at once.
     pub(super) fn request_plan(
         &mut self,
         request: &PlanRequest<'_>,
@@ -27,17 +29,7 @@ impl Machine {
         out: &mut Vec<Output>,
     ) {
         let method = select_driver(request, facts);
-        let proposal = PlanProposal {
-            plan: request.plan,
-            node: request.node.map(|node| &node.id),
-            pool: request.pool,
-            region: request.region,
-            driver: method.driver(),
-            trigger: request.reason.trigger,
-            ignores_limits: request.ignores_limits,
-            lost: &self.lost,
-        };
-        let violation = find_violation(&proposal, facts).or_else(|| self.find_competing_preparation(request));
+        let violation = self.find_request_violation(request, method.driver(), facts);
         if let Some(ConstraintViolation { constraint, reason }) = violation {
             return self.reject_plan_request(request, Rejection::new(constraint, reason), facts, now, out);
         }
@@ -45,18 +37,7 @@ impl Machine {
         let executor = method
             .driver()
             .and_then(|driver| select_executor(driver, request, facts));
-        let placement = PlacementRequest {
-            node: request.node,
-            pool: request.pool,
-            region: request.region,
-            by: &method,
-            only: request.to.as_ref(),
-            reason: &request.reason,
-        };
-        let ranked = match request.plan {
-            PlanKind::Move | PlanKind::Start => rank_servers(&placement, &self.failed_probes, facts),
-            PlanKind::Stop | PlanKind::Unknown => ServerRanking::default(),
-        };
+        let ranked = self.rank_servers_for(request, &method, facts);
 
         let has_servers = !ranked.best.is_empty() || !ranked.excluded.is_empty();
         let needs_server = match request.plan {
@@ -73,34 +54,54 @@ impl Machine {
         }
 
         self.last_preparation += 1;
-        let number = self.last_preparation;
-        let mut pending = PendingPlan {
-            began: now,
-            plan: request.plan,
-            node: request.node.map(|node| node.id.clone()),
-            pool: request.pool.name.clone(),
-            region: request.region.clone(),
-            reason: request.reason.clone(),
-            by: request.by.clone(),
-            ticket: request.ticket,
-            to: request.to.clone(),
-            ignores_limits: request.ignores_limits,
-            mode: request.mode,
-            executor,
-            driver: method.driver().cloned(),
-            ranked,
-            proposed: None,
-        };
+        let preparation = self.last_preparation;
+        let mut pending = PendingPlan::from_request(request, method.driver().cloned(), executor, ranked, now);
 
         if needs_server {
             limit_probed_servers(&mut pending.ranked, request.pool);
-            let probe = make_probe(number, request.node, request.pool, &pending, facts);
+            let probe = make_probe(preparation, request.node, request.pool, &pending, facts);
             out.push(Output::Probe(probe));
         } else {
             let plan = pending.make_plan(request.node, request.pool, None, Vec::new(), facts);
-            out.push(pending.begin_write(number, plan, facts));
+            out.push(pending.begin_write(preparation, plan, facts));
         }
-        self.preparations.insert(number, pending);
+        self.preparations.insert(preparation, pending);
+    }
+
+    /// Returns the first constraint that a request violates, including a conflict with a plan that is being prepared.
+    fn find_request_violation(
+        &self,
+        request: &PlanRequest<'_>,
+        driver: Option<&DriverName>,
+        facts: &Facts<'_>,
+    ) -> Option<ConstraintViolation> {
+        let proposal = PlanProposal {
+            plan: request.plan,
+            node: request.node.map(|node| &node.id),
+            pool: request.pool,
+            region: request.region,
+            driver,
+            trigger: request.reason.trigger,
+            ignores_limits: request.ignores_limits,
+            lost: &self.lost,
+        };
+        find_violation(&proposal, facts).or_else(|| self.find_competing_preparation(request))
+    }
+
+    /// Ranks the servers on which the node of a request could run. The ranking is empty for a plan that stops a node.
+    fn rank_servers_for(&self, request: &PlanRequest<'_>, method: &FailoverDriver, facts: &Facts<'_>) -> ServerRanking {
+        let placement = PlacementRequest {
+            node: request.node,
+            pool: request.pool,
+            region: request.region,
+            by: method,
+            only: request.to.as_ref(),
+            reason: &request.reason,
+        };
+        match request.plan {
+            PlanKind::Move | PlanKind::Start => rank_servers(&placement, &self.failed_probes, facts),
+            PlanKind::Stop | PlanKind::Unknown => ServerRanking::default(),
+        }
     }
 
     /// Returns a violation if another plan is being prepared in the region of a request.
@@ -163,7 +164,7 @@ impl Machine {
     /// the probing peer did not respond.
     pub(super) fn on_servers_probed(
         &mut self,
-        number: u64,
+        preparation: u64,
         results: ProbeResults,
         facts: &Facts<'_>,
         now: Instant,
@@ -173,8 +174,9 @@ impl Machine {
             self.failed_probes.record_result(server, result.is_ok(), now);
         }
 
-        let pending = match self.preparations.get(&number) {
+        let pending = match self.preparations.get(&preparation) {
             Some(pending) if pending.proposed.is_none() => pending,
+            // The plan was dropped during the probes, or is already being written.
             _ => return,
         };
         let node = pending
@@ -187,58 +189,61 @@ impl Machine {
             Some(pool) if !is_node_gone => pool,
             _ => {
                 let rejection = Rejection::new("gone", "the node no longer exists".to_owned());
-                return self.reject_pending_plan(number, rejection, facts, now, out);
+                return self.reject_pending_plan(preparation, rejection, facts, now, out);
             }
         };
 
         let Ok(results) = results else {
-            return self.prepare_again(number, node, pool, facts, now, out);
+            return self.prepare_again(preparation, node, pool, facts, now, out);
         };
-        // The peer that runs the node may respond again, and no other one may move the node then.
+        // The peer that runs the node may have come back during the probes. Only that peer may move the node then.
         if has_other_owner(pending, facts) {
-            return self.prepare_again(number, node, pool, facts, now, out);
+            return self.prepare_again(preparation, node, pool, facts, now, out);
         }
 
-        let method = pending
-            .driver
-            .clone()
-            .map_or(FailoverDriver::Static, FailoverDriver::Driver);
         // Users may have put the node in another region while its servers were probed.
         let region = node.and_then(Node::target_region).unwrap_or(&pending.region);
-        let placement = PlacementRequest {
-            node,
-            pool,
-            region,
-            by: &method,
-            only: None,
-            reason: &pending.reason,
-        };
-        let (chosen, candidates) = choose_server(&pending.ranked, &results, &placement, facts);
+        let (chosen, candidates) = choose_server(pending, node, pool, region, &results, facts);
         let Some(server) = chosen else {
             let has_any_responded = results.iter().any(|(_, result)| result.is_ok());
             if !has_any_responded {
-                let of_region = facts.catalog.servers().iter().filter(|server| server.region == *region);
-                self.failed_probes.extend(of_region.map(|server| &server.id), now);
+                // Servers of the region that failed an earlier probe remain the last choice for longer.
+                let servers = facts.catalog.servers().iter().filter(|server| server.region == *region);
+                self.failed_probes.extend(servers.map(|server| &server.id), now);
             }
             let key = pending.plan_key();
             self.delay_retry(key, now);
-
-            let reason = if has_any_responded {
-                "the server that responded cannot be used any more"
-            } else {
-                "no server responded"
-            };
-            let rejection = Rejection {
-                constraint: "candidates",
-                reason: reason.to_owned(),
-                candidates,
-            };
-            return self.reject_pending_plan(number, rejection, facts, now, out);
+            let rejection = failed_probes_rejection(has_any_responded, candidates);
+            return self.reject_pending_plan(preparation, rejection, facts, now, out);
         };
 
+        // The cluster may have changed during the probes, so the constraints are checked again.
+        let violation = self.find_pending_violation(pending, pool, facts);
+        if let Some(ConstraintViolation { constraint, reason }) = violation {
+            let rejection = Rejection {
+                constraint,
+                reason,
+                candidates,
+            };
+            return self.reject_pending_plan(preparation, rejection, facts, now, out);
+        }
+
+        let plan = pending.make_plan(node, pool, Some(&server), candidates, facts);
+        if let Some(pending) = self.preparations.get_mut(&preparation) {
+            out.push(pending.begin_write(preparation, plan, facts));
+        }
+    }
+
+    /// Returns the first constraint that a plan in preparation violates now.
+    fn find_pending_violation(
+        &self,
+        pending: &PendingPlan,
+        pool: &Pool,
+        facts: &Facts<'_>,
+    ) -> Option<ConstraintViolation> {
         let proposal = PlanProposal {
             plan: pending.plan,
-            node: node.map(|node| &node.id),
+            node: pending.node.as_ref(),
             pool,
             region: &pending.region,
             driver: pending.driver.as_ref(),
@@ -246,19 +251,7 @@ impl Machine {
             ignores_limits: pending.ignores_limits,
             lost: &self.lost,
         };
-        if let Some(ConstraintViolation { constraint, reason }) = find_violation(&proposal, facts) {
-            let rejection = Rejection {
-                constraint,
-                reason,
-                candidates,
-            };
-            return self.reject_pending_plan(number, rejection, facts, now, out);
-        }
-
-        let plan = pending.make_plan(node, pool, Some(&server), candidates, facts);
-        if let Some(pending) = self.preparations.get_mut(&number) {
-            out.push(pending.begin_write(number, plan, facts));
-        }
+        find_violation(&proposal, facts)
     }
 }
 
@@ -276,6 +269,20 @@ fn no_server_rejection(request: &PlanRequest<'_>, excluded: Vec<ServerCandidate>
         constraint: "candidates",
         reason,
         candidates: excluded,
+    }
+}
+
+/// Explains why none of the probed servers was chosen.
+fn failed_probes_rejection(has_any_responded: bool, candidates: Vec<ServerCandidate>) -> Rejection {
+    let reason = if has_any_responded {
+        "the server that responded cannot be used any more"
+    } else {
+        "no server responded"
+    };
+    Rejection {
+        constraint: "candidates",
+        reason: reason.to_owned(),
+        candidates,
     }
 }
 
@@ -307,17 +314,32 @@ fn has_other_owner(pending: &PendingPlan, facts: &Facts<'_>) -> bool {
 
 /// Returns the best server that has passed its probe and can still be used, and the finding for each server.
 fn choose_server(
-    ranked: &ServerRanking,
+    pending: &PendingPlan,
+    node: Option<&Node>,
+    pool: &Pool,
+    region: &RegionName,
     probes: &[(ServerId, Result<String, String>)],
-    placement: &PlacementRequest<'_>,
     facts: &Facts<'_>,
 ) -> (Option<ServerId>, Vec<ServerCandidate>) {
+    let method = pending
+        .driver
+        .clone()
+        .map_or(FailoverDriver::Static, FailoverDriver::Driver);
+    let placement = PlacementRequest {
+        node,
+        pool,
+        region,
+        by: &method,
+        only: None,
+        reason: &pending.reason,
+    };
+
     let mut candidates = Vec::new();
     let mut chosen = None;
-    for server in &ranked.best {
+    for server in &pending.ranked.best {
         let probe = probes.iter().find(|(id, _)| *id == server.id).map(|(_, result)| result);
         // The probes took time, so the servers are checked again.
-        let excluded = exclusion_reason(server, placement, facts).or_else(|| {
+        let excluded = exclusion_reason(server, &placement, facts).or_else(|| {
             // The probe says nothing about another address, and the server may be in another region now.
             let is_changed = facts.catalog.server(&server.id) != Some(server);
             is_changed.then(|| "it was changed in the catalog during its probe".to_owned())
@@ -339,7 +361,7 @@ fn choose_server(
         });
     }
 
-    candidates.extend(ranked.excluded.iter().cloned());
+    candidates.extend(pending.ranked.excluded.iter().cloned());
     candidates.truncate(CANDIDATES_TOLD_MAX);
     (chosen, candidates)
 }

@@ -36,7 +36,7 @@ impl Machine {
     /// Handles the result of writing a new plan to the catalog.
     pub(super) fn on_plan_written(
         &mut self,
-        number: u64,
+        preparation: u64,
         written: Result<u64, FailoverWriteError>,
         facts: &Facts<'_>,
         now: Instant,
@@ -44,34 +44,35 @@ impl Machine {
     ) {
         match written {
             Ok(revision) => {
-                let Some(pending) = self.preparations.remove(&number) else {
+                let Some(pending) = self.preparations.remove(&preparation) else {
                     return;
                 };
                 self.recorded_violations.remove(&pending.plan_key());
                 let id = PlanId::of_revision(revision);
-                let planned = facts.managed.plans.get(&id);
+                let committed = facts.managed.plans.get(&id);
                 if let Some(ticket) = pending.ticket
-                    && let Some(plan) = pending.proposed
+                    && let Some(proposed) = pending.proposed
                 {
-                    let node = planned.map_or_else(|| plan.node.clone(), |planned| planned.node.clone());
+                    // The catalog assigns the id of a new node, so the proposed plan has only a placeholder.
+                    let node = committed.map_or_else(|| proposed.node.clone(), |committed| committed.node.clone());
                     let answered = OperationResponse::Planned {
                         plan_id: id,
                         node,
-                        to: plan.to.clone(),
-                        candidates: plan.candidates,
+                        to: proposed.to.clone(),
+                        candidates: proposed.candidates,
                     };
                     out.push(Output::Reply { ticket, answered });
                 }
             }
             Err(FailoverWriteError::Refused(why)) => {
-                let key = self.preparations.get(&number).map(PendingPlan::plan_key);
+                let key = self.preparations.get(&preparation).map(PendingPlan::plan_key);
                 if let Some(key) = key {
                     self.delay_retry(key, now);
                 }
-                self.reject_pending_plan(number, Rejection::new("catalog", why), facts, now, out);
+                self.reject_pending_plan(preparation, Rejection::new("catalog", why), facts, now, out);
             }
             Err(FailoverWriteError::Unavailable(message)) => {
-                let Some(pending) = self.preparations.remove(&number) else {
+                let Some(pending) = self.preparations.remove(&preparation) else {
                     return;
                 };
                 self.delay_retry(pending.plan_key(), now);
@@ -81,7 +82,10 @@ impl Machine {
             }
             Err(FailoverWriteError::Unknown) => {
                 // If the plan was written after all, it is carried out like any other.
-                let ticket = self.preparations.remove(&number).and_then(|pending| pending.ticket);
+                let ticket = self
+                    .preparations
+                    .remove(&preparation)
+                    .and_then(|pending| pending.ticket);
                 if let Some(ticket) = ticket {
                     out.push(Output::refusal(ticket, OperationError::OutcomeUnknown));
                 }
@@ -191,7 +195,8 @@ impl Machine {
 }
 
 impl Machine {
-    /// Adds the load of the other nodes to the end of a plan that has started a node because of the load.
+    /// If `output` successfully ends a plan that started a node for high load or an alert, adds the load per node that
+    /// the region would have without the new node. Leaves any other output unchanged.
     pub(super) fn add_load_to_plan_end(&self, plan: &Plan, output: &mut Output, facts: &Facts<'_>, now: Instant) {
         let Output::Write(FailoverWrite::Progress { progress, .. }) = output else {
             return;
@@ -211,21 +216,22 @@ impl Machine {
             return;
         };
 
-        let ended = self
+        let ended_nodes = self
             .scaling
             .down
             .count_ended_nodes(pool, &plan.region, &self.lost, facts, now);
-        let count_without_new_node = self
+        let running_nodes = self
             .lost
             .count_remaining(pool, &plan.region, facts)
-            .saturating_sub(ended + 1);
+            .saturating_sub(ended_nodes);
+        let count_without_new_node = running_nodes.saturating_sub(1);
 
-        // The others may have no load at all if the node was started only to have enough of them.
-        let has_enough = pool
+        // If the new node was needed to reach `min_nodes`, the other nodes may have no load at all.
+        let had_min_nodes = pool
             .scaling
             .as_ref()
             .is_some_and(|scaling| count_without_new_node >= scaling.min_nodes);
-        if has_enough && [LOAD_HIGH, REMEDY].contains(&plan.trigger.as_str()) {
+        if had_min_nodes && [LOAD_HIGH, REMEDY].contains(&plan.trigger.as_str()) {
             *load = self
                 .scaling
                 .loads

@@ -47,7 +47,7 @@ pub(super) struct PlanExecution {
     /// Time at which this peer first saw the plan at this step.
     entered: Instant,
     /// True if the step began in an earlier term.
-    is_of_earlier: bool,
+    began_in_earlier_term: bool,
     /// True while a request of the plan has no response.
     is_waiting: bool,
     /// Time before which no request of the plan is sent.
@@ -82,11 +82,11 @@ pub(super) struct PlanExecution {
 impl PlanExecution {
     /// Creates the state of a plan at its current step. `entered`: the time at which this peer first saw it there.
     pub(super) fn new(plan: &Plan, entered: Instant, facts: &Facts<'_>, now: Instant) -> Self {
-        let is_of_earlier = plan.steps.last().is_none_or(|record| record.term != facts.term.get());
+        let began_in_earlier_term = plan.steps.last().is_none_or(|record| record.term != facts.term.get());
         Self {
             step: plan.step,
             entered,
-            is_of_earlier,
+            began_in_earlier_term,
             is_waiting: false,
             not_before: now,
             silent_since: None,
@@ -97,8 +97,8 @@ impl PlanExecution {
             gone_since: None,
             is_drained: false,
             failing_since: None,
-            awaits_first_response: is_of_earlier,
-            may_have_begun: is_of_earlier,
+            awaits_first_response: began_in_earlier_term,
+            may_have_begun: began_in_earlier_term,
             has_lost_fence: false,
             challenge: None,
         }
@@ -231,6 +231,8 @@ impl PlanExecution {
         }
     }
 
+    /// Waits for the node to be up at its address after a move or start. Returns the write that advances the plan, the
+    /// write that rolls it back after an exit of the container or a timeout, or else a request for another check.
     fn run_verify_step(&mut self, id: PlanId, plan: &Plan, facts: &Facts<'_>, now: Instant) -> Option<Output> {
         let address = plan.address.as_deref().and_then(|address| address.parse().ok());
         let Some(address) = address else {
@@ -240,8 +242,8 @@ impl PlanExecution {
 
         let node = facts.nodes.get(&plan.node).filter(|node| node.address == address);
         let is_up = node.is_some_and(|node| node.is_up() && node.has_address);
-        // At a new address, all votes are from after the move. At the same address they may be older, so this peer
-        // also checks the node itself.
+        // If the address is unchanged, `is_up` may date from before the move. Then a check that this step has requested
+        // must pass as well.
         let has_new_address = plan.address != plan.from_address;
         if is_up && (has_new_address || self.is_verified) {
             return match (plan.kind, &plan.driver) {
@@ -250,30 +252,24 @@ impl PlanExecution {
             };
         }
 
-        // After all peers were off, no health status and no container is known at first. That says nothing about the
-        // node. A host name may take longer than `GONE_MAX` to resolve.
-        let is_gone =
-            facts.is_checked && node.is_some_and(|node| !node.has_address && node.address.literal().is_some());
-        if is_gone {
-            let gone_since = *self.gone_since.get_or_insert(now);
-            if now.saturating_duration_since(gone_since) >= GONE_MAX {
-                let failure = format!("the container at {address} has exited");
-                return self.enter_step(id, PlanStep::Undo, facts, None, Some(failure));
-            }
-        } else {
-            self.gone_since = None;
+        self.update_gone_since(node, facts, now);
+        if let Some(gone_since) = self.gone_since
+            && now.saturating_duration_since(gone_since) >= GONE_MAX
+        {
+            let failure = format!("the container at {address} has exited");
+            return self.enter_step(id, PlanStep::Undo, facts, None, Some(failure));
         }
 
         let limit = Duration::from_millis(plan.verify_timeout_ms);
         let has_timed_out = now.saturating_duration_since(self.entered) >= limit;
-        // The timeout may have ended while there was no leader, so this one checks the node at least once.
+        // The timeout may have ended while there was no leader, so a rollback needs at least one check result.
         if has_timed_out
             && facts.is_checked
-            && let Some(found) = &self.found
+            && let Some(last_check) = &self.found
         {
             let verdict = node.map_or("unknown", |node| node.verdict.name());
             let failure = format!(
-                "the node was not up at {address} within {} s: {found}; its health status is {verdict}",
+                "the node was not up at {address} within {} s: {last_check}; its health status is {verdict}",
                 limit.as_secs()
             );
             return self.enter_step(id, PlanStep::Undo, facts, None, Some(failure));
@@ -294,6 +290,20 @@ impl PlanExecution {
         }))
     }
 
+    /// Starts the timer `gone_since` when the container of the node has exited, and clears it otherwise.
+    fn update_gone_since(&mut self, node: Option<&NodeFacts>, facts: &Facts<'_>, now: Instant) {
+        // A missing address proves an exit only for a node with an IP address, because a host name may just be slow to
+        // resolve. It proves nothing until this peer has determined the state of every node after its own start.
+        let has_lost_ip = node.is_some_and(|node| !node.has_address && node.address.literal().is_some());
+        if facts.is_checked && has_lost_ip {
+            self.gone_since.get_or_insert(now);
+        } else {
+            self.gone_since = None;
+        }
+    }
+
+    /// Returns the order for the executor, the peer that runs the driver, to carry out `action`. If the executor has
+    /// sent a challenge, answers that first. Abandons the plan once the executor has been silent for [`SILENT_MAX`].
     fn request_action(
         &mut self,
         id: PlanId,
@@ -328,7 +338,8 @@ impl PlanExecution {
             }));
         }
 
-        // An executor that still has its record knows this better than the leader.
+        // `again` warns the driver that the action may be partly done. The executor normally knows that itself, so the
+        // leader sets the flag only if the executor has lost its record of earlier actions.
         let again = self.has_lost_fence && self.may_have_begun;
         let effect = Effect {
             again,
@@ -354,11 +365,10 @@ impl PlanExecution {
             .get(executor)
             .is_some_and(|executor| executor.drivers.contains_key(driver));
         if !is_executor_back {
-            // A new leader may not have heard from the executor yet, so the plan ends at the next check at the
-            // earliest.
-            let was_silent = self.silent_since.is_some();
+            // A new leader may not have heard from the executor yet, so a single absence does not end the plan.
+            let is_first_absence = self.silent_since.is_none();
             self.silent_since = Some(now);
-            if !was_silent || !can_be_taken_over(plan, driver, facts) {
+            if is_first_absence || !can_be_taken_over(plan, driver, facts) {
                 return None;
             }
             let why = format!("peer \"{executor}\" cannot continue the plan, and another peer can move the node");
@@ -376,7 +386,8 @@ impl PlanExecution {
         }
     }
 
-    /// Handles the response of an executor to a request of the plan.
+    /// Handles the response of an executor to the order for `action`; `answer` is `None` if it did not respond. Returns
+    /// a catalog write if the plan ends or enters another step. Otherwise [`Self::tick`] repeats the order.
     pub(super) fn on_executor_response(
         &mut self,
         id: PlanId,
@@ -387,15 +398,19 @@ impl PlanExecution {
         now: Instant,
     ) -> Option<Output> {
         self.is_waiting = false;
-        if self.step != plan.step || !belongs_to_step(plan, action) {
+        let is_outdated = self.step != plan.step || !belongs_to_step(plan, action);
+        if is_outdated {
             return None;
         }
         let Some(answer) = answer else {
+            // The order may have arrived although the response was lost.
             self.may_have_begun = true;
             self.record_no_response(None, now);
             return None;
         };
-        if !matches!(answer, ExecutorResponse::Unable { .. } | ExecutorResponse::Stale { .. }) {
+        // A refusal counts as no response, so that a plan is also abandoned if its executor keeps refusing.
+        let is_refusal = matches!(answer, ExecutorResponse::Unable { .. } | ExecutorResponse::Stale { .. });
+        if !is_refusal {
             self.awaits_first_response = false;
         }
 
@@ -490,7 +505,7 @@ impl PlanExecution {
     fn record_failed_cleanup(&mut self, action: DriverAction, now: Instant) {
         // If this leader found the plan at this step, the cleanup has failed since the step began, as far as is known.
         let earliest = now.checked_sub(SILENT_MAX - CLEANUP_BY_LEADER_MIN);
-        let has_failed_before = self.is_of_earlier && action != DriverAction::Finish;
+        let has_failed_before = self.began_in_earlier_term && action != DriverAction::Finish;
         let since = if has_failed_before {
             self.entered.max(earliest.unwrap_or(now))
         } else {
@@ -601,29 +616,16 @@ fn belongs_to_step(plan: &Plan, action: DriverAction) -> bool {
     }
 }
 
-/// Returns the address of a node for the one that its driver has returned. Drivers of containers return only an IP
-/// address and a port, also for a node that uses TLS.
+/// Adds TLS to the address that a driver has returned, if the node used TLS before the plan. Drivers of containers
+/// return only an IP address and a port.
 fn add_tls_if_used(address: String, action: DriverAction, plan: &Plan, facts: &Facts<'_>) -> String {
-    let before = plan
-        .from_address
-        .as_ref()
-        .and_then(|before| before.parse::<NodeAddress>().ok());
-    // A new node is like the others of its pool.
-    let of_pool = || {
-        facts
-            .catalog
-            .pool(&plan.pool)?
-            .nodes
-            .first()
-            .map(|node| node.address.clone())
-    };
-    let Some(before) = before.or_else(of_pool).filter(|before| before.tls) else {
+    let Some(original) = find_original_address(plan, facts).filter(|original| original.tls) else {
         return address;
     };
 
-    if action == DriverAction::Undo && before.literal().is_none() {
-        // The node is back, and its certificate is valid for its host name only.
-        return before.to_string();
+    if action == DriverAction::Undo && original.literal().is_none() {
+        // The node is back on its old server, and its certificate is valid for its host name only.
+        return original.to_string();
     }
     // A driver that returns a scheme knows whether the new address uses TLS.
     let has_scheme = address.contains("://");
@@ -635,6 +637,17 @@ fn add_tls_if_used(address: String, action: DriverAction, plan: &Plan, facts: &F
         .to_string(),
         Err(_) => address,
     }
+}
+
+/// Returns the address that the node had before a plan. For a new node, returns that of the first node of its pool.
+fn find_original_address(plan: &Plan, facts: &Facts<'_>) -> Option<NodeAddress> {
+    if let Some(text) = &plan.from_address
+        && let Ok(address) = text.parse::<NodeAddress>()
+    {
+        return Some(address);
+    }
+    let first_node = facts.catalog.pool(&plan.pool)?.nodes.first()?;
+    Some(first_node.address.clone())
 }
 
 /// Creates the request that asks a driver for an action of a plan.

@@ -130,6 +130,8 @@ impl Part for Failover {
         }
     }
 
+    /// Requests reports from the peers. The leader also runs queued operations and the periodic evaluation, while a
+    /// follower only updates its timers. Returns the time of the next call.
     fn advance(&mut self, step: &mut FailoverStep) -> Option<Instant> {
         let state = Arc::clone(&step.state);
         let now = step.now;
@@ -142,21 +144,22 @@ impl Part for Failover {
             self.update_timers(&state, now);
             return Some(self.follow_at);
         };
-        let is_due = leading.evaluate_at <= now;
-        if is_due {
+        let is_evaluation_due = leading.evaluate_at <= now;
+        if is_evaluation_due {
             leading.evaluate_at = now + EVALUATION_INTERVAL;
         }
 
-        // Nothing is begun for an operator who has given up.
+        // An operation is dropped if its operator no longer waits for the response.
         leading
             .waiting
             .retain(|(ticket, _)| leading.tickets.get(ticket).is_some_and(|reply| !reply.is_closed()));
+        // Operations wait until every peer was asked for its report, because drivers may be unknown before that.
         if self.reports.has_asked(&state.members) {
             for (ticket, operation) in std::mem::take(&mut leading.waiting) {
                 self.run_machine(Some(Input::Operate { ticket, operation }), step);
             }
         }
-        if is_due {
+        if is_evaluation_due {
             self.run_machine(None, step);
         }
         self.leading.as_ref().map(|leading| leading.evaluate_at)
@@ -299,19 +302,22 @@ impl Failover {
     fn run_machine(&mut self, input: Option<Input>, step: &mut FailoverStep) {
         let state = Arc::clone(&step.state);
         let now = step.now;
+        // An input is always handled. A periodic evaluation needs work to do and an up-to-date catalog.
         if input.is_none() && (!self.has_work() || state.lags()) {
             return;
         }
 
         let view = self.context.view.load();
-        let Some(facts) = self.facts(&state, &view) else { return };
+        let Some(common_facts) = self.facts(&state, &view) else {
+            return;
+        };
         let Some(leading) = &mut self.leading else { return };
         let facts = Facts {
             term: leading.term,
             executors: executor_facts(&self.reports.latest, &state.members),
             locations: container_locations(&self.reports.latest),
             is_checked: view.is_settled(now.saturating_duration_since(leading.since)),
-            ..facts
+            ..common_facts
         };
 
         let mut outputs = Vec::new();
@@ -389,9 +395,10 @@ pub fn wake_child(handle: &FailoverHandle) -> ChildSpec {
                 .cloned()
                 .collect();
 
-            let mut requests = JoinSet::new();
+            let mut wake_calls = JoinSet::new();
             for pool in &asleep {
-                if !pool.live.is_wanted.swap(false, Relaxed) {
+                let was_wanted = pool.live.is_wanted.swap(false, Relaxed);
+                if !was_wanted {
                     continue;
                 }
                 let what = OperationAction::Wake {
@@ -404,10 +411,10 @@ pub fn wake_child(handle: &FailoverHandle) -> ChildSpec {
                     evidence: None,
                 };
                 let handle = handle.clone();
-                // After a refusal, the waiting requests ask again.
-                requests.spawn(async move { handle.operate(operation).await });
+                // A refusal needs no handling: client requests that still wait set `is_wanted` again.
+                wake_calls.spawn(async move { handle.operate(operation).await });
             }
-            requests.join_all().await;
+            wake_calls.join_all().await;
 
             if asleep.is_empty() {
                 next_change(&mut catalogs).await;
