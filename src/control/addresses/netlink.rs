@@ -148,8 +148,10 @@ fn encode_attribute(kind: u16, value: &[u8]) -> Vec<u8> {
     [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), value].concat()
 }
 
+/// Decodes an `ifaddrmsg` and the attributes that follow it. Returns `None` if the message has no valid address.
 fn decode_address(message: &[u8]) -> Option<InterfaceAddress> {
     let (fields, mut rest) = message.split_first_chunk::<ADDRESS_BYTES>()?;
+    let [_family, prefix_bits, _flags, _scope, interface_index @ ..] = *fields;
     let attributes: Vec<_> = std::iter::from_fn(|| take_attribute(&mut rest)).collect();
     let find = |wanted: u16| {
         attributes
@@ -163,12 +165,11 @@ fn decode_address(message: &[u8]) -> Option<InterfaceAddress> {
         .map(IpAddr::from)
         .or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from));
 
-    // The attribute begins with the preferred lifetime, and the valid one follows.
+    // The attribute begins with two numbers of 4 bytes: the preferred lifetime, then the valid lifetime.
     let valid_seconds = find(libc::IFA_CACHEINFO).and_then(|lifetimes| lifetimes.get(4..)?.first_chunk().copied());
-    let prefix_bits = fields[1];
 
     Some(InterfaceAddress {
-        interface: u32::from_ne_bytes(*fields.last_chunk()?),
+        interface: u32::from_ne_bytes(interface_index),
         address: Cidr::new(ip.ok()?, prefix_bits)?,
         lifetime: Duration::from_secs(valid_seconds.map_or(u32::MAX, u32::from_ne_bytes).into()),
     })

@@ -71,6 +71,21 @@ struct SentReport {
     is_ignored: bool,
 }
 
+impl SentReport {
+    /// Returns whether the peer that got this report should get `current` now.
+    fn is_next_due(&self, current: &AddressReport, now: Instant) -> bool {
+        if self.is_in_flight {
+            return false;
+        }
+        if self.is_ignored {
+            return now >= self.at + IDLE_REPORT_INTERVAL;
+        }
+
+        let is_late_at_next_poll = now + POLL_INTERVAL >= self.at + REPORT_INTERVAL;
+        is_late_at_next_poll || self.report != *current
+    }
+}
+
 impl Part for AddressPart {
     const NAME: &'static str = "addresses";
     type Setup = (AddressHandle, Arc<dyn ListenerAccess>);
@@ -204,11 +219,10 @@ impl AddressPart {
         }
 
         for peer in peers {
-            let is_due = self.sent.get(peer).is_none_or(|sent| match sent {
-                SentReport { is_in_flight: true, .. } => false,
-                SentReport { is_ignored: true, .. } => step.now >= sent.at + IDLE_REPORT_INTERVAL,
-                _ => step.now + POLL_INTERVAL >= sent.at + REPORT_INTERVAL || sent.report != report,
-            });
+            let is_due = self
+                .sent
+                .get(peer)
+                .is_none_or(|sent| sent.is_next_due(&report, step.now));
             if is_due {
                 let sent = SentReport {
                     report: report.clone(),

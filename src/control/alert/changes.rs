@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evenkeel_cluster::catalog::{AlertChange, ManagedAlert};
+use evenkeel_cluster::catalog::{AlertChange, ManagedAlert, ManagedAlerts};
 use evenkeel_core::model::bounds::{ALERT_NAMES_MAX, ALERTS_MAX};
 use evenkeel_core::model::{Alert, AlertLevel, AlertSubject, Remedy};
 
@@ -36,8 +36,7 @@ fn raised_subject(transition: &AlertTransition) -> Option<&AlertSubject> {
     }
 }
 
-/// Returns the changes of alerts for the current conditions. At [`ALERTS_MAX`] alerts, no further ones are raised. The
-/// last places are for critical alerts first.
+/// Returns the changes of alerts for the current conditions.
 fn find_changes(
     machine: &mut AlertMachine,
     observed: &[ObservedCondition],
@@ -47,6 +46,14 @@ fn find_changes(
     let clear_after = |subject: &AlertSubject| clear_after(subject, inputs);
     let transitions = machine.find_transitions(observed, alerts, clear_after, inputs.now.at);
 
+    limit_new_alerts(transitions, alerts)
+        .into_iter()
+        .flat_map(|transition| catalog_changes(transition, inputs))
+        .collect()
+}
+
+/// Returns the transitions without the raises that would exceed [`ALERTS_MAX`] alerts.
+fn limit_new_alerts(transitions: Vec<AlertTransition>, alerts: &ManagedAlerts) -> Vec<AlertTransition> {
     let (mut raises, other_transitions): (Vec<_>, Vec<_>) = transitions
         .into_iter()
         .partition(|transition| raised_subject(transition).is_some());
@@ -54,23 +61,20 @@ fn find_changes(
     // Critical alerts come first.
     raises.sort_by_key(|raise| !raised_subject(raise).is_some_and(is_critical));
 
-    let mut transitions = other_transitions;
-    let mut room = ALERTS_MAX.saturating_sub(alerts.len());
+    let mut accepted = other_transitions;
+    let mut free_slots = ALERTS_MAX.saturating_sub(alerts.len());
     for raise in raises {
-        // An alert whose last end is not delivered to all receivers yet has a place already.
+        // An ended alert stays listed until all receivers know of its end. Raising it again needs no new slot.
         let is_listed = raised_subject(&raise).is_some_and(|subject| alerts.contains_key(&subject.to_string()));
         if is_listed {
-            transitions.push(raise);
-        } else if room > 0 {
-            room -= 1;
-            transitions.push(raise);
+            accepted.push(raise);
+        } else if free_slots > 0 {
+            free_slots -= 1;
+            accepted.push(raise);
         }
     }
 
-    transitions
-        .into_iter()
-        .flat_map(|transition| catalog_changes(transition, inputs))
-        .collect()
+    accepted
 }
 
 /// Returns the time for which a problem must be gone before its alert ends. Without the remedy `switch_strategy`,
@@ -83,18 +87,19 @@ fn clear_after(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> Duration {
     }
 }
 
+/// Returns the changes of the catalog that record a transition, with the receivers to notify.
 fn catalog_changes(transition: AlertTransition, inputs: &AlertInputs<'_>) -> Vec<AlertChange> {
     let receivers_of = |subject: &AlertSubject| inputs.catalog.alerts(subject.pool.as_ref()).notify.clone();
     match transition {
         AlertTransition::Raise { subject, of } => {
             let policy = inputs.catalog.alerts(subject.pool.as_ref());
             let remedy = policy.remedies.get(&subject.condition).copied();
-            let switches = remedy == Some(Remedy::SwitchStrategy);
+            let switches_strategy = remedy == Some(Remedy::SwitchStrategy);
             vec![AlertChange::Raise {
                 alert: build_alert(&subject, of, inputs),
                 notify: receivers_of(&subject),
-                remedy: if switches { None } else { remedy },
-                strategy: switches.then(|| policy.strategy.name().to_owned()),
+                remedy: if switches_strategy { None } else { remedy },
+                strategy: switches_strategy.then(|| policy.strategy.name().to_owned()),
             }]
         }
         AlertTransition::Change {
@@ -104,8 +109,8 @@ fn catalog_changes(transition: AlertTransition, inputs: &AlertInputs<'_>) -> Vec
             of,
         } => {
             let alert = build_alert(&subject, of, inputs);
-            let before = inputs.managed.alerts.get(&name);
-            let must_notify = before.is_none_or(|before| needs_new_notification(before, &alert));
+            let recorded = inputs.managed.alerts.get(&name);
+            let must_notify = recorded.is_none_or(|recorded| needs_new_notification(recorded, &alert));
             vec![AlertChange::Change {
                 name,
                 begun,
@@ -117,38 +122,41 @@ fn catalog_changes(transition: AlertTransition, inputs: &AlertInputs<'_>) -> Vec
                 },
             }]
         }
-        AlertTransition::Clear { name, begun } => {
-            let Some(ManagedAlert { alert, untold, .. }) = inputs.managed.alerts.get(&name) else {
-                return Vec::new();
-            };
-
-            // Messages about the end have the last text, which must not describe an active problem.
-            let ended = Alert {
-                summary: summarize_end(alert),
-                ..alert.clone()
-            };
-            let change = AlertChange::Change {
-                name: name.clone(),
-                begun,
-                alert: ended,
-                notify: Vec::new(),
-            };
-
-            // The alerts of a pool that was removed may have had other receivers than those of the whole cluster. Those
-            // that know the alert are notified in any case.
-            let is_removed = alert
-                .subject
-                .pool
-                .as_ref()
-                .is_some_and(|pool| inputs.catalog.pool(pool).is_none());
-            let notify = if is_removed {
-                untold.clone()
-            } else {
-                receivers_of(&alert.subject)
-            };
-            vec![change, AlertChange::Clear { notify, name, begun }]
-        }
+        AlertTransition::Clear { name, begun } => changes_to_clear(name, begun, inputs),
     }
+}
+
+/// Returns the changes that end an alert: one replaces its summary, and one clears it.
+fn changes_to_clear(name: String, begun: u64, inputs: &AlertInputs<'_>) -> Vec<AlertChange> {
+    let Some(ManagedAlert { alert, untold, .. }) = inputs.managed.alerts.get(&name) else {
+        return Vec::new();
+    };
+
+    // Messages about the end have the last text, which must not describe an active problem.
+    let ended = Alert {
+        summary: summarize_end(alert),
+        ..alert.clone()
+    };
+    let update_summary = AlertChange::Change {
+        name: name.clone(),
+        begun,
+        alert: ended,
+        notify: Vec::new(),
+    };
+
+    // For a removed pool, the settings return the receivers of the whole cluster, which may be the wrong ones. So only
+    // the pending receivers are named. Receivers that already know the alert are notified in any case.
+    let is_pool_removed = alert
+        .subject
+        .pool
+        .as_ref()
+        .is_some_and(|pool| inputs.catalog.pool(pool).is_none());
+    let notify = if is_pool_removed {
+        untold.clone()
+    } else {
+        inputs.catalog.alerts(alert.subject.pool.as_ref()).notify.clone()
+    };
+    vec![update_summary, AlertChange::Clear { notify, name, begun }]
 }
 
 /// Returns whether an active alert has become so much worse that its receivers need another notification: no earlier

@@ -98,9 +98,9 @@ fn refresh_alert(alert: &Alert, observed: &[ObservedCondition], inputs: &AlertIn
             .collect()
     };
 
-    let over = affected_where(|condition| condition.is_over);
-    if !over.is_empty() {
-        return Some(build_alert(&alert.subject, over, inputs));
+    let over_limit = affected_where(|condition| condition.is_over);
+    if !over_limit.is_empty() {
+        return Some(build_alert(&alert.subject, over_limit, inputs));
     }
 
     // The alert continues for a while after its condition has ended, because the condition may return.
@@ -113,11 +113,12 @@ fn refresh_alert(alert: &Alert, observed: &[ObservedCondition], inputs: &AlertIn
         });
     }
 
-    let near = affected_where(|condition| condition.value.is_some());
-    if near.is_empty() {
+    // No value is over its limit, so each condition either has a value near the limit or an unknown value.
+    let near_limit = affected_where(|condition| condition.value.is_some());
+    if near_limit.is_empty() {
         return None;
     }
-    let refreshed = build_alert(&alert.subject, near, inputs);
+    let refreshed = build_alert(&alert.subject, near_limit, inputs);
     Some(Alert {
         summary: format!("{RECOVERING}{}", refreshed.summary),
         ..refreshed

@@ -182,12 +182,12 @@ impl AlertHandle {
         let applied = self.failover.catalog().applied();
         let now_ms = sys::wall_now_ms();
         let managed = applied.managed();
-        let of_cluster = managed.map(|managed| &managed.alerts);
-        let own = Arc::clone(&self.own.borrow());
+        let cluster_alerts = managed.map(|managed| &managed.alerts);
+        let local_alerts = Arc::clone(&self.own.borrow());
 
-        let all = of_cluster.into_iter().flatten().chain(own.iter());
-        let holding = all.filter(|(_, alert)| alert.cleared_ms.is_none());
-        let raised = holding.map(|(name, alert)| {
+        let all = cluster_alerts.into_iter().flatten().chain(local_alerts.iter());
+        let active = all.filter(|(_, alert)| alert.cleared_ms.is_none());
+        let raised = active.map(|(name, alert)| {
             let silence = managed.and_then(|managed| managed.active_silence_for(&alert.alert.subject, now_ms));
             let silence = silence.map(|(id, silence)| (id.to_owned(), silence.clone()));
             ActiveAlert {
@@ -206,7 +206,7 @@ impl AlertHandle {
             view, state, traffic, ..
         } = self.context();
         let view = view.load();
-        let leads = state.load().election.leads().is_some();
+        let is_leader = state.load().election.leads().is_some();
         let history_failing = self
             .history
             .counts()
@@ -214,26 +214,29 @@ impl AlertHandle {
         let mut report = PeerStatusReport::new(&view, traffic.count(&view), history_failing, (self.writer_pools)());
 
         let problems = (self.problems)();
-        let with_code = |code: ProblemCode| problems.iter().filter(move |problem| problem.code == code);
+        let problems_with = |code: ProblemCode| problems.iter().filter(move |problem| problem.code == code);
 
-        // Reports are too rare for the leader to tell how long a source has failed.
+        // Reports are too rare for the leader to tell how long a discovery source has failed. So this peer reports a
+        // source only after it has failed for `down_for`.
         let down_for = state.load().applied.catalog.alerts(None).down_for;
-        let has_lasted = |since_ms| Duration::from_millis(sys::wall_now_ms().saturating_sub(since_ms)) >= down_for;
-        let failing = with_code(ProblemCode::DiscoveryFailing).find(|problem| problem.since_ms.is_some_and(has_lasted));
+        let has_failed_long_enough =
+            |since_ms| Duration::from_millis(sys::wall_now_ms().saturating_sub(since_ms)) >= down_for;
+        let failing = problems_with(ProblemCode::DiscoveryFailing)
+            .find(|problem| problem.since_ms.is_some_and(has_failed_long_enough));
         report.failing_source = failing.map(Problem::summary);
 
         report.expiring_certificates = self.certificates.expiring(sys::wall_now());
-        if leads {
+        if is_leader {
             // All peers know the same imported and late certificates, so only the leader reports them.
             let imported = self.context().tls.imported.expiring(sys::wall_now());
             report.expiring_certificates.extend(imported);
-            let late = with_code(ProblemCode::CertificateLate);
+            let late = problems_with(ProblemCode::CertificateLate);
             report.late_certificates = late.map(|problem| (problem.name.clone(), problem.summary())).collect();
 
             report.alerts = self.current.list();
         } else {
-            let own = Arc::clone(&self.own.borrow());
-            let active = own.values().filter(|alert| alert.cleared_ms.is_none());
+            let local_alerts = Arc::clone(&self.own.borrow());
+            let active = local_alerts.values().filter(|alert| alert.cleared_ms.is_none());
             report.alerts = active.map(|alert| alert.alert.clone()).collect();
         }
         report

@@ -68,21 +68,7 @@ impl AlertMachine {
 
     /// Returns the alerts that begin, because their conditions have lasted long enough.
     fn find_raised(&mut self, over: &OverLimit<'_>, alerts: &ManagedAlerts, now: Instant) -> Vec<AlertTransition> {
-        // While a whole node is down, its addresses are down too, and their time goes on. So one that stays down causes
-        // an alert even if the others fail again and again.
-        let is_address_of_down_node = |(subject, affected): &(AlertSubject, String)| {
-            split_address_name(affected).is_some_and(|(node, _)| over.contains_key(&(subject.clone(), node.to_owned())))
-        };
-        self.over_since
-            .retain(|key, _| over.contains_key(key) || is_address_of_down_node(key));
-
-        let mut lasting = BTreeSet::new();
-        for (key, observed) in over {
-            let since = *self.over_since.entry(key.clone()).or_insert(now);
-            if now.saturating_duration_since(since) >= observed.lasts {
-                lasting.insert(&observed.subject);
-            }
-        }
+        let lasting = self.update_over_limit_timers(over, now);
 
         let is_raised = |subject: &AlertSubject| {
             alerts
@@ -104,7 +90,30 @@ impl AlertMachine {
         transitions
     }
 
+    /// Starts a timer for each new condition, and drops the timers of conditions that have ended. Returns the subjects
+    /// with a condition that has lasted long enough for an alert.
+    fn update_over_limit_timers<'a>(&mut self, over: &OverLimit<'a>, now: Instant) -> BTreeSet<&'a AlertSubject> {
+        // While a whole node is down, `over` lists the node and not its addresses. Keep the timers of those addresses:
+        // an address that stays down must raise an alert even if the rest of the node goes up and down.
+        let is_address_of_down_node = |(subject, affected): &(AlertSubject, String)| {
+            split_address_name(affected).is_some_and(|(node, _)| over.contains_key(&(subject.clone(), node.to_owned())))
+        };
+        self.over_since
+            .retain(|key, _| over.contains_key(key) || is_address_of_down_node(key));
+
+        let mut lasting = BTreeSet::new();
+        for (key, &observed) in over {
+            let since = *self.over_since.entry(key.clone()).or_insert(now);
+            if now.saturating_duration_since(since) >= observed.lasts {
+                lasting.insert(&observed.subject);
+            }
+        }
+
+        lasting
+    }
+
     /// Returns the changes of active alerts that affect other nodes or peers than the catalog records.
+    /// An alert that affects more nodes changes at once. Any other change is postponed for `CHANGED_FOR`.
     fn find_changed(&mut self, over: &OverLimit<'_>, alerts: &ManagedAlerts, now: Instant) -> Vec<AlertTransition> {
         let mut transitions = Vec::new();
         let mut postponed = BTreeMap::new();
@@ -116,9 +125,11 @@ impl AlertMachine {
                 continue;
             }
 
-            let since = self.changed.get(name).copied().unwrap_or(now);
-            if !affects_more_nodes(&alert.alert, &conditions) && now.saturating_duration_since(since) < CHANGED_FOR {
-                postponed.insert(name.clone(), since);
+            let changed_since = self.changed.get(name).copied().unwrap_or(now);
+            let is_due = affects_more_nodes(&alert.alert, &conditions)
+                || now.saturating_duration_since(changed_since) >= CHANGED_FOR;
+            if !is_due {
+                postponed.insert(name.clone(), changed_since);
                 continue;
             }
 
@@ -146,13 +157,13 @@ impl AlertMachine {
         clear_after: impl Fn(&AlertSubject) -> Duration,
         now: Instant,
     ) -> Vec<AlertTransition> {
-        let named: BTreeSet<String> = observed.iter().map(|observed| observed.subject.to_string()).collect();
+        let still_observed: BTreeSet<String> = observed.iter().map(|observed| observed.subject.to_string()).collect();
         self.fine_since
-            .retain(|name, _| alerts.contains_key(name) && !named.contains(name));
+            .retain(|name, _| alerts.contains_key(name) && !still_observed.contains(name));
 
         let mut transitions = Vec::new();
         for (name, alert) in alerts {
-            if alert.cleared_ms.is_some() || named.contains(name) {
+            if alert.cleared_ms.is_some() || still_observed.contains(name) {
                 continue;
             }
 

@@ -27,7 +27,7 @@ const RESOLVED_FOR: Duration = Duration::from_secs(300);
 /// The alerts that one receiver was notified of.
 #[derive(Debug, Default)]
 struct KnownAlerts {
-    holding: ManagedAlerts,
+    active: ManagedAlerts,
     /// Alerts that have ended, and since when.
     resolved: BTreeMap<String, (ManagedAlert, Instant)>,
 }
@@ -43,21 +43,10 @@ impl KnownAlerts {
         now: Instant,
         now_ms: u64,
     ) {
-        let mut active = ManagedAlerts::new();
-        for (name, alert) in alerts.iter().filter(|(_, alert)| alert.cleared_ms.is_none()) {
-            let was_notified = alert.told.contains(receiver);
-            let will_be_notified = alert.untold.contains(receiver);
-            // The leader does not notify a receiver that was renamed or added after the alert began. Without a
-            // repetition, the service would resolve an alert that it knows by the old name of the receiver.
-            let concerns_receiver = || self.holding.contains_key(name) || gets_messages(alert);
-            if was_notified || (!will_be_notified && concerns_receiver()) {
-                active.insert(name.clone(), alert.clone());
-            }
-        }
-
-        let active_before = std::mem::replace(&mut self.holding, active);
+        let active = self.select_active(receiver, alerts, gets_messages);
+        let active_before = std::mem::replace(&mut self.active, active);
         for (name, mut alert) in active_before {
-            if self.holding.contains_key(&name) {
+            if self.active.contains_key(&name) {
                 continue;
             }
             let current = alerts.get(&name).filter(|current| current.begun == alert.begun);
@@ -72,9 +61,32 @@ impl KnownAlerts {
             .retain(|name, (_, since)| !is_active(name) && now.saturating_duration_since(*since) < RESOLVED_FOR);
     }
 
+    /// Returns the active alerts that have to be repeated to the receiver.
+    fn select_active(
+        &self,
+        receiver: &ReceiverName,
+        alerts: &ManagedAlerts,
+        gets_messages: impl Fn(&ManagedAlert) -> bool,
+    ) -> ManagedAlerts {
+        let mut active = ManagedAlerts::new();
+        for (name, alert) in alerts.iter().filter(|(_, alert)| alert.cleared_ms.is_none()) {
+            let was_notified = alert.told.contains(receiver);
+            let will_be_notified = alert.untold.contains(receiver);
+            // A receiver that was renamed or added after the alert began is in neither list, and the leader does not
+            // notify it. Repeat the alert anyway, or the service would resolve what it got under the old receiver name.
+            let is_unlisted = !was_notified && !will_be_notified;
+            let is_missed_by_leader = is_unlisted && (self.active.contains_key(name) || gets_messages(alert));
+            if was_notified || is_missed_by_leader {
+                active.insert(name.clone(), alert.clone());
+            }
+        }
+
+        active
+    }
+
     /// Returns the alerts to send again. Silences do not matter, because the receiver knows all of these alerts.
     fn alerts_to_repeat(&self) -> impl Iterator<Item = &ManagedAlert> {
-        self.holding
+        self.active
             .values()
             .chain(self.resolved.values().map(|(alert, _)| alert))
     }
@@ -86,7 +98,7 @@ pub(super) async fn repeat_alerts(handle: AlertHandle) {
     let mut states = handle.context().state.subscribe();
     let mut own_alerts = handle.own.subscribe();
     // The alert about a missing leader that another peer has raised.
-    let mut no_leader: Option<ManagedAlert> = None;
+    let mut no_leader_alert: Option<ManagedAlert> = None;
     let mut by_receiver: BTreeMap<ReceiverName, KnownAlerts> = BTreeMap::new();
     let mut send_at = sys::now() + REPEAT_EVERY;
 
@@ -103,44 +115,38 @@ pub(super) async fn repeat_alerts(handle: AlertHandle) {
 
         let receivers = handle.notifier.receivers_that_need_repeats();
         if state.leader().is_some() || receivers.is_empty() {
-            no_leader = None;
+            no_leader_alert = None;
         } else if now >= send_at
             && let Some(alerts) = request_raised_alerts(&handle, &state.members).await
         {
-            let alert = alerts
-                .into_iter()
-                .find(|alert| alert.subject.condition == AlertCondition::NoLeader);
-            no_leader = alert.and_then(|alert| {
-                let is_silenced = committed.is_silenced(&alert.subject, now_ms);
-                let notify = &committed.catalog.alerts(None).notify;
-                adopt_alert(&alert, no_leader.as_ref(), notify, is_silenced, now_ms)
-            });
+            no_leader_alert = adopt_no_leader_alert(&alerts, no_leader_alert.as_ref(), committed, now_ms);
         }
 
         let mut alerts = committed
             .managed()
             .map(|managed| managed.alerts.clone())
             .unwrap_or_default();
-        if let Some(alert) = &no_leader {
+        if let Some(alert) = &no_leader_alert {
             alerts.insert(alert.alert.subject.to_string(), alert.clone());
         }
         alerts.extend(ManagedAlerts::clone(&own_alerts.borrow_and_update()));
 
         by_receiver.retain(|receiver, _| receivers.contains(receiver));
         for receiver in receivers {
-            let is_notified = |alert: &ManagedAlert| gets_messages(&receiver, alert, committed, now_ms);
+            let is_for_receiver = |alert: &ManagedAlert| gets_messages(&receiver, alert, committed, now_ms);
             by_receiver
                 .entry(receiver.clone())
                 .or_default()
-                .update(&receiver, &alerts, is_notified, now, now_ms);
+                .update(&receiver, &alerts, is_for_receiver, now, now_ms);
         }
 
+        // Each change is recorded at once, but messages are sent only at the interval.
         if now < send_at {
             continue;
         }
         send_at = now + REPEAT_EVERY;
-        for (receiver, known) in &by_receiver {
-            repeat_to_receiver(&handle, receiver, known).await;
+        for (receiver, known_alerts) in &by_receiver {
+            repeat_to_receiver(&handle, receiver, known_alerts).await;
         }
     }
 }
@@ -180,6 +186,21 @@ async fn request_raised_alerts(handle: &AlertHandle, members: &Members) -> Optio
         return None;
     }
     Some(handle.request_report(peer).await?.alerts)
+}
+
+/// Finds the alert about a missing leader among the alerts of another peer, and returns it as this peer repeats it.
+fn adopt_no_leader_alert(
+    alerts: &[Alert],
+    previous: Option<&ManagedAlert>,
+    applied: &AppliedCatalog,
+    now_ms: u64,
+) -> Option<ManagedAlert> {
+    let alert = alerts
+        .iter()
+        .find(|alert| alert.subject.condition == AlertCondition::NoLeader)?;
+    let is_silenced = applied.is_silenced(&alert.subject, now_ms);
+    let notify = &applied.catalog.alerts(None).notify;
+    adopt_alert(alert, previous, notify, is_silenced, now_ms)
 }
 
 /// Returns the alert of another peer as this one repeats it. The other peer notifies the receivers in `notify`, except

@@ -46,20 +46,17 @@ impl Redactor {
         for secret in secrets {
             for text in [secret.to_owned(), percent_decoded(secret)] {
                 let text = text.to_ascii_lowercase();
-                let parts = text.split(|c: char| c.is_whitespace() || matches!(c, '/' | '?' | '&' | '='));
-                let runs = text.split(|c: char| !c.is_alphanumeric());
-                words.extend(
-                    parts
-                        .chain(runs)
-                        .filter(|part| part.len() >= WORD_BYTES_MIN)
-                        .map(str::to_owned),
-                );
+                let url_parts = text.split(|c: char| c.is_whitespace() || matches!(c, '/' | '?' | '&' | '='));
+                let alphanumeric_runs = text.split(|c: char| !c.is_alphanumeric());
+                let parts = url_parts.chain(alphanumeric_runs);
+                words.extend(parts.filter(|part| part.len() >= WORD_BYTES_MIN).map(str::to_owned));
                 words.push(text);
             }
         }
 
         // The path `/` is not a secret.
         words.retain(|word| word.chars().any(char::is_alphanumeric));
+        // The longest word comes first, so that a whole secret matches before its parts.
         words.sort_unstable_by(|a, b| b.len().cmp(&a.len()).then_with(|| a.cmp(b)));
         words.dedup();
         Self {
@@ -84,24 +81,25 @@ impl Redactor {
         let mut redacted = String::with_capacity(text.len());
         let mut position = 0;
 
-        while let Some(next) = text[position..].chars().next() {
+        while let Some(next_char) = text[position..].chars().next() {
             let rest = &lowercase[position..];
             let word = self.words.iter().find(|word| rest.starts_with(word.as_str()));
-            let place = self.places.iter().find(|place| {
-                let Some(after) = rest.strip_prefix(place.as_str()) else {
+            // A host matches only as a whole word: the host `chat` does not match in `chatter`.
+            let host = self.places.iter().find(|host| {
+                let Some(after) = rest.strip_prefix(host.as_str()) else {
                     return false;
                 };
                 can_precede_host(&text[..position]) && !after.starts_with(char::is_alphanumeric)
             });
 
-            match word.or(place) {
+            match word.or(host) {
                 Some(secret) => {
                     redacted.push_str(REDACTED);
                     position += secret.len();
                 }
                 None => {
-                    redacted.push(next);
-                    position += next.len_utf8();
+                    redacted.push(next_char);
+                    position += next_char.len_utf8();
                 }
             }
         }

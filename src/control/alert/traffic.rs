@@ -211,31 +211,30 @@ impl TrafficWindow {
 
     /// Merges the latest reports, and adds up the traffic of the last minute.
     pub(super) fn cluster_report(&mut self, now: Instant) -> ClusterReport {
-        let pools = self.sum_traffic_in_window(now);
-
-        let reports = self.reports.iter().map(|(peer, (_, report))| (peer, report));
-        let failing = reports.clone().filter(|(_, report)| report.history_failing);
-        let writer_pools = reports.clone().flat_map(|(_, report)| &report.writer_pools);
-        let late_certificates = reports
-            .clone()
-            .flat_map(|(_, report)| report.late_certificates.clone())
-            .collect();
-        let sources = reports
-            .clone()
-            .filter_map(|(peer, report)| Some((peer.clone(), report.failing_source.clone()?)));
-        let expiring = reports.map(|(peer, report)| (peer.clone(), report.expiring_certificates.clone()));
-
-        ClusterReport {
-            pools,
+        let mut merged = ClusterReport {
+            pools: self.sum_traffic_in_window(now),
             is_partial: self
                 .began
                 .is_none_or(|began| now.saturating_duration_since(began) <= WINDOW),
-            history_failing: failing.map(|(peer, _)| peer.clone()).collect(),
-            late_certificates,
-            failing_sources: sources.collect(),
-            writer_pools: writer_pools.cloned().collect(),
-            expiring_certificates: expiring.filter(|(_, certificates)| !certificates.is_empty()).collect(),
+            ..ClusterReport::default()
+        };
+
+        for (peer, (_, report)) in &self.reports {
+            merged.writer_pools.extend(report.writer_pools.iter().cloned());
+            merged.late_certificates.extend(report.late_certificates.clone());
+            if report.history_failing {
+                merged.history_failing.insert(peer.clone());
+            }
+            if let Some(problem) = &report.failing_source {
+                merged.failing_sources.insert(peer.clone(), problem.clone());
+            }
+            if !report.expiring_certificates.is_empty() {
+                merged
+                    .expiring_certificates
+                    .insert(peer.clone(), report.expiring_certificates.clone());
+            }
         }
+        merged
     }
 
     /// Drops the traffic that is older than `WINDOW`, and adds up the rest. Rejections count only while they go on.
@@ -250,9 +249,11 @@ impl TrafficWindow {
 
         let mut pools: BTreeMap<PoolName, PoolTraffic> = BTreeMap::new();
         for (_, part) in &self.parts {
+            // The increase over empty counters is the whole traffic of the part.
             pools.add_increase(&BTreeMap::new(), part);
         }
 
+        // If a pool has rejected no client within `ROOM_AFTER`, its older rejections no longer count.
         let recent = self
             .parts
             .iter()

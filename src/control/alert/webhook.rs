@@ -91,7 +91,8 @@ impl Webhook {
         let is_taken = status.is_success() && !self.format.is_error_text(&text);
 
         let separator = if text.is_empty() { "" } else { ": " };
-        // The words of this message may occur in the URL too, so only the response is redacted.
+        // Redact only the response. If the secret URL contains a word such as "service", redacting the whole message
+        // would remove that word from the fixed text too.
         let text = format!(
             "the service responded with {status}{separator}{}",
             redactor.redact(&text)
@@ -117,7 +118,7 @@ impl Webhook {
         .with_host(&address.host.to_string())
     }
 
-    /// Returns the response, and the IP address from which it came.
+    /// Connects and posts the body. Returns the response, and the IP address from which it came.
     async fn try_post(
         &self,
         id: &str,
@@ -126,8 +127,8 @@ impl Webhook {
         tls: &NodeTls,
         redactor: &Redactor,
     ) -> Result<(Response<ResponseBody>, String), PostError> {
-        let describe = |error: &dyn fmt::Display| redactor.redact(&error.to_string());
-        let SecretUrl { address, path } = &self.url;
+        let redact = |error: &dyn fmt::Display| redactor.redact(&error.to_string());
+        let address = &self.url.address;
 
         let transport = match (&self.tls, address.tls) {
             (Some(profile), _) => Transport::Profile(profile.clone()),
@@ -135,35 +136,39 @@ impl Webhook {
             (None, false) => Transport::Plain,
         };
         let tls = tls.of(&transport, InnerProtocol::Http, &address.host);
-        let tls = tls.map_err(|error| PostError::Tls(describe(&error)))?;
+        let tls = tls.map_err(|error| PostError::Tls(redact(&error)))?;
 
         let stream = http_client::connect(&address.host, address.port, names).await;
         let stream = stream.map_err(|error| match error.ip {
-            Some(_) => PostError::Connect(describe(&error)),
-            None => PostError::Resolve(describe(&error)),
+            Some(_) => PostError::Connect(redact(&error)),
+            None => PostError::Resolve(redact(&error)),
         })?;
         let ip = stream
             .peer_addr()
             .map(|peer| peer.ip().to_canonical().to_string())
             .unwrap_or_default();
 
-        let handshake_error = |error: ClientHandshakeError| {
-            let is_other_name = error.advice().is_some();
-            if is_other_name {
-                // The original error lists the names in the certificate, which are similar to the host name.
-                PostError::Tls("its certificate is not valid for the host name in the URL".to_owned())
-            } else {
-                PostError::Tls(describe(error.error()))
-            }
-        };
         let stream: BoxedStream = match tls {
             None => Box::new(stream),
             Some((config, name)) => match TlsConnector::from(config).connect(name.clone(), stream).await {
                 Ok(encrypted) => Box::new(encrypted),
-                Err(error) => return Err(handshake_error(ClientHandshakeError::new(error, name))),
+                Err(error) => return Err(handshake_error(&ClientHandshakeError::new(error, name), redactor)),
             },
         };
 
+        let request = self
+            .build_request(id, body)
+            .map_err(|error| PostError::Exchange(redact(&error)))?;
+
+        let response = http_client::send_request(stream, request).await;
+        response
+            .map(|response| (response, ip))
+            .map_err(|error| PostError::Exchange(redact(&error)))
+    }
+
+    /// Builds the POST request. Configured headers replace default headers of the same name.
+    fn build_request(&self, id: &str, body: Bytes) -> hyper::http::Result<Request<Full<Bytes>>> {
+        let SecretUrl { address, path } = &self.url;
         let mut request = Request::post(&**path)
             .header(HOST, address.authority())
             .header(CONTENT_TYPE, "application/json")
@@ -176,14 +181,18 @@ impl Webhook {
             }
         }
 
-        let request = request
-            .body(Full::new(body))
-            .map_err(|error| PostError::Exchange(describe(&error)))?;
+        request.body(Full::new(body))
+    }
+}
 
-        let response = http_client::send_request(stream, request).await;
-        response
-            .map(|response| (response, ip))
-            .map_err(|error| PostError::Exchange(describe(&error)))
+/// Describes a failed TLS handshake without revealing the secret URL.
+fn handshake_error(error: &ClientHandshakeError, redactor: &Redactor) -> PostError {
+    let is_name_mismatch = error.advice().is_some();
+    if is_name_mismatch {
+        // The original error lists the names in the certificate, which are similar to the host name.
+        PostError::Tls("its certificate is not valid for the host name in the URL".to_owned())
+    } else {
+        PostError::Tls(redactor.redact(&error.error().to_string()))
     }
 }
 

@@ -70,25 +70,26 @@ impl AuthorityClient {
     /// Returns the account of the cluster, and creates it if there is none.
     pub(super) async fn account(&self, handle: &CertificateHandle) -> Result<Account, Error> {
         let shared_entries = &handle.shared_entries;
-        let creation = handle.account_lock.lock().await;
+        let creation_guard = handle.account_lock.lock().await;
 
         let table = shared_entries.table();
         let name = store::account_name(&self.acme.directory);
         let builder = Account::builder_with_http(Box::new(self.clone()));
         if let Some(credentials) = store::read::<AccountCredentials>(&table, &name) {
-            drop(creation);
+            drop(creation_guard);
             return builder.from_credentials(credentials).await;
         }
 
         let contact = self.acme.email.as_ref().map(|email| format!("mailto:{email}"));
         let contact = Vec::from_iter(contact.as_deref());
-        let new = NewAccount {
+        let new_account = NewAccount {
             contact: &contact,
             terms_of_service_agreed: true,
             only_return_existing: false,
         };
 
-        // The key belongs to one authority, and another one may refuse it.
+        // Send the external account binding only if it is required: its key may be from another authority, and this
+        // authority may reject it.
         let needs_binding = self.description().await?["externalAccountRequired"] == true;
         let binding = if needs_binding {
             store::read::<AccountBinding>(&table, store::BINDING)
@@ -98,9 +99,10 @@ impl AuthorityClient {
         let binding = binding.map(|binding| ExternalAccountKey::new(binding.key_id, &binding.key));
 
         let (account, credentials) = builder
-            .create(&new, self.acme.directory.to_string(), binding.as_ref())
+            .create(&new_account, self.acme.directory.to_string(), binding.as_ref())
             .await?;
-        store::write(shared_entries, &name, &credentials, EntryScope::Saved, u64::MAX).await;
+        let never_expires = u64::MAX;
+        store::write(shared_entries, &name, &credentials, EntryScope::Saved, never_expires).await;
         Ok(account)
     }
 
@@ -138,6 +140,8 @@ impl AuthorityClient {
         Ok(directory.get("meta").cloned().unwrap_or_default())
     }
 
+    /// Sends a request with a timeout. An ACME error response is returned as `Ok` too, and its problem and
+    /// `Retry-After` are recorded.
     pub(super) async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, BoxError> {
         let response = timeout(RESPONSE_TIMEOUT, self.try_send(request)).await;
         let response = response.map_err(|_| format!("no response within {} s", RESPONSE_TIMEOUT.as_secs()))??;
@@ -152,7 +156,7 @@ impl AuthorityClient {
             let not_before_ms = retry_after.and_then(|text| parse_retry_after(text, sys::wall_now_ms()));
             self.not_before_ms.store(not_before_ms.unwrap_or_default(), Relaxed);
 
-            // Errors of ACME are JSON. This one is from a proxy, or from another server.
+            // ACME errors are JSON. Any other body comes from a proxy, or from a server that is not the authority.
             let Ok(problem) = serde_json::from_slice::<Problem>(response.body()) else {
                 return Err(format!("it responded with {status}").into());
             };

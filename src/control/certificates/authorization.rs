@@ -54,8 +54,9 @@ impl<'a> Authorizer<'a> {
     ) -> Result<(), OrderError> {
         let challenges = self.collect_challenges(order).await?;
 
-        // A peer that does not confirm the answers must not prevent a renewal. It is only a likely cause of a failure.
-        let silent_peer = match answers.publish(challenges).await {
+        // A peer that does not confirm the answers must not prevent a renewal. But if a name fails later, that peer is
+        // the likely cause, so its error is returned in place of the error of the name.
+        let silent_peer_error = match answers.publish(challenges).await {
             Ok(()) => None,
             Err(error @ OrderError::SilentPeer(_)) => Some(error),
             Err(error) => {
@@ -65,6 +66,8 @@ impl<'a> Authorizer<'a> {
         };
 
         self.start_validations(order).await?;
+
+        // This error is returned only if the order fails although no name has an error.
         let mut order_error = Error::Other("the order is invalid".into());
         if self.failed_names.is_empty() {
             match order.poll_ready(&POLLING).await {
@@ -77,11 +80,13 @@ impl<'a> Authorizer<'a> {
         // The order itself does not say which names have failed, and why.
         self.collect_failures(order).await?;
         match self.first_error.take() {
-            Some(error) => Err(silent_peer.unwrap_or(error)),
+            Some(name_error) => Err(silent_peer_error.unwrap_or(name_error)),
             None => Err(order_error.into()),
         }
     }
 
+    /// Returns a challenge for each name whose authorization is pending. Fails if the authority asks about a name that
+    /// was not ordered, or does not offer the chosen kind of challenge.
     async fn collect_challenges(&mut self, order: &mut Order) -> Result<Vec<Challenge>, OrderError> {
         let mut challenges = Vec::new();
         let mut authorizations = order.authorizations();
@@ -143,8 +148,8 @@ impl<'a> Authorizer<'a> {
         Ok(())
     }
 
-    /// Waits for the result of each name. An order fails with its first name, and each further bad name that is missed
-    /// here would cost another order.
+    /// Waits for the result of each name, and records the names that fail. An order fails as soon as one name fails,
+    /// while other names may still be pending. Finding all bad names now saves a failed order for each of them.
     async fn collect_failures(&mut self, order: &mut Order) -> Result<(), OrderError> {
         let deadline = sys::now() + SETTLED_WITHIN;
         let mut authorizations = order.authorizations();

@@ -275,28 +275,34 @@ impl AddressMachine {
         }
     }
 
+    /// Records what the kernel reports about the interface, or about another machine that uses the address.
     pub(super) fn on_observation(&mut self, observation: KernelObservation, now: Now) {
         match observation {
             KernelObservation::Interface { hardware, has_address } => {
-                let before = self.interface.replace(Ok(hardware));
-                let is_left_by_earlier_process = before.is_none() && has_address;
+                let is_first_inspection = self.interface.is_none();
+                let has_interface_changed = self.interface != Some(Ok(hardware));
+                self.interface = Some(Ok(hardware));
+
+                let is_left_by_earlier_process = is_first_inspection && has_address;
                 if is_left_by_earlier_process {
                     self.stage = Stage::Held(Held::inherit(now));
                     self.term = 1;
                 } else if let Stage::Held(held) = &mut self.stage {
-                    held.is_contested |= before != Some(Ok(hardware));
+                    held.is_contested |= has_interface_changed;
                 }
             }
             KernelObservation::NoInterface(obstacle) => self.interface = Some(Err(obstacle)),
             KernelObservation::Failed(obstacle) => self.failure = Some((obstacle, now.at)),
             KernelObservation::Frame(FrameSighting { from, priority }) => {
+                // Only peers put a priority into their frames. Any other sender is a stranger.
                 match priority {
                     Some(priority) => self.announced = Some((priority, now.at)),
                     None => self.stranger = Some((from, now.at)),
                 }
                 if let Stage::Held(held) = &mut self.stage {
                     held.announces_until = now.at + ANNOUNCE_FOR;
-                    // Two peers end a conflict at once. A stranger may answer each announcement.
+                    // Reply to a peer at once, to end the conflict. A stranger may answer each announcement, so an
+                    // immediate reply to a stranger could start an endless exchange.
                     if priority.is_some() {
                         held.announced = None;
                     }
@@ -342,6 +348,7 @@ impl AddressMachine {
         Ok(to.clone())
     }
 
+    /// Does the work that is due: releases, takes, hands over or renews the address.
     pub(super) fn advance(&mut self, around: &Surroundings<'_>, effects: &mut Effects) {
         let now = around.now.at;
         self.failure.take_if(|(_, at)| now >= *at + OBSTACLE_FOR);
@@ -352,7 +359,8 @@ impl AddressMachine {
             self.stage = Stage::Standby;
             self.released = Some(now);
         }
-        if self.released.take_if(|at| now >= *at + RESET_FOR).is_some() {
+        if self.released.is_some_and(|at| now >= at + RESET_FOR) {
+            self.released = None;
             effects.operations.push((self.ip(), KernelOperation::Remove));
         }
 
@@ -388,7 +396,8 @@ impl AddressMachine {
         self.own_obstacle().is_some() || !self.is_routing && (has_expired || rivals.any(|rival| rival > own))
     }
 
-    /// Follows the other peers, and probes if this one should take the address. Returns the reason to take it now.
+    /// Waits until the holder offers the address, an unreachable holder is less fit than this peer, or probes show that
+    /// the address is free. Returns the reason to take the address now; `None` to keep waiting.
     fn wait_for_turn(&mut self, around: &Surroundings<'_>, effects: &mut Effects) -> Option<MoveCause> {
         let address = self.ip();
         let peers = &around.peers;
@@ -406,19 +415,22 @@ impl AddressMachine {
 
         let has_reported_holder = peers.other_claims(address).any(|(_, claim)| claim.holding.is_some());
 
-        // A holder that is cut off cannot hand the address over. It releases it when a fitter peer announces it.
-        let fitness = self.claim().priority(peers.own).fitness;
-        let is_fitter =
-            can_take && !has_reported_holder && self.announced.is_some_and(|(holder, _)| holder.fitness < fitness);
-        if !is_fitter {
+        // A holder whose announcements arrive, but not its reports, is cut off and cannot hand the address over. Such a
+        // holder releases the address when a fitter peer announces it.
+        let own_fitness = self.claim().priority(peers.own).fitness;
+        let is_fitter = self.announced.is_some_and(|(holder, _)| holder.fitness < own_fitness);
+        if can_take && !has_reported_holder && is_fitter {
+            let has_waited_enough = self.wait_as_fitter_peer(peers, now);
+            if has_waited_enough {
+                return Some(MoveCause::Nodes);
+            }
+        } else {
             self.fitter_since = None;
-        } else if self.wait_as_fitter_peer(peers, now) {
-            return Some(MoveCause::Nodes);
         }
 
         if has_reported_holder || self.announced.is_some() {
-            // Until the first report of the holder has arrived, its kernel is a stranger.
             self.stage = Stage::Standby;
+            // Before the holder was known, an answer from its kernel may have been taken for that of a stranger.
             self.stranger = None;
             return None;
         }
@@ -509,19 +521,23 @@ impl AddressMachine {
 
     /// Begins, continues or cancels the handover to a better holder.
     fn hand_over(&mut self, around: &Surroundings<'_>) {
-        let own = self.claim();
+        let own_claim = self.claim();
         let peers = &around.peers;
         let now = around.now.at;
         let Stage::Held(held) = &mut self.stage else { return };
-        held.has_successor = peers.successors(own.address).next().is_some();
+        held.has_successor = peers.successors(own_claim.address).next().is_some();
 
         if let Some((handover, pauses_at)) = &mut held.handover {
-            handover.is_offered = now >= *pauses_at + PAUSE_FOR;
+            // New connections pause first, so that active requests finish before the address is offered.
+            let offers_at = *pauses_at + PAUSE_FOR;
+            handover.is_offered = now >= offers_at;
 
-            let next_holder = peers.successors(own.address).find(|(peer, _)| **peer == handover.to);
-            let is_late = now >= *pauses_at + PAUSE_FOR + OFFER_FOR;
+            let next_holder = peers
+                .successors(own_claim.address)
+                .find(|(peer, _)| **peer == handover.to);
+            let has_offer_expired = now >= offers_at + OFFER_FOR;
             let has_failed = match next_holder {
-                Some((_, claim)) => is_late && claim.holding.is_none(),
+                Some((_, claim)) => has_offer_expired && claim.holding.is_none(),
                 None => true,
             };
             if !around.may_hand_over || has_failed {
@@ -532,7 +548,11 @@ impl AddressMachine {
         }
 
         let may_begin = around.may_hand_over && !self.is_routing;
-        let successor = if may_begin { peers.choose_successor(&own) } else { None };
+        let successor = if may_begin {
+            peers.choose_successor(&own_claim)
+        } else {
+            None
+        };
         let Some((to, cause)) = successor else {
             held.better_since = None;
             return;

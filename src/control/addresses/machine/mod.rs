@@ -181,8 +181,8 @@ impl PeerMachine {
 
         let mut effects = Effects::default();
         for index in 0..self.addresses.len() {
-            // The decision about one address depends on those about the others.
-            let own = self.report();
+            // Build the report again for each address, so that it includes the decisions about the previous addresses.
+            let own_report = self.report();
             let machine = &mut self.addresses[index];
 
             let waits_for_restarts = machine.has_command();
@@ -193,15 +193,17 @@ impl PeerMachine {
                     SILENCE_MAX
                 }
             };
-            let mut sharing = self
+            let mut sharing_peers = self
                 .peers
                 .values()
                 .filter(|(report, _)| report.claim(machine.ip()).is_some())
                 .peekable();
+            let is_address_shared = sharing_peers.peek().is_some();
+            let are_reports_recent = sharing_peers.all(|(_, heard_at)| now.at < *heard_at + LATE_AFTER);
 
             let surroundings = Surroundings {
-                is_heard: sharing.peek().is_some() && sharing.all(|(_, heard_at)| now.at < *heard_at + LATE_AFTER),
-                peers: living_peers(&self.own, &own, &self.peers, silence_max, now.at),
+                is_heard: is_address_shared && are_reports_recent,
+                peers: living_peers(&self.own, &own_report, &self.peers, silence_max, now.at),
                 is_starting: now.at < self.takes_from,
                 may_hand_over: phase == PeerPhase::Running,
                 now,

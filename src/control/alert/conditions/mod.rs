@@ -62,7 +62,7 @@ struct NodeCondition {
     condition: AlertCondition,
     /// Measures the node and compares the value with its limit; `None` if the value is not close to the limit, or
     /// unknown.
-    sees: fn(&NodeView, &AlertPolicy, &AlertInputs<'_>) -> Option<(f64, LimitPosition)>,
+    measure: fn(&NodeView, &AlertPolicy, &AlertInputs<'_>) -> Option<(f64, LimitPosition)>,
     lasts: fn(&AlertPolicy) -> Duration,
 }
 
@@ -75,10 +75,10 @@ enum LimitPosition {
     Unknown,
 }
 
-const ROWS: [NodeCondition; 6] = [
+const NODE_CONDITIONS: [NodeCondition; 6] = [
     NodeCondition {
         condition: AlertCondition::Connections,
-        sees: |node, policy, inputs| {
+        measure: |node, policy, inputs| {
             let limits = &policy.limits;
             let sum = Some(f64::from(node.live.in_flight_everywhere()));
             let all = over_or_near_maximum(sum, limits.connections);
@@ -99,17 +99,17 @@ const ROWS: [NodeCondition; 6] = [
     },
     NodeCondition {
         condition: AlertCondition::Cpu,
-        sees: |node, policy, _| over_or_near_maximum(node.usage.cpu_percent, policy.limits.cpu_percent),
+        measure: |node, policy, _| over_or_near_maximum(node.usage.cpu_percent, policy.limits.cpu_percent),
         lasts: |policy| policy.hot_for,
     },
     NodeCondition {
         condition: AlertCondition::Memory,
-        sees: |node, policy, _| over_or_near_maximum(node.usage.memory_mb, policy.limits.memory_mb),
+        measure: |node, policy, _| over_or_near_maximum(node.usage.memory_mb, policy.limits.memory_mb),
         lasts: |policy| policy.hot_for,
     },
     NodeCondition {
         condition: AlertCondition::Latency,
-        sees: |node, policy, _| {
+        measure: |node, policy, _| {
             over_or_near_maximum(
                 node.latency.map(|latency| latency.as_secs_f64() * 1e3),
                 policy.limits.latency_ms,
@@ -119,7 +119,7 @@ const ROWS: [NodeCondition; 6] = [
     },
     NodeCondition {
         condition: AlertCondition::Speed,
-        sees: |node, policy, inputs| {
+        measure: |node, policy, inputs| {
             let least = policy.limits.speed_mbps?;
             // Without speed tests, nobody can tell whether the node is slow.
             let pool = inputs.view.node(&node.settings().id)?.0.settings();
@@ -141,7 +141,7 @@ const ROWS: [NodeCondition; 6] = [
     },
     NodeCondition {
         condition: AlertCondition::HealthScore,
-        sees: |node, policy, _| under_or_near_minimum(node.health_score(), policy.limits.health_score, SCORE_MAX),
+        measure: |node, policy, _| under_or_near_minimum(node.health_score(), policy.limits.health_score, SCORE_MAX),
         lasts: |policy| policy.lasts_for,
     },
 ];
@@ -208,15 +208,17 @@ pub(super) fn evaluate_conditions(inputs: &AlertInputs<'_>) -> Vec<ObservedCondi
     keep_nodes_with_unknown_speed(&mut observed);
     evaluate_cluster(inputs, &mut observed);
 
+    // An alert ends when its condition is missing from the result. If this peer lacks the data to tell, a condition
+    // without a value keeps the alert active.
     let active = inputs
         .managed
         .alerts
         .values()
         .filter(|alert| alert.cleared_ms.is_none());
-    let unknown = active
+    let undecided = active
         .map(|alert| &alert.alert)
         .filter(|alert| is_end_unknown(alert, inputs));
-    observed.extend(unknown.map(|alert| ObservedCondition {
+    observed.extend(undecided.map(|alert| ObservedCondition {
         subject: alert.subject.clone(),
         affected: String::new(),
         value: None,
@@ -283,6 +285,7 @@ fn is_affected(node: &NodeView, subject: &AlertSubject, inputs: &AlertInputs<'_>
         })
 }
 
+/// Adds the conditions of a pool that follow from the state of its nodes, and those of each enabled node.
 fn evaluate_nodes(
     pool: &PoolView,
     policy: &AlertPolicy,
@@ -290,7 +293,7 @@ fn evaluate_nodes(
     observed: &mut Vec<ObservedCondition>,
 ) {
     let name = &pool.settings().name;
-    let of_pool = |condition, affected| ObservedCondition {
+    let pool_condition = |condition, affected| ObservedCondition {
         subject: AlertSubject {
             condition,
             pool: Some(name.clone()),
@@ -303,26 +306,27 @@ fn evaluate_nodes(
     };
 
     let mut enabled = pool.nodes.iter().filter(|node| is_enabled(node)).peekable();
-    let is_used = enabled.peek().is_some();
-    let is_down = is_used && enabled.all(|node| node.state.verdict == Verdict::Down);
-    if is_down {
-        observed.push(of_pool(AlertCondition::PoolDown, String::new()));
+    let has_enabled_nodes = enabled.peek().is_some();
+    let are_all_down = has_enabled_nodes && enabled.all(|node| node.state.verdict == Verdict::Down);
+    if are_all_down {
+        observed.push(pool_condition(AlertCondition::PoolDown, String::new()));
     } else if let Some(timeout) = first_start_timeout(pool) {
+        // The pool has no node yet. Scaling gets time to start the first node before an alert is raised.
         let lasts = policy.down_for.max(timeout);
         observed.push(ObservedCondition {
             lasts,
-            ..of_pool(AlertCondition::PoolDown, String::new())
+            ..pool_condition(AlertCondition::PoolDown, String::new())
         });
     }
 
-    if is_used && lacks_primary(pool) {
-        // Other alerts explain it if all nodes are down or several accept writes. But an active alert does not end
-        // before there is a primary again.
-        let is_explained = is_down || !pool.rival_primaries().is_empty();
+    if has_enabled_nodes && lacks_primary(pool) {
+        // If all nodes are down or several accept writes, other alerts report that. Then `is_over: false` raises no new
+        // alert, but keeps an active alert from ending before there is a primary again.
+        let is_explained = are_all_down || !pool.rival_primaries().is_empty();
         let is_over = !is_explained && needs_primary(pool, inputs);
         observed.push(ObservedCondition {
             is_over,
-            ..of_pool(AlertCondition::NoPrimary, String::new())
+            ..pool_condition(AlertCondition::NoPrimary, String::new())
         });
     }
 
@@ -331,10 +335,14 @@ fn evaluate_nodes(
     }
 
     for node in pool.rival_primaries() {
-        observed.push(of_pool(AlertCondition::RivalPrimaries, node.settings().id.to_string()));
+        observed.push(pool_condition(
+            AlertCondition::RivalPrimaries,
+            node.settings().id.to_string(),
+        ));
     }
 }
 
+/// Adds the conditions of one node: the node or some of its addresses are down, or values are over or near a limit.
 fn evaluate_node(
     pool: &PoolView,
     node: &NodeView,
@@ -369,18 +377,19 @@ fn evaluate_node(
         }
     }
 
-    for row in &ROWS {
-        let Some((value, position)) = (row.sees)(node, policy, inputs) else {
+    for rule in &NODE_CONDITIONS {
+        let Some((value, position)) = (rule.measure)(node, policy, inputs) else {
             continue;
         };
-        let subject = subject(row.condition);
+        let subject = subject(rule.condition);
+        // A value near its limit only keeps an alert active, and only an alert that is about this node.
         if position != LimitPosition::Near || is_affected(node, &subject, inputs) {
             observed.push(ObservedCondition {
                 subject,
                 affected: node.settings().id.to_string(),
                 value: (position != LimitPosition::Unknown).then_some(value),
                 is_over: position == LimitPosition::Over,
-                lasts: (row.lasts)(policy),
+                lasts: (rule.lasts)(policy),
             });
         }
     }
@@ -456,8 +465,8 @@ pub(super) struct ErrorShare {
     pub are_rejections: bool,
 }
 
-/// Returns the share of errors of a pool in each region, if there are enough errors. `None` is for nodes without a
-/// region and for rejected clients: one alert reports both, so only the greater share counts.
+/// Returns the share of errors of a pool in each region with at least `ERRORS_MIN` errors. The key `None` is for nodes
+/// without a region and for rejected clients: one alert reports both, so only the greater share counts.
 pub(super) fn error_shares<'a>(
     pool: &PoolView,
     pool_traffic: &'a PoolTraffic,
@@ -467,7 +476,8 @@ pub(super) fn error_shares<'a>(
     let has_node_without_region = has_node_in(None);
     let mut by_region: BTreeMap<Option<&RegionName>, Traffic> = BTreeMap::new();
     for (region, traffic) in &pool_traffic.regions {
-        // Peers report nodes without a region in the region of the first living peer, which can change at any time.
+        // Peers report the traffic of nodes without a region under the region of the first living peer, which can
+        // change. So traffic in a region where the pool has no node belongs to the nodes without a region.
         let stands_for_no_region = has_node_without_region && !has_node_in(Some(region));
         let region = if stands_for_no_region { None } else { Some(region) };
         *by_region.entry(region).or_default() += *traffic;
@@ -484,7 +494,7 @@ pub(super) fn error_shares<'a>(
         }
     }
 
-    // Clients that no node could take got an error too, but the nodes of no region caused it.
+    // Clients that no node could take got an error too, but that error belongs to no particular region.
     let tries = pool_traffic.regions.values().map(|traffic| traffic.tries).sum::<u64>() + pool_traffic.turned_away;
     let rejected = Traffic {
         tries,

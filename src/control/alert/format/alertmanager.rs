@@ -35,16 +35,23 @@ fn format_alert(notice: &Notice, MessageContext { cluster, now_ms }: MessageCont
     };
 
     let ends_ms = now_ms.saturating_add(u64::try_from(ENDS_AFTER.as_millis()).unwrap_or(u64::MAX));
-    // Alertmanager rejects an alert that ends before it begins. After the clock was set back, the begin may be in the
-    // future.
-    let latest_start = notice.cleared_at.clone().unwrap_or_else(|| format_time(now_ms));
-    let parse = |time: &str| time.parse::<jiff::Timestamp>().ok();
-    let is_too_late = parse(&notice.raised_at) > parse(&latest_start);
 
     json!({
         "labels": labels,
         "annotations": { "summary": summary, "of": alert.of.join(", ") },
-        "startsAt": if is_too_late { &latest_start } else { &notice.raised_at },
+        "startsAt": start_time(notice, now_ms),
         "endsAt": notice.cleared_at.clone().unwrap_or_else(|| format_time(ends_ms)),
     })
+}
+
+/// Returns the time at which the alert was raised, but no later than its end, or than now if it is active. The clock
+/// may have been set back, and Alertmanager rejects an alert that ends before it starts.
+fn start_time(notice: &Notice, now_ms: u64) -> String {
+    let latest_start = notice.cleared_at.clone().unwrap_or_else(|| format_time(now_ms));
+    let parse = |time: &str| time.parse::<jiff::Timestamp>().ok();
+    match (parse(&notice.raised_at), parse(&latest_start)) {
+        (Some(raised), Some(latest)) if raised <= latest => notice.raised_at.clone(),
+        (Some(_), _) => latest_start,
+        (None, _) => notice.raised_at.clone(),
+    }
 }

@@ -166,14 +166,14 @@ impl BodyTemplate {
         words.filter(|word| word.len() >= SECRET_BYTES_MIN && word.contains(|c: char| c.is_ascii_digit()))
     }
 
-    /// Checks that the body is valid JSON with all values, and without those that a notice may lack. A text placeholder
-    /// outside of quotes fails one of the two checks.
+    /// Renders the template twice, with sample values and with all optional values empty, and checks that both bodies
+    /// are valid JSON. A text placeholder outside of quotes fails one of the two checks.
     fn check_json(&self) -> Result<(), BodyTemplateError> {
-        let full = |placeholder: &Placeholder| match placeholder.name {
+        let sample_value = |placeholder: &Placeholder| match placeholder.name {
             "count" | "value" => "1".to_owned(),
             _ => "a \"b\" \\".to_owned(),
         };
-        let least = |placeholder: &Placeholder| {
+        let empty_if_optional = |placeholder: &Placeholder| {
             if placeholder.name == "count" {
                 "1".to_owned()
             } else {
@@ -181,7 +181,7 @@ impl BodyTemplate {
             }
         };
 
-        for body in [self.render_with(full), self.render_with(least)] {
+        for body in [self.render_with(sample_value), self.render_with(empty_if_optional)] {
             serde_json::from_str::<serde::de::IgnoredAny>(&body).map_err(|error| BodyTemplateError::NotJson {
                 line: error.line(),
                 column: error.column(),

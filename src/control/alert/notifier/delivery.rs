@@ -57,21 +57,23 @@ impl RetryState {
 impl AlertRunner {
     /// Sends the notifications that are due, each to its receiver.
     pub(super) fn send_due_notifications(&mut self, step: &mut AlertStep) {
-        let of_cluster = if self.leader_tasks.is_some() {
+        // Only the leader sends notifications about the alerts in the catalog.
+        let cluster_alerts = if self.leader_tasks.is_some() {
             self.committed.clone()
         } else {
             ManagedAlerts::new()
         };
 
+        // Forget the receivers of alerts that are gone, and finished notifications that the alerts no longer require.
         self.contacted.retain(|(name, begun, _)| {
             let is_in = |alerts: &ManagedAlerts| alerts.get(name).is_some_and(|alert| alert.begun == *begun);
-            is_in(&of_cluster) || is_in(&self.own)
+            is_in(&cluster_alerts) || is_in(&self.own)
         });
         self.done
             .retain(|due| is_still_due(&self.committed, due) || is_still_due(&self.own, due));
 
         let now_ms = sys::wall_now_ms();
-        let alerts = of_cluster.iter().chain(&self.own);
+        let alerts = cluster_alerts.iter().chain(&self.own);
         let to_send: Vec<_> = alerts
             .flat_map(|(name, managed)| self.due_notifications(name, managed, now_ms))
             .collect();
@@ -128,20 +130,26 @@ impl AlertRunner {
         let now = step.now;
 
         // A receiver that gets the end of an alert before its begin would take them for two alerts.
-        let is_about_same = |other: &DueNotification| other.name == due.name && other.receiver == due.receiver;
-        if self.on_their_way.iter().any(is_about_same) {
+        let has_same_alert_and_receiver =
+            |other: &DueNotification| other.name == due.name && other.receiver == due.receiver;
+        if self.on_their_way.iter().any(has_same_alert_and_receiver) {
             return;
         }
 
-        let tries = self.tries.entry(due.clone()).or_insert(RetryState {
+        let retry = self.tries.entry(due.clone()).or_insert(RetryState {
             since: now,
             pause: PAUSE_MIN,
             again_at: now,
         });
+        if now < retry.again_at {
+            return;
+        }
+
+        // Deliveries through other peers have lower limits. After a failure, another peer may be the next sender.
         let failed_senders = &self.failed_senders;
         let is_sent_here =
             |receiver: &ReceiverName| self.handle.notifier.has(receiver) && !failed_senders.contains_key(receiver);
-        if tries.again_at > now || !has_free_place(&self.on_their_way, &due.receiver, is_sent_here) {
+        if !has_free_place(&self.on_their_way, &due.receiver, is_sent_here) {
             return;
         }
 
@@ -150,14 +158,15 @@ impl AlertRunner {
                 .insert((due.name.clone(), due.begun, due.receiver.clone()));
         }
         self.on_their_way.insert(due.clone());
-        let failed = failed_senders.get(&due.receiver).cloned();
+        let last_failed_sender = failed_senders.get(&due.receiver).cloned();
         let handle = self.handle.clone();
         step.spawn(async move {
-            let result = deliver_notice(&handle, failed.as_ref(), &due.receiver, notice).await;
+            let result = deliver_notice(&handle, last_failed_sender.as_ref(), &due.receiver, notice).await;
             AlertEvent::Delivered(due, result)
         });
     }
 
+    /// Records the result of a delivery: marks the notification as done, or schedules a retry with a longer pause.
     pub(super) fn handle_send_result(&mut self, due: DueNotification, result: Result<(), DeliveryError>, now: Instant) {
         self.on_their_way.remove(&due);
         if let Err(DeliveryError::Failed { sender, .. }) = &result {
@@ -166,23 +175,24 @@ impl AlertRunner {
 
         let DueNotification { name, receiver, .. } = &due;
         match (result.map_err(|error| error.to_string()), self.tries.get_mut(&due)) {
+            // A failed notification without a retry state cannot be retried, so it counts as sent.
             (Ok(()), _) | (Err(_), None) => {
                 tracing::debug!(alert = name, %receiver, "Alert notification sent");
                 self.tries.remove(&due);
                 self.done.insert(due);
                 self.evaluate_at = now;
             }
-            (Err(why), Some(tries)) if tries.is_given_up(&due, now) => {
+            (Err(why), Some(retry)) if retry.is_given_up(&due, now) => {
                 tracing::error!(alert = name, %receiver, why, "Cannot send an alert notification, giving up. Check \
                     the [[webhook]] or [[command]] of the receiver.");
                 self.tries.remove(&due);
                 self.done.insert(due);
             }
-            (Err(why), Some(tries)) => {
-                tracing::warn!(alert = name, %receiver, why, again_in = ?tries.pause, "Cannot send an alert \
+            (Err(why), Some(retry)) => {
+                tracing::warn!(alert = name, %receiver, why, again_in = ?retry.pause, "Cannot send an alert \
                     notification; trying again");
-                tries.again_at = now + tries.pause;
-                tries.pause = (tries.pause * 2).min(PAUSE_MAX);
+                retry.again_at = now + retry.pause;
+                retry.pause = (retry.pause * 2).min(PAUSE_MAX);
             }
         }
     }
@@ -207,8 +217,8 @@ pub(super) fn record_notifications(
     changes: &[AlertChange],
     alerts: &ManagedAlerts,
 ) -> Vec<AlertChange> {
-    let still_due = done.iter().filter(|due| is_still_due(alerts, due));
-    let notified = still_due.map(|due| AlertChange::Told {
+    let sent_but_unrecorded = done.iter().filter(|due| is_still_due(alerts, due));
+    let confirmed = sent_but_unrecorded.map(|due| AlertChange::Told {
         name: due.name.clone(),
         begun: due.begun,
         cleared: due.cleared,
@@ -217,7 +227,8 @@ pub(super) fn record_notifications(
         receivers: vec![due.receiver.clone()],
     });
 
-    let unrecorded = changes.iter().filter_map(|change| {
+    // A receiver that has not responded may still have got the alert, so it must get the end of the alert too.
+    let presumed = changes.iter().filter_map(|change| {
         let AlertChange::Clear { name, begun, .. } = change else {
             return None;
         };
@@ -236,7 +247,7 @@ pub(super) fn record_notifications(
         })
     });
 
-    notified.chain(unrecorded).collect()
+    confirmed.chain(presumed).collect()
 }
 
 /// Returns the receivers that may know an active alert although that is not recorded: they have not responded yet, or

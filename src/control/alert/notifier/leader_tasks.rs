@@ -27,9 +27,15 @@ pub(super) struct LeaderTasks {
     next_reports_at: Instant,
     /// True while changes of alerts are being committed.
     pub(super) is_writing: bool,
-    /// Remedies by alert: false while in progress, true when done. They are removed once the catalog no longer requests
-    /// them.
-    pub(super) remedied: BTreeMap<(String, u64), bool>,
+    /// Remedies by the name of their alert and the revision in which it began. They are removed once the catalog no
+    /// longer requests them.
+    remedies: BTreeMap<(String, u64), RemedyState>,
+}
+
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum RemedyState {
+    Running,
+    Finished,
 }
 
 impl LeaderTasks {
@@ -41,7 +47,7 @@ impl LeaderTasks {
             awaited_reports: 0,
             next_reports_at: now,
             is_writing: false,
-            remedied: BTreeMap::new(),
+            remedies: BTreeMap::new(),
         }
     }
 
@@ -51,6 +57,53 @@ impl LeaderTasks {
         if let Some(report) = report {
             self.traffic.add_report(peer, report, now);
         }
+    }
+
+    /// Starts the remedies that the alerts request, unless they were started before.
+    fn start_new_remedies(&mut self, alerts: &ManagedAlerts, failover: &FailoverHandle, step: &mut AlertStep) {
+        for (name, managed) in alerts {
+            let Some(remedy) = managed.remedy else { continue };
+            let key = (name.clone(), managed.begun);
+            if self.remedies.contains_key(&key) {
+                continue;
+            }
+
+            self.remedies.insert(key.clone(), RemedyState::Running);
+            let running = start_remedy(failover.clone(), remedy, managed.alert.clone());
+            step.spawn_as_leader(async move {
+                let (name, _) = &key;
+                match running.await {
+                    Ok(done) => tracing::info!(alert = name, done, "Ran the remedy of an alert"),
+                    Err(why) => tracing::warn!(alert = name, why, "Cannot run the remedy of an alert"),
+                }
+                AlertEvent::Remedied(key)
+            });
+        }
+    }
+
+    pub(super) fn mark_remedy_finished(&mut self, alert: (String, u64)) {
+        self.remedies.insert(alert, RemedyState::Finished);
+    }
+
+    /// Returns the changes of the catalog that record the finished remedies.
+    fn changes_for_finished_remedies(&self) -> impl Iterator<Item = AlertChange> {
+        let finished = self
+            .remedies
+            .iter()
+            .filter(|(_, state)| **state == RemedyState::Finished);
+        finished.map(|((name, begun), _)| AlertChange::Remedied {
+            name: name.clone(),
+            begun: *begun,
+        })
+    }
+
+    /// Forgets the remedies that the alerts no longer request.
+    fn forget_obsolete_remedies(&mut self, alerts: &ManagedAlerts) {
+        self.remedies.retain(|(name, begun), _| {
+            alerts
+                .get(name)
+                .is_some_and(|alert| alert.begun == *begun && alert.remedy.is_some())
+        });
     }
 }
 
@@ -70,7 +123,8 @@ impl AlertRunner {
             .add_report(&self.context.own.id, self.handle.status_report(), now);
         leader.traffic.retain_members(|peer| members.contains(peer));
 
-        if leader.awaited_reports > 0 {
+        let is_previous_round_open = leader.awaited_reports > 0;
+        if is_previous_round_open {
             return;
         }
         for member in members.others() {
@@ -97,35 +151,9 @@ impl AlertRunner {
         let mut to_commit = record_notifications(&self.done, &self.contacted, &changes, alerts);
         to_commit.extend(changes);
 
-        leader_tasks.remedied.retain(|(name, begun), _| {
-            alerts
-                .get(name)
-                .is_some_and(|alert| alert.begun == *begun && alert.remedy.is_some())
-        });
-        let finished = leader_tasks.remedied.iter().filter(|(_, is_over)| **is_over);
-        to_commit.extend(finished.map(|((name, begun), _)| AlertChange::Remedied {
-            name: name.clone(),
-            begun: *begun,
-        }));
-
-        for (name, managed) in alerts {
-            let Some(remedy) = managed.remedy else { continue };
-            let key = (name.clone(), managed.begun);
-            if leader_tasks.remedied.contains_key(&key) {
-                continue;
-            }
-
-            let is_over = false;
-            leader_tasks.remedied.insert(key.clone(), is_over);
-            let running = start_remedy(self.handle.failover.clone(), remedy, managed.alert.clone());
-            step.spawn_as_leader(async move {
-                match running.await {
-                    Ok(done) => tracing::info!(alert = key.0, done, "Ran the remedy of an alert"),
-                    Err(why) => tracing::warn!(alert = key.0, why, "Cannot run the remedy of an alert"),
-                }
-                AlertEvent::Remedied(key)
-            });
-        }
+        leader_tasks.forget_obsolete_remedies(alerts);
+        to_commit.extend(leader_tasks.changes_for_finished_remedies());
+        leader_tasks.start_new_remedies(alerts, &self.handle.failover, step);
 
         if !to_commit.is_empty() {
             let catalog = self.handle.failover.catalog().clone();

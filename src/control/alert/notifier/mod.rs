@@ -158,25 +158,25 @@ impl Part for AlertRunner {
                 self.finish_round(step);
             }
             (AlertEvent::Delivered(due, result), _) => self.handle_send_result(due, result, step.now),
-            (AlertEvent::FromLeader(alerts, committed), leader) => {
+            (AlertEvent::FromLeader(alerts, committed), leader_tasks) => {
                 self.leader_alerts_at = Some(step.now + LEADER_ALERTS_INTERVAL);
-                if leader.is_none() {
+                if leader_tasks.is_none() {
                     self.handle.current.set(alerts, &committed);
                 }
             }
-            (AlertEvent::Written(written), Some(leader)) => {
-                leader.is_writing = false;
+            (AlertEvent::Written(written), Some(leader_tasks)) => {
+                leader_tasks.is_writing = false;
                 match written {
-                    // Commits soon that the notifications were sent, not at the next regular evaluation.
+                    // Evaluate again early, so that the catalog soon records which notifications were sent.
                     Ok(()) => self.evaluate_at = self.pause_end(step.now),
                     // The next evaluation tries again.
                     Err(refused) => tracing::debug!(%refused, "Cannot save the state of alerts; trying again"),
                 }
             }
-            (AlertEvent::Reported(peer, report), Some(leader)) => leader.add_report(&peer, report, step.now),
-            (AlertEvent::Remedied(alert), Some(leader)) => {
-                leader.remedied.insert(alert, true);
+            (AlertEvent::Reported(peer, report), Some(leader_tasks)) => {
+                leader_tasks.add_report(&peer, report, step.now);
             }
+            (AlertEvent::Remedied(alert), Some(leader_tasks)) => leader_tasks.mark_remedy_finished(alert),
             // These are results of a leader's tasks, which end with its term.
             (AlertEvent::Written(_) | AlertEvent::Reported(..) | AlertEvent::Remedied(_), None) => {}
         }
@@ -269,7 +269,8 @@ impl AlertRunner {
         is_due
     }
 
-    /// Begins to evaluate the conditions, and to measure active alerts.
+    /// Starts to evaluate the conditions in the background, if that is due and the data of this peer is up to date. The
+    /// task takes the timers in `self.machine`, and returns them with its result in `AlertEvent::Evaluated`.
     fn start_evaluation(&mut self, step: &mut AlertStep) {
         let state = Arc::clone(&step.state);
         let now = step.now;
@@ -280,7 +281,7 @@ impl AlertRunner {
         let lost = state.lost_peers(now);
         let view = self.context.view.load();
 
-        // A peer that is cut off from the others sees the nodes differently, so its timers do not count later.
+        // A peer that is cut off from the others sees the nodes differently, so it discards its timers.
         let is_cut_off = state
             .election
             .is_cut_off(&self.context.own.id, |peer| !lost.contains(peer), now);
@@ -300,7 +301,7 @@ impl AlertRunner {
             .leader_tasks
             .as_ref()
             .map_or(self.started_at, |leader| leader.since);
-        // Some nodes can never be checked. After a while, the timers run all the same.
+        // Wait for the first checks of the nodes, but only for a while: some nodes can never be checked.
         if !view.is_settled(now.saturating_duration_since(waiting_since)) {
             return;
         }
@@ -328,6 +329,7 @@ impl AlertRunner {
                 },
             };
             let result = evaluate(&mut machine, &inputs);
+            // A peer that is cut off also discards the timers that this evaluation has started.
             let machine = if is_cut_off { AlertMachine::default() } else { machine };
             AlertEvent::Evaluated(Box::new(Evaluated {
                 machine,
@@ -369,16 +371,17 @@ fn resolved_event(alert: &Alert) -> EventKind {
 }
 
 /// Returns the events for the changes of alerts between two catalogs. Their ids are the same on every peer.
-fn events_between(before: &ManagedAlerts, after: &ManagedAlerts, own: &PeerId, now_ms: u64) -> Vec<Event> {
-    let event = |name: &str, alert: &ManagedAlert, turn: &str, at_ms, happened| Event {
-        id: format!("alert-{}-{name}-{turn}", alert.begun),
+fn events_between(before: &ManagedAlerts, after: &ManagedAlerts, own_id: &PeerId, now_ms: u64) -> Vec<Event> {
+    let event = |name: &str, alert: &ManagedAlert, id_suffix: &str, at_ms, happened| Event {
+        id: format!("alert-{}-{name}-{id_suffix}", alert.begun),
         at_ms,
-        peer: own.clone(),
+        peer: own_id.clone(),
         happened,
     };
 
     let mut events = Vec::new();
     for (name, alert) in after {
+        // An alert that is raised again keeps its name. `begun` tells the occurrences apart.
         let previous = before.get(name).filter(|previous| previous.begun == alert.begun);
         if previous.is_none() {
             let raised = EventKind::AlertRaised(alert.alert.clone());

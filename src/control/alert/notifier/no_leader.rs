@@ -19,34 +19,37 @@ use crate::problems::{Now, no_leader};
 const LEADERLESS_AFTER: Duration = Duration::from_secs(15);
 
 impl AlertRunner {
-    /// Raises an alert when there is no leader for long, and ends it later. Of the peers that are left, the one with
-    /// the lowest id does so. The alert is not in the catalog: it is saved for the next start.
+    /// Raises an alert when the cluster has had no leader for long, and ends the alert when there is a leader again.
+    /// Only the living peer with the lowest id raises it. The alert cannot be committed to the catalog, so it is kept
+    /// in `self.own`, which is saved for the next start.
     pub(super) fn update_no_leader_alert(&mut self, state: &State, now: Instant) {
         let name = AlertCondition::NoLeader.name();
         let now_ms = sys::wall_now_ms();
 
-        // Perhaps only the path between this peer and the leader is broken.
+        // A leader that only other peers can reach counts too.
         let has_leader = state.leader().or(leader_known_elsewhere(&state.peers)).is_some();
         if has_leader {
             self.led_at = now;
         }
 
         let is_responsible = state.members.first().id == self.context.own.id;
-        let had_leader = state.applied.revision().is_some();
+        let ever_had_leader = state.applied.revision().is_some();
         let is_leaderless_for_long = now.saturating_duration_since(self.led_at) >= LEADERLESS_AFTER;
+        let should_raise = !has_leader && ever_had_leader && is_leaderless_for_long && is_responsible;
 
-        let before = self.own.clone();
+        let previous_alerts = self.own.clone();
         self.record_sent_notifications_of_own_alerts();
 
-        match self.own.get_mut(name).filter(|alert| alert.cleared_ms.is_none()) {
+        let active_alert = self.own.get_mut(name).filter(|alert| alert.cleared_ms.is_none());
+        match active_alert {
             Some(alert) if has_leader => {
                 let receivers = possibly_notified(&self.contacted, name, alert);
                 alert.record_notified(&receivers);
                 end_alert(alert, &state.applied, now_ms);
             }
-            // More peers may be unreachable now.
+            // There is still no leader. Refresh the alert, because more peers may be unreachable now.
             Some(alert) => alert.alert = no_leader_alert(state, now),
-            None if !has_leader && had_leader && is_leaderless_for_long && is_responsible => {
+            None if should_raise => {
                 let notify = &state.applied.catalog.alerts(None).notify;
                 if let Some(alert) = begin_alert(&no_leader_alert(state, now), self.own.get(name), notify, now_ms) {
                     self.own.insert(name.to_owned(), alert);
@@ -55,9 +58,10 @@ impl AlertRunner {
             _ => {}
         }
 
+        // An alert that has ended stays until all receivers are notified.
         self.own
             .retain(|_, alert| alert.cleared_ms.is_none() || !alert.untold.is_empty());
-        if self.own != before {
+        if self.own != previous_alerts {
             self.handle.own.send_replace(Arc::new(self.own.clone()));
         }
     }

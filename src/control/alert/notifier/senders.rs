@@ -30,11 +30,11 @@ pub(in crate::alert) enum DeliveryError {
     UnknownReceiver,
 }
 
-/// Sends a notice through the first peer whose file has the receiver. `failed`: the peer that tried last, which is now
-/// the last choice.
+/// Sends a notice through the first reachable peer whose settings file defines the receiver, and returns the result of
+/// that one attempt. `last_failed_sender` is the last choice.
 pub(super) async fn deliver_notice(
     handle: &AlertHandle,
-    failed: Option<&PeerId>,
+    last_failed_sender: Option<&PeerId>,
     receiver: &ReceiverName,
     notice: Notice,
 ) -> Result<(), DeliveryError> {
@@ -45,7 +45,7 @@ pub(super) async fn deliver_notice(
         wants_reply: false,
     };
 
-    for sender in list_senders(&members, failed) {
+    for sender in list_senders(&members, last_failed_sender) {
         let sent = if sender == members.own().id {
             if !handle.notifier.has(receiver) {
                 continue;
@@ -56,7 +56,7 @@ pub(super) async fn deliver_notice(
             match link.call(&sender, &request, REMOTE_DELIVERY_TIMEOUT).await {
                 Ok(NoticeOutcome::Taken) => Ok(()),
                 Ok(NoticeOutcome::Refused(why)) => Err(format!("peer {sender}: {why}")),
-                // The peer may have sent the notice.
+                // The peer may have sent the notice, so asking the next peer now could send it twice.
                 Err(error) if !error.had_no_effect() => Err(format!("peer {sender}: {error}")),
                 Ok(NoticeOutcome::NotHere | NoticeOutcome::Answered(_)) | Err(_) => continue,
             }

@@ -17,56 +17,24 @@ pub(super) type Affected = (String, Option<f64>);
 
 /// Describes a problem from the nodes or peers that are affected now, the worst first.
 pub(super) fn summarize(subject: &AlertSubject, affected: &[Affected], inputs: &AlertInputs<'_>) -> String {
-    let limits = &inputs.catalog.alerts(subject.pool.as_ref()).limits;
-    let place = describe_place(subject);
     let names = join_names(affected.iter().map(|(name, _)| name.as_str()), affected.len());
-    let first = affected.first().map(|(name, _)| name.as_str()).unwrap_or_default();
-    let value = affected.first().and_then(|(_, value)| *value);
-    let value = value
-        .map(|value| round_value(value, measured_limit(subject, inputs)).to_string())
-        .unwrap_or_default();
-
-    let limit = |limit: Option<f64>| limit.map(|limit| limit.to_string()).unwrap_or_default();
+    let first_name = affected.first().map(|(name, _)| name.as_str()).unwrap_or_default();
     let all_names = || affected.iter().map(|(name, _)| name.clone()).collect();
     let pool = subject.pool.as_ref().and_then(|pool| inputs.view.pool(pool));
-    let of_pool = |describe: &dyn Fn(&PoolView) -> String| pool.map(|pool| describe(pool)).unwrap_or_default();
+    let describe_pool = |describe: &dyn Fn(&PoolView) -> String| pool.map(|pool| describe(pool)).unwrap_or_default();
 
     match subject.condition {
-        AlertCondition::NodeDown => of_pool(&|pool| describe_down_nodes(pool, subject.region.as_ref(), affected)),
-        AlertCondition::PoolDown => of_pool(&|pool| problems::pool_outage(inputs.view, pool, inputs.managed).summary()),
-        AlertCondition::Errors if reports_rejections(subject, inputs) => format!(
-            "{value} % of the requests and connections to {place} are rejected; the limit is {} %. {}",
-            limit(limits.errors_percent),
-            explain_rejections(subject, inputs)
-        ),
-        AlertCondition::Errors => format!(
-            "{value} % of the responses of {place} are errors (5xx or no response); the limit is {} %. Check the logs \
-                of its nodes.",
-            limit(limits.errors_percent)
-        ),
-        AlertCondition::ResponseTime => format!(
-            "5 % of the responses of {place} take {value} ms or more; the limit is {} ms. Check the logs and the load \
-                of its nodes.",
-            limit(limits.response_ms)
-        ),
+        AlertCondition::NodeDown => describe_pool(&|pool| describe_down_nodes(pool, subject.region.as_ref(), affected)),
+        AlertCondition::PoolDown => {
+            describe_pool(&|pool| problems::pool_outage(inputs.view, pool, inputs.managed).summary())
+        }
+        AlertCondition::Errors | AlertCondition::ResponseTime => describe_traffic(subject, affected, inputs),
         AlertCondition::RivalPrimaries => {
-            of_pool(&|pool| problems::rival_primaries(&pool.settings().name, all_names()).summary())
+            describe_pool(&|pool| problems::rival_primaries(&pool.settings().name, all_names()).summary())
         }
-        AlertCondition::NoPrimary => of_pool(&|pool| problems::no_primary(pool, inputs.now).summary()),
-        AlertCondition::PlanAbandoned => describe_abandoned_plan(first, affected.len(), inputs),
-        AlertCondition::DuplicateNode => {
-            let of_node = |(name, _): &Affected| inputs.managed.containers.get(name.as_str());
-            let former = affected
-                .iter()
-                .filter_map(of_node)
-                .flat_map(|container| container.former.keys());
-            let peers: BTreeSet<&str> = former.map(PeerId::as_str).collect();
-            format!(
-                "Node {names} may run on two machines: {} did not respond during a move, and has not stopped the old \
-                    copy since. Stop it there.",
-                join_names(peers.iter().copied(), peers.len())
-            )
-        }
+        AlertCondition::NoPrimary => describe_pool(&|pool| problems::no_primary(pool, inputs.now).summary()),
+        AlertCondition::PlanAbandoned => describe_abandoned_plan(first_name, affected.len(), inputs),
+        AlertCondition::DuplicateNode => describe_duplicate_nodes(&names, affected, inputs),
         AlertCondition::PeerLost => problems::peers_missing(all_names()).summary(),
         AlertCondition::HistoryFailing => {
             let (peers, folders) = if affected.len() == 1 {
@@ -80,7 +48,7 @@ pub(super) fn summarize(subject: &AlertSubject, affected: &[Affected], inputs: &
         AlertCondition::CertificateLate => {
             let cause = inputs
                 .cluster_report
-                .and_then(|report| report.late_certificates.get(first));
+                .and_then(|report| report.late_certificates.get(first_name));
             format!(
                 "Orders of certificates fail: {names}. {}",
                 cause.map_or("Run `evenkeel certificates`.", String::as_str)
@@ -89,7 +57,7 @@ pub(super) fn summarize(subject: &AlertSubject, affected: &[Affected], inputs: &
         AlertCondition::DiscoveryFailing => {
             let cause = inputs
                 .cluster_report
-                .and_then(|report| report.failing_sources.get(first));
+                .and_then(|report| report.failing_sources.get(first_name));
             format!(
                 "Discovery fails at {names}. {}",
                 cause.map_or("Run `evenkeel health` there.", String::as_str)
@@ -102,6 +70,53 @@ pub(super) fn summarize(subject: &AlertSubject, affected: &[Affected], inputs: &
     }
 }
 
+/// Describes a pool whose response time, share of rejected clients or share of errors is over its limit.
+fn describe_traffic(subject: &AlertSubject, affected: &[Affected], inputs: &AlertInputs<'_>) -> String {
+    let limits = &inputs.catalog.alerts(subject.pool.as_ref()).limits;
+    let place = describe_place(subject);
+    let value = affected.first().and_then(|(_, value)| *value);
+    let value = value
+        .map(|value| round_value(value, measured_limit(subject, inputs)).to_string())
+        .unwrap_or_default();
+
+    let format_limit = |limit: Option<f64>| limit.map(|limit| limit.to_string()).unwrap_or_default();
+
+    if subject.condition == AlertCondition::ResponseTime {
+        format!(
+            "5 % of the responses of {place} take {value} ms or more; the limit is {} ms. Check the logs and the load \
+                of its nodes.",
+            format_limit(limits.response_ms)
+        )
+    } else if reports_rejections(subject, inputs) {
+        format!(
+            "{value} % of the requests and connections to {place} are rejected; the limit is {} %. {}",
+            format_limit(limits.errors_percent),
+            explain_rejections(subject, inputs)
+        )
+    } else {
+        format!(
+            "{value} % of the responses of {place} are errors (5xx or no response); the limit is {} %. Check the logs \
+                of its nodes.",
+            format_limit(limits.errors_percent)
+        )
+    }
+}
+
+/// Describes moved nodes whose old copies may still run. `names` lists the affected nodes.
+fn describe_duplicate_nodes(names: &str, affected: &[Affected], inputs: &AlertInputs<'_>) -> String {
+    let container_of = |(name, _): &Affected| inputs.managed.containers.get(name.as_str());
+    let former = affected
+        .iter()
+        .filter_map(container_of)
+        .flat_map(|container| container.former.keys());
+    let peers: BTreeSet<&str> = former.map(PeerId::as_str).collect();
+    format!(
+        "Node {names} may run on two machines: {} did not respond during a move, and has not stopped the old \
+            copy since. Stop it there.",
+        join_names(peers.iter().copied(), peers.len())
+    )
+}
+
 /// Describes nodes that are down, and nodes of which only some addresses are down.
 fn describe_down_nodes(pool: &PoolView, region: Option<&RegionName>, affected: &[Affected]) -> String {
     let names: BTreeSet<&str> = affected.iter().map(|(name, _)| name.as_str()).collect();
@@ -112,17 +127,17 @@ fn describe_down_nodes(pool: &PoolView, region: Option<&RegionName>, affected: &
         .filter(|node| names.contains(node.settings().id.as_str()))
         .collect();
 
-    let is_named = |machine: &&NodeView| {
-        let name = machine
+    let is_affected_address = |instance: &&NodeView| {
+        let name = instance
             .instance_address()
-            .map(|address| format_address_name(&machine.settings().id, address));
+            .map(|address| format_address_name(&instance.settings().id, address));
         name.is_some_and(|name| names.contains(name.as_str()))
     };
     let addresses: Vec<&NodeView> = pool
         .instances
         .iter()
-        .map(|machine| &**machine)
-        .filter(is_named)
+        .map(|instance| &**instance)
+        .filter(is_affected_address)
         .collect();
 
     // The result of a check may quote the node or a command, so it is not sent to receivers or kept in the catalog.
@@ -140,11 +155,11 @@ fn describe_down_nodes(pool: &PoolView, region: Option<&RegionName>, affected: &
 fn describe_measurements(subject: &AlertSubject, affected: &[Affected], inputs: &AlertInputs<'_>) -> String {
     let limits = &inputs.catalog.alerts(subject.pool.as_ref()).limits;
     let first = affected.first().map(|(name, _)| name.as_str()).unwrap_or_default();
-    let describe = |what: &str, unit: &str, name: &str, bound: Option<f64>, advice: &str| {
+    let describe = |what: &str, unit: &str, bound_kind: &str, bound: Option<f64>, advice: &str| {
         let values = describe_values(affected, |value| format!("{}{unit}", round_value(value, bound)));
         let bound = bound.map(|bound| bound.to_string()).unwrap_or_default();
         format!(
-            "{}: {what} is {values}; the {name} is {bound}{unit}. {advice}",
+            "{}: {what} is {values}; the {bound_kind} is {bound}{unit}. {advice}",
             describe_nodes(subject, affected)
         )
     };
@@ -170,6 +185,7 @@ fn describe_measurements(subject: &AlertSubject, affected: &[Affected], inputs: 
             let advice = "To see latency and load, run `evenkeel nodes`.";
             describe("health score", "", "minimum", limits.health_score, advice)
         }
+        // `Connections` is the only other condition that is measured for each node.
         _ => {
             let values = describe_values(affected, |value| {
                 let source = if counts_all_peers(value, limits.connections) {
@@ -343,19 +359,12 @@ fn reports_rejections(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> bool 
 fn explain_rejections(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> String {
     let pool = subject.pool.as_ref();
     let traffic = pool.and_then(|pool| inputs.cluster_report?.pools.get(pool));
-    let RejectionCauses {
-        over_capacity,
-        queue_full,
-        queue_timeout,
-        no_primary,
-    } = traffic.map(|traffic| traffic.turned_away_by).unwrap_or_default();
+    let rejections: RejectionCauses = traffic.map(|traffic| traffic.turned_away_by).unwrap_or_default();
     let Some(view) = pool.and_then(|pool| inputs.view.pool(pool)) else {
         return String::new();
     };
     let Pool {
-        queue,
-        queue_timeout: timeout,
-        ..
+        queue, queue_timeout, ..
     } = view.settings().as_ref();
 
     let mut nodes = enabled_nodes(subject, inputs);
@@ -364,39 +373,33 @@ fn explain_rejections(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> Strin
         _ => "all of its nodes that may serve these requests have reached `max_connections`".to_owned(),
     };
 
-    let explanations = [
-        (over_capacity, explain_capacity(view, inputs)),
-        (
-            queue_full,
-            match queue {
-                0 => format!("{are_full}, and it has no queue. Add nodes, or raise `max_connections` or `queue`."),
-                _ => format!(
-                    "{are_full}, and its queue is full ({}). Add nodes, or raise `max_connections`.",
-                    format_count(*queue, "request")
-                ),
-            },
+    let queue_full_text = match queue {
+        0 => format!("{are_full}, and it has no queue. Add nodes, or raise `max_connections` or `queue`."),
+        _ => format!(
+            "{are_full}, and its queue is full ({}). Add nodes, or raise `max_connections`.",
+            format_count(*queue, "request")
         ),
-        (
-            queue_timeout,
-            format!(
-                "{are_full}, and clients waited in the queue for longer than `queue_timeout` ({} s). Add nodes, or \
-                    raise `max_connections`.",
-                timeout.as_secs_f64()
-            ),
-        ),
-        (
-            no_primary,
-            "it has no PostgreSQL primary, and the queue for one is full. Promote a replica, or start the last primary."
-                .to_owned(),
-        ),
-    ];
+    };
+    let queue_timeout_text = format!(
+        "{are_full}, and clients waited in the queue for longer than `queue_timeout` ({} s). Add nodes, or \
+            raise `max_connections`.",
+        queue_timeout.as_secs_f64()
+    );
+    let no_primary_text =
+        "it has no PostgreSQL primary, and the queue for one is full. Promote a replica, or start the last primary.";
 
+    let explanations = [
+        (rejections.over_capacity, explain_capacity(view, inputs)),
+        (rejections.queue_full, queue_full_text),
+        (rejections.queue_timeout, queue_timeout_text),
+        (rejections.no_primary, no_primary_text.to_owned()),
+    ];
     let mut causes: Vec<(u64, String)> = explanations.into_iter().filter(|(count, _)| *count > 0).collect();
     causes.sort_by_key(|(count, _)| std::cmp::Reverse(*count));
     match &causes[..] {
         [(_, cause)] => format!("Cause: {cause}"),
         [(_, cause), ..] => format!("Main cause: {cause}"),
-        // All rejections were reported by peers of earlier releases.
+        // Peers of earlier releases report rejections without their causes.
         [] => "No node or region had room for them. Add nodes, or raise `max_connections`.".to_owned(),
     }
 }
