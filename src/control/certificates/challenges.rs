@@ -47,15 +47,16 @@ impl<'h> PublishedAnswers<'h> {
         }
     }
 
-    /// Returns when all living peers give these answers, because the authority may ask any of them.
+    /// Shares the answers to these challenges, and repeats that until all living peers have confirmed them, because the
+    /// authority may ask any peer. Fails if a peer is still silent at the deadline.
     pub(super) async fn publish(&mut self, challenges: Vec<Challenge>) -> Result<(), OrderError> {
         self.challenges = challenges;
         self.add_dns_records().await?;
 
         let expires_ms = sys::wall_now_ms() + ANSWERED_FOR_MS;
-        let end = sys::now() + CONFIRMED_WITHIN;
+        let deadline = sys::now() + CONFIRMED_WITHIN;
         loop {
-            let silent = store::write(
+            let silent_peers = store::write(
                 &self.handle.shared_entries,
                 &self.name,
                 &self.challenges,
@@ -67,10 +68,11 @@ impl<'h> PublishedAnswers<'h> {
             sleep(INSTALLED_WITHIN).await;
 
             let state = self.handle.shared_entries.context().state.load();
-            match silent.into_iter().find(|peer| state.members.contains(peer)) {
-                Some(peer) if sys::now() >= end => return Err(OrderError::SilentPeer(peer)),
-                Some(_) => {}
-                None => return Ok(()),
+            let Some(silent_member) = silent_peers.into_iter().find(|peer| state.members.contains(peer)) else {
+                return Ok(());
+            };
+            if sys::now() >= deadline {
+                return Err(OrderError::SilentPeer(silent_member));
             }
         }
     }

@@ -41,7 +41,8 @@ fn failed(message: String) -> CheckFinding {
     CheckFinding { ok: false, message }
 }
 
-/// Checks a name, which need not be in the catalog. The authority is only asked for its name in CAA records.
+/// Checks whether an order for a name could succeed: the challenge reaches this cluster, and CAA records allow the
+/// authority. Orders nothing. The name need not be in the catalog.
 pub async fn check_name(handle: &CertificateHandle, name: &SiteName) -> Vec<CheckFinding> {
     let state = handle.shared_entries.context().state.load();
     let resolver = NameResolver::from_system_files();
@@ -52,7 +53,7 @@ pub async fn check_name(handle: &CertificateHandle, name: &SiteName) -> Vec<Chec
             .iter()
             .any(|wanted| wanted.names.contains(name) && wanted.uses_dns(name));
 
-    let reaching = async {
+    let challenge_check = async {
         match acme.and_then(|acme| acme.dns_command.as_ref()) {
             Some(command) if uses_dns => vec![passed(format!(
                 "Command {command} writes the TXT record; it was not run."
@@ -60,8 +61,9 @@ pub async fn check_name(handle: &CertificateHandle, name: &SiteName) -> Vec<Chec
             _ => check_challenge(handle, name, uses_dns, &resolver).await,
         }
     };
-    let (mut findings, authority) = tokio::join!(reaching, check_authority(handle, acme, name, &resolver));
-    findings.push(authority);
+    let (mut findings, authority_finding) =
+        tokio::join!(challenge_check, check_authority(handle, acme, name, &resolver));
+    findings.push(authority_finding);
     findings
 }
 
@@ -130,6 +132,7 @@ async fn check_addresses(challenge: &Challenge, token: &str, resolver: &NameReso
     findings
 }
 
+/// Requests the answer to an HTTP challenge from port 80 of an address, as the authority would.
 async fn check_address(address: IpAddr, challenge: Challenge, token: String) -> CheckFinding {
     let Challenge {
         host,
@@ -151,16 +154,19 @@ async fn check_address(address: IpAddr, challenge: Challenge, token: String) -> 
         let answer = response.into_body().read_to_end(1_024).await?;
         Ok::<_, BoxError>(answer == key_authorization)
     };
-    match timeout(REQUEST_TIMEOUT, gives_expected_answer).await {
-        Ok(Ok(true)) => passed(format!(
+    let is_this_cluster = matches!(timeout(REQUEST_TIMEOUT, gives_expected_answer).await, Ok(Ok(true)));
+    if is_this_cluster {
+        passed(format!(
             "{host} leads to {address}, where a peer of this cluster answers."
-        )),
-        _ => failed(format!(
+        ))
+    } else {
+        failed(format!(
             "{host} leads to {address}, where another server answers. Correct its DNS record."
-        )),
+        ))
     }
 }
 
+/// Checks that the authority responds, and that the CAA records of the name allow it to issue certificates.
 async fn check_authority(
     handle: &CertificateHandle,
     acme: Option<&AcmeAuthority>,
@@ -182,7 +188,12 @@ async fn check_authority(
         Ok(Err(error)) => return cannot_reach(&error.to_string()),
         Err(_) => return cannot_reach("no response"),
     };
+    let restriction = match caa_records {
+        Ok(restriction) => restriction,
+        Err(error) => return failed(format!("The CAA records of {} cannot be read: {error}.", name.host())),
+    };
 
+    // The names by which CAA records refer to this authority, such as "letsencrypt.org".
     let identities: Vec<&str> = description["caaIdentities"]
         .as_array()
         .into_iter()
@@ -190,13 +201,15 @@ async fn check_authority(
         .filter_map(|id| id.as_str())
         .collect();
     let is_authority = |allowed: &String| identities.iter().any(|id| id.eq_ignore_ascii_case(allowed));
-    match (caa_records, identities.first()) {
-        (Err(error), _) => failed(format!("The CAA records of {} cannot be read: {error}.", name.host())),
-        (Ok(Some((domain, allowed))), Some(id)) if !allowed.iter().any(is_authority) => failed(format!(
+    if let Some((domain, allowed)) = restriction
+        && let Some(id) = identities.first()
+        && !allowed.iter().any(is_authority)
+    {
+        return failed(format!(
             "The CAA records of {domain} do not allow the authority. Add one for \"{id}\"."
-        )),
-        (Ok(_), _) => passed("The authority responds, and no CAA record is known to forbid it.".to_owned()),
+        ));
     }
+    passed("The authority responds, and no CAA record is known to forbid it.".to_owned())
 }
 
 /// Returns the nearest domain with CAA records and the authorities that they allow; `None`: all are allowed (RFC 8659).
@@ -204,7 +217,10 @@ async fn allowed_authorities(
     name: &SiteName,
     resolver: &NameResolver,
 ) -> Result<Option<(String, Vec<String>)>, String> {
-    for domain in std::iter::successors(Some(name.host()), |domain| Some(domain.split_once('.')?.1)) {
+    let host_and_parents = std::iter::successors(Some(name.host()), |domain| {
+        domain.split_once('.').map(|(_, parent)| parent)
+    });
+    for domain in host_and_parents {
         let records = resolver.caa_records(domain).await?;
         if records.is_empty() {
             continue;
@@ -215,6 +231,7 @@ async fn allowed_authorities(
         } else {
             "issue"
         };
+        // Parameters may follow the authority: "letsencrypt.org; validationmethods=dns-01".
         let values = records
             .iter()
             .filter(|(record_tag, _)| record_tag == tag)

@@ -93,12 +93,8 @@ pub async fn replace_account(handle: &CertificateHandle) -> Result<AccountReplac
     }
 
     let mut changes = retire_certificates(&shared_entries.table(), &acme.directory, sys::wall_now_ms());
-    changes.push(EntryChange::new(
-        account,
-        "null".to_owned(),
-        EntryScope::Saved,
-        u64::MAX,
-    ));
+    let clear_account = EntryChange::new(account, "null".to_owned(), EntryScope::Saved, u64::MAX);
+    changes.push(clear_account);
     let delivery = shared_entries.share(changes).await;
 
     if !shared_entries.table().has_room() {
@@ -110,8 +106,9 @@ pub async fn replace_account(handle: &CertificateHandle) -> Result<AccountReplac
     Ok(AccountReplacement { delivery, warnings })
 }
 
-/// Returns the changes that make all ordered certificates due, and that keep copies of those of this authority. That
-/// includes certificates that have left the catalog: the thief has their keys too.
+/// Returns the changes that make all ordered certificates due for renewal. They also save a copy of each unexpired
+/// certificate from the authority at `directory`, for revoking it later. Certificates that have left the catalog are
+/// included: the thief has their keys too.
 fn retire_certificates(table: &EntryTable, directory: &str, now_ms: u64) -> Vec<EntryChange> {
     let mut changes = Vec::new();
 
@@ -201,24 +198,24 @@ async fn confirm_replacements(handle: &CertificateHandle, table: &EntryTable) ->
         ));
     };
 
-    let mut entries = Vec::new();
+    let mut entries_to_confirm = Vec::new();
     let mut not_replaced = Vec::new();
     for (entry, certificate) in in_use {
-        let copy = table
+        let compromised_copy = table
             .get(&entry)
             .and_then(|secret| table.get(&compromised_name(&secret.value)));
-        if copy.is_some() {
+        if compromised_copy.is_some() {
             not_replaced.extend(certificate.names().iter().map(ToString::to_string));
         }
-        entries.push(entry);
+        entries_to_confirm.push(entry);
     }
     if !not_replaced.is_empty() {
         return Err(CompromiseError::NotReplaced(not_replaced));
     }
 
     // An imported certificate may be the replacement.
-    entries.extend(table.with_prefix(IMPORT_PREFIX).map(|(entry, _)| entry.to_owned()));
-    let delivery = shared_entries.confirm(entries).await;
+    entries_to_confirm.extend(table.with_prefix(IMPORT_PREFIX).map(|(entry, _)| entry.to_owned()));
+    let delivery = shared_entries.confirm(entries_to_confirm).await;
 
     let mut unconfirmed = delivery.unreached;
     unconfirmed.extend(delivery.unsaved.into_keys());

@@ -74,10 +74,11 @@ pub struct Imports {
 }
 
 impl Imports {
-    /// Reads the descriptions. `keeps_secrets` is false at a peer that gets no keys.
+    /// Reads the descriptions of the imported certificates. `keeps_secrets` is false at a peer that gets no keys.
     pub(super) fn read(table: &EntryTable, keeps_secrets: bool) -> Self {
-        // A witness may pass on the description of a certificate whose key is lost. That must not prevent an order, or
-        // hide the expiry of the certificate before it.
+        // A description is stored twice: as the first line of the entry with the key, and in a public status entry.
+        // A peer with keys ignores status entries, because a witness may still have the status after the key is lost.
+        // Such a status must not prevent an order, or hide the expiry of the previous certificate.
         let prefix = if keeps_secrets {
             IMPORT_PREFIX
         } else {
@@ -232,7 +233,7 @@ impl NewImport {
             return Err(ImportError::TooLarge);
         }
 
-        // The first reading tells which file has an error. The second is the one that all peers repeat.
+        // Parse the texts separately, so that an error names the right file. Then parse them joined, as all peers will.
         Certificate::from_server_pem(chain.as_bytes(), key.unwrap_or(chain).as_bytes())?;
         let all = Certificate::from_server_pem(pem.as_bytes(), pem.as_bytes())?;
         let [parsed] = &all[..] else {
@@ -252,7 +253,8 @@ impl NewImport {
             expires_ms: parsed.validity().end_ms(),
             imported_ms: 0,
         };
-        let lacks_chain = parsed.issuer_key_and_serial().is_some() && read_certificates(pem.as_bytes())?.len() == 1;
+        let is_from_authority = parsed.issuer_key_and_serial().is_some();
+        let lacks_chain = is_from_authority && read_certificates(pem.as_bytes())?.len() == 1;
         Ok(Self {
             certificate,
             lacks_chain,
@@ -266,8 +268,8 @@ impl NewImport {
         let imports = Imports::read(&table, true);
         let replaced = imports.replaced_by(&self.certificate);
 
-        let known = table.get(&self.certificate.entry());
-        let is_table_full = known.is_none() && !table.has_room();
+        let existing_entry = table.get(&self.certificate.entry());
+        let is_table_full = existing_entry.is_none() && !table.has_room();
         if is_table_full || imports.all().len() - replaced.len() >= IMPORTS_MAX {
             return Err(ImportError::NoRoom);
         }
@@ -281,8 +283,9 @@ impl NewImport {
         };
         let description = serde_json::to_string(&certificate).unwrap_or_default();
 
-        // If the entries ended before those that they replace, a returning peer could bring those back.
-        let until_ms = (certificate.expires_ms + KEPT_FOR_MS).max(known.map_or(0, |secret| secret.expires_ms));
+        // The new entries must last as long as the entries that they overwrite. Otherwise a peer that was offline could
+        // bring the old certificate back.
+        let until_ms = (certificate.expires_ms + KEPT_FOR_MS).max(existing_entry.map_or(0, |secret| secret.expires_ms));
         let change = |name, value, scope| EntryChange {
             precedence: imported_ms,
             ..EntryChange::new(name, value, scope, until_ms)

@@ -37,23 +37,36 @@ pub(super) fn find_file<'f>(
     now_ms: u64,
 ) -> Option<&'f Certificate> {
     let current_end_ms = store::certificate_end_ms(table, wanted);
-    if files.is_empty() || (current_end_ms.is_some() && store::current_status(table, wanted).failure.is_none()) {
+    if files.is_empty() {
+        return None;
+    }
+    let needs_certificate = current_end_ms.is_none() || store::current_status(table, wanted).failure.is_some();
+    if !needs_certificate {
         return None;
     }
 
     files.iter().find(|file| {
-        let begin_ms = file.validity().begin_ms();
-        let end_ms = file.validity().end_ms();
-        let lifetime_ms = end_ms.saturating_sub(begin_ms);
-        wanted.ordered_names().all(|name| file.lists_name(name.as_str()))
-            && current_end_ms < Some(end_ms)
-            && lifetime_ms <= FILE_LIFETIME_MAX_MS
-            && (begin_ms..end_ms - lifetime_ms / 3).contains(&now_ms)
-            && file.issuer_key_and_serial().is_some()
-            && file
-                .to_secret_pem()
-                .is_some_and(|pem| pem.len() < 32 * 1024 && parse_certificate(pem).is_ok())
+        let has_all_names = wanted.ordered_names().all(|name| file.lists_name(name.as_str()));
+        let outlasts_current = current_end_ms.is_none_or(|end_ms| end_ms < file.validity().end_ms());
+        has_all_names && outlasts_current && is_adoptable(file, now_ms)
     })
+}
+
+/// Returns true if a certificate looks like one from an ACME client, is not yet due for renewal, and can be shared.
+fn is_adoptable(file: &Certificate, now_ms: u64) -> bool {
+    let begin_ms = file.validity().begin_ms();
+    let end_ms = file.validity().end_ms();
+    let lifetime_ms = end_ms.saturating_sub(begin_ms);
+    let renew_ms = end_ms - lifetime_ms / 3;
+    if lifetime_ms > FILE_LIFETIME_MAX_MS || !(begin_ms..renew_ms).contains(&now_ms) {
+        return false;
+    }
+
+    let is_from_authority = file.issuer_key_and_serial().is_some();
+    is_from_authority
+        && file
+            .to_secret_pem()
+            .is_some_and(|pem| pem.len() < 32 * 1024 && parse_certificate(pem).is_ok())
 }
 
 /// Shares the certificate of a file as if it had been ordered.
@@ -91,8 +104,8 @@ pub(super) async fn perform_step(
     shared_entries.exchange_with_all().await;
     let table = shared_entries.table();
     let status = store::current_status(&table, wanted);
-    let (step, at_ms) = status.next_step(&acme.directory);
-    if at_ms > sys::wall_now_ms() {
+    let (step, due_ms) = status.next_step(&acme.directory);
+    if due_ms > sys::wall_now_ms() {
         return;
     }
 
@@ -100,15 +113,15 @@ pub(super) async fn perform_step(
         .get(&store::certificate_name(wanted))
         .and_then(|secret| parse_certificate(&secret.value).ok());
     let key_and_serial = current.and_then(|current| current.issuer_key_and_serial());
-    let id =
+    let current_id =
         key_and_serial.map(|[key, serial]| CertificateIdentifier::new(key.to_vec().into(), serial.to_vec().into()));
-    let task = CertificateTask {
+    let mut task = CertificateTask {
         handle,
         acme,
         wanted,
         client: AuthorityClient::new(handle, acme),
         status,
-        id,
+        current_id,
         slot,
     };
 
@@ -116,7 +129,10 @@ pub(super) async fn perform_step(
         NextStep::Ask => task.ask_for_renewal_time().await,
         NextStep::Renew => task.order().await,
         // An authority may refuse to replace a certificate, so only the first attempt names it.
-        NextStep::Order | NextStep::Retry => CertificateTask { id: None, ..task }.order().await,
+        NextStep::Order | NextStep::Retry => {
+            task.current_id = None;
+            task.order().await;
+        }
     }
 }
 
@@ -127,7 +143,7 @@ struct CertificateTask<'t> {
     client: AuthorityClient,
     status: CertificateStatus,
     /// The current certificate, as the authority knows it.
-    id: Option<CertificateIdentifier<'static>>,
+    current_id: Option<CertificateIdentifier<'static>>,
     slot: usize,
 }
 
@@ -147,7 +163,7 @@ impl CertificateTask<'_> {
 
     async fn fetch_suggestion(&self) -> Option<(Range<u64>, u64)> {
         let account = self.client.account(self.handle).await.ok()?;
-        let (information, again) = account.renewal_info(self.id.as_ref()?).await.ok()?;
+        let (information, again) = account.renewal_info(self.current_id.as_ref()?).await.ok()?;
         let window = information.suggested_window;
         let [start, end] =
             [window.start, window.end].map(|time| u64::try_from(time.unix_timestamp_nanos() / 1_000_000).ok());
@@ -272,19 +288,21 @@ impl CertificateTask<'_> {
         Ok((pem, certificate))
     }
 
+    /// Creates an order that is marked as the replacement of the current certificate (RFC 9773). Falls back to a plain
+    /// order if that certificate came from a file, or if the authority does not accept the replacement.
     async fn new_order(&self, account: &Account) -> Result<Order, OrderError> {
         let names: Vec<Identifier> = self
             .wanted
             .ordered_names()
             .map(|name| Identifier::Dns(name.to_string()))
             .collect();
-        let is_ordered = self
+        let was_current_ordered = self
             .status
             .issued
             .as_ref()
             .is_some_and(|issued| issued.directory.is_some());
 
-        if is_ordered && let Some(id) = self.id.clone() {
+        if was_current_ordered && let Some(id) = self.current_id.clone() {
             let replacement = account.new_order(&NewOrder::new(&names).replaces(id)).await;
             match replacement.map_err(OrderError::from) {
                 Err(OrderError::Authority(Error::Unsupported(_))) => {}

@@ -41,8 +41,10 @@ pub(super) fn list(catalog: &Catalog, table: &EntryTable, imports: &Imports) -> 
 }
 
 impl OrderedCertificate {
+    /// Reads the status of a certificate. If the authority has refused some of its names, also reads the reduced
+    /// certificate, which has the remaining names.
     fn read(wanted: WantedCertificate, table: &EntryTable, directory: &Arc<str>) -> Self {
-        // A witness has only the status.
+        // A witness stores no certificates, only their statuses.
         let entry = store::certificate_name(&wanted);
         let status = match table.get(&entry) {
             Some(_) => store::status_of_entry(table, &entry),
@@ -109,13 +111,16 @@ impl OrderedCertificate {
         problems
     }
 
+    /// Returns a problem if the orders of this certificate fail, or if its renewal is overdue. `is_served`: clients
+    /// still get a valid certificate for its names.
     fn problem(&self, is_served: bool, now_ms: u64) -> Option<Problem> {
         let overdue_since = self.status.overdue_since(now_ms);
-        let failure = match self.status.late(&self.directory, now_ms) {
-            Some(failure) => Some(failure),
-            None if overdue_since.is_some() => self.failure(),
-            None => return None,
-        };
+        let has_serious_failure = self.status.late(&self.directory, now_ms).is_some();
+        if !has_serious_failure && overdue_since.is_none() {
+            return None;
+        }
+
+        let failure = self.failure();
         let (error, advice, since_ms) = match failure {
             Some(failure) => (failure.error.as_str(), failure.advice.as_str(), failure.since_ms),
             None => (

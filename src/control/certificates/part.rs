@@ -115,20 +115,25 @@ impl Orders {
         let now_ms = sys::wall_now_ms();
 
         for OrderedCertificate { wanted, .. } in certificates {
-            if let Some(file) = find_file(&table, wanted, &files, now_ms).cloned()
-                && has_room(&table, wanted)
-                && let Some(slot) = self.slots.acquire(wanted, acme)
-            {
-                let shared_entries = self.handle.shared_entries.clone();
-                let wanted = wanted.clone();
-                step.spawn(async move {
-                    adopt_file(&shared_entries, &wanted, &file).await;
-                    TaskDone {
-                        slot,
-                        retry_after: Duration::ZERO,
-                    }
-                });
+            let Some(file) = find_file(&table, wanted, &files, now_ms).cloned() else {
+                continue;
+            };
+            if !has_room(&table, wanted) {
+                continue;
             }
+            let Some(slot) = self.slots.acquire(wanted, acme) else {
+                continue;
+            };
+
+            let shared_entries = self.handle.shared_entries.clone();
+            let wanted = wanted.clone();
+            step.spawn(async move {
+                adopt_file(&shared_entries, &wanted, &file).await;
+                TaskDone {
+                    slot,
+                    retry_after: Duration::ZERO,
+                }
+            });
         }
     }
 
@@ -145,7 +150,7 @@ impl Orders {
 
         let mut due = Vec::new();
         for certificate in certificates {
-            // The limit of a domain is one for new certificates, which must not delay the renewals.
+            // A domain is paused at the authority's rate limit for new certificates, which does not apply to renewals.
             let is_new = certificate.status_in_use().issued.is_none();
             if is_new && self.slots.is_paused(&certificate.wanted, step.now) {
                 continue;

@@ -135,17 +135,17 @@ impl CertificateStatus {
         (now_ms > renew_ms + expires_ms.saturating_sub(renew_ms) / 4).then_some(renew_ms)
     }
 
-    /// Records a failed order, whose times and count are set here; its `retry_ms` is the earliest that is wanted. The
-    /// wait grows, but leaves room for more attempts before the certificate expires.
+    /// Records a failed order, counts it, and plans the next attempt, no earlier than `failure.retry_ms`. The wait
+    /// grows with each failure, but leaves room for more attempts before the certificate expires.
     pub(super) fn fail(&mut self, mut failure: OrderFailure, now_ms: u64, rng: &mut Rng) {
-        let before = self.failure_at(&failure.directory);
-        let (count, since_ms) = before.map_or((0, now_ms), |before| (before.count, before.since_ms));
+        let previous = self.failure_at(&failure.directory);
+        let (count, since_ms) = previous.map_or((0, now_ms), |previous| (previous.count, previous.since_ms));
 
         // An error that concerns the whole order says nothing new about single names.
-        if let Some(before) = before
+        if let Some(previous) = previous
             && failure.left_out.is_empty()
         {
-            failure.left_out.clone_from(&before.left_out);
+            failure.left_out.clone_from(&previous.left_out);
         }
 
         let valid_for_ms = self
@@ -172,7 +172,9 @@ impl CertificateStatus {
         });
     }
 
-    /// Returns the status for a peer that has got a certificate for this period, or none.
+    /// Returns this status, corrected to match the certificate that this peer really has. The two are shared
+    /// separately, so the status may describe an older or a newer certificate. `period` is the validity of the stored
+    /// certificate; `None`: this peer has no certificate.
     pub(super) fn for_certificate(self, period: Option<Range<u64>>) -> Self {
         let Some(period) = period else {
             return Self { issued: None, ..self };
@@ -182,26 +184,20 @@ impl CertificateStatus {
             return self;
         }
 
-        let describes_newer_one = described.expires_ms > period.end || described.at_ms > period.start;
-        // All peers have to plan the same renewal.
+        let is_status_newer = described.expires_ms > period.end || described.at_ms > period.start;
+        // The fixed seed makes all peers plan the same renewal.
         let rng = &mut Rng::from_seed(period.end);
-        let issued = IssuedCertificate::new(described.directory.as_deref(), described.issuer, period, rng);
-        // If this certificate was replaced by one that is lost, its renewal is due since then.
-        let renew_ms = if describes_newer_one {
-            issued.renew_ms.min(described.at_ms)
-        } else {
-            issued.renew_ms
-        };
+        let mut issued = IssuedCertificate::new(described.directory.as_deref(), described.issuer, period, rng);
+        // Make the request for renewal information due: the peer that sends it then shares the corrected status.
+        issued.ask_ms = issued.at_ms;
+        if is_status_newer {
+            // The newer certificate is lost, so the stored certificate has been due for renewal since it was replaced.
+            issued.renew_ms = issued.renew_ms.min(described.at_ms);
+        }
 
-        // The request for renewal information is due, so that the peer that orders shares this status.
-        let issued = Some(IssuedCertificate {
-            renew_ms,
-            ask_ms: issued.at_ms,
-            ..issued
-        });
         Self {
-            issued,
-            failure: if describes_newer_one { self.failure } else { None },
+            issued: Some(issued),
+            failure: if is_status_newer { self.failure } else { None },
         }
     }
 

@@ -55,7 +55,9 @@ pub(super) fn select_ordered(
     selected
 }
 
-/// Gives each name the certificate that lasts longest: a reduced one, or one from before the names were changed.
+/// Finds substitutes for names that lack their own certificate, for example among the certificates from before the
+/// names were changed. Each name gets the stored certificate that covers it and lasts longest. Returns each substitute
+/// with the name of its secret.
 fn select_substitutes(parsed: &ParsedCertificates, names: &[SiteName]) -> Vec<(String, Certificate)> {
     let mut candidates: Vec<_> = parsed
         .iter()
@@ -71,8 +73,9 @@ fn select_substitutes(parsed: &ParsedCertificates, names: &[SiteName]) -> Vec<(S
             break;
         }
 
-        let substitute =
-            with_covered_names(candidate, names).retain_names(|name| unserved.remove(name.to_string().as_str()));
+        // The candidate takes its names out of `unserved`, so that no later candidate serves them too.
+        let take_if_unserved = |name: &CertificateName| unserved.remove(name.to_string().as_str());
+        let substitute = with_covered_names(candidate, names).retain_names(take_if_unserved);
         if !substitute.names().is_empty() {
             selected.push((entry.clone(), substitute));
         }

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use aws_lc_rs::rand;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use evenkeel_cluster::shared_entries::{EntryChange, EntryScope, SharedEntries};
+use evenkeel_cluster::shared_entries::{EntryChange, EntryScope, EntryTable, SharedEntries};
 use evenkeel_cluster::supervise::next_change;
 use evenkeel_core::sys;
 use evenkeel_core::tls::{TICKET_KEY_LIFETIME, TicketKey};
+use tokio::sync::watch;
 use tokio::time::sleep;
 use zeroize::Zeroizing;
 
@@ -31,31 +32,30 @@ pub(super) async fn keep_rotating(shared_entries: SharedEntries) {
         let change = EntryChange::new(name, encoded, EntryScope::Memory, expires_ms);
         let own_key = change.value.clone();
 
-        let keep_installing = async {
-            loop {
-                let table = Arc::clone(&tables.borrow_and_update());
-                // After a restart, the key of the earlier process may have lost a conflict, so all versions count.
-                let shared_keys = table
-                    .with_prefix(PREFIX)
-                    .flat_map(|(_, secret)| secret.changes())
-                    .map(|secret| &*secret.value);
-                let texts = [&own_key].into_iter().chain(shared_keys);
-                shared_entries
-                    .context()
-                    .tls
-                    .tickets
-                    .set(texts.filter_map(|text| ticket_key(text)).collect());
-                next_change(&mut tables).await;
-            }
-        };
         let share_and_await_rotation = async {
             shared_entries.share(vec![change]).await;
             sleep(TICKET_KEY_LIFETIME).await;
         };
         tokio::select! {
-            () = keep_installing => {}
+            () = keep_installing(&shared_entries, &mut tables, &own_key) => {}
             () = share_and_await_rotation => {}
         }
+    }
+}
+
+/// Installs the key of this peer and the keys that peers have shared, again after each change. Never returns.
+async fn keep_installing(shared_entries: &SharedEntries, tables: &mut watch::Receiver<Arc<EntryTable>>, own_key: &str) {
+    loop {
+        let table = Arc::clone(&tables.borrow_and_update());
+        // A restarted peer writes to the same entry as its earlier process. Tickets may use either of the conflicting
+        // keys, so all versions of an entry count.
+        let shared_keys = table
+            .with_prefix(PREFIX)
+            .flat_map(|(_, secret)| secret.changes())
+            .map(|secret| secret.value.as_str());
+        let keys = std::iter::once(own_key).chain(shared_keys).filter_map(ticket_key);
+        shared_entries.context().tls.tickets.set(keys.collect());
+        next_change(tables).await;
     }
 }
 

@@ -41,33 +41,35 @@ struct RemoteDrivers {
     /// The peers that have responded.
     peers: Vec<PeerId>,
     /// Time at which the query for the drivers was complete; `None`: responses are still expected.
-    all_since: Option<Instant>,
+    completed_at: Option<Instant>,
 }
 
 impl ContainerMonitor for ContainerEngines {
+    /// Returns the usage of a node's container, from the driver of this peer or else from other peers. `Ok(None)`: the
+    /// drivers work, and none has the container. An error means that the state of the container is unknown.
     fn of_node(&self, driver: DriverName, node: NodeId) -> Pin<Box<dyn Future<Output = ContainerUsageResult> + Send>> {
-        let inner = self.clone();
+        let engines = self.clone();
         Box::pin(async move {
-            let own = inner.own.query_driver(&driver).await;
-            if let Some(usage) = own.as_slice().iter().find_map(|status| status.usage_of(&node)) {
+            let local = engines.own.query_driver(&driver).await;
+            if let Some(usage) = local.as_slice().iter().find_map(|status| status.usage_of(&node)) {
                 return Ok(Some(usage));
             }
 
             let RemoteDrivers {
                 drivers: remote, peers, ..
-            } = inner.remote_drivers(&driver, &node).await;
+            } = engines.remote_drivers(&driver, &node).await;
             if let Some(usage) = remote.iter().find_map(|status| status.usage_of(&node)) {
                 return Ok(Some(usage));
             }
 
-            if own.is_none() && remote.is_empty() {
+            if local.is_none() && remote.is_empty() {
                 return Err(format!("no reachable peer has a driver {driver}"));
             }
-            let failing = own.as_ref().and_then(|status| status.failing.clone());
-            if let Some(failing) = failing.or_else(|| remote.iter().find_map(|status| status.failing.clone())) {
+            let mut drivers = local.iter().chain(&remote);
+            if let Some(failing) = drivers.find_map(|status| status.failing.as_ref()) {
                 return Err(format!("driver {driver}: {failing}"));
             }
-            match inner.find_silent_executor(&driver, &node, &peers).await {
+            match engines.find_silent_executor(&driver, &node, &peers).await {
                 Some(peer) => Err(format!(
                     "peer {peer}, whose driver {driver} runs the container, does not respond"
                 )),
@@ -126,9 +128,8 @@ impl ContainerEngines {
         Err(failed.unwrap_or_else(|| format!("no reachable peer has a driver with a container of node {node}")))
     }
 
-    /// Returns the peer whose driver runs the container of a node according to the catalog, if it is not one of the
-    /// peers that have responded, and the node accepts connections. Such a container still runs: only the peer is off,
-    /// not its machine.
+    /// Detects a container that still runs while the peer that manages it is down, and returns that peer. This is the
+    /// case if the peer that the catalog records for the container has not responded, but the node accepts connections.
     async fn find_silent_executor(&self, driver: &DriverName, id: &NodeId, responded: &[PeerId]) -> Option<PeerId> {
         let applied = Arc::clone(&self.context.state.load().applied);
         let record = applied
@@ -171,7 +172,7 @@ impl ContainerEngines {
         };
         let has_node = |status: &DriverStatus| status.name == *driver && status.usage_of(node).is_some();
         let state = receiver
-            .wait_for(|received| received.all_since.is_some() || received.drivers.iter().any(has_node))
+            .wait_for(|received| received.completed_at.is_some() || received.drivers.iter().any(has_node))
             .await;
 
         let received = state.map(|received| RemoteDrivers {
@@ -182,7 +183,7 @@ impl ContainerEngines {
                 .cloned()
                 .collect(),
             peers: received.peers.clone(),
-            all_since: received.all_since,
+            completed_at: received.completed_at,
         });
         received.unwrap_or_default()
     }
@@ -194,7 +195,7 @@ impl ContainerEngines {
 
         let mut cached = sys::lock(&self.remote_drivers);
         if let Some(receiver) = &*cached {
-            let is_reusable = match receiver.borrow().all_since {
+            let is_reusable = match receiver.borrow().completed_at {
                 Some(completed_at) => sys::now().saturating_duration_since(completed_at) < CACHE_LIFETIME,
                 // Without its sender, the query never completes.
                 None => receiver.has_changed().is_ok(),
@@ -218,7 +219,7 @@ impl ContainerEngines {
                     state.peers.push(peer);
                 });
             }
-            sender.send_modify(|state| state.all_since = Some(sys::now()));
+            sender.send_modify(|state| state.completed_at = Some(sys::now()));
         });
         *cached = Some(receiver.clone());
         Some(receiver)

@@ -90,6 +90,14 @@ impl EngineState {
     }
 }
 
+/// The addresses at which a container may be reachable.
+struct CandidateAddresses {
+    /// The addresses, the best first.
+    addresses: Vec<SocketAddr>,
+    /// True if the other peers cannot reach these addresses.
+    is_local: bool,
+}
+
 impl DockerSource {
     pub(super) fn check(&self, s: &mut SectionReader<'_>) {
         if self.hosts.is_empty() && self.pools.is_empty() {
@@ -101,6 +109,7 @@ impl DockerSource {
         }
     }
 
+    /// Watches the engine, and publishes its labeled containers whenever they or their chosen addresses change.
     pub(super) async fn run(self, source: Source, handle: DiscoveryHandle) {
         let (sender, mut states) = watch::channel(EngineState::default());
         let mut published = Arc::clone(&states.borrow().containers);
@@ -115,20 +124,13 @@ impl DockerSource {
 
                 let state = states.borrow_and_update().clone();
                 for result in state.results_since(&mut published) {
-                    let containers = match result {
-                        Ok(containers) => containers,
-                        Err(error) => {
-                            handle.publish(&source, Err(error));
-                            continue;
+                    match result {
+                        Ok(containers) => {
+                            let listing = self.build_listing(&source, containers, &handle.own, &mut chooser);
+                            handle.publish(&source, Ok(listing));
                         }
-                    };
-
-                    let instances = containers
-                        .iter()
-                        .filter_map(|container| self.to_instance(container, &handle.own, &mut chooser));
-                    let listing = Listing::new(source.clone(), instances.collect(), sys::wall_now_ms());
-                    chooser.forget_unused();
-                    handle.publish(&source, Ok(listing));
+                        Err(error) => handle.publish(&source, Err(error)),
+                    }
                 }
             }
         };
@@ -139,6 +141,22 @@ impl DockerSource {
             () = watch_engine => {}
             () = publish_changes => {}
         }
+    }
+
+    /// Returns the listing with the instances of these containers. `chooser` forgets all other containers.
+    fn build_listing(
+        &self,
+        source: &Source,
+        containers: &[LabeledContainer],
+        own: &OwnPeer,
+        chooser: &mut AddressChooser,
+    ) -> Listing {
+        let instances = containers
+            .iter()
+            .filter_map(|container| self.to_instance(container, own, chooser));
+        let listing = Listing::new(source.clone(), instances.collect(), sys::wall_now_ms());
+        chooser.forget_unused();
+        listing
     }
 
     /// Returns the instance of a container; `None`: it is a job, or it does not run and claims nothing.
@@ -162,7 +180,8 @@ impl DockerSource {
         (container.is_running || claims_hosts).then_some(ListedInstance { id, place })
     }
 
-    /// Returns the place of a container. The function `choose` returns the one of its addresses that this peer uses.
+    /// Returns the pool, site and weight that the labels of a container ask for. The result has an address only if the
+    /// container runs and is not unhealthy; `choose` picks it from the possible addresses.
     fn read_labels(
         &self,
         container: &LabeledContainer,
@@ -172,15 +191,20 @@ impl DockerSource {
         let label = |name: &str| container.labels.get(name).map(|text| text.trim());
         let site = label(HOST).map(|hosts| self.read_site(hosts, container)).transpose()?;
         let pool = match (label(POOL), &site) {
+            // A site without a pool label gets a pool that is named after its first host.
             (None, Some(site)) => to_name(&site.hosts[0])?,
             (name, _) => self.find_pool(name)?,
         };
         if let Some(site) = &site {
+            // The catalog is built only to validate the health check.
             site.to_catalog(&site.hosts[0], &pool)
                 .map_err(|error| format!("its label {HEALTH} is invalid: {error}"))?;
         }
 
-        let weight = label(WEIGHT).map_or(Some(Weight::DEFAULT), |text| Weight::new(text.parse().ok()?));
+        let weight = match label(WEIGHT) {
+            Some(text) => text.parse().ok().and_then(Weight::new),
+            None => Some(Weight::DEFAULT),
+        };
         let weight = weight.ok_or_else(|| format!("its label {WEIGHT} is not a number from 1 to {}", Weight::MAX))?;
         let place = Place {
             site,
@@ -191,7 +215,7 @@ impl DockerSource {
         if !container.is_running || container.is_healthy == Some(false) {
             return Ok(place);
         }
-        let (addresses, is_local) = self.find_addresses(container, own)?;
+        let CandidateAddresses { addresses, is_local } = self.find_addresses(container, own)?;
         let address = choose(addresses).ok_or("it has neither an address nor a published port")?;
         let through_peer = self.through_peer;
         Ok(Place {
@@ -243,8 +267,9 @@ impl DockerSource {
         })
     }
 
-    /// Returns the possible addresses of a container, the best first, and true if only this peer can reach it there.
-    fn find_addresses(&self, container: &LabeledContainer, own: &OwnPeer) -> Result<(Vec<SocketAddr>, bool), String> {
+    /// Returns the possible addresses of a container: a port on its machine that all peers can reach, or else its
+    /// addresses in the networks of the engine.
+    fn find_addresses(&self, container: &LabeledContainer, own: &OwnPeer) -> Result<CandidateAddresses, String> {
         let port = find_port(container);
         let port = port.ok_or_else(|| format!("its port is unknown; set the label {PORT} to a number"))?;
 
@@ -252,22 +277,13 @@ impl DockerSource {
         let loopback = IpAddr::V4(Ipv4Addr::LOCALHOST);
         if container.has_host_network {
             let ip = if self.through_peer { self.address } else { external_ip };
-            return Ok((vec![SocketAddr::new(ip.unwrap_or(loopback), port)], false));
+            return Ok(CandidateAddresses {
+                addresses: vec![SocketAddr::new(ip.unwrap_or(loopback), port)],
+                is_local: false,
+            });
         }
 
-        let bindings = container
-            .ports
-            .iter()
-            .filter(|mapping| mapping.inner == port)
-            .filter_map(|mapping| mapping.published);
-        let machine_ip = external_ip.unwrap_or(loopback);
-        let mut published = bindings.filter_map(|bound| {
-            if !bound.ip().is_unspecified() {
-                return Some(bound);
-            }
-            (machine_ip.is_ipv4() == bound.is_ipv4()).then_some(SocketAddr::new(machine_ip, bound.port()))
-        });
-
+        let published = published_addresses(container, port, external_ip.unwrap_or(loopback));
         let network_ips = match container.labels.get(NETWORK) {
             Some(name) => {
                 let ip = container.networks.get(name);
@@ -278,17 +294,40 @@ impl DockerSource {
 
         // A peer without a cluster may run in a container itself, where the ports of the machine are not on loopback.
         let prefers_published = external_ip.is_some() && !self.through_peer;
-        if prefers_published && let Some(address) = published.clone().find(|address| !own.is_local(address.ip())) {
-            return Ok((vec![address], false));
+        if prefers_published
+            && let Some(address) = published.iter().copied().find(|address| !own.is_local(address.ip()))
+        {
+            return Ok(CandidateAddresses {
+                addresses: vec![address],
+                is_local: false,
+            });
         }
 
         let local_addresses = network_ips
             .into_iter()
             .map(|ip| SocketAddr::new(*ip, port))
-            .chain(published.next());
+            .chain(published.first().copied());
         let is_in_cluster = own.address.is_some();
-        Ok((local_addresses.collect(), is_in_cluster))
+        Ok(CandidateAddresses {
+            addresses: local_addresses.collect(),
+            is_local: is_in_cluster,
+        })
     }
+}
+
+/// Returns the addresses at which the engine publishes a port of a container. A binding to all addresses, such as
+/// 0.0.0.0, stands for `machine_ip` if that is of the same family.
+fn published_addresses(container: &LabeledContainer, port: u16, machine_ip: IpAddr) -> Vec<SocketAddr> {
+    let mappings = container.ports.iter().filter(|mapping| mapping.inner == port);
+    let mut addresses = Vec::new();
+    for bound in mappings.filter_map(|mapping| mapping.published) {
+        if !bound.ip().is_unspecified() {
+            addresses.push(bound);
+        } else if machine_ip.is_ipv4() == bound.is_ipv4() {
+            addresses.push(SocketAddr::new(machine_ip, bound.port()));
+        }
+    }
+    addresses
 }
 
 /// Returns the port in the label of a container, or else the only one that it exposes.

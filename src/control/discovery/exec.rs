@@ -113,16 +113,16 @@ impl ExecSource {
     }
 }
 
-/// Gives an entry of the output its default id. A string is an address. `private`: the region of this peer, if it is
-/// private.
-fn complete_node(pool: &PoolName, private: Option<&RegionName>, entry: Value) -> Result<Value, String> {
+/// Turns an entry of the output, an object or only an address, into a node of the catalog, with a default id.
+/// `private_region` is the region of this peer if that is private; it is then the default region of the node.
+fn complete_node(pool: &PoolName, private_region: Option<&RegionName>, entry: Value) -> Result<Value, String> {
     let mut entry = if entry.is_string() {
         json!({ "address": entry })
     } else {
         entry
     };
 
-    let Some((object, address)) = entry.as_object().zip(entry["address"].as_str()) else {
+    let (Some(object), Some(address)) = (entry.as_object(), entry["address"].as_str()) else {
         return Err("an entry of its output has no address".to_owned());
     };
     if object.keys().any(|key| !NODE_KEYS.contains(&key.as_str())) {
@@ -132,7 +132,7 @@ fn complete_node(pool: &PoolName, private: Option<&RegionName>, entry: Value) ->
         ));
     }
 
-    let region = private.map(|own| entry["region"].as_str().unwrap_or(own.as_str()).to_owned());
+    let region = private_region.map(|default| entry["region"].as_str().unwrap_or(default.as_str()).to_owned());
     if entry["id"].is_null() {
         let prefix = region.as_ref().map(|region| format!("{region}-")).unwrap_or_default();
         entry["id"] = json!(to_name::<NodeId>(&format!("{pool}-{prefix}{address}"))?);

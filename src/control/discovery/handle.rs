@@ -84,15 +84,8 @@ impl DiscoveryHandle {
         let own = context.own.id.clone();
         let now = sys::now();
 
-        let exists = |source: &Source| {
-            matches!(source, Source::Registered(_)) || sources.iter().any(|settings| settings.source(&own) == *source)
-        };
-        saved.retain(|peer, _| *peer == own || address.is_some());
-        saved
-            .entry(own.clone())
-            .or_default()
-            .retain(|listing| exists(&listing.source) && listing.service().is_none());
-
+        let is_in_cluster = address.is_some();
+        remove_obsolete_listings(&mut saved, &own, sources, is_in_cluster);
         let mut table = LeaseTable::new(own.clone(), saved, now);
         table.set_ended(read_ended(&shared_entries.table()));
         context
@@ -179,6 +172,7 @@ impl DiscoveryHandle {
                 true
             }
             DiscoveryRequest::Repeat => {
+                // Counting a change makes this peer send its report again.
                 table.own_changes += 1;
                 true
             }
@@ -186,7 +180,7 @@ impl DiscoveryHandle {
                 .remove_if(|listing| matches!(&listing.source, Source::Registered(registered) if *registered == id)),
             DiscoveryRequest::Orphans(peer, listings) => {
                 let state = self.context.state.load();
-                // An earlier release passes on the services of programs too, as plain registrations.
+                // The services of a program must end with it, but senders of an earlier release pass them on too.
                 let is_program = state.peers.iter().any(|row| row.id == peer && row.is_transient);
                 if !state.members.contains(&peer) && !is_program {
                     table.adopt(&peer, listings, sys::now());
@@ -247,4 +241,18 @@ impl DiscoveryHandle {
         let _ = self.wake.try_send(());
         result
     }
+}
+
+/// Removes the saved listings that do not outlast a restart: the services of this peer's program, the listings of
+/// sources that are no longer in the settings, and the listings of other peers if this peer has no cluster.
+fn remove_obsolete_listings(saved: &mut Reports, own: &PeerId, sources: &[SourceSettings], is_in_cluster: bool) {
+    if !is_in_cluster {
+        saved.retain(|peer, _| peer == own);
+    }
+
+    let exists = |source: &Source| {
+        matches!(source, Source::Registered(_)) || sources.iter().any(|settings| settings.source(own) == *source)
+    };
+    let own_listings = saved.entry(own.clone()).or_default();
+    own_listings.retain(|listing| exists(&listing.source) && listing.service().is_none());
 }

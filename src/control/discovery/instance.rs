@@ -251,7 +251,9 @@ pub(super) fn to_name<T: FromStr<Err = IdError>>(text: &str) -> Result<T, String
 
     if name.len() > ID_BYTES_MAX {
         let hash = hash_bytes(text.as_bytes()) >> 32;
-        name = format!("{}-{hash:08x}", &name[..ID_BYTES_MAX - 9]);
+        let suffix = format!("-{hash:08x}");
+        name.truncate(ID_BYTES_MAX - suffix.len());
+        name.push_str(&suffix);
     }
     name.parse().map_err(|error: IdError| error.to_string())
 }

@@ -123,35 +123,41 @@ impl LeaseTable {
     /// Replaces all listings of a peer.
     fn set_report(&mut self, peer: PeerId, mut listings: Vec<Listing>, now: Instant) {
         listings.retain(|listing| !is_ended(&self.ended, listing));
-        let before = self.peers.remove(&peer).map(|entry| entry.leases).unwrap_or_default();
-        let is_known = |new: &Listing| {
-            before
+        let old_leases = self.peers.remove(&peer).map(|entry| entry.leases).unwrap_or_default();
+        let is_unchanged = |new: &Listing| {
+            old_leases
                 .get(&new.source)
                 .is_some_and(|(old, _)| old.has_same_content(new))
         };
 
-        if listings.len() != before.len() || !listings.iter().all(is_known) {
+        if listings.len() != old_leases.len() || !listings.iter().all(is_unchanged) {
             self.count_change(peer == self.own);
         }
 
-        let lease = |new: Listing| {
-            let same = before
-                .get(&new.source)
-                .filter(|(old, _)| old.renewed_ms == new.renewed_ms);
-            let renewed = same.map_or(now, |(_, renewed)| *renewed);
-            (new.source.clone(), (new, renewed))
-        };
-        if !listings.is_empty() && (self.peers.len() < PEERS_MAX || peer == self.own) {
-            let leases = listings.into_iter().map(lease).collect();
-            self.peers.insert(peer, PeerLeases { heard: now, leases });
+        let has_room = self.peers.len() < PEERS_MAX || peer == self.own;
+        if listings.is_empty() || !has_room {
+            return;
         }
+
+        let mut leases = BTreeMap::new();
+        for listing in listings {
+            // A report that only repeats a listing does not extend its lease.
+            let renewed_at = match old_leases.get(&listing.source) {
+                Some((old, renewed_at)) if old.renewed_ms == listing.renewed_ms => *renewed_at,
+                _ => now,
+            };
+            leases.insert(listing.source.clone(), (listing, renewed_at));
+        }
+        self.peers.insert(peer, PeerLeases { heard: now, leases });
     }
 
-    /// Adds the listings of a silent peer that another one still has, unless this peer knows them.
+    /// Adds listings of the silent `peer` that a third peer has passed on. Listings that the table already has stay as
+    /// they are. Does nothing if `peer` still reports to this peer.
     pub(super) fn adopt(&mut self, peer: &PeerId, mut listings: Vec<Listing>, now: Instant) {
         let entry = self.peers.get(peer);
         let heard = match entry {
             Some(entry) => Some(entry.heard),
+            // An unknown peer counts as having just become silent.
             None => now.checked_sub(SILENCE_MAX),
         };
         let Some(heard) = heard else { return };
@@ -162,8 +168,9 @@ impl LeaseTable {
         if let Some(entry) = entry {
             listings.retain(|listing| !entry.leases.contains_key(&listing.source));
         }
-        let known = self.report_of(peer);
-        self.set_report(peer.clone(), [known, listings].concat(), now);
+        let existing_listings = self.report_of(peer);
+        self.set_report(peer.clone(), [existing_listings, listings].concat(), now);
+        // `set_report` has marked the peer as heard now, but it is still silent.
         if let Some(entry) = self.peers.get_mut(peer) {
             entry.heard = heard;
         }
@@ -210,6 +217,7 @@ impl LeaseTable {
                 .map(|(other, _)| other)
                 .filter(|other| other.source != listing.source)
         };
+        // The registrations of each pool are a group with its own limit. All other sources together are one group.
         let of_same_group = others().filter(|other| other.registered_pool() == listing.registered_pool());
         let group_size = of_same_group.map(Listing::size).sum::<usize>() + listing.size();
         if group_size > DISCOVERED_MAX || others().count() >= NODES_MAX {
@@ -261,7 +269,8 @@ impl LeaseTable {
         }
     }
 
-    /// Removes what has no lease any more. The function `passes_checks` says whether this peer reaches a node.
+    /// Removes the instances and servers whose leases have ended, from the listings of this peer and of silent peers.
+    /// The other peers expire their own listings. `passes_checks` says whether this peer reaches a node.
     pub(super) fn expire(&mut self, passes_checks: impl Fn(&NodeId) -> bool, now: Instant) {
         let mut changed = Vec::new();
         for (peer, PeerLeases { heard, leases }) in &mut self.peers {
@@ -272,32 +281,35 @@ impl LeaseTable {
             }
 
             let silent_since = is_silent.then_some(*heard);
-            leases.retain(|_, (listing, renewed)| {
+            let mut emptied_sources = Vec::new();
+            for (source, (listing, renewed)) in leases.iter_mut() {
                 let has_ended = lease_end(listing, *renewed, silent_since).is_some_and(|end| end <= now);
                 if !has_ended {
-                    return true;
+                    continue;
                 }
 
                 let size_before = listing.size();
-                if is_silent {
-                    // The instances may outlive the peer that listed them.
-                    listing.instances.retain(|instance| passes_checks(&instance.id));
-                } else {
-                    listing.instances.clear();
-                }
+                // Instances that still work outlive the silent peer that listed them.
+                listing
+                    .instances
+                    .retain(|instance| is_silent && passes_checks(&instance.id));
                 listing.servers.clear();
                 if listing.size() < size_before {
                     changed.push(is_own);
                 }
+                if listing.size() > 0 {
+                    continue;
+                }
 
-                if is_silent
-                    && listing.size() == 0
-                    && let Source::Registered(id) = &listing.source
-                {
+                emptied_sources.push(source.clone());
+                // Remember the expiry, so that the silent peer cannot bring the registration back when it returns.
+                if is_silent && let Source::Registered(id) = &listing.source {
                     self.expired.insert(id.clone(), listing.renewed_ms);
                 }
-                listing.size() > 0
-            });
+            }
+            for source in &emptied_sources {
+                leases.remove(source);
+            }
         }
 
         self.forget_oldest_expired();

@@ -41,12 +41,12 @@ pub struct InstanceStatus {
 /// The owner of a host: the first container that has claimed it.
 type Owners<'a> = BTreeMap<&'a str, (&'a NodeId, &'a Place, &'a Site)>;
 
-/// Returns the parts of the catalog that the listings make.
+/// Returns the nodes, pools, routes and servers that the listings add to the catalog.
 pub(super) fn merge(own: &PeerId, leases: &[Lease<'_>]) -> Discovered {
-    let mut owners = Owners::new();
+    let mut host_owners = Owners::new();
     let mut discovered = Discovered::default();
     let mut speaks_http2 = BTreeMap::new();
-    for (status, place) in decide(own, leases, &mut owners) {
+    for (status, place) in decide(own, leases, &mut host_owners) {
         let Some(place) = place else { continue };
         if status.refusal.is_some() {
             continue;
@@ -56,6 +56,7 @@ pub(super) fn merge(own: &PeerId, leases: &[Lease<'_>]) -> Discovered {
             discovered.nodes.push((place.pool.clone(), node));
         }
         if let Some(program) = place.program {
+            // A pool uses HTTP/2 only if all programs in it do.
             *speaks_http2.entry(&place.pool).or_insert(true) &= program.is_http2;
             if status.peer == *own {
                 discovered.own_services.push(status.id);
@@ -63,7 +64,7 @@ pub(super) fn merge(own: &PeerId, leases: &[Lease<'_>]) -> Discovered {
         }
     }
 
-    for (host, (_, place, site)) in &owners {
+    for (host, (_, place, site)) in &host_owners {
         let Ok(catalog) = site.to_catalog(host, &place.pool) else {
             continue;
         };
@@ -89,7 +90,8 @@ pub(super) fn list_instances(own: &PeerId, leases: &[Lease<'_>]) -> Vec<Instance
         .collect()
 }
 
-/// Decides which of the running instances become nodes, and fills in the owners of hosts.
+/// Decides which of the running instances become nodes, and fills in the owners of hosts. Returns the status of each
+/// instance, which has a `refusal` unless it becomes a node, and its place if its labels are valid.
 fn decide<'a>(
     own: &PeerId,
     leases: &'a [Lease<'a>],
@@ -98,9 +100,10 @@ fn decide<'a>(
     let mut statuses = Vec::new();
     for (lease, instance) in distinct_instances(own, leases) {
         let place = instance.place.as_ref();
-        let claimed = place
-            .map_err(String::clone)
-            .and_then(|place| claim_hosts(&instance.id, place, owners));
+        let claimed = match place {
+            Ok(place) => claim_hosts(&instance.id, place, owners),
+            Err(reason) => Err(reason.clone()),
+        };
         // An instance without an address gets no status, but keeps the hosts that it has just claimed.
         if place.is_ok_and(|place| place.address.is_none()) {
             continue;

@@ -33,11 +33,11 @@ pub(super) struct DiscoveryPart {
     /// The number of changes of the table that the catalog has.
     merged_changes: Option<u64>,
     merged_at: Instant,
-    expires_at: Instant,
+    next_tick_at: Instant,
     /// The shared entries whose ends of registrations the table has.
     shared_entries: Arc<EntryTable>,
     /// The time at which living peers that have stopped reporting are asked next.
-    asks_at: Instant,
+    next_follow_up_at: Instant,
     /// The last report to each peer.
     sent: BTreeMap<PeerId, SentListings>,
 }
@@ -62,9 +62,9 @@ impl Part for DiscoveryPart {
             handle,
             merged_changes: None,
             merged_at: now,
-            expires_at: now,
+            next_tick_at: now,
             shared_entries: Arc::default(),
-            asks_at: now,
+            next_follow_up_at: now,
             sent: BTreeMap::new(),
         })
     }
@@ -80,6 +80,7 @@ impl Part for DiscoveryPart {
         }
     }
 
+    /// Ends leases, updates the catalog and sends reports, as far as each is due. Returns when to run again.
     fn advance(&mut self, step: &mut Step<Event>) -> Option<Instant> {
         let handle = self.handle.clone();
         let now = step.now;
@@ -90,36 +91,30 @@ impl Part for DiscoveryPart {
             table.set_ended(read_ended(&self.shared_entries));
         }
 
-        let is_tick = self.expires_at <= now;
+        let is_tick = self.next_tick_at <= now;
         if is_tick {
             table.remove_services(|peer, id| handle.has_service_died(peer, id), now);
             table.expire(|id| handle.passes_checks(id), now);
-            self.expires_at = now + TICK;
+            self.next_tick_at = now + TICK;
         }
 
-        if self.asks_at <= now {
-            self.asks_at = now + REPORT_INTERVAL;
+        if self.next_follow_up_at <= now {
+            self.next_follow_up_at = now + REPORT_INTERVAL;
             self.follow_up_silent_peers(&table, step);
         }
 
         let has_changed = self.merged_changes != Some(table.changes);
-        let merges_at = self.merged_at + MERGE_PAUSE;
-        if merges_at <= now && (has_changed || (is_tick && table.has_rivals())) {
-            self.merged_changes = Some(table.changes);
-            self.merged_at = now;
-            let discovered = merge(&handle.own.peer, &table.leases(now));
-            log_changes(&step.state.discovered, &discovered);
-            handle
-                .context
-                .state
-                .update_and_wake_if(|state| state.set_discovered(discovered));
+        let next_merge_at = self.merged_at + MERGE_PAUSE;
+        // If peers have rival listings of one source, a mere renewal can change which listing counts.
+        if next_merge_at <= now && (has_changed || (is_tick && table.has_rivals())) {
+            self.merge_into_catalog(&table, step);
             if has_changed && table.changes > 0 {
                 handle.saved.send_replace(Arc::new(table.reports()));
             }
         }
 
         let is_merged = self.merged_changes == Some(table.changes);
-        let is_idle = table.is_empty();
+        let has_leases = !table.is_empty();
         let own_changes = table.own_changes;
         drop(table);
 
@@ -129,10 +124,11 @@ impl Part for DiscoveryPart {
         }
 
         let is_repeating = self.sent.values().any(|sent| sent.repeats_at.is_some());
+        let needs_tick = has_leases || is_repeating;
         if is_merged {
-            (!is_idle || is_repeating).then_some(self.expires_at)
+            needs_tick.then_some(self.next_tick_at)
         } else {
-            Some(merges_at)
+            Some(next_merge_at)
         }
     }
 }
@@ -174,6 +170,19 @@ impl DiscoveryPart {
         }
     }
 
+    /// Replaces the discovered parts of the catalog with the current listings.
+    fn merge_into_catalog(&mut self, table: &LeaseTable, step: &Step<Event>) {
+        let now = step.now;
+        self.merged_changes = Some(table.changes);
+        self.merged_at = now;
+        let discovered = merge(&self.handle.own.peer, &table.leases(now));
+        log_changes(&step.state.discovered, &discovered);
+        self.handle
+            .context
+            .state
+            .update_and_wake_if(|state| state.set_discovered(discovered));
+    }
+
     /// Sends the listings of this peer to the others, at an interval and when they have changed.
     fn send_reports(&mut self, changes: u64, step: &mut Step<Event>) {
         let rows = Arc::clone(&step.state.peers);
@@ -188,8 +197,9 @@ impl DiscoveryPart {
         for row in living() {
             let version = (row.incarnation, changes);
             let is_due = |sent: &SentListings| sent.version != version || sent.repeats_at.is_some_and(|at| at <= now);
-            let last = self.sent.get(&row.id);
-            if last.is_some_and(|sent| sent.is_in_flight || !is_due(sent)) {
+            let last_report = self.sent.get(&row.id);
+            let should_send = last_report.is_none_or(|sent| !sent.is_in_flight && is_due(sent));
+            if !should_send {
                 continue;
             }
 

@@ -112,36 +112,41 @@ impl DiscoveryHandle {
         sys::wall_now_ms().max(seen_ms.map_or(0, |seen_ms| seen_ms.saturating_add(1)))
     }
 
-    /// Returns the number of requests that all peers still have at a draining node; `None`: one may send new ones.
+    /// Returns the number of requests that all peers still have at a draining node. Returns `None` while some peer may
+    /// still send new requests to the node.
     pub async fn active_requests(&self, id: &NodeId) -> Option<u64> {
         let state = self.context.state.load();
         let view = self.context.view.load();
         let is_local = view.node(id).is_some_and(|(_, node)| node.settings().is_local());
 
         // A peer that has just started may call the node before gossip counts it as alive.
-        let links = self.context.link.iter().flat_map(|link| link.known().peers);
-        let mut linked = links.filter(|link| link.state == LinkState::Up);
-        let is_known_to_gossip = |peer: &_| state.peers.iter().any(|row| row.id == *peer && is_current(row));
-        if !is_local && linked.any(|link| !is_known_to_gossip(&link.id)) {
+        if !is_local && self.has_link_unknown_to_gossip(&state.peers) {
             return None;
         }
 
         let is_declared = view
             .node(id)
             .is_none_or(|(pool, _)| !state.is_made_by_programs(&pool.settings().name));
-        // A peer that shuts down still has requests. One of an earlier release (no `setup`) has only declared pools.
+        // A peer that shuts down still has requests. A peer of an earlier release, whose row has no `setup`, knows only
+        // the declared pools, and not the pools that programs create.
         let may_call = |row: &PeerRow| row.state != PeerState::Dead && (is_declared || row.setup.is_some());
-        let may_have_requests = |peer: &_| {
-            *peer == self.own.peer || (!is_local && state.peers.iter().any(|row| row.id == *peer && may_call(row)))
-        };
 
         let mut active = 0;
         for (peer, progress) in self.context.drain_left(id).await {
-            if may_have_requests(&peer) {
+            let is_remote_caller = !is_local && state.peers.iter().any(|row| row.id == peer && may_call(row));
+            if peer == self.own.peer || is_remote_caller {
+                // A peer reports no progress until it has stopped sending new requests.
                 active += u64::from(progress?.in_flight);
             }
         }
         Some(active)
+    }
+
+    /// Returns true if a peer is connected to this peer, but `rows` from gossip have no current entry for it.
+    fn has_link_unknown_to_gossip(&self, rows: &[PeerRow]) -> bool {
+        let is_known_to_gossip = |peer: &_| rows.iter().any(|row| row.id == *peer && is_current(row));
+        let mut links = self.context.link.iter().flat_map(|link| link.known().peers);
+        links.any(|link| link.state == LinkState::Up && !is_known_to_gossip(&link.id))
     }
 
     fn registered_id(&self, pool: &PoolName, address: SocketAddr) -> Result<NodeId, RegistrationError> {

@@ -45,7 +45,8 @@ impl AddressTable {
     /// Adds the addresses of a node or peer, which share its weight, unless the table has a better rank. Removes those
     /// of a worse rank. Without any addresses, the node or peer still counts for the rank and the choice of a region.
     pub(super) fn add_if_best_rank(&mut self, target: &WeightedTarget<'_>, addresses: &[IpAddr]) {
-        if self.rank.is_some_and(|best| best < target.rank) {
+        let has_better_targets = self.rank.is_some_and(|best| best < target.rank);
+        if has_better_targets {
             return;
         }
         if self.rank != Some(target.rank) {
@@ -59,8 +60,8 @@ impl AddressTable {
         let weight = target.weight.max(f64::MIN_POSITIVE);
         region.weight += weight;
         for address in addresses {
-            let end = region.weight_of_addresses() + weight / addresses.len() as f64;
-            region.addresses.push((*address, end));
+            let cumulative_weight = region.weight_of_addresses() + weight / addresses.len() as f64;
+            region.addresses.push((*address, cumulative_weight));
         }
         region.latency = region.latency.into_iter().chain(target.latency).min();
     }

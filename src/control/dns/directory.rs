@@ -87,17 +87,7 @@ pub(super) struct ChosenAddresses {
 impl Directory {
     /// Builds the directory for the names in the settings, with the current state of nodes and peers.
     pub(super) fn new(settings: &DnsSettings, view: Arc<View>, peers: Vec<DnsCandidate>, now: Instant) -> Self {
-        let mut parents = HashMap::new();
-        for entry in &settings.names {
-            let name = entry.name.to_wire();
-            let above: Vec<&[u8]> = name_and_parents(&name).skip(1).collect();
-            // The last two are a top-level domain and the root, which belong to others.
-            for parent in above.iter().take(above.len().saturating_sub(2)) {
-                let ttl = parents.entry(parent.to_vec()).or_insert(entry.ttl);
-                *ttl = entry.ttl.min(*ttl);
-            }
-        }
-
+        let parents = parent_names(settings);
         let dead = dead_or_silent_regions(&peers);
         let mut names = HashMap::with_capacity(settings.names.len());
         for entry in &settings.names {
@@ -225,40 +215,57 @@ impl Directory {
     ) -> RegionOutcome {
         let has_address = |addresses: &[IpAddr]| match family {
             AddressFamily::V4 => addresses.iter().any(IpAddr::is_ipv4),
+            // The IPv6 table also counts the nodes and peers that have only IPv4 addresses.
             AddressFamily::V6 => !addresses.is_empty(),
         };
 
-        // For each node or peer with an address there: whether its rank is worse because the region is dead.
-        let are_lost: Vec<bool> = match &name.settings.pool {
-            None => {
-                let peers = self
-                    .peers
-                    .iter()
-                    .filter(|peer| peer.region == *region && has_address(&peer.addresses));
-                peers.map(|_| self.dead.contains(region)).collect()
-            }
-            Some(pool) => {
-                let Some(pool) = self.view.pool(pool) else {
-                    return RegionOutcome::NoAddress;
-                };
-                let own = self.view.regions().own();
-                let nodes = pool
-                    .instances
-                    .iter()
-                    .filter(|node| node.settings().region.as_ref().unwrap_or(own) == region);
-                let nodes = nodes.filter(|node| has_address(first_address(node).as_slice()));
-                nodes.map(|node| self.rank_node(node, region).1.is_some()).collect()
-            }
+        let Some(pool_name) = &name.settings.pool else {
+            // A name without a pool stands for the peers.
+            let has_peer = self
+                .peers
+                .iter()
+                .any(|peer| peer.region == *region && has_address(&peer.addresses));
+            return if !has_peer {
+                RegionOutcome::NoAddress
+            } else if self.dead.contains(region) {
+                RegionOutcome::Lost
+            } else {
+                RegionOutcome::LowerRank
+            };
+        };
+        let Some(pool) = self.view.pool(pool_name) else {
+            return RegionOutcome::NoAddress;
         };
 
-        if are_lost.is_empty() {
-            RegionOutcome::NoAddress
-        } else if are_lost.contains(&true) {
-            RegionOutcome::Lost
-        } else {
-            RegionOutcome::LowerRank
+        let own_region = self.view.regions().own();
+        let mut outcome = RegionOutcome::NoAddress;
+        for node in pool.instances.iter() {
+            let is_in_region = node.settings().region.as_ref().unwrap_or(own_region) == region;
+            if is_in_region && has_address(first_address(node).as_slice()) {
+                let (_, lost_reason) = self.rank_node(node, region);
+                if lost_reason.is_some() {
+                    return RegionOutcome::Lost;
+                }
+                outcome = RegionOutcome::LowerRank;
+            }
+        }
+        outcome
+    }
+}
+
+/// Returns the names above the listed names, each with the shortest TTL below it: "example.com" for "www.example.com".
+fn parent_names(settings: &DnsSettings) -> HashMap<Vec<u8>, Duration> {
+    let mut parents = HashMap::new();
+    for entry in &settings.names {
+        let name = entry.name.to_wire();
+        let above: Vec<&[u8]> = name_and_parents(&name).skip(1).collect();
+        // The last two are a top-level domain and the root, which belong to others.
+        for parent in above.iter().take(above.len().saturating_sub(2)) {
+            let ttl = parents.entry(parent.to_vec()).or_insert(entry.ttl);
+            *ttl = entry.ttl.min(*ttl);
         }
     }
+    parents
 }
 
 /// Returns the address of a node that answers can have. A check succeeds if one address responds, and that one becomes
@@ -290,23 +297,31 @@ impl ListedName {
             v6: AddressTable::default(),
         };
 
-        let Some(pool) = &settings.pool else {
-            for peer in peers {
-                let target = WeightedTarget {
-                    region: &peer.region,
-                    rank: peer.status.rank(),
-                    weight: 1.0,
-                    latency: peer.round_trip,
-                };
-                name.add_if_best_rank(&target, &peer.addresses);
-            }
-            name.drop_dead_ipv4_if_ipv6_lives();
-            return name;
-        };
+        match &settings.pool {
+            Some(pool) => name.add_nodes(pool, view, dead),
+            None => name.add_peers(peers),
+        }
+        name
+    }
 
-        let Some(pool) = view.pool(pool) else { return name };
-        name.strategy = pool.settings().region_strategy;
-        let worst_rank = match pool.settings().panic {
+    fn add_peers(&mut self, peers: &[DnsCandidate]) {
+        for peer in peers {
+            let target = WeightedTarget {
+                region: &peer.region,
+                rank: peer.status.rank(),
+                weight: 1.0,
+                latency: peer.round_trip,
+            };
+            self.add_if_best_rank(&target, &peer.addresses);
+        }
+        self.drop_dead_ipv4_if_ipv6_lives();
+    }
+
+    /// Adds the nodes of a pool that its panic mode allows, and takes over its strategy for regions.
+    fn add_nodes(&mut self, pool: &PoolName, view: &View, dead: &BTreeSet<RegionName>) {
+        let Some(pool) = view.pool(pool) else { return };
+        self.strategy = pool.settings().region_strategy;
+        let worst_allowed_rank = match pool.settings().panic {
             PanicMode::Open => NodeRank::LastResort,
             PanicMode::Closed => NodeRank::OutOfReach,
         };
@@ -320,13 +335,12 @@ impl ListedName {
                 weight: node.effective_weight,
                 latency: node.latency,
             };
-            if target.rank <= worst_rank {
-                name.add_if_best_rank(&target, first_address(node).as_slice());
+            if target.rank <= worst_allowed_rank {
+                self.add_if_best_rank(&target, first_address(node).as_slice());
             }
         }
 
-        name.drop_dead_ipv4_if_ipv6_lives();
-        name
+        self.drop_dead_ipv4_if_ipv6_lives();
     }
 
     fn add_if_best_rank(&mut self, target: &WeightedTarget<'_>, addresses: &[IpAddr]) {

@@ -36,29 +36,30 @@ pub fn region_distances_child(
     (distances_seen, Some(child))
 }
 
+/// Reads the speed measurements of peers at an interval, and publishes the resulting distances between regions.
 async fn keep_updating(context: PeerContext, speed: SpeedHandle, distances: watch::Sender<Arc<RegionDistances>>) {
     sleep(START_DELAY).await;
     loop {
         let peers = select_peers(&context.own, &context.state.load().peers);
-        let mut known = Arc::clone(&distances.borrow());
+        let mut latest = Arc::clone(&distances.borrow());
         for peer in &peers {
             let Some(results) = speed.results_of(peer).await else {
                 continue;
             };
 
-            let mut updated = RegionDistances::clone(&known);
-            // Most results may be those of nodes. Freeing thousands of them here would delay the timers of
-            // this thread.
-            let reading = spawn_blocking(move || {
+            let mut updated = RegionDistances::clone(&latest);
+            // `results` may include thousands of measurements of nodes. Freeing them on this thread would delay its
+            // timers.
+            let updating = spawn_blocking(move || {
                 updated.update(&results);
                 updated
             });
-            if let Ok(updated) = reading.await {
-                known = Arc::new(updated);
+            if let Ok(updated) = updating.await {
+                latest = Arc::new(updated);
             }
         }
 
-        distances.send_replace(known);
+        distances.send_replace(latest);
         sleep(READ_INTERVAL).await;
     }
 }

@@ -36,6 +36,10 @@ const OPT: u16 = 41;
 const DNSSEC_OK: u8 = 0x80;
 /// Number of the EDNS option for client subnets (RFC 7871).
 pub(super) const CLIENT_SUBNET: u16 = 8;
+/// Numbers of the address families in a client subnet.
+const FAMILY_NONE: u8 = 0;
+const FAMILY_IPV4: u8 = 1;
+const FAMILY_IPV6: u8 = 2;
 /// Record types that ask for a whole zone: IXFR and AXFR.
 const TRANSFERS: [u16; 2] = [251, 252];
 
@@ -83,6 +87,15 @@ impl QueryError {
 pub(super) struct RawQuery<'m> {
     message: &'m [u8],
     question_end: usize,
+}
+
+/// A resource record, whose data is not decoded yet (RFC 1035 section 4.1.3).
+struct RawRecord<'m> {
+    has_root_name: bool,
+    record_type: u16,
+    class: u16,
+    ttl: [u8; 4],
+    data: &'m [u8],
 }
 
 /// A decoded query.
@@ -145,23 +158,27 @@ impl<'m> RawQuery<'m> {
     /// Checks the header and the type of the question.
     pub(super) fn check_header(message: &'m [u8]) -> Result<Self, QueryError> {
         let header = message.get(..HEADER_BYTES).ok_or(QueryError::NotAQuery)?;
-        if header[2] & IS_RESPONSE != 0 {
+        let flags = header[2];
+        let question_count = u16::from_be_bytes([header[4], header[5]]);
+        let has_answers_or_authorities = header[6..10] != [0; 4];
+
+        if flags & IS_RESPONSE != 0 {
             return Err(QueryError::NotAQuery);
         }
-        if header[2] & KIND_OF_QUERY != 0 {
+        if flags & KIND_OF_QUERY != 0 {
             return Err(QueryError::NotSupported);
         }
-        if header[4..6] != [0, 1] {
+        if question_count != 1 {
             return Err(QueryError::Malformed);
         }
 
         let question_end = find_question_end(message).ok_or(QueryError::Malformed)?;
         let query = Self { message, question_end };
-        if TRANSFERS.contains(&query.type_and_class()[0]) {
+        let [record_type, _] = query.type_and_class();
+        if TRANSFERS.contains(&record_type) {
             return Err(QueryError::Transfer);
         }
-        // A query has no answers and no authorities.
-        if header[6..10] != [0; 4] {
+        if has_answers_or_authorities {
             return Err(QueryError::Malformed);
         }
         Ok(query)
@@ -169,7 +186,7 @@ impl<'m> RawQuery<'m> {
 
     /// Decodes the query.
     pub(super) fn decode(&self) -> Result<DnsQuery<'m>, QueryError> {
-        let edns = self.read_edns().ok_or(QueryError::Malformed)?;
+        let edns = self.read_edns()?;
         let [record_type, class] = self.type_and_class();
         Ok(DnsQuery {
             message: self.message,
@@ -185,49 +202,36 @@ impl<'m> RawQuery<'m> {
         [end - 4, end - 2].map(|at| u16::from_be_bytes([self.message[at], self.message[at + 1]]))
     }
 
-    /// Reads the records after the question, and returns the EDNS record if there is one. Returns `None` if a record is
-    /// malformed.
-    fn read_edns(&self) -> Option<Option<QueryEdns>> {
-        let count = u16::from_be_bytes([self.message[HEADER_BYTES - 2], self.message[HEADER_BYTES - 1]]);
-        if count > ADDITIONALS_MAX {
-            return None;
+    /// Reads the records after the question, and returns the EDNS record if there is one.
+    fn read_edns(&self) -> Result<Option<QueryEdns>, QueryError> {
+        let additional_count = u16::from_be_bytes([self.message[HEADER_BYTES - 2], self.message[HEADER_BYTES - 1]]);
+        if additional_count > ADDITIONALS_MAX {
+            return Err(QueryError::Malformed);
         }
 
         let mut edns = None;
         let mut rest = &self.message[self.question_end..];
-        for _ in 0..count {
-            let is_root = *rest.first()? == 0;
-            let after_name = rest.get(name_length(rest, true)?..)?;
-            let (head, data) = after_name.split_first_chunk::<10>()?;
-            let &[
-                type_high,
-                type_low,
-                size_high,
-                size_low,
-                _,
-                version,
-                flags,
-                _,
-                length_high,
-                length_low,
-            ] = head;
-            let (options, after) = data.split_at_checked(u16::from_be_bytes([length_high, length_low]).into())?;
-            rest = after;
-
-            if u16::from_be_bytes([type_high, type_low]) != OPT {
+        for _ in 0..additional_count {
+            let (record, after_record) = split_record(rest).ok_or(QueryError::Malformed)?;
+            rest = after_record;
+            if record.record_type != OPT {
                 continue;
             }
-            if !is_root || edns.is_some() {
-                return None;
+            // A query has at most one EDNS record, whose name is the root.
+            if !record.has_root_name || edns.is_some() {
+                return Err(QueryError::Malformed);
             }
+
+            // EDNS gives the class and the TTL of its record other meanings (RFC 6891 section 6.1.2).
+            let [_, version, flags, _] = record.ttl;
             edns = Some(QueryEdns {
                 version,
-                payload_max: u16::from_be_bytes([size_high, size_low]),
+                payload_max: record.class,
                 dnssec_ok: flags & DNSSEC_OK != 0,
-                subnet: find_client_subnet(options)?,
+                subnet: find_client_subnet(record.data).ok_or(QueryError::Malformed)?,
             });
         }
-        Some(edns)
+        Ok(edns)
     }
 
     /// Writes an empty response that says that the full one is only available over TCP. It is no longer than the query.
@@ -243,10 +247,10 @@ impl<'m> RawQuery<'m> {
     /// section 12.1), and send no more of them.
     fn answer_edns_record(&self, out: &mut Vec<u8>) {
         match self.read_edns() {
-            Some(Some(edns)) => write_edns_record(0, edns.dnssec_ok, &response_options(&edns, 0), out),
-            Some(None) => {}
+            Ok(Some(edns)) => write_edns_record(0, edns.dnssec_ok, &response_options(&edns, 0), out),
+            Ok(None) => {}
             // An option is malformed, and cannot be repeated.
-            None => {
+            Err(_) => {
                 if let Some(dnssec_ok) = self.read_dnssec_ok() {
                     write_edns_record(0, dnssec_ok, &[], out);
                 }
@@ -322,6 +326,25 @@ fn find_question_end(message: &[u8]) -> Option<usize> {
     (end <= message.len()).then_some(end)
 }
 
+/// Returns the record with which `bytes` begin, and the bytes after it; `None` if the record is malformed.
+fn split_record(bytes: &[u8]) -> Option<(RawRecord<'_>, &[u8])> {
+    let (name, rest) = bytes.split_at_checked(name_length(bytes, true)?)?;
+    let (&record_type, rest) = rest.split_first_chunk::<2>()?;
+    let (&class, rest) = rest.split_first_chunk::<2>()?;
+    let (&ttl, rest) = rest.split_first_chunk::<4>()?;
+    let (&data_length, rest) = rest.split_first_chunk::<2>()?;
+    let (data, rest) = rest.split_at_checked(u16::from_be_bytes(data_length).into())?;
+
+    let record = RawRecord {
+        has_root_name: matches!(name, [0]),
+        record_type: u16::from_be_bytes(record_type),
+        class: u16::from_be_bytes(class),
+        ttl,
+        data,
+    };
+    Some((record, rest))
+}
+
 /// Returns the length of the name with which `bytes` begin. A name ends with a zero, or with a pointer to an earlier
 /// name if `allows_pointer` is true.
 fn name_length(bytes: &[u8], allows_pointer: bool) -> Option<usize> {
@@ -357,7 +380,8 @@ fn find_client_subnet(mut options: &[u8]) -> Option<Option<QuerySubnet>> {
     options.is_empty().then_some(subnet)
 }
 
-/// Reads the option with the client subnet. Its address is truncated to the prefix (RFC 7871 section 6).
+/// Reads the option with the client subnet; `None` if it is malformed. The address must be truncated to the prefix: a
+/// /20 has three bytes, whose last four bits are zero (RFC 7871 section 6).
 fn read_subnet(option: &[u8]) -> Option<QuerySubnet> {
     let (&[family_high, family, prefix, scope], address) = option.split_first_chunk::<4>()?;
     let bits = usize::from(prefix);
@@ -372,9 +396,10 @@ fn read_subnet(option: &[u8]) -> Option<QuerySubnet> {
     let mut octets = [0; 16];
     octets.get_mut(..address.len())?.copy_from_slice(address);
     let address = match family {
-        0..=2 if bits == 0 => None,
-        1 if bits <= 32 => Some(Ipv4Addr::new(octets[0], octets[1], octets[2], octets[3]).into()),
-        2 => Some(Ipv6Addr::from(octets).into()),
+        // With an empty prefix, the client asks not to be located.
+        FAMILY_NONE | FAMILY_IPV4 | FAMILY_IPV6 if bits == 0 => None,
+        FAMILY_IPV4 if bits <= 32 => Some(Ipv4Addr::new(octets[0], octets[1], octets[2], octets[3]).into()),
+        FAMILY_IPV6 => Some(Ipv6Addr::from(octets).into()),
         _ => return None,
     };
     Some(QuerySubnet {

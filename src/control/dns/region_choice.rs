@@ -1,7 +1,7 @@
 //! Chooses the region for a DNS answer. All addresses of an answer are in one region, because resolvers change their
 //! order, and clients use any of them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use evenkeel_core::model::{RegionName, RegionStrategy};
 use evenkeel_core::sys::Rng;
@@ -62,13 +62,6 @@ pub(super) fn region_order<'r>(
     distances: &'r RegionDistances,
     rng: &mut Rng,
 ) -> Vec<&'r RegionName> {
-    let by_weight = |weight: &dyn Fn(&RegionName, &RegionAddresses) -> f64| -> Vec<(&'r RegionName, f64)> {
-        table
-            .regions()
-            .map(|(name, addresses)| (name, weight(name, addresses)))
-            .collect()
-    };
-
     match strategy {
         RegionStrategy::Nearest => {
             let preferred = regions.get(client).map(|region| &region.prefer[..]).unwrap_or_default();
@@ -84,12 +77,21 @@ pub(super) fn region_order<'r>(
                 .collect()
         }
         RegionStrategy::LeastLatency => table.regions_by_latency(),
-        RegionStrategy::RoundRobin => weighted_shuffle(by_weight(&|_, _| 1.0), rng),
-        RegionStrategy::Weighted => weighted_shuffle(
-            by_weight(&|name, _| regions.get(name).map_or(1.0, |region| region.weight.get())),
-            rng,
-        ),
-        RegionStrategy::Any => weighted_shuffle(by_weight(&|_, addresses| addresses.total_weight()), rng),
+        RegionStrategy::RoundRobin => {
+            let weights = table.regions().map(|(name, _)| (name, 1.0));
+            weighted_shuffle(weights.collect(), rng)
+        }
+        RegionStrategy::Weighted => {
+            let configured_weight = |name: &RegionName| regions.get(name).map_or(1.0, |region| region.weight.get());
+            let weights = table.regions().map(|(name, _)| (name, configured_weight(name)));
+            weighted_shuffle(weights.collect(), rng)
+        }
+        RegionStrategy::Any => {
+            let weights = table
+                .regions()
+                .map(|(name, addresses)| (name, addresses.total_weight()));
+            weighted_shuffle(weights.collect(), rng)
+        }
     }
 }
 
@@ -118,14 +120,10 @@ pub(super) fn choose_region<'r>(
     mut note: impl FnMut(&'r RegionName, RegionOutcome),
 ) -> Option<&'r RegionAddresses> {
     let mut fallback: Option<(RegionOutcome, &RegionName, &RegionAddresses)> = None;
-    // The client is a guest in all regions after the first one with addresses.
-    let mut is_guest = false;
-    // In reverse, so that the target of a shift can be put before the next region.
-    let mut waiting: Vec<&RegionName> = order;
-    waiting.reverse();
+    let mut waiting = VecDeque::from(order);
     let mut considered: Vec<&RegionName> = Vec::with_capacity(waiting.len());
 
-    while let Some(name) = waiting.pop() {
+    while let Some(name) = waiting.pop_front() {
         if considered.contains(&name) {
             continue;
         }
@@ -136,21 +134,18 @@ pub(super) fn choose_region<'r>(
         };
 
         let shift = conditions.regions.shifts().iter().find(|shift| shift.region == *name);
-        // A shift and an overload each affect only a share of the clients, which is drawn at random.
+        // A shift affects only a share of the clients, which is drawn at random.
         let applied_shift = shift.filter(|shift| rng.fraction() >= shift.stays.part());
-        let is_full = conditions.loads.get(name).is_some_and(|load| {
-            if is_guest {
-                !load.accepts_guests
-            } else {
-                rng.fraction() < load.excess
-            }
-        });
-        is_guest = true;
+        // There is a fallback as soon as one region has turned the client away.
+        let is_guest = fallback.is_some();
+        let is_full = draw_is_full(conditions.loads.get(name), is_guest, rng);
 
         let outcome = if conditions.lost.contains(name) {
             RegionOutcome::Lost
         } else if let Some(shift) = applied_shift {
-            waiting.extend(&shift.to);
+            if let Some(target) = &shift.to {
+                waiting.push_front(target);
+            }
             RegionOutcome::Shifted
         } else if is_full {
             RegionOutcome::AtCapacity
@@ -160,7 +155,8 @@ pub(super) fn choose_region<'r>(
         };
 
         note(name, outcome);
-        if fallback.is_none_or(|(reason, ..)| outcome < reason) {
+        let is_least_serious = fallback.is_none_or(|(fallback_outcome, ..)| outcome < fallback_outcome);
+        if is_least_serious {
             fallback = Some((outcome, name, addresses));
         }
     }
@@ -168,6 +164,16 @@ pub(super) fn choose_region<'r>(
     let (_, name, addresses) = fallback?;
     note(name, RegionOutcome::Chosen);
     Some(addresses)
+}
+
+/// Decides whether a region is too full for one client. A guest is a client that an earlier region has turned away: a
+/// region accepts all guests or none. Of its own clients, it turns away the excess share, drawn at random.
+fn draw_is_full(load: Option<&RegionLoad>, is_guest: bool, rng: &mut Rng) -> bool {
+    match load {
+        None => false,
+        Some(load) if is_guest => !load.accepts_guests,
+        Some(load) => rng.fraction() < load.excess,
+    }
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use evenkeel_core::tls::SharedTls;
 
 use super::counters::{DnsCounters, QueryResult};
 use super::directory::{AddressFamily, Directory, FoundName, ListedName};
-use super::query::{DnsQuery, QuerySubnet, RawQuery, write_error_response};
+use super::query::{DnsQuery, RawQuery, write_error_response};
 use super::rate_limit::DnsClientLimits;
 use super::response::{
     ANY, CLASS_IN, DnsAnswer, DnsTransport, DnsZone, SOA, TXT, addresses_max, requested_family, write_response,
@@ -70,7 +70,10 @@ impl Responder {
         if transport == DnsTransport::Udp && self.limits.exceeds_rate_after_counting(from, directory.rate_limit, now) {
             // Every second query gets a short response that makes real clients repeat it over TCP.
             let is_answered = self.counters.increment_rate_limited().is_multiple_of(2);
-            return is_answered && checked.is_ok_and(|query| query.write_truncated_response(out));
+            return match checked {
+                Ok(query) if is_answered => query.write_truncated_response(out),
+                _ => false,
+            };
         }
 
         let query = match checked.and_then(|query| query.decode()) {
@@ -139,8 +142,7 @@ impl Responder {
     }
 
     /// Chooses the addresses for the client of a query, and returns them with the number of bits of the client subnet
-    /// on which they depend; `None` if the query asks for other records. The client subnet in the query decides, or
-    /// else the sender. A private subnet counts only if a region lists it (RFC 7871 section 10).
+    /// on which they depend; `None` if the query asks for other records.
     fn choose_addresses(
         &self,
         directory: &Directory,
@@ -151,33 +153,41 @@ impl Responder {
         rng: &mut Rng,
     ) -> Option<(Vec<IpAddr>, u8)> {
         let mut family = requested_family(query.record_type)?;
-        let subnet = query.edns.as_ref().and_then(|edns| edns.subnet.as_ref());
-        let address = subnet.and_then(|subnet| subnet.address);
-        let is_listed = address.is_some_and(|address| directory.lists_address(address));
-        let ignored_prefix = if is_listed {
-            None
-        } else {
-            subnet.and_then(QuerySubnet::private_prefix)
-        };
-        let client = match address {
-            Some(address) if ignored_prefix.is_none() => address,
-            _ => from,
-        };
+        let (client, prefix) = identify_client(directory, query, from);
         let region = directory.client_region(client, |client| self.geo.locate(client));
 
         let mut chosen = directory.choose_addresses(name, family, region, rng, |_, _| ());
         if chosen.addresses.is_empty() && query.record_type == ANY {
             family = AddressFamily::V6;
-            let may_differ = chosen.depends_on_client;
+            let ipv4_depends_on_client = chosen.depends_on_client;
             chosen = directory.choose_addresses(name, family, region, rng, |_, _| ());
-            chosen.depends_on_client |= may_differ;
+            chosen.depends_on_client |= ipv4_depends_on_client;
         }
         chosen.addresses.truncate(addresses_max(query, family, transport));
 
-        let prefix = ignored_prefix.or(subnet.map(QuerySubnet::prefix)).unwrap_or_default();
         let client_bits = if chosen.depends_on_client { prefix } else { 0 };
         Some((chosen.addresses, client_bits))
     }
+}
+
+/// Returns the address by which the client is located, and the prefix length of the subnet for which the answer holds.
+/// The address is the client subnet of the query, or else the sender.
+fn identify_client(directory: &Directory, query: &DnsQuery<'_>, sender: IpAddr) -> (IpAddr, u8) {
+    let Some(subnet) = query.edns.as_ref().and_then(|edns| edns.subnet.as_ref()) else {
+        return (sender, 0);
+    };
+    let Some(address) = subnet.address else {
+        return (sender, subnet.prefix());
+    };
+
+    // A private subnet says nothing about the location unless a region lists it. So the whole private range, such as
+    // 10.0.0.0/8, gets the answer for the sender (RFC 7871 section 10).
+    if !directory.lists_address(address)
+        && let Some(private_prefix) = subnet.private_prefix()
+    {
+        return (sender, private_prefix);
+    }
+    (address, subnet.prefix())
 }
 
 /// Returns the answer to a query for the name of a DNS challenge, which is a zone of its own.

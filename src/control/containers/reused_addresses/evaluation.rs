@@ -42,6 +42,16 @@ pub(super) struct AddressFindings {
     pub(super) is_location_outdated: bool,
 }
 
+/// The evidence on whether the container of a node is still at the node's address.
+struct NodeEvidence {
+    address: SocketAddr,
+    /// True if a driver of this peer has found the container at the address.
+    is_located_here: bool,
+    /// True if this peer or another peer has seen that the container has left the address.
+    is_gone: bool,
+    connection: ConnectionHistory,
+}
+
 /// Merges the reports of other peers. The addresses of containers that are gone count as located only if another peer
 /// locates them.
 pub(super) fn merge_reports<'r>(
@@ -81,34 +91,20 @@ impl KnownContainers<'_> {
             let checks_identify_nodes = pool.settings().checks.identify_nodes();
             let has_driver = uses_driver(pool.settings());
 
-            // The address of a carried node means another machine here. Its carrier looks after it.
+            // A carried node is reached through another peer, which checks it. Here its address means another machine.
             for node in pool.nodes.iter().filter(|node| !node.settings().is_carried) {
                 let Some(address) = node.settings().address.literal() else {
                     continue;
                 };
-                let id = &node.settings().id;
-                let connection = self.connections.take_history(node.key);
-                let has_moved = self.watch_for_move(node, address, &connection, &mut findings);
-
-                let is_located_here = self.own.is_located(id, address) && !has_moved;
-                // The driver has never seen the node, but another one at its address.
-                let is_taken = has_driver && polled.get(&address).is_some_and(|other| *other != id);
-                let is_gone_here =
-                    has_moved || is_taken || self.own.node_presence(id, address) == Some(ContainerPresence::Gone);
-                // For its own containers this peer ignores the reports of others, because the engines of two machines
-                // may assign the same addresses.
-                let is_gone = is_gone_here || (!is_located_here && self.reported.gone.contains(&node.key));
-                if is_gone_here {
-                    findings.report.gone.insert(node.key);
-                }
+                let evidence = self.examine_node(node, address, has_driver, &polled, &mut findings);
 
                 let record = self
                     .recorded
-                    .get(id)
+                    .get(&node.settings().id)
                     .filter(|record| record.is_at(&node.settings().address));
-                if is_located_here && record.is_some() {
+                if evidence.is_located_here && record.is_some() {
                     located_with_record.push(node.key);
-                } else if is_located_here {
+                } else if evidence.is_located_here {
                     located_without_record.push(node.key);
                 }
 
@@ -116,30 +112,11 @@ impl KnownContainers<'_> {
                 let is_disabled = node.settings().admin == AdminState::Disabled;
                 // A check that compares the id of the node needs no driver.
                 let must_be_located = !checks_identify_nodes && !is_disabled;
-                let record = match record {
-                    Some(record) if must_be_located => record,
-                    _ => {
-                        if is_gone {
-                            findings.problems.insert(node.key, AddressProblem::ContainerGone);
-                        }
-                        continue;
-                    }
-                };
-
-                to_remember.insert(node.key);
-                let signs = self.signs_of(node, is_located_here, is_gone, connection);
-                let is_address_valid = memory.update_and_check_address(node.key, signs, now);
-                if !signs.is_located && memory.has_not_restarted(node.key) {
-                    findings.report.unchanged.insert(node.key);
-                }
-                if !signs.is_located && (is_address_valid || signs.is_unchanged_elsewhere) {
-                    findings.watched.insert(node.key, address);
-                }
-                if !is_address_valid {
-                    let is_awaited = self.is_starting && memory.is_unknown(node.key);
-                    findings
-                        .problems
-                        .insert(node.key, problem_of(record, is_gone, is_awaited));
+                if must_be_located && let Some(record) = record {
+                    to_remember.insert(node.key);
+                    self.check_recorded_address(node, record, &evidence, memory, now, &mut findings);
+                } else if evidence.is_gone {
+                    findings.problems.insert(node.key, AddressProblem::ContainerGone);
                 }
             }
         }
@@ -147,6 +124,72 @@ impl KnownContainers<'_> {
         memory.retain(|node| to_remember.contains(node));
         findings.report.located = select_reported(located_with_record, located_without_record);
         findings
+    }
+
+    /// Returns what the drivers, the connections and other peers show about the container of a node. Notes in
+    /// `findings` whether this peer sees it gone, or has to watch it. `polled`: the node that drivers last found at
+    /// each address.
+    fn examine_node(
+        &self,
+        node: &NodeView,
+        address: SocketAddr,
+        has_driver: bool,
+        polled: &BTreeMap<SocketAddr, &NodeId>,
+        findings: &mut AddressFindings,
+    ) -> NodeEvidence {
+        let id = &node.settings().id;
+        let connection = self.connections.take_history(node.key);
+        let has_moved = self.watch_for_move(node, address, &connection, findings);
+
+        let is_located_here = self.own.is_located(id, address) && !has_moved;
+        // A driver has found a different node at this address.
+        let is_taken = has_driver && polled.get(&address).is_some_and(|other| *other != id);
+        let is_gone_here =
+            has_moved || is_taken || self.own.node_presence(id, address) == Some(ContainerPresence::Gone);
+        // For its own containers this peer ignores the reports of others, because the engines of two machines
+        // may assign the same addresses.
+        let is_gone = is_gone_here || (!is_located_here && self.reported.gone.contains(&node.key));
+        if is_gone_here {
+            findings.report.gone.insert(node.key);
+        }
+
+        NodeEvidence {
+            address,
+            is_located_here,
+            is_gone,
+            connection,
+        }
+    }
+
+    /// Updates `memory` for a node whose container the catalog has recorded, and adds a problem to `findings` if its
+    /// address cannot be trusted.
+    fn check_recorded_address(
+        &self,
+        node: &NodeView,
+        record: &NodeContainer,
+        evidence: &NodeEvidence,
+        memory: &mut LocatedContainers,
+        now: Instant,
+        findings: &mut AddressFindings,
+    ) {
+        let signs = self.signs_of(node, evidence.is_located_here, evidence.is_gone, evidence.connection);
+        let is_address_valid = memory.update_and_check_address(node.key, signs, now);
+
+        // While no driver locates the container, the peers watch it for a restart, which may change its address.
+        if !signs.is_located {
+            if memory.has_not_restarted(node.key) {
+                findings.report.unchanged.insert(node.key);
+            }
+            if is_address_valid || signs.is_unchanged_elsewhere {
+                findings.watched.insert(node.key, evidence.address);
+            }
+        }
+
+        if !is_address_valid {
+            let is_awaited = self.is_starting && memory.is_unknown(node.key);
+            let problem = problem_of(record, evidence.is_gone, is_awaited);
+            findings.problems.insert(node.key, problem);
+        }
     }
 
     /// Watches a node that a driver of this peer has located. Returns whether the node has refused a connection since,

@@ -86,19 +86,18 @@ pub fn address_problems_child(
 }
 
 impl AddressSources {
-    /// Finds the nodes to whose addresses no requests may go now, and marks them in the view. `before`: the nodes that
-    /// are marked already.
+    /// Finds the nodes to whose addresses no requests may go now, and marks them in the view.
     fn mark_address_problems(
         &self,
         own: &ContainerLocations,
         reported: ContainerReport,
         connections: &RestartWatch,
-        before: &BTreeMap<NodeKey, AddressProblem>,
+        already_marked: &BTreeMap<NodeKey, AddressProblem>,
     ) -> AddressFindings {
         let view = self.context.view.load();
         let now = sys::now();
         let state = self.context.state.load();
-        let known = KnownContainers {
+        let containers = KnownContainers {
             own,
             reported,
             recorded: state
@@ -110,10 +109,10 @@ impl AddressSources {
         };
         let findings = {
             let mut memory = sys::lock(&self.memory);
-            known.find_address_problems(&view, &mut memory, now)
+            containers.find_address_problems(&view, &mut memory, now)
         };
 
-        if findings.problems.is_empty() && before.is_empty() {
+        if findings.problems.is_empty() && already_marked.is_empty() {
             return findings;
         }
 
@@ -128,13 +127,19 @@ impl AddressSources {
     }
 }
 
+/// Checks the addresses of nodes again whenever containers, the catalog or the state of peers change. Publishes the
+/// result in `problems`, and in the report for other peers. Never returns.
 async fn watch_address_problems(
     sources: &AddressSources,
     mut containers: watch::Receiver<Arc<ContainerLocations>>,
     problems: &watch::Sender<AddressProblems>,
 ) {
-    let PeerContext { view, state: cell, .. } = &sources.context;
-    let mut states = cell.subscribe();
+    let PeerContext {
+        view,
+        state: shared_state,
+        ..
+    } = &sources.context;
+    let mut states = shared_state.subscribe();
     let mut catalogs_in_view = view.catalogs();
     let mut connections = RestartWatch::default();
     let mut recently_alive: BTreeMap<PeerId, Instant> = BTreeMap::new();
@@ -151,10 +156,10 @@ async fn watch_address_problems(
             state.containers.reports_of(|peer| recently_alive.contains_key(peer)),
         );
         let own_containers = Arc::clone(&containers.borrow_and_update());
-        let before = Arc::clone(&problems.borrow());
-        let findings = sources.mark_address_problems(&own_containers, reports, &connections, &before);
+        let old_problems = Arc::clone(&problems.borrow());
+        let findings = sources.mark_address_problems(&own_containers, reports, &connections, &old_problems);
         let AddressFindings {
-            problems: found,
+            problems: new_problems,
             report,
             watched,
             is_location_outdated,
@@ -164,12 +169,12 @@ async fn watch_address_problems(
         if is_location_outdated {
             sources.executor.locate_nodes_soon();
         }
-        if found != *before {
-            problems.send_replace(Arc::new(found));
-            cell.wake_parts();
+        if new_problems != *old_problems {
+            problems.send_replace(Arc::new(new_problems));
+            shared_state.wake_parts();
         }
         if report != *state.report.containers {
-            cell.update(|state| state.report.containers = Arc::new(report));
+            shared_state.update(|state| state.report.containers = Arc::new(report));
         }
 
         tokio::select! {
