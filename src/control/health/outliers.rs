@@ -41,33 +41,35 @@ pub fn outliers_child(context: &PeerContext) -> ChildSpec {
             let mut hanging: HashSet<NodeKey> = HashSet::new();
             let mut traffic: HashMap<PoolName, SeenTraffic> = HashMap::new();
             loop {
-                let now_view = view.load();
-                detectors.retain(|pool, _| now_view.pool(pool).is_some());
-                traffic.retain(|pool, _| now_view.pool(pool).is_some());
-                hanging.retain(|node| now_view.node_by_key(*node).is_some());
+                let current_view = view.load();
+                detectors.retain(|pool, _| current_view.pool(pool).is_some());
+                traffic.retain(|pool, _| current_view.pool(pool).is_some());
+                hanging.retain(|node| current_view.node_by_key(*node).is_some());
 
-                for pool in now_view.pools() {
+                for pool in current_view.pools() {
                     let has_outliers = detectors
                         .get(&pool.settings().name)
                         .is_some_and(|detector| !detector.is_at_rest());
-                    if is_quiet(pool, &mut traffic) && !has_outliers && !pool.live.has_hanging_nodes() {
+                    // `is_quiet` also records the traffic, so it has to run for every pool.
+                    let is_pool_quiet = is_quiet(pool, &mut traffic);
+                    if is_pool_quiet && !has_outliers && !pool.live.has_hanging_nodes() {
                         continue;
                     }
                     update_hanging_nodes(pool, &mut hanging, sys::now());
-                    for share in update_excluded_nodes(pool, &now_view, &mut detectors) {
-                        let _ = view_events.send(share).await;
+                    for share_change in update_excluded_nodes(pool, &current_view, &mut detectors) {
+                        let _ = view_events.send(share_change).await;
                     }
                 }
 
-                drop(now_view);
+                drop(current_view);
                 sleep(CHECK_INTERVAL).await;
             }
         },
     )
 }
 
-/// Returns whether a pool has had no requests for some time, and its settings are the same. Most pools of a large
-/// cluster have no traffic at this peer.
+/// Records the traffic of a pool. Returns whether the pool is quiet: it has had no requests and no change of settings
+/// for some time. Most pools of a large cluster have no traffic at this peer.
 fn is_quiet(pool: &PoolView, traffic: &mut HashMap<PoolName, SeenTraffic>) -> bool {
     let (in_flight, slots_taken) = pool.live.in_flight_and_slots_taken();
     if let Some(seen) = traffic.get_mut(&pool.settings().name)
@@ -88,8 +90,8 @@ fn is_quiet(pool: &PoolView, traffic: &mut HashMap<PoolName, SeenTraffic>) -> bo
     false
 }
 
-/// Logs which nodes of a pool hang from now on, and which no longer do. `hanging`: the nodes of all pools that hung so
-/// far.
+/// Ends the hangs that no recent probe confirms, and logs the nodes of a pool that began or ceased to hang. `hanging`
+/// remembers the hanging nodes of all pools between calls.
 fn update_hanging_nodes(pool: &PoolView, hanging: &mut HashSet<NodeKey>, now: Instant) {
     let mut has_hanging_nodes = false;
     for node in pool.instances.iter() {
@@ -101,7 +103,8 @@ fn update_hanging_nodes(pool: &PoolView, hanging: &mut HashSet<NodeKey>, now: In
         let address = node.instance_address().map(tracing::field::display);
         if node.live.is_hanging() {
             has_hanging_nodes = true;
-            if hanging.insert(node.key) {
+            let is_newly_hanging = hanging.insert(node.key);
+            if is_newly_hanging {
                 tracing::warn!(
                     node = %id, address, pool = %pool.settings().name,
                     "Node passes its health check but responds to no request; other nodes get its new requests"
@@ -115,8 +118,8 @@ fn update_hanging_nodes(pool: &PoolView, hanging: &mut HashSet<NodeKey>, now: In
     pool.live.set_has_hanging_nodes(has_hanging_nodes);
 }
 
-/// Excludes failing nodes of a pool from load balancing, or includes them again. Returns the nodes that from now on get
-/// another share of the requests.
+/// Excludes failing nodes of a pool from load balancing, or includes them again. Returns an event for each node whose
+/// share of the requests changes.
 fn update_excluded_nodes(
     pool: &PoolView,
     view: &view::View,
@@ -125,22 +128,14 @@ fn update_excluded_nodes(
     let name = &pool.settings().name;
     if !pool.settings().avoid_failing_nodes {
         detectors.remove(name);
-        for node in pool.instances.iter() {
-            node.live.set_excluded(false);
-        }
-        let changed = pool.instances.iter().filter(|node| node.outlier_weight_factor() < 1.0);
-        return changed
-            .map(|node| view::Event::Share {
-                node: node.key,
-                share: 1.0,
-            })
-            .collect();
+        return include_all_nodes(pool);
     }
 
     let finished_requests = pool
         .instances
         .iter()
-        .map(|node| node.live.counts.finished_and_failed_requests().0)
+        .map(|node| node.live.counts.finished_and_failed_requests())
+        .map(|(finished, _failed)| finished)
         .sum();
     if detectors
         .get(name)
@@ -156,9 +151,10 @@ fn update_excluded_nodes(
         .or_default()
         .update(&stats, is_busy(pool), now);
 
-    let mut changed = Vec::new();
+    let mut share_changes = Vec::new();
     for (node, decision) in pool.instances.iter().zip(decisions) {
-        if node.live.set_excluded(decision.excluded_until.is_some()) {
+        let has_exclusion_changed = node.live.set_excluded(decision.excluded_until.is_some());
+        if has_exclusion_changed {
             let id = &node.settings().id;
             let address = node.instance_address().map(tracing::field::display);
             match decision.excluded_until {
@@ -173,17 +169,31 @@ fn update_excluded_nodes(
             }
         }
 
-        // Another weight would move clients to other nodes.
+        // With hashing, the node keeps its full share: a changed weight would move clients to other nodes.
         let is_by_hash = pool
             .settings()
             .strategy_in(view.region_of(node.settings()))
             .is_by_hash();
         let share = if is_by_hash { 1.0 } else { decision.share };
         if (node.outlier_weight_factor() - share).abs() > f64::EPSILON {
-            changed.push(view::Event::Share { node: node.key, share });
+            share_changes.push(view::Event::Share { node: node.key, share });
         }
     }
-    changed
+    share_changes
+}
+
+/// Ends all exclusions in a pool. Returns the events that give each node its full share of the requests again.
+fn include_all_nodes(pool: &PoolView) -> Vec<view::Event> {
+    for node in pool.instances.iter() {
+        node.live.set_excluded(false);
+    }
+    let with_reduced_share = pool.instances.iter().filter(|node| node.outlier_weight_factor() < 1.0);
+    with_reduced_share
+        .map(|node| view::Event::Share {
+            node: node.key,
+            share: 1.0,
+        })
+        .collect()
 }
 
 /// Returns the figures by which the nodes of a pool are compared, in the order of its instances.

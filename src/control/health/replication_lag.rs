@@ -23,7 +23,8 @@ pub(super) struct Lag {
 }
 
 impl Lag {
-    /// Returns the state that the server reports, with the lowest known upper limit of its lag.
+    /// Returns the state that the server reports, with the lag of a replica capped at the time since it was last up to
+    /// date. A replica that was up to date 2 seconds ago lags by at most 2 seconds, even if it reports an hour.
     pub(super) fn lower_reported_lag(&mut self, state: ReplicationState, now: Instant) -> ReplicationState {
         let lag_ms = match state.role {
             PostgresRole::Primary => {
@@ -61,7 +62,7 @@ const TIMELINE_LIFETIME: Duration = Duration::from_secs(60);
 pub(super) struct PrimaryLog {
     timeline: u32,
     /// Time of the last response of the primary.
-    latest: Option<Instant>,
+    last_response_at: Option<Instant>,
     /// Log positions, each with the time at which the primary was first seen to have reached it.
     positions: VecDeque<(Instant, u64)>,
 }
@@ -81,9 +82,12 @@ impl PrimaryLog {
                 state
             }
             PostgresRole::Replica { lag_ms } => {
+                // The age counts only up to the last response of the primary, so it stops growing when that dies.
                 let oldest_missing = self.positions.iter().find(|(_, written)| *written > position);
-                let missing_for_ms = match (oldest_missing, self.latest) {
-                    (Some((written_at, _)), Some(latest)) => to_ms(latest.saturating_duration_since(*written_at)),
+                let missing_for_ms = match (oldest_missing, self.last_response_at) {
+                    (Some((written_at, _)), Some(last_response_at)) => {
+                        to_ms(last_response_at.saturating_duration_since(*written_at))
+                    }
                     _ => 0,
                 };
                 ReplicationState {
@@ -96,11 +100,13 @@ impl PrimaryLog {
         }
     }
 
+    /// Records that a primary has written its log up to `position`. Each promotion begins a higher `timeline`.
     fn record_position(&mut self, timeline: u32, position: u64, now: Instant) {
         let has_timeline_expired = self
-            .latest
-            .is_none_or(|latest| now.saturating_duration_since(latest) > TIMELINE_LIFETIME);
-        if timeline < self.timeline && !has_timeline_expired {
+            .last_response_at
+            .is_none_or(|last_response_at| now.saturating_duration_since(last_response_at) > TIMELINE_LIFETIME);
+        let is_replaced_primary = timeline < self.timeline && !has_timeline_expired;
+        if is_replaced_primary {
             return;
         }
 
@@ -113,20 +119,25 @@ impl PrimaryLog {
             };
         }
 
-        self.latest = Some(now);
-        if self.positions.back().is_some_and(|(_, written)| *written >= position) {
+        self.last_response_at = Some(now);
+        let is_recorded = self.positions.back().is_some_and(|(_, written)| *written >= position);
+        if is_recorded {
             return;
         }
 
         if self.positions.len() == POSITIONS_MAX {
-            // Dropping every other position keeps the oldest one.
-            let mut is_kept = false;
-            self.positions.retain(|_| {
-                is_kept = !is_kept;
-                is_kept
-            });
+            self.drop_every_other_position();
         }
         self.positions.push_back((now, position));
+    }
+
+    /// Halves the number of positions. The oldest position stays.
+    fn drop_every_other_position(&mut self) {
+        let mut is_kept = false;
+        self.positions.retain(|_| {
+            is_kept = !is_kept;
+            is_kept
+        });
     }
 }
 

@@ -16,10 +16,10 @@ struct ReportedRoles {
 }
 
 impl ReportedRoles {
-    /// Returns the role changes of PostgreSQL servers in this view, each with an event ID that is the same at every
-    /// peer. The first known primary of a pool is not a change.
+    /// Remembers the roles of the PostgreSQL servers in this view, and returns the changes since the last call, each
+    /// with an event ID that is the same at every peer. The first known primary of a pool is not a change.
     fn find_role_changes(&mut self, view: &View) -> Vec<(String, EventKind)> {
-        let mut news = Vec::new();
+        let mut changes = Vec::new();
         self.primaries.retain(|pool, _| view.pool(pool).is_some());
         self.rivals.retain(|pool, _| view.pool(pool).is_some());
 
@@ -28,20 +28,21 @@ impl ReportedRoles {
             let timeline = pool_view.timeline().unwrap_or_default();
             if let Some(primary) = pool_view.primary() {
                 let node = &primary.settings().id;
-                let before = self.primaries.insert(pool.clone(), node.clone());
-                if let Some(before) = before
-                    && before != *node
+                let previous_primary = self.primaries.insert(pool.clone(), node.clone());
+                if let Some(previous_primary) = previous_primary
+                    && previous_primary != *node
                 {
                     let event = EventKind::PrimaryChanged {
                         pool: pool.clone(),
                         node: node.clone(),
                         timeline,
-                        before,
+                        before: previous_primary,
                     };
-                    news.push((format!("primary-{pool}-{timeline}-{node}"), event));
+                    changes.push((format!("primary-{pool}-{timeline}-{node}"), event));
                 }
             }
 
+            // Rivals are servers that all claim to be the primary. They are reported again only if they change.
             let rivals: Vec<NodeId> = pool_view
                 .rival_primaries()
                 .iter()
@@ -58,10 +59,10 @@ impl ReportedRoles {
                     nodes: rivals,
                     timeline,
                 };
-                news.push((id, event));
+                changes.push((id, event));
             }
         }
-        news
+        changes
     }
 }
 

@@ -64,16 +64,17 @@ impl ClusterEventDetector {
 
     /// Compares the state of the election, and returns an event if the leader changed.
     pub(super) fn on_election_status(&mut self, status: &ElectionStatus, now: Instant, now_ms: u64) -> Option<Event> {
-        let term = status.term.get();
+        let current_term = status.term.get();
         // Before the elector has read its disk, it has neither electors nor a term.
         if status.electors.is_some() {
-            self.first_term.get_or_insert(term);
+            self.first_term.get_or_insert(current_term);
         }
-        let first_term = self.first_term.unwrap_or_default();
+        let term_at_start = self.first_term.unwrap_or_default();
 
-        let (leader, id) = match &status.leadership {
+        let (leader, event_id) = match &status.leadership {
             Leadership::Nobody => {
-                if self.leader.is_none() || now.saturating_duration_since(status.since) < LEADERLESS_AFTER {
+                let may_be_electing = now.saturating_duration_since(status.since) < LEADERLESS_AFTER;
+                if self.leader.is_none() || may_be_electing {
                     return None;
                 }
                 (None, self.next_event_id("leaderless", now_ms))
@@ -85,69 +86,75 @@ impl ClusterEventDetector {
             return None;
         }
 
+        // A peer that starts and learns of the existing leader has not seen a change.
         let was_elected_before_start = self.leader.is_none()
-            && matches!(&status.leadership, Leadership::Other { term, .. } if term.get() <= first_term);
+            && matches!(&status.leadership, Leadership::Other { term, .. } if term.get() <= term_at_start);
         self.leader.clone_from(&leader);
         if was_elected_before_start {
             return None;
         }
-        Some(self.new_event(id, now_ms, EventKind::LeaderChanged { leader, term }))
+        let happened = EventKind::LeaderChanged {
+            leader,
+            term: current_term,
+        };
+        Some(self.new_event(event_id, now_ms, happened))
     }
 
     /// Compares the list of peers, and returns an event for each change.
     pub(super) fn on_peer_list(&mut self, rows: &[PeerRow], now_ms: u64) -> Vec<Event> {
         let mut events = Vec::new();
         for row in rows.iter().filter(|row| row.state != PeerState::Refused) {
-            let id = &row.id;
-            let region = row.region.as_ref();
-            let incarnation = row.incarnation;
-            let lives = row.state != PeerState::Dead;
-            let same_incarnation = self
-                .peers
-                .get(id)
-                .copied()
-                .filter(|previous| previous.incarnation == incarnation);
-            if same_incarnation.is_none() {
-                if !lives && self.peers.contains_key(id) && !row.leaving {
-                    // The peer has just restarted and has not responded yet; its row is from the time before.
-                    continue;
-                }
-                // Transient peers come and go all day. Only the loss of one is an event.
-                if lives && !row.is_transient {
-                    events.push(self.start_event(id, region, incarnation, now_ms));
-                }
-            }
-
-            let before = same_incarnation.unwrap_or(ObservedPeer {
-                incarnation,
-                lives,
-                has_stopped: false,
-            });
-            let peer_event = || PeerEvent {
-                member: id.clone(),
-                region: region.cloned(),
-            };
-            if row.leaving && !before.has_stopped && !row.is_transient {
-                events.push(self.stop_event(id, region, incarnation, now_ms));
-            } else if before.lives && !lives && !row.leaving {
-                let event_id = self.next_event_id("lost", now_ms);
-                events.push(self.new_event(event_id, now_ms, EventKind::PeerLost(peer_event())));
-            } else if !before.lives && lives {
-                let event_id = self.next_event_id("back", now_ms);
-                events.push(self.new_event(event_id, now_ms, EventKind::PeerBack(peer_event())));
-            }
-
-            let observed = ObservedPeer {
-                incarnation,
-                lives,
-                has_stopped: row.leaving,
-            };
-            self.peers.insert(id.clone(), observed);
+            self.on_peer_row(row, now_ms, &mut events);
         }
 
         // Removes peers that gossip has forgotten.
         self.peers.retain(|id, _| rows.iter().any(|row| row.id == *id));
         events
+    }
+
+    /// Remembers the state of one peer, and adds events if the peer has started, has stopped, is lost or is back.
+    fn on_peer_row(&mut self, row: &PeerRow, now_ms: u64, events: &mut Vec<Event>) {
+        let id = &row.id;
+        let region = row.region.as_ref();
+        let current = ObservedPeer {
+            incarnation: row.incarnation,
+            lives: row.state != PeerState::Dead,
+            has_stopped: row.leaving,
+        };
+        let seems_lost = !current.lives && !current.has_stopped;
+
+        // A peer has a new incarnation after each start.
+        let previous = match self.peers.get(id) {
+            Some(previous) if previous.incarnation == current.incarnation => *previous,
+            // The peer has just restarted and has not responded yet; its state is from before the restart.
+            Some(_) if seems_lost => return,
+            // The peer has restarted, or is new.
+            Some(_) | None => {
+                // Transient peers come and go all day, so their starts and stops are no events.
+                if current.lives && !row.is_transient {
+                    events.push(self.start_event(id, region, current.incarnation, now_ms));
+                }
+                ObservedPeer {
+                    has_stopped: false,
+                    ..current
+                }
+            }
+        };
+
+        let peer_event = || PeerEvent {
+            member: id.clone(),
+            region: region.cloned(),
+        };
+        if current.has_stopped && !previous.has_stopped && !row.is_transient {
+            events.push(self.stop_event(id, region, current.incarnation, now_ms));
+        } else if previous.lives && seems_lost {
+            let event_id = self.next_event_id("lost", now_ms);
+            events.push(self.new_event(event_id, now_ms, EventKind::PeerLost(peer_event())));
+        } else if !previous.lives && current.lives {
+            let event_id = self.next_event_id("back", now_ms);
+            events.push(self.new_event(event_id, now_ms, EventKind::PeerBack(peer_event())));
+        }
+        self.peers.insert(id.clone(), current);
     }
 
     /// Returns an event for each new revision of the applied catalog.

@@ -147,6 +147,7 @@ impl<'r> SampleColumns<'r> {
         columns
     }
 
+    /// Returns a sample for each row whose node, pool and region `is_wanted` accepts.
     fn to_samples(
         &self,
         at_ms: u64,
@@ -157,32 +158,30 @@ impl<'r> SampleColumns<'r> {
         let pools: Vec<PoolName> = parse_names(&self.pools)?;
         let regions: Vec<RegionName> = parse_names(&self.regions)?;
 
-        let mut first: Option<NodeId> = None;
+        let mut id_for_all_rows: Option<NodeId> = None;
         let mut samples = Vec::new();
-        for (row, node) in self.nodes.iter().enumerate() {
-            let pool = self
-                .pool
-                .get(row)
-                .and_then(|place| pools.get(usize::from(*place)))
-                .ok_or_else(too_short)?;
-            let region = self.region.get(row).and_then(|place| regions.get(usize::from(*place)));
-            let region = region.ok_or_else(too_short)?;
-            if !is_wanted(node, pool, region) {
+        for (row, node_name) in self.nodes.iter().enumerate() {
+            let pool_index = *self.pool.get(row).ok_or_else(too_short)?;
+            let pool = pools.get(usize::from(pool_index)).ok_or_else(too_short)?;
+            let region_index = *self.region.get(row).ok_or_else(too_short)?;
+            let region = regions.get(usize::from(region_index)).ok_or_else(too_short)?;
+            if !is_wanted(node_name, pool, region) {
                 continue;
+            }
+
+            let node: NodeId = match &id_for_all_rows {
+                Some(id) => id.clone(),
+                None => node_name.parse().map_err(|error| RecordError::new(&error))?,
+            };
+            // In this mode the caller ignores the ids, so only the first name is parsed.
+            if names == NodeNameMode::First && id_for_all_rows.is_none() {
+                id_for_all_rows = Some(node.clone());
             }
 
             let count = |column: &[u64]| column.get(row).copied().ok_or_else(too_short);
             let number = |column: &[Option<u32>]| column.get(row).copied().ok_or_else(too_short);
-            let fraction = |column| Ok::<_, RecordError>(number(column)?.map(|number| f64::from(number) / 100.0));
-            let node = match &first {
-                Some(first) if names == NodeNameMode::First => first.clone(),
-                _ => {
-                    let id: NodeId = node.parse().map_err(|error| RecordError::new(&error))?;
-                    first = Some(id.clone());
-                    id
-                }
-            };
-
+            let fraction =
+                |column| Ok::<_, RecordError>(number(column)?.map(|hundredths| f64::from(hundredths) / 100.0));
             samples.push(NodeSample {
                 node,
                 pool: pool.clone(),

@@ -134,16 +134,18 @@ impl History {
             return std::future::pending().await;
         };
 
-        // Dropping this future drops `alive`, which stops the thread. The thread drops `ended` when it ends.
+        // The thread runs only while this future holds `alive`.
         let alive = Arc::new(());
-        let (ended, has_ended) = oneshot::channel::<()>();
+        // Nothing is sent: the receiver wakes when the thread ends or panics, because that drops the sender.
+        let (exit_sender, thread_exit) = oneshot::channel::<()>();
+
         let own = self.own.clone();
         let events = self.events.clone();
         let thread_disk = Arc::clone(disk);
         let weak_alive = Arc::downgrade(&alive);
         let guard = WriterGuard::new(disk);
         sys::spawn_thread("history", move || {
-            let _guards = (guard, ended);
+            let _guards = (guard, exit_sender);
             let writer = HistoryWriter::new(
                 own,
                 Arc::clone(&thread_disk.store),
@@ -154,7 +156,7 @@ impl History {
             thread_disk.run_writer(writer, || weak_alive.strong_count() > 0);
         })?;
 
-        let _ = has_ended.await;
+        let _ = thread_exit.await;
         drop(alive);
         if disk.is_ending.load(SeqCst) {
             // The thread ended on request, so this must not look like a failure.
@@ -275,18 +277,18 @@ impl History {
     }
 
     /// Merges events from disk with those in memory, of which the latest may not be on disk yet.
-    fn merge_recent_events(&self, query: &HistoryQuery, page: HistoryPage<Event>) -> HistoryPage<Event> {
-        let end = page.next.clone();
-        let on_disk: HashSet<String> = page.items.iter().map(|event| event.id.clone()).collect();
-        let is_requested = |event: &Event| {
+    fn merge_recent_events(&self, query: &HistoryQuery, disk_page: HistoryPage<Event>) -> HistoryPage<Event> {
+        let disk_page_end = disk_page.next.clone();
+        let ids_on_disk: HashSet<String> = disk_page.items.iter().map(|event| event.id.clone()).collect();
+        let is_missing_from_page = |event: &Event| {
             (query.from_ms..query.until_ms).contains(&event.at_ms)
                 && query.matches_event(event)
-                && !on_disk.contains(&event.id)
+                && !ids_on_disk.contains(&event.id)
                 // Events after the end of the page may be on disk too, and belong to the next page.
-                && end.as_ref().is_none_or(|end| event.position() <= *end)
+                && disk_page_end.as_ref().is_none_or(|end| event.position() <= *end)
         };
-        let memory = self.events.all().into_iter().filter(is_requested);
-        let mut all: Vec<Event> = page.items.into_iter().chain(memory).collect();
+        let from_memory = self.events.all().into_iter().filter(is_missing_from_page);
+        let mut all: Vec<Event> = disk_page.items.into_iter().chain(from_memory).collect();
         all.sort_by_cached_key(TimelineItem::position);
 
         let mut builder = PageBuilder::new(query);
@@ -295,10 +297,10 @@ impl History {
                 break;
             }
         }
-        let page = builder.into_page();
+        let merged = builder.into_page();
         HistoryPage {
-            next: page.next.clone().or(end),
-            ..page
+            next: merged.next.clone().or(disk_page_end),
+            ..merged
         }
     }
 }

@@ -60,12 +60,11 @@ impl SampleMerger {
         gathered
     }
 
-    /// Adds a sample.
+    /// Adds the counters of a sample to the sums, and its measurements to the weighted means.
     pub(super) fn add(&mut self, sample: &NodeSample) {
-        let sum = &mut self.sum;
-        sum.requests = sum.requests.saturating_add(sample.requests);
-        sum.errors = sum.errors.saturating_add(sample.errors);
-        sum.bytes = sum.bytes.saturating_add(sample.bytes);
+        self.sum.requests = self.sum.requests.saturating_add(sample.requests);
+        self.sum.errors = self.sum.errors.saturating_add(sample.errors);
+        self.sum.bytes = self.sum.bytes.saturating_add(sample.bytes);
         self.length_s = self.length_s.saturating_add(sample.interval_s);
 
         let weight = if self.along == MergeDimension::Time {
@@ -73,6 +72,28 @@ impl SampleMerger {
         } else {
             1.0
         };
+        self.add_connections(sample, weight);
+        self.means.latency.add(sample.latency_ms, weight);
+        #[expect(clippy::cast_precision_loss, reason = "it is a weight")]
+        self.means
+            .response
+            .add(sample.response_ms, sample.requests.max(1) as f64);
+        self.means.score.add(sample.health_score, weight);
+        self.means.cpu.add(sample.cpu_percent, weight);
+        self.means.memory.add(sample.memory_mb, weight);
+        self.means.up.add(sample.up_percent, weight);
+
+        if self.along != MergeDimension::Nodes && sample.at_ms >= self.sum.at_ms {
+            // A node that has moved belongs to its latest pool and region.
+            self.sum.pool.clone_from(&sample.pool);
+            self.sum.region.clone_from(&sample.region);
+        }
+    }
+
+    /// Merges the mean and the maximum number of connections. The connections of different nodes add up. Those from
+    /// different peers do not, because each peer already counts the connections of all peers.
+    fn add_connections(&mut self, sample: &NodeSample, weight: f64) {
+        let sum = &mut self.sum;
         let means = [sum.connections_mean, sample.connections_mean].into_iter().flatten();
         match self.along {
             MergeDimension::Time => self.means.connections.add(sample.connections_mean, weight),
@@ -86,22 +107,6 @@ impl SampleMerger {
             MergeDimension::Time | MergeDimension::Peers => maxima.max(),
             MergeDimension::Nodes => maxima.reduce(u32::saturating_add),
         };
-
-        self.means.latency.add(sample.latency_ms, weight);
-        #[expect(clippy::cast_precision_loss, reason = "it is a weight")]
-        self.means
-            .response
-            .add(sample.response_ms, sample.requests.max(1) as f64);
-        self.means.score.add(sample.health_score, weight);
-        self.means.cpu.add(sample.cpu_percent, weight);
-        self.means.memory.add(sample.memory_mb, weight);
-        self.means.up.add(sample.up_percent, weight);
-
-        if self.along != MergeDimension::Nodes && sample.at_ms >= sum.at_ms {
-            // A node that has moved belongs to its latest pool and region.
-            sum.pool.clone_from(&sample.pool);
-            sum.region.clone_from(&sample.region);
-        }
     }
 
     /// Returns the merged sample of a node in a longer interval. `covered_s`: the seconds of the interval for which any

@@ -62,9 +62,10 @@ pub(super) fn read_speed_tests(
 pub(super) struct PageBuilder<T> {
     after: Option<TimelinePosition>,
     limit: usize,
-    before: Vec<T>,
+    preceding_items: Vec<T>,
+    /// The items of the page itself, which follow the position `after`.
     behind: Vec<T>,
-    more: bool,
+    has_more: bool,
 }
 
 impl<T: TimelineItem> PageBuilder<T> {
@@ -72,46 +73,48 @@ impl<T: TimelineItem> PageBuilder<T> {
         Self {
             after: query.after.clone(),
             limit: query.limit(),
-            before: Vec::new(),
+            preceding_items: Vec::new(),
             behind: Vec::new(),
-            more: false,
+            has_more: false,
         }
     }
 
+    /// Adds the next item in order of time. Breaks if the page is full, so that the item belongs to the next page.
     pub(super) fn push(&mut self, item: T) -> ControlFlow<()> {
-        if self.after.as_ref().is_some_and(|after| item.position() <= *after) {
-            if self.before.len() >= HISTORY_ITEMS_MAX {
-                self.before.drain(..HISTORY_ITEMS_MAX / 2);
+        let precedes_page = self.after.as_ref().is_some_and(|after| item.position() <= *after);
+        if precedes_page {
+            if self.preceding_items.len() >= HISTORY_ITEMS_MAX {
+                self.preceding_items.drain(..HISTORY_ITEMS_MAX / 2);
             }
-            self.before.push(item);
-        } else if self.behind.len() < self.limit
-            || self
-                .behind
-                .last()
-                .is_some_and(|last| last.position().at_ms == item.position().at_ms)
-        {
-            // Items of the same time arrive in any order, so all of them are collected before the page is cut.
-            self.behind.push(item);
-        } else {
-            self.more = true;
-            return ControlFlow::Break(());
+            self.preceding_items.push(item);
+            return ControlFlow::Continue(());
         }
-        ControlFlow::Continue(())
+
+        // Items of the same time arrive in any order, so all of them are collected before the page is cut.
+        let page_items = &mut self.behind;
+        let has_same_time = |last: &T| last.position().at_ms == item.position().at_ms;
+        if page_items.len() < self.limit || page_items.last().is_some_and(has_same_time) {
+            page_items.push(item);
+            return ControlFlow::Continue(());
+        }
+
+        self.has_more = true;
+        ControlFlow::Break(())
     }
 
     pub(super) fn into_page(mut self) -> HistoryPage<T> {
         self.behind.sort_by_cached_key(TimelineItem::position);
-        self.more |= self.behind.len() > self.limit;
+        self.has_more |= self.behind.len() > self.limit;
         self.behind.truncate(self.limit);
-        let next = if self.more {
+        let next = if self.has_more {
             self.behind.last().map(TimelineItem::position)
         } else {
             None
         };
 
-        self.before.append(&mut self.behind);
+        self.preceding_items.append(&mut self.behind);
         HistoryPage {
-            items: self.before,
+            items: self.preceding_items,
             next,
         }
     }
@@ -134,17 +137,22 @@ pub(super) fn read_samples(
     let interval = resolution.sample_interval(query.range_ms());
 
     scan_samples(store, query, interval, NodeNameMode::Each, from_ms, &mut |sample| {
-        if after.is_some_and(|after| sample.position() <= *after) {
-            return ControlFlow::Continue(());
-        }
-        if page.items.len() == query.limit() {
-            page.next = page.items.last().map(TimelineItem::position);
-            return ControlFlow::Break(());
-        }
-        page.items.push(sample);
-        ControlFlow::Continue(())
+        add_to_page(&mut page, query, sample)
     })?;
     Ok(page)
+}
+
+/// Adds an item to the page, unless it belongs to an earlier page. Breaks if the page is already full.
+fn add_to_page<T: TimelineItem>(page: &mut HistoryPage<T>, query: &HistoryQuery, item: T) -> ControlFlow<()> {
+    if query.after.as_ref().is_some_and(|after| item.position() <= *after) {
+        return ControlFlow::Continue(());
+    }
+    if page.items.len() == query.limit() {
+        page.next = page.items.last().map(TimelineItem::position);
+        return ControlFlow::Break(());
+    }
+    page.items.push(item);
+    ControlFlow::Continue(())
 }
 
 /// Reads one sample for each node, which covers the whole time range.
@@ -154,13 +162,16 @@ fn read_range_totals(
     now_ms: u64,
 ) -> Result<HistoryPage<NodeSample>, DbError> {
     let after: Option<NodeId> = query.after.as_ref().and_then(|after| after.name.parse().ok());
-    let usual = Resolution::Whole.sample_interval(query.range_ms());
-    let interval = store.keep.stored_interval(usual, now_ms.saturating_sub(query.from_ms));
+    let preferred_interval = Resolution::Whole.sample_interval(query.range_ms());
+    let interval = store
+        .keep
+        .stored_interval(preferred_interval, now_ms.saturating_sub(query.from_ms));
 
-    // Longer intervals than usual may cover much more than the range, so the totals have the time that they cover.
+    // An old range may only have coarser samples left, so it is widened to whole intervals: with hourly samples, the
+    // totals for 10:20 to 10:40 cover 10:00 to 11:00.
     let mut from_ms = query.from_ms;
     let mut until_ms = query.until_ms;
-    if interval != usual
+    if interval != preferred_interval
         && let Some(interval_ms) = interval.interval_ms()
     {
         from_ms = from_ms / interval_ms * interval_ms;
@@ -169,28 +180,28 @@ fn read_range_totals(
     let interval_s = u32::try_from(until_ms.saturating_sub(from_ms) / 1_000).unwrap_or(u32::MAX);
 
     let mut nodes: BTreeMap<NodeId, SampleMerger> = BTreeMap::new();
-    let mut more = false;
+    let mut has_more = false;
     scan_samples(store, query, interval, NodeNameMode::Each, from_ms, &mut |sample| {
         if after.as_ref().is_some_and(|after| sample.node <= *after) {
             return ControlFlow::Continue(());
         }
-        if let Some(gathered) = nodes.get_mut(&sample.node) {
-            gathered.add(&sample);
+        if let Some(merger) = nodes.get_mut(&sample.node) {
+            merger.add(&sample);
             return ControlFlow::Continue(());
         }
 
-        let gathered = SampleMerger::new(MergeDimension::Time, &sample, from_ms, interval_s);
-        nodes.insert(sample.node, gathered);
+        let merger = SampleMerger::new(MergeDimension::Time, &sample, from_ms, interval_s);
+        nodes.insert(sample.node, merger);
         if nodes.len() > query.limit() {
             // The last node by name belongs to the next page.
             nodes.pop_last();
-            more = true;
+            has_more = true;
         }
         ControlFlow::Continue(())
     })?;
 
     let items: Vec<NodeSample> = nodes.into_values().map(SampleMerger::into_sample).collect();
-    let next = if more {
+    let next = if has_more {
         items.last().map(TimelineItem::position)
     } else {
         None
@@ -208,24 +219,6 @@ pub(super) fn read_region_samples(
     let after = query.after.as_ref();
     let from_ms = after.map_or(query.from_ms, |after| after.at_ms.max(query.from_ms));
 
-    let mut move_to_page = |regions: &mut BTreeMap<RegionName, (usize, SampleMerger)>| {
-        for (nodes, gathered) in std::mem::take(regions).into_values() {
-            let region_sample = RegionSample {
-                nodes,
-                sample: gathered.into_sample(),
-            };
-            if after.is_some_and(|after| region_sample.position() <= *after) {
-                continue;
-            }
-            if page.items.len() == query.limit() {
-                page.next = page.items.last().map(TimelineItem::position);
-                return ControlFlow::Break(());
-            }
-            page.items.push(region_sample);
-        }
-        ControlFlow::Continue(())
-    };
-
     // The samples of one time are merged by region, and move to the page when the next time begins.
     let mut at_ms = 0;
     let mut regions: BTreeMap<RegionName, (usize, SampleMerger)> = BTreeMap::new();
@@ -233,25 +226,38 @@ pub(super) fn read_region_samples(
     scan_samples(store, query, interval, NodeNameMode::First, from_ms, &mut |sample| {
         if sample.at_ms != at_ms {
             at_ms = sample.at_ms;
-            move_to_page(&mut regions)?;
+            add_regions_to_page(&mut page, query, std::mem::take(&mut regions))?;
         }
 
         match regions.get_mut(&sample.region) {
-            Some((nodes, gathered)) => {
-                *nodes += 1;
-                gathered.add(&sample);
+            Some((node_count, merger)) => {
+                *node_count += 1;
+                merger.add(&sample);
             }
             None => {
-                let gathered = SampleMerger::new(MergeDimension::Nodes, &sample, sample.at_ms, sample.interval_s);
-                regions.insert(sample.region, (1, gathered));
+                let merger = SampleMerger::new(MergeDimension::Nodes, &sample, sample.at_ms, sample.interval_s);
+                regions.insert(sample.region, (1, merger));
             }
         }
         ControlFlow::Continue(())
     })?;
 
-    // After a break, the page is full and there is nothing left to add.
-    let _ = move_to_page(&mut regions);
+    // Adds the regions of the last time. If the scan stopped at a full page, `regions` is empty.
+    let _ = add_regions_to_page(&mut page, query, regions);
     Ok(page)
+}
+
+/// Adds a sample for each region, from its number of nodes and their merged samples. Breaks if the page is full.
+fn add_regions_to_page(
+    page: &mut HistoryPage<RegionSample>,
+    query: &HistoryQuery,
+    regions: BTreeMap<RegionName, (usize, SampleMerger)>,
+) -> ControlFlow<()> {
+    for (nodes, merger) in regions.into_values() {
+        let sample = merger.into_sample();
+        add_to_page(page, query, RegionSample { nodes, sample })?;
+    }
+    ControlFlow::Continue(())
 }
 
 type SampleVisitor<'a> = &'a mut dyn FnMut(NodeSample) -> ControlFlow<()>;
@@ -261,33 +267,37 @@ type SampleVisitor<'a> = &'a mut dyn FnMut(NodeSample) -> ControlFlow<()>;
 fn scan_samples(
     store: &HistoryStore,
     query: &HistoryQuery,
-    grain: SampleInterval,
+    interval: SampleInterval,
     names: NodeNameMode,
     from_ms: u64,
     take: SampleVisitor<'_>,
 ) -> Result<(), DbError> {
-    let Some(interval_ms) = grain.interval_ms() else {
-        return scan_stored_samples(store, &query.only, grain, names, from_ms..query.until_ms, take);
+    let Some(interval_ms) = interval.interval_ms() else {
+        // These are the finest samples, so there are none to compute them from.
+        return scan_stored_samples(store, &query.only, interval, names, from_ms..query.until_ms, take);
     };
 
     // The first interval may begin before the requested time.
-    let mut begin = from_ms / interval_ms * interval_ms;
-    let mut is_over = false;
-    scan_stored_samples(store, &query.only, grain, names, begin..query.until_ms, &mut |sample| {
-        begin = sample.at_ms + interval_ms;
+    let begin_ms = from_ms / interval_ms * interval_ms;
+    let range = begin_ms..query.until_ms;
+    let mut stored_until_ms = begin_ms;
+    let mut has_visitor_stopped = false;
+    scan_stored_samples(store, &query.only, interval, names, range, &mut |sample| {
+        stored_until_ms = sample.at_ms + interval_ms;
         let next = take(sample);
-        is_over = next.is_break();
+        has_visitor_stopped = next.is_break();
         next
     })?;
 
-    if is_over {
+    if has_visitor_stopped {
         Ok(())
     } else {
-        compute_samples(store, &query.only, grain, begin..query.until_ms, take)
+        compute_samples(store, &query.only, interval, stored_until_ms..query.until_ms, take)
     }
 }
 
-/// Computes samples of this resolution from finer ones, sorted by time and node.
+/// Merges finer samples into one sample for each node and `interval`, such as twelve of five minutes into an hour.
+/// Calls `take` with the results, sorted by time and node, until it breaks.
 pub(super) fn compute_samples(
     store: &HistoryStore,
     only: &HistoryFilter,
@@ -300,64 +310,82 @@ pub(super) fn compute_samples(
     };
     let interval_s = u32::try_from(interval_ms / 1_000).unwrap_or(u32::MAX);
 
-    let mut current_begin = range.start;
-    let mut nodes: BTreeMap<NodeId, SampleMerger> = BTreeMap::new();
-    // The time of the last sample, and the seconds of the interval that samples cover so far.
-    let mut last_at_ms = None;
-    let mut covered_s = 0_u32;
-    let mut has_visitor_stopped = false;
+    if range.is_empty() {
+        return Ok(());
+    }
 
-    let mut gather = |sample: NodeSample| {
-        let interval_begin = sample.at_ms / interval_ms * interval_ms;
-        if interval_begin != current_begin {
-            current_begin = interval_begin;
-            if visit_merged_samples(std::mem::take(&mut nodes), covered_s, take).is_break() {
+    let mut current = IntervalMerger::new(range.start, interval_s);
+    let mut has_visitor_stopped = false;
+    let query = HistoryQuery {
+        only: only.clone(),
+        ..HistoryQuery::all_samples(range)
+    };
+    scan_samples(store, &query, finer, NodeNameMode::Each, query.from_ms, &mut |sample| {
+        // Samples arrive in order of time, so the first sample of another interval completes the current interval.
+        let begin_ms = sample.at_ms / interval_ms * interval_ms;
+        if begin_ms != current.begin_ms {
+            let completed = std::mem::replace(&mut current, IntervalMerger::new(begin_ms, interval_s));
+            if completed.emit_samples(take).is_break() {
                 has_visitor_stopped = true;
                 return ControlFlow::Break(());
             }
-            covered_s = 0;
         }
-
-        // The samples of all nodes of one time follow each other, and have the same length.
-        if last_at_ms != Some(sample.at_ms) {
-            last_at_ms = Some(sample.at_ms);
-            covered_s = covered_s.saturating_add(sample.interval_s);
-        }
-
-        match nodes.get_mut(&sample.node) {
-            Some(gathered) => gathered.add(&sample),
-            None => {
-                let gathered = SampleMerger::new(MergeDimension::Time, &sample, interval_begin, interval_s);
-                nodes.insert(sample.node, gathered);
-            }
-        }
+        current.add(sample);
         ControlFlow::Continue(())
-    };
+    })?;
 
-    if range.start < range.end {
-        let query = HistoryQuery {
-            only: only.clone(),
-            ..HistoryQuery::all_samples(range)
-        };
-        scan_samples(store, &query, finer, NodeNameMode::Each, query.from_ms, &mut gather)?;
-    }
     if !has_visitor_stopped {
-        // No later sample ends the last interval.
-        let _ = visit_merged_samples(nodes, covered_s, take);
+        // No later sample completes the last interval.
+        let _ = current.emit_samples(take);
     }
     Ok(())
 }
 
-/// Calls `take` with the sample of each node for one interval, until it breaks.
-fn visit_merged_samples(
+/// Merges the finer samples within one interval into one sample for each node.
+struct IntervalMerger {
+    begin_ms: u64,
+    interval_s: u32,
     nodes: BTreeMap<NodeId, SampleMerger>,
+    /// The time of the last added sample.
+    last_at_ms: Option<u64>,
+    /// The seconds of the interval that the added samples cover.
     covered_s: u32,
-    take: SampleVisitor<'_>,
-) -> ControlFlow<()> {
-    for merger in nodes.into_values() {
-        take(merger.into_interval_sample(covered_s))?;
+}
+
+impl IntervalMerger {
+    fn new(begin_ms: u64, interval_s: u32) -> Self {
+        Self {
+            begin_ms,
+            interval_s,
+            nodes: BTreeMap::new(),
+            last_at_ms: None,
+            covered_s: 0,
+        }
     }
-    ControlFlow::Continue(())
+
+    fn add(&mut self, sample: NodeSample) {
+        // The samples of all nodes of one time follow each other and have the same length, which counts only once.
+        if self.last_at_ms != Some(sample.at_ms) {
+            self.last_at_ms = Some(sample.at_ms);
+            self.covered_s = self.covered_s.saturating_add(sample.interval_s);
+        }
+
+        match self.nodes.get_mut(&sample.node) {
+            Some(merger) => merger.add(&sample),
+            None => {
+                let merger = SampleMerger::new(MergeDimension::Time, &sample, self.begin_ms, self.interval_s);
+                self.nodes.insert(sample.node, merger);
+            }
+        }
+    }
+
+    /// Calls `take` with the merged sample of each node, until it breaks.
+    fn emit_samples(self, take: SampleVisitor<'_>) -> ControlFlow<()> {
+        for merger in self.nodes.into_values() {
+            take(merger.into_interval_sample(self.covered_s))?;
+        }
+        ControlFlow::Continue(())
+    }
 }
 
 /// Reads the stored samples of a resolution. Records that cannot contain the requested node are not decompressed.

@@ -69,7 +69,8 @@ impl Sampler {
 
         // If the clock was set back a little, the interval goes on. Otherwise the previous interval would get a second
         // sample, which replaces the first one on disk.
-        if begin_ms == self.begin_ms || begin_ms + self.interval_ms == self.begin_ms {
+        let is_clock_set_back = begin_ms + self.interval_ms == self.begin_ms;
+        if begin_ms == self.begin_ms || is_clock_set_back {
             return Vec::new();
         }
 
@@ -77,23 +78,27 @@ impl Sampler {
         for sampled in self.nodes.values_mut() {
             sampled.add_traffic();
         }
-        let is_first = self.begin_ms == 0;
+        let is_first_reading = self.begin_ms == 0;
         // After a delay, a sample covers more than one interval.
         let length_ms = begin_ms.saturating_sub(self.begin_ms).max(self.interval_ms);
-        let samples = if is_first {
+        let samples = if is_first_reading {
             Vec::new()
         } else {
             self.build_samples(view, length_ms)
         };
 
+        self.begin_interval(begin_ms);
+        samples
+    }
+
+    /// Resets the values for a new interval, and forgets the nodes that were absent for the whole last interval.
+    fn begin_interval(&mut self, begin_ms: u64) {
         self.begin_ms = begin_ms;
         self.readings = 0;
-        self.nodes.retain(|_, sampled| {
-            let was_read = sampled.values.connections_max.is_some();
+        self.nodes.retain(|_, sampled| sampled.has_readings());
+        for sampled in self.nodes.values_mut() {
             sampled.values = IntervalValues::default();
-            was_read
-        });
-        samples
+        }
     }
 
     fn read_node(&mut self, pool: &Arc<Pool>, node: &Arc<NodeView>) {
@@ -115,13 +120,10 @@ impl Sampler {
     /// Returns the samples of all nodes, those that were removed in this interval included.
     fn build_samples(&self, view: &View, length_ms: u64) -> Vec<NodeSample> {
         let interval_s = u32::try_from(length_ms / 1_000).unwrap_or(u32::MAX);
-        let sampled = self
-            .nodes
-            .values()
-            .filter(|sampled| sampled.values.connections_max.is_some());
+        let sampled = self.nodes.values().filter(|sampled| sampled.has_readings());
 
         let samples = sampled.map(|SampledNode { node, pool, values, .. }| {
-            // This is a moving average, which does not change without requests.
+            // The response time is a moving average. Without requests, it would repeat an earlier value.
             let response = if values.traffic.tries > 0 {
                 node.live.response_time()
             } else {
@@ -156,11 +158,12 @@ impl Sampler {
 }
 
 impl SampledNode {
-    /// Reads the current values. Most nodes have not changed since the last reading.
+    /// Adds the current measurements of the node to the values of the interval. Each reading has the weight 1.
     fn read(&mut self, pool: &Arc<Pool>, node: &Arc<NodeView>) {
+        // Most nodes have not changed since the last reading, so comparing saves the clones.
         if !Arc::ptr_eq(&self.node, node) {
             if !Arc::ptr_eq(&self.node.live, &node.live) {
-                // A node that changes its address gets new counters.
+                // A node that changes its address gets new counters, which start at zero. The old ones are read first.
                 self.add_traffic();
                 self.counted = (Traffic::default(), 0);
             }
@@ -173,7 +176,7 @@ impl SampledNode {
         let values = &mut self.values;
         let connections = node.live.in_flight_everywhere();
         values.connections += f64::from(connections);
-        values.connections_max = values.connections_max.max(Some(connections));
+        values.connections_max = Some(values.connections_max.unwrap_or(0).max(connections));
         values
             .latency
             .add(node.latency.map(|latency| latency.as_secs_f64() * 1_000.0), 1.0);
@@ -186,6 +189,11 @@ impl SampledNode {
         values.up.add(is_known.then_some(up_percent), 1.0);
         // A node that is down gets no requests. Its score means nothing, and would improve the one of its region.
         values.score.add(is_up.then(|| node.health_score()), 1.0);
+    }
+
+    /// Returns whether the node was read at least once in the current interval.
+    fn has_readings(&self) -> bool {
+        self.values.connections_max.is_some()
     }
 
     /// Adds the traffic since the last call.

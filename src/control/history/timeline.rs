@@ -43,36 +43,54 @@ pub fn merge_events(
     after: Option<&TimelinePosition>,
     limit: usize,
 ) -> HistoryPage<TimelineEvent> {
-    let (all, end) = collect_complete_items(pages);
-    let mut merged: Vec<TimelineEvent> = Vec::new();
-    let mut by_id: HashMap<String, usize> = HashMap::new();
-    let mut by_subject: HashMap<(&'static str, String), Vec<usize>> = HashMap::new();
+    let (reports, end) = collect_complete_items(pages);
+    let mut merged = merge_duplicate_reports(reports);
+    merged.retain(|item| after.is_none_or(|after| item.position() > *after));
 
-    for event in all {
+    // The reports are complete only up to `end`. An event shortly before `end` may get further reports from the next
+    // page, so it is left for that page, unless this page would then be empty.
+    let is_settled = |item: &TimelineEvent| end.as_ref().is_none_or(|end| item.event.at_ms + NEAR_MS <= end.at_ms);
+    let settled_count = merged.iter().take_while(|item| is_settled(item)).count();
+    let page_length = if settled_count > 0 {
+        limit.min(settled_count)
+    } else {
+        limit
+    };
+    first_page(merged, page_length, end)
+}
+
+/// Merges the reports about the same event: those with the same id, and those that different peers made about the same
+/// subject at about the same time. `reports` is sorted by time.
+fn merge_duplicate_reports(reports: Vec<Event>) -> Vec<TimelineEvent> {
+    let mut merged: Vec<TimelineEvent> = Vec::new();
+    let mut index_by_id: HashMap<String, usize> = HashMap::new();
+    let mut indexes_by_subject: HashMap<(&'static str, String), Vec<usize>> = HashMap::new();
+
+    for event in reports {
         let subject = event
             .happened
             .deduplication_key()
             .map(|(kind, name)| (kind, name.to_owned()));
-        let with_same_id = by_id.get(&event.id).copied();
-        let duplicate = with_same_id.or_else(|| {
-            let with_same_subject = by_subject.get(subject.as_ref()?)?;
+        let with_same_id = index_by_id.get(&event.id).copied();
+        let original_index = with_same_id.or_else(|| {
+            let with_same_subject = indexes_by_subject.get(subject.as_ref()?)?;
             find_report_by_other_peers(&event, with_same_subject, &merged)
         });
 
-        if let Some(index) = duplicate {
-            let known = &mut merged[index];
-            if event.id != known.event.id {
-                known.also.push(event.position());
+        if let Some(index) = original_index {
+            let original = &mut merged[index];
+            if event.id != original.event.id {
+                original.also.push(event.position());
             }
-            if !known.by.contains(&event.peer) {
-                known.by.push(event.peer);
+            if !original.by.contains(&event.peer) {
+                original.by.push(event.peer);
             }
             continue;
         }
 
-        by_id.insert(event.id.clone(), merged.len());
+        index_by_id.insert(event.id.clone(), merged.len());
         if let Some(subject) = subject {
-            by_subject.entry(subject).or_default().push(merged.len());
+            indexes_by_subject.entry(subject).or_default().push(merged.len());
         }
         merged.push(TimelineEvent {
             by: vec![event.peer.clone()],
@@ -81,13 +99,7 @@ pub fn merge_events(
         });
     }
 
-    merged.retain(|item| after.is_none_or(|after| item.position() > *after));
-    // Reports about the last events may follow on the next page, so these events wait for it, unless there are no
-    // others.
-    let is_settled = |item: &TimelineEvent| end.as_ref().is_none_or(|end| item.event.at_ms + NEAR_MS <= end.at_ms);
-    let settled = merged.iter().take_while(|item| is_settled(item)).count();
-    let page_length = if settled > 0 { limit.min(settled) } else { limit };
-    first_page(merged, page_length, end)
+    merged
 }
 
 /// Returns the last of these indexes into `merged` at which only other peers reported something shortly before `event`.

@@ -154,10 +154,15 @@ impl ClientTable {
             .collect()
     }
 
-    /// Adds entries, unless the table has later ones. `is_own`: the other peers have to learn them from this one.
+    /// Adds bans or a list, unless the table has later versions. `is_own`: the update was made at this peer. It then
+    /// gets the next change number, by which it is sent to the other peers; any other update has the number 0.
     pub(super) fn add(&mut self, update: ClientUpdate, is_own: bool) {
-        self.own_changes += u64::from(is_own);
-        let change = if is_own { self.own_changes } else { 0 };
+        let change = if is_own {
+            self.own_changes += 1;
+            self.own_changes
+        } else {
+            0
+        };
         match update {
             ClientUpdate::Bans(bans) => {
                 for ban in bans {
@@ -167,6 +172,11 @@ impl ClientTable {
             ClientUpdate::List(list) => self.add_list(list, change),
         }
 
+        self.evict_excess_bans();
+    }
+
+    /// Removes the bans that end first, until at most `BANS_MAX` are left.
+    fn evict_excess_bans(&mut self) {
         if self.bans.len() > BANS_MAX {
             let mut ends: Vec<(u64, Cidr)> = self
                 .bans
@@ -200,20 +210,22 @@ impl ClientTable {
         self.has_changed = true;
     }
 
+    /// Stores a list, unless the table has a later version. `change` is above 0 if this peer distributes the list.
     fn add_list(&mut self, mut list: ClientList, change: u64) {
-        let known_version = self
+        let stored_version = self
             .lists
             .get(&list.name)
-            .map(|(known, _)| (known.value.read_ms, known.hash));
-        // A change made here replaces the known list even if this clock is behind.
+            .map(|(stored, _)| (stored.value.read_ms, stored.hash));
+        // A change made here replaces the stored list even if this clock is behind.
         let is_own = change > 0;
-        if is_own && let Some((known_ms, _)) = known_version {
-            list.read_ms = list.read_ms.max(known_ms + 1);
+        if is_own && let Some((stored_ms, _)) = stored_version {
+            list.read_ms = list.read_ms.max(stored_ms + 1);
         }
 
-        // Each peer keeps its own first copy until one with a time arrives.
+        // The time 0 marks a provisional copy that a peer read for itself. With the hash 0, it never replaces a list.
         let hash = if list.read_ms == 0 { 0 } else { hash(&list) };
-        let is_newer = known_version.is_none_or(|known| known < (list.read_ms, hash));
+        // The later time wins. The hash breaks a tie, so that all peers choose the same version.
+        let is_newer = stored_version.is_none_or(|stored| stored < (list.read_ms, hash));
         if is_newer {
             let ranges = Arc::new(list.ranges.iter().copied().collect());
             let name = list.name.clone();
@@ -227,7 +239,11 @@ impl ClientTable {
             self.has_changed = true;
         }
 
-        // Lists whose sources were removed stay until others need their place.
+        self.evict_excess_list();
+    }
+
+    /// Removes the oldest list if there are too many. Until then, a list stays even if its source was removed.
+    fn evict_excess_list(&mut self) {
         if self.lists.len() > 2 * LISTS_MAX {
             let oldest = self
                 .lists

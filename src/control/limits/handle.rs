@@ -115,6 +115,7 @@ fn now_with_suspends() -> Instant {
 }
 
 impl LimitsHandle {
+    /// Creates the handle with the saved bans and lists. `wake` notifies the limits part of changes to them.
     pub(super) fn with_wake(
         context: &PeerContext,
         protected: ProtectedRanges,
@@ -124,10 +125,12 @@ impl LimitsHandle {
     ) -> Self {
         let saved = watch::Sender::default();
         let mut table = ClientTable::default();
+        let is_own = false;
         for update in updates {
-            table.add(update, false);
+            table.add(update, is_own);
         }
-        // A clock that is behind the file is not set yet. That is a jump, which the setting will undo.
+        // After a boot, the wall clock may be unset and earlier than `saved_ms`. Starting from `saved_ms` makes the
+        // table see that as a jump of the clock, so each ban keeps its remaining time, also when the clock is set.
         table.follow_clock(now_with_suspends(), saved_ms.max(sys::wall_now_ms()));
 
         Self {

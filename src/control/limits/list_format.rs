@@ -41,7 +41,7 @@ pub(super) fn parse_list(bytes: &[u8]) -> Result<ListEntries, String> {
     }
 }
 
-/// Adds the entries of a line; `None`: it has an unknown form.
+/// Adds the address ranges or domains in one line of a blocklist. Returns `None` if the format of the line is unknown.
 fn add_line(line: &str, (ranges, domains): &mut ListEntries) -> Option<()> {
     // Spamhaus has one JSON object on each line.
     if line.starts_with('{') {
@@ -52,6 +52,7 @@ fn add_line(line: &str, (ranges, domains): &mut ListEntries) -> Option<()> {
         return Some(());
     }
 
+    // `!` begins a comment line in Adblock lists. In other formats, `#` or `;` begins a comment.
     let content = if line.starts_with('!') {
         ""
     } else {
@@ -64,10 +65,12 @@ fn add_line(line: &str, (ranges, domains): &mut ListEntries) -> Option<()> {
 
     let is_range = |word: &str| word.parse::<Cidr>().is_ok();
     match words[..] {
+        // An empty line, or the heading of a DShield or Adblock list.
         [] | ["Start", "End", ..] | ["[Adblock]" | "[Adblock", ..] => {}
         // A hosts file begins with the names of the machine itself.
         [_, "localhost" | "localhost.localdomain" | "broadcasthost", ..] => {}
         [_, name, ..] if name.starts_with("ip6-") => {}
+        // A hosts file: `0.0.0.0 ads.example`.
         ["0.0.0.0" | "127.0.0.1" | "::" | "::1", _, ..] => domains.extend(words.into_iter().filter_map(parse_domain)),
         // DShield has the first address, the last one, and the length of the prefix.
         [first, last, bits, ..] if is_range(last) => {
@@ -77,10 +80,11 @@ fn add_line(line: &str, (ranges, domains): &mut ListEntries) -> Option<()> {
             }
             ranges.push(range);
         }
-        // Further columns are notes. Another address among them would be lost.
+        // A range with optional notes. A line with a second range is rejected, so that no range is silently ignored.
         [first, ref notes @ ..] if is_range(first) && !notes.iter().copied().any(is_range) => {
             ranges.push(first.parse().ok()?);
         }
+        // A domain, alone or as an Adblock rule: `||ads.example^`.
         [entry] => {
             let in_filter_rule = entry.strip_prefix("||").and_then(|rest| rest.strip_suffix('^'));
             domains.insert(parse_domain(in_filter_rule.unwrap_or(entry))?);

@@ -70,36 +70,40 @@ impl ListSource {
         }
     }
 
-    /// Reads the list at its interval while this peer reads for all, or has no copy of it.
+    /// Keeps the list up to date. One peer, usually the leader, reads it at its interval and sends it to all others.
+    /// Any other peer reads the list only while it has no copy.
     pub(super) async fn run(self, handle: LimitsHandle, shared_entries: SharedEntries, tls: NodeTlsCell) {
-        let mut reads_at = sys::now();
+        let mut next_read_at = sys::now();
         loop {
             let has_copy = handle.lock_table().list(&self.name).is_some();
             if has_copy && !reads_for_all(&shared_entries) {
+                // Another peer is responsible. If this peer takes over, it reads at once.
                 sys::lock(&handle.failures).remove(&self.name);
-                reads_at = sys::now();
-            } else if reads_at <= sys::now() {
+                next_read_at = sys::now();
+            } else if next_read_at <= sys::now() {
                 let result = self.read_entries(&tls).await;
                 let pause = if result.is_ok() {
                     self.interval
                 } else {
                     self.interval.min(RETRY_MAX)
                 };
-                reads_at = sys::now() + pause;
+                next_read_at = sys::now() + pause;
                 self.publish(&handle, result, reads_for_all(&shared_entries));
             }
             sleep(TICK).await;
         }
     }
 
+    /// Downloads the list or reads its file, and parses it on a blocking thread.
     async fn read_entries(&self, tls: &NodeTlsCell) -> Result<ListEntries, String> {
-        let parsed = if let Some(url) = &self.url {
-            let body = timeout(
+        let task_result = if let Some(url) = &self.url {
+            let download_result = timeout(
                 DOWNLOAD_TIMEOUT,
                 download(url, (&*tls.load(), self.tls.as_ref()), BYTES_MAX),
             )
-            .await;
-            let body = body.map_err(|_| "the download did not finish within 30 s".to_owned())??;
+            .await
+            .map_err(|_| "the download did not finish within 30 s".to_owned())?;
+            let body = download_result?;
 
             spawn_blocking(move || {
                 let entries = parse_list(&body)?;
@@ -114,7 +118,7 @@ impl ListSource {
             let source = self.clone();
             spawn_blocking(move || source.read_file()).await
         };
-        parsed.map_err(|error| error.to_string())?
+        task_result.map_err(|join_error| join_error.to_string())?
     }
 
     /// Reads the file of the list. Blocks.
@@ -125,22 +129,16 @@ impl ListSource {
         parse_list(&bytes)
     }
 
-    /// Replaces the list if it has changed. If it could not be read, the last one stays.
+    /// Stores the list if it has changed; with `is_for_all`, the other peers get it too. If reading failed, records a
+    /// problem, and the last version stays in use.
     fn publish(&self, handle: &LimitsHandle, result: Result<ListEntries, String>, is_for_all: bool) {
         let name = self.name.clone();
-        let read_ms = sys::wall_now_ms();
-        let failing_since = sys::lock(&handle.failures)
-            .remove(&name)
-            .and_then(|problem| problem.since_ms);
-        let is_known = |(ranges, domains): &ListEntries| {
-            handle
-                .lock_table()
-                .list(&name)
-                .is_some_and(|list| list.read_ms > 0 && *list.ranges == **ranges && *list.domains == *domains)
-        };
+        let now_ms = sys::wall_now_ms();
+        let previous_failure = sys::lock(&handle.failures).remove(&name);
+        let failing_since = previous_failure.and_then(|problem| problem.since_ms);
 
         match result {
-            Ok(entries) if is_known(&entries) => {}
+            Ok(entries) if self.is_already_published(handle, &entries) => {}
             Ok((ranges, domains)) => {
                 tracing::info!(list = %name, entries = ranges.len() + domains.len(), "Read a list");
                 if let Some(range) = find_private(&ranges) {
@@ -149,8 +147,8 @@ impl ListSource {
                          `not.client` in its route.");
                 }
 
-                // The copy of another peer only serves until the one for all arrives.
-                let read_ms = if is_for_all { read_ms } else { 0 };
+                // The time 0 marks a provisional copy, which the version of the responsible peer will replace.
+                let read_ms = if is_for_all { now_ms } else { 0 };
                 let list = ClientList {
                     name,
                     read_ms,
@@ -169,12 +167,20 @@ impl ListSource {
                 let problem = Problem::new(ProblemCode::ListFailing, message, advice);
                 let problem = Problem {
                     name: name.to_string(),
-                    since_ms: failing_since.or(Some(read_ms)),
+                    since_ms: Some(failing_since.unwrap_or(now_ms)),
                     ..problem
                 };
                 sys::lock(&handle.failures).insert(name, problem);
             }
         }
+    }
+
+    /// Returns whether the table has exactly these entries for the list, and not just as a provisional copy.
+    fn is_already_published(&self, handle: &LimitsHandle, (ranges, domains): &ListEntries) -> bool {
+        handle
+            .lock_table()
+            .list(&self.name)
+            .is_some_and(|list| list.read_ms > 0 && *list.ranges == **ranges && *list.domains == *domains)
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_cluster::context::{PeerContext, living_peers};
+use evenkeel_cluster::gossip::PeerRow;
 use evenkeel_cluster::link::{CallError, PeerRequestError};
 use evenkeel_cluster::part::{Inbox, Part, Step, follow};
 use evenkeel_cluster::shared_entries::SharedEntries;
@@ -82,6 +83,7 @@ impl LimitsHandle {
         }
     }
 
+    /// Bans the clients that have exceeded a limit, unless they are already banned or protected. Logs only the first.
     fn ban_offenders(&self, mut offenses: Vec<Offense>) {
         let table = self.lock_table();
         offenses.retain(|offense| table.ban(offense.client).is_none());
@@ -92,36 +94,42 @@ impl LimitsHandle {
 
         let protected = self.protected_ranges();
         offenses.retain(|offense| !protected.overlaps(offense.client));
-        if let Some(Offense { client, ban, route }) = offenses.first() {
-            let others = offenses.len() - 1;
-            let seconds = ban.as_secs();
-            tracing::info!(%client, %route, seconds, others, "Banned a client that has exceeded a limit");
+        let Some(Offense { client, ban, route }) = offenses.first() else {
+            return;
+        };
+        let others = offenses.len() - 1;
+        let seconds = ban.as_secs();
+        tracing::info!(%client, %route, seconds, others, "Banned a client that has exceeded a limit");
 
-            let to_ban = |offense: Offense| {
-                let reason = format!("exceeded a limit of route {}", offense.route);
-                new_ban(offense.client, offense.ban, reason)
-            };
-            let is_own = true;
-            self.add(ClientUpdate::Bans(offenses.into_iter().map(to_ban).collect()), is_own);
-        }
+        let to_ban = |offense: Offense| {
+            let reason = format!("exceeded a limit of route {}", offense.route);
+            new_ban(offense.client, offense.ban, reason)
+        };
+        let is_own = true;
+        self.add(ClientUpdate::Bans(offenses.into_iter().map(to_ban).collect()), is_own);
     }
 
-    /// Sends a peer the changes after the one with this number; `None`: it has got none yet. With `compares`, also
-    /// sends whatever else it lacks. Returns the last change that has arrived.
-    async fn send_updates(&self, peer: &PeerId, after: Option<u64>, compares: bool) -> Option<u64> {
+    /// Sends `peer` the bans and lists that this peer has changed since change number `last_delivered`, which is `None`
+    /// before the first delivery. With `should_compare`, also sends the entries in which the two tables differ.
+    /// Returns the number of the last change that the peer now has, or `None` if a request failed.
+    async fn send_updates(&self, peer: &PeerId, last_delivered: Option<u64>, should_compare: bool) -> Option<u64> {
         let link = self.context.link.as_ref()?;
-        let digest = compares.then(|| self.lock_table().digest());
-        let summary = match link.call(peer, &LimitsRequest::Compare(digest), UPDATE_TIMEOUT).await {
+        let digest = should_compare.then(|| self.lock_table().digest());
+        let peer_summary = match link.call(peer, &LimitsRequest::Compare(digest), UPDATE_TIMEOUT).await {
             // An earlier release does not know the request.
             Err(CallError::Link(PeerRequestError::NotTaken)) => None,
             response => response.ok()?,
         };
 
-        let (change, updates) = {
+        let (latest_change, updates) = {
             let table = self.lock_table();
-            let updates = match summary {
-                Some(summary) => table.updates_for(&summary, after.unwrap_or(u64::MAX), sys::wall_now_ms()),
-                None => table.updates_after(after),
+            let updates = match peer_summary {
+                Some(peer_summary) => {
+                    // Before the first delivery, no entry is selected by its number: the comparison finds them all.
+                    let changed_after = last_delivered.unwrap_or(u64::MAX);
+                    table.updates_for(&peer_summary, changed_after, sys::wall_now_ms())
+                }
+                None => table.updates_after(last_delivered),
             };
             (table.own_changes, updates)
         };
@@ -131,7 +139,7 @@ impl LimitsHandle {
                 .await
                 .ok()?;
         }
-        Some(change)
+        Some(latest_change)
     }
 }
 
@@ -190,6 +198,30 @@ struct SentUpdates {
     compares_at: Instant,
 }
 
+impl SentUpdates {
+    /// Creates the state of a peer that has received nothing yet.
+    fn new(incarnation: u64, now: Instant) -> Self {
+        Self {
+            incarnation,
+            change: None,
+            sends_at: Some(now),
+            pause: Duration::ZERO,
+            compares_at: now,
+        }
+    }
+
+    /// Returns the time of the next updates or comparison; `None` while updates are on their way.
+    fn next_due_at(&self, latest_change: u64) -> Option<Instant> {
+        let sends_at = self.sends_at?;
+        let has_all_changes = self.change == Some(latest_change);
+        if has_all_changes {
+            Some(sends_at.max(self.compares_at))
+        } else {
+            Some(sends_at)
+        }
+    }
+}
+
 impl Part for LimitsPart {
     const NAME: &'static str = "limits";
     type Setup = LimitsHandle;
@@ -237,6 +269,8 @@ impl Part for LimitsPart {
         }
     }
 
+    /// Reports the use of limits at each tick, and passes changed bans and lists on to the view and the other peers.
+    /// Returns the time at which there is work again.
     fn advance(&mut self, step: &mut Step<Event>) -> Option<Instant> {
         let is_tick = self.ticks_at <= step.now;
         if is_tick {
@@ -245,6 +279,7 @@ impl Part for LimitsPart {
         }
 
         if is_tick || self.handle.lock_table().has_changed {
+            // A review applies the protected addresses, which change too, even if the bans are the same.
             let is_review = self.reviews_at <= step.now;
             if is_review {
                 self.reviews_at = step.now + REVIEW_INTERVAL;
@@ -253,10 +288,12 @@ impl Part for LimitsPart {
         }
 
         let sends_at = self.send_updates(step);
+
+        // While no limit is in use, the part sleeps instead of ticking.
         let CatalogNeeds { counts, places, bans } = self.needs;
-        let has_ticks =
+        let needs_ticks =
             counts || self.handle.limiter.has_users() || places || bans || self.handle.lock_table().has_work();
-        let ticks_at = has_ticks.then_some(self.ticks_at);
+        let ticks_at = needs_ticks.then_some(self.ticks_at);
         [ticks_at, sends_at].into_iter().flatten().min()
     }
 }
@@ -293,12 +330,9 @@ impl LimitsPart {
         let table = self.handle.lock_table();
         let now = step.now;
 
-        let living_rows = || {
-            state
-                .peers
-                .iter()
-                .filter(|row| living_peers(std::slice::from_ref(row)).next().is_some())
-        };
+        let is_living = |row: &PeerRow| living_peers(std::slice::from_ref(row)).next().is_some();
+        let living_rows = || state.peers.iter().filter(|row| is_living(row));
+        // Forgets what was sent to a peer that has died or restarted, so that its whole table is compared again.
         self.sent.retain(|peer, sent| {
             let is_sending = sent.sends_at.is_none();
             is_sending || living_rows().any(|row| row.id == *peer && row.incarnation == sent.incarnation)
@@ -309,38 +343,31 @@ impl LimitsPart {
 
         let mut deadlines = Vec::new();
         for row in living_rows() {
-            let nothing_sent = SentUpdates {
-                incarnation: row.incarnation,
-                change: None,
-                sends_at: Some(now),
-                pause: Duration::ZERO,
-                compares_at: now,
-            };
-            let sent = self.sent.entry(row.id.clone()).or_insert(nothing_sent);
-
-            let Some(sends_at) = sent.sends_at else { continue };
-            let has_all_changes = sent.change == Some(table.own_changes);
-            let due_at = if has_all_changes {
-                sends_at.max(sent.compares_at)
-            } else {
-                sends_at
+            let sent = self
+                .sent
+                .entry(row.id.clone())
+                .or_insert_with(|| SentUpdates::new(row.incarnation, now));
+            let Some(due_at) = sent.next_due_at(table.own_changes) else {
+                // The previous updates are still on their way.
+                continue;
             };
             if now < due_at {
                 deadlines.push(due_at);
                 continue;
             }
 
-            let after = sent.change;
-            let compares = after.is_none() || sent.compares_at <= now;
+            let last_delivered = sent.change;
+            let should_compare = last_delivered.is_none() || sent.compares_at <= now;
+            // Nothing more is sent to this peer until `Event::Sent` sets the next time.
             sent.sends_at = None;
-            if compares {
+            if should_compare {
                 sent.compares_at = now + compare_interval(&state);
             }
 
             let handle = self.handle.clone();
             let peer = row.id.clone();
             step.spawn(async move {
-                let arrived = handle.send_updates(&peer, after, compares).await;
+                let arrived = handle.send_updates(&peer, last_delivered, should_compare).await;
                 Event::Sent(peer, arrived)
             });
         }

@@ -67,39 +67,41 @@ pub fn missing_leader_reason(state: &State) -> String {
     explain_election(status, &electors, state.founding.clone(), &without_votes)
 }
 
-/// Returns what the election is waiting for. `founding`: what a new cluster is waiting
-/// for. `without_votes`: the electors that lost their record of votes; none in a new cluster.
+/// Returns what the election is waiting for. `founding_reason`: what a new cluster is waiting for.
+/// `without_votes`: the electors that lost their record of votes; none in a new cluster.
 fn explain_election(
     status: &ElectionStatus,
     electors: &[Elector],
-    founding: Option<String>,
+    founding_reason: Option<String>,
     without_votes: &[PeerId],
 ) -> String {
-    let gone: Vec<&str> = electors
+    let unreachable: Vec<&str> = electors
         .iter()
         .filter(|elector| !elector.is_reachable)
         .map(|elector| elector.id.as_str())
         .collect();
-    if status.needs_all_electors && !gone.is_empty() && without_votes.is_empty() {
-        return missing_founders_text(&gone, status.cluster.is_some());
+    if status.needs_all_electors && !unreachable.is_empty() && without_votes.is_empty() {
+        return missing_founders_text(&unreachable, status.cluster.is_some());
     }
     // Once the cluster has proposed a catalog, the settings that name the first electors have no effect.
     if status.cluster.is_none()
-        && let Some(founding) = founding
+        && let Some(founding_reason) = founding_reason
     {
-        return founding;
+        return founding_reason;
     }
 
     let quorum = (electors.len() / 2 + 1).min(electors.len());
-    if electors.len() - gone.len() < quorum {
-        return missing_majority_text(&gone, electors.len());
+    let reachable_count = electors.len() - unreachable.len();
+    if reachable_count < quorum {
+        return missing_majority_text(&unreachable, electors.len());
     }
-    if electors.len() - gone.len() - without_votes.len() < quorum {
-        return lost_majority_text(electors, &gone, without_votes);
+    let voter_count = reachable_count - without_votes.len();
+    if voter_count < quorum {
+        return lost_majority_text(electors, &unreachable, without_votes);
     }
     if status.memory == BallotMemory::Lost && !without_votes.is_empty() {
-        let every = "this peer lost its record of votes, and must hear from all other electors before it votes again.";
-        return every.to_owned();
+        let text = "this peer lost its record of votes, and must hear from all other electors before it votes again.";
+        return text.to_owned();
     }
     "the election is not finished. If this does not change, check /api/v1/leader on every elector.".to_owned()
 }
@@ -108,14 +110,14 @@ fn explain_election(
 fn lost_majority_text(electors: &[Elector], gone: &[&str], without_votes: &[PeerId]) -> String {
     let lost = without_votes.len();
     let total = format_count(electors.len(), "elector");
-    let cannot = format!(
+    let cause = format!(
         "no majority: {lost} of {total} lost the record of votes ({})",
         join_ids(without_votes)
     );
     if !gone.is_empty() {
         let gone = gone.join(", ");
         return format!(
-            "{cannot}, and cannot vote until {gone} can be reached. Start the missing peers. If they are lost for \
+            "{cause}, and cannot vote until {gone} can be reached. Start the missing peers. If they are lost for \
                 good, see `evenkeel electors forget --help`."
         );
     }
@@ -126,14 +128,14 @@ fn lost_majority_text(electors: &[Elector], gone: &[&str], without_votes: &[Peer
         .filter(|id| !without_votes.contains(id))
         .cloned();
     let voters = join_ids(&voters.collect::<Vec<_>>());
-    // The last one votes again as soon as it does not have to wait for the others.
+    // One elector without votes can stay: once the others are forgotten, it no longer waits for them and votes again.
     let commands: Vec<String> = without_votes
         .iter()
         .skip(1)
         .map(|id| format!("`evenkeel electors forget {id}`"))
         .collect();
     format!(
-        "{cannot}. Run {} on {voters}. Then there is a leader again, and you can add them.",
+        "{cause}. Run {} on {voters}. Then there is a leader again, and you can add them.",
         commands.join(" and ")
     )
 }

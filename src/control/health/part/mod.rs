@@ -97,7 +97,8 @@ impl Part for HealthChecks {
         let members = Arc::clone(&state.members);
         let catalog = Arc::clone(&state.applied.catalog);
 
-        // The first step reads all of these. A container may have returned to its address while this part was down.
+        // These channels are marked as changed, so that the first `on_wake` reads them. They may have changed while
+        // this part was down, for example because a container returned to its address.
         let mut view_catalog = context.view.catalogs();
         let mut roles = context.view.roles();
         view_catalog.mark_changed();
@@ -127,7 +128,7 @@ impl Part for HealthChecks {
             names_changed: false,
             started: now,
             swept: now,
-            // The monitor of thousands of nodes takes a while to create.
+            // Reads the clock again, because creating the monitor takes a while with thousands of nodes.
             scheduled: sys::now() + PAUSE_MAX,
         })
     }
@@ -260,12 +261,14 @@ fn take_change<T: Clone>(channel: &mut watch::Receiver<T>) -> Option<T> {
 }
 
 impl HealthChecks {
+    /// Spawns a task for each check that is due. If this peer reaches a node only through another peer (the node is
+    /// "carried"), that peer runs the check.
     fn start_due_checks(&mut self, step: &mut Step<Event>) {
-        let mut view = None;
+        let mut cached_view = None;
         while let Some(due) = self.monitor.take_due_check(step.now) {
-            let view = view.get_or_insert_with(|| self.context.view.load());
-            let node = due.targets.first().and_then(|target| view.node(&target.node));
-            if let Some((_, node)) = node
+            let view = cached_view.get_or_insert_with(|| self.context.view.load());
+            let pool_and_node = due.targets.first().and_then(|target| view.node(&target.node));
+            if let Some((_, node)) = pool_and_node
                 && node.settings().is_carried
             {
                 let context = self.context.clone();
@@ -342,11 +345,12 @@ async fn resolve_name(names: &NameResolver, query: &NameQuery) -> Result<Resolve
 /// Time for the way to the other peer and back, in addition to the timeout of the check.
 const CALL_TIME: Duration = Duration::from_secs(3);
 
-/// Lets the peer that would carry the next connection to a node run a check of it.
+/// Checks a node to which this peer does not connect itself, by asking the peer that would forward the next connection.
+/// Without a result from that peer, the finding is `CheckFailure::Ours`, which says nothing about the node.
 async fn check_at_carrier(context: &PeerContext, node: &NodeView, check: &Check) -> CheckResult {
     let began = sys::now();
     let mut rows: Vec<ManualCheckResult> = Vec::new();
-    // The peers of its region check a node that is down often, and report when it returns.
+    // A node that is down needs no request: the peers of its region check it often, and report when it returns.
     if let Some(trunk) = node.live.best_trunk()
         && node.state.verdict != Verdict::Down
     {
@@ -359,6 +363,7 @@ async fn check_at_carrier(context: &PeerContext, node: &NodeView, check: &Check)
         }
     }
 
+    // Prefers the first check that passed over those that failed, because `false` sorts before `true`.
     let best = rows
         .into_iter()
         .filter(|row| row.check == check.name && row.found.is_some())

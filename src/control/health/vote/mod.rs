@@ -139,10 +139,12 @@ pub(super) struct CheckState {
     last_result: String,
     checks_total: u64,
     checks_failed: u64,
+    /// Number of equal results in a row: positive for passed checks, negative for failed ones.
     streak: i32,
-    /// Condition according to the last good result. `alike` counts the good results in a row with this condition.
-    condition: Option<Health>,
-    alike: u32,
+    /// Grade of the last check, up or degraded; `None` unless that check passed.
+    last_grade: Option<Health>,
+    /// Number of good results in a row with `last_grade`.
+    grade_streak: u32,
     down_since: Option<Instant>,
     /// Place among the checks that fail now.
     outage_place: Option<OutagePlace>,
@@ -186,8 +188,8 @@ impl CheckState {
             checks_total: 0,
             checks_failed: 0,
             streak: 0,
-            condition: None,
-            alike: 0,
+            last_grade: None,
+            grade_streak: 0,
             down_since: None,
             outage_place: None,
             suspected: None,
@@ -359,21 +361,27 @@ impl CheckState {
         now: Instant,
     ) -> Option<SuspicionChange> {
         self.last_result.clone_from(&finding.text);
-        self.is_cut_off |= self.is_suspected() && finding.connect.is_none_or(|time| time >= RECONNECTED);
+        let has_connected_at_once = finding.connect.is_some_and(|time| time < RECONNECTED);
+        if self.is_suspected() && !has_connected_at_once {
+            self.is_cut_off = true;
+        }
         self.inconclusive = finding.result == Err(CheckFailure::Ours);
         self.is_forbidden = finding.result == Err(CheckFailure::Forbidden);
 
         match finding.result {
+            // The check failed because of this peer, so it says nothing about the node.
             Err(CheckFailure::Ours) => None,
             Err(CheckFailure::Forbidden) => {
                 self.withdraw_vote();
                 // No check of this peer could ever end a suspicion, so the votes of the others decide.
-                self.suspected.take().map(|_| SuspicionChange::Disproved)
+                let was_suspected = self.suspected.take().is_some();
+                was_suspected.then_some(SuspicionChange::Disproved)
             }
             Ok(condition) => {
                 self.usage = finding.usage;
-                let grade = self.update_replication(finding.replication, now).unwrap_or(condition);
-                self.apply_success(grade, finding.connect);
+                let grade_by_lag = self.update_replication(finding.replication, now);
+                self.apply_success(grade_by_lag.unwrap_or(condition), finding.connect);
+                // Only a check that began after the suspicion can disprove it.
                 if reason.suspicion {
                     self.disprove_suspicion()
                 } else {
@@ -488,6 +496,7 @@ impl CheckState {
         self.usage = ResourceUsage::default();
     }
 
+    /// Applies a passed check to the average latency and to the vote. `grade` is up or degraded.
     fn apply_success(&mut self, grade: Health, connect: Option<Duration>) {
         self.extend_streak(1);
         self.extend_grade_streak(grade);
@@ -505,8 +514,9 @@ impl CheckState {
         }
 
         // The first good result brings a node up at once: there is no evidence against it yet.
-        let enough = self.vote.is_none() || self.streak >= i32::from(self.rise.get());
-        if enough && !matches!(self.vote, Some(Health::Up | Health::Degraded)) {
+        let has_passed_enough = self.vote.is_none() || self.streak >= i32::from(self.rise.get());
+        let is_voted_up = matches!(self.vote, Some(Health::Up | Health::Degraded));
+        if has_passed_enough && !is_voted_up {
             self.vote = Some(grade);
             self.down_since = None;
         }
@@ -514,10 +524,10 @@ impl CheckState {
         // Changes between up and degraded follow the same rule as those between up and down: `fall` equal results in
         // a row make the state worse, `rise` make it better.
         match (self.vote, grade) {
-            (Some(Health::Up), Health::Degraded) if self.alike >= u32::from(self.fall.get()) => {
+            (Some(Health::Up), Health::Degraded) if self.grade_streak >= u32::from(self.fall.get()) => {
                 self.vote = Some(Health::Degraded);
             }
-            (Some(Health::Degraded), Health::Up) if self.alike >= u32::from(self.rise.get()) => {
+            (Some(Health::Degraded), Health::Up) if self.grade_streak >= u32::from(self.rise.get()) => {
                 self.vote = Some(Health::Up);
             }
             _ => {}
@@ -525,48 +535,52 @@ impl CheckState {
     }
 
     fn extend_grade_streak(&mut self, grade: Health) {
-        self.alike = if self.condition == Some(grade) {
-            self.alike.saturating_add(1)
+        self.grade_streak = if self.last_grade == Some(grade) {
+            self.grade_streak.saturating_add(1)
         } else {
             1
         };
-        self.condition = Some(grade);
+        self.last_grade = Some(grade);
     }
 
-    /// Applies a failed check. Returns whether the node becomes suspected by it.
+    /// Applies a failed check. An observer of the node may vote it down; any other peer has no vote, and can only
+    /// suspect the node. Returns true if this raises a new suspicion. `hinted`: another peer saw the node fail.
     fn apply_failure(&mut self, fault: CheckFailure, hinted: bool, now: Instant) -> bool {
         self.extend_streak(-1);
         self.checks_failed = self.checks_failed.saturating_add(1);
         self.lag.reset();
-        self.condition = None;
-        self.alike = 0;
+        self.last_grade = None;
+        self.grade_streak = 0;
 
         if !self.observing {
-            // The node was checked because some traffic or another peer saw it fail. The check of this peer is the
-            // second sign.
             self.down_since.get_or_insert(now);
-            if !matches!(fault, CheckFailure::Hard | CheckFailure::OtherServer) {
+            let is_gone = matches!(fault, CheckFailure::Hard | CheckFailure::OtherServer);
+            if !is_gone {
                 return false;
             }
+
+            // One failed check is enough: this peer ran it only because a request or another peer saw the node fail.
             let earlier_suspicion = self.suspected.replace(SuspicionCause::Gone);
             return earlier_suspicion.is_none();
         }
 
-        // Two peers could not connect, one after the other.
-        let confirms_hint = hinted && fault == CheckFailure::Hard;
-        // A node that was never up has no good results to outweigh this: one refused connection takes it down.
-        let is_dead_from_start = self.vote.is_none() && fault == CheckFailure::Hard;
-        let is_other_server = fault == CheckFailure::OtherServer;
-        let has_failed_enough = self.streak <= -i32::from(self.fall.get());
-        if is_dead_from_start
-            || confirms_hint
-            || is_other_server
-            || self.suspected == Some(SuspicionCause::Gone)
-            || has_failed_enough
-        {
+        if self.is_failure_conclusive(fault, hinted) {
             self.mark_down(now);
         }
         false
+    }
+
+    /// Returns whether a failed check, which `streak` already counts, is enough to vote the node down.
+    fn is_failure_conclusive(&self, fault: CheckFailure, hinted: bool) -> bool {
+        let cannot_connect = fault == CheckFailure::Hard;
+        // A node that was never up has no good results to outweigh one refused connection.
+        let is_dead_from_start = self.vote.is_none() && cannot_connect;
+        let confirms_other_peer = hinted && cannot_connect;
+        let is_other_server = fault == CheckFailure::OtherServer;
+        let confirms_suspicion = self.suspected == Some(SuspicionCause::Gone);
+        let has_failed_enough = self.streak <= -i32::from(self.fall.get());
+
+        is_dead_from_start || confirms_other_peer || is_other_server || confirms_suspicion || has_failed_enough
     }
 
     fn mark_down(&mut self, now: Instant) {
@@ -590,13 +604,13 @@ impl CheckState {
     /// Returns whether the latest good results contradict the vote.
     fn contradicts_vote(&self) -> bool {
         match self.vote {
-            Some(Health::Up) => self.condition == Some(Health::Degraded),
-            Some(Health::Degraded) => self.condition == Some(Health::Up),
+            Some(Health::Up) => self.last_grade == Some(Health::Degraded),
+            Some(Health::Degraded) => self.last_grade == Some(Health::Up),
             Some(Health::Down) | None => false,
         }
     }
 
-    /// Returns the interval that [`CheckState::next_check_interval`] randomizes.
+    /// Returns the time between checks in the current state, before it is randomized; `None`: no check is needed.
     fn check_interval(&self, now: Instant) -> Option<Duration> {
         if !self.observing && !self.is_suspected() {
             return None;
@@ -608,34 +622,45 @@ impl CheckState {
             return Some(CHANGING.min(self.interval));
         }
 
-        let expected_back = self.streak > 0
-            || self
-                .down_since
-                .is_some_and(|since| now.saturating_duration_since(since) < FAST_FOR);
+        let is_last_check_good = self.streak > 0;
+        let went_down_recently = self
+            .down_since
+            .is_some_and(|since| now.saturating_duration_since(since) < FAST_FOR);
+        let pace_while_down = if is_last_check_good || went_down_recently {
+            FAST
+        } else {
+            DOWN
+        };
+
         let pace = match self.vote {
-            None if !self.observing => {
-                if expected_back {
-                    FAST
-                } else {
-                    DOWN
-                }
-            }
-            Some(Health::Up | Health::Degraded) if self.streak < 0 || self.contradicts_vote() => CHANGING,
-            // Without regular checks, the node is checked only while it is suspected, until it responds.
-            Some(Health::Up | Health::Degraded) if !self.periodic && !self.is_suspected() => return None,
-            Some(Health::Up | Health::Degraded) if !self.periodic => CHANGING,
-            Some(Health::Up | Health::Degraded) => match self.candidate_since {
-                Some(since) if now.saturating_duration_since(since) < FAST_FOR => FAST,
-                Some(_) => DOWN,
-                None => self.interval,
-            },
-            Some(Health::Down) if expected_back => FAST,
-            Some(Health::Down) => DOWN,
+            Some(Health::Up | Health::Degraded) => self.pace_while_up(now)?,
+            Some(Health::Down) => pace_while_down,
+            // This peer has no vote, but suspects the node.
+            None if !self.observing => pace_while_down,
             // The node gets no requests before its first vote, so quick checks shorten that time.
             None if self.streak < 0 => FAST,
             None => CHANGING,
         };
         Some(pace.min(self.interval))
+    }
+
+    /// Returns the time between checks of a node that is up or degraded; `None`: no check is needed.
+    fn pace_while_up(&self, now: Instant) -> Option<Duration> {
+        let has_last_check_failed = self.streak < 0;
+        if has_last_check_failed || self.contradicts_vote() {
+            return Some(CHANGING);
+        }
+        if !self.periodic {
+            // Without regular checks, the node is checked only while it is suspected, until it responds.
+            return self.is_suspected().then_some(CHANGING);
+        }
+
+        // A database server that may become primary is checked as often as a node that is down, to see that early.
+        Some(match self.candidate_since {
+            Some(since) if now.saturating_duration_since(since) < FAST_FOR => FAST,
+            Some(_) => DOWN,
+            None => self.interval,
+        })
     }
 }
 

@@ -102,22 +102,23 @@ impl HistoryStore {
 
     /// Writes records to their windows. When this returns `Ok`, they survive the end of the process.
     pub(super) fn put(&self, records: &[&HistoryRecord]) -> Result<(), DbError> {
-        let mut written: BTreeMap<WindowId, (Arc<Db>, Vec<u8>)> = BTreeMap::new();
+        let mut written_windows: BTreeMap<WindowId, (Arc<Db>, Vec<u8>)> = BTreeMap::new();
         for record in records {
             let (id, db) = self.open_window_for(record.series, record.at_ms)?;
             let key = record.key();
             db.put(&key, &record.value)
                 .inspect_err(|error| self.on_db_error(id, &db, error))?;
-            let (_, last) = written.entry(id).or_insert_with(|| (db, Vec::new()));
-            if key > *last {
-                *last = key;
+            let (_, highest_key) = written_windows.entry(id).or_insert_with(|| (db, Vec::new()));
+            if key > *highest_key {
+                *highest_key = key;
             }
         }
 
-        for (id, (db, last)) in written {
+        for (id, (db, highest_key)) in written_windows {
             db.flush().inspect_err(|error| self.on_db_error(id, &db, error))?;
             if let Some(window) = self.lock().by_id.get_mut(&id) {
-                window.unsynced = window.unsynced.take().max(Some(last));
+                let earlier_unsynced_key = window.unsynced.take().unwrap_or_default();
+                window.unsynced = Some(earlier_unsynced_key.max(highest_key));
             }
         }
         Ok(())
@@ -140,7 +141,7 @@ impl HistoryStore {
     }
 
     /// Calls `take` for the records of a series from key `from` (inclusive) to `until` (exclusive) in ascending order,
-    /// until it breaks.
+    /// until it breaks. A window that cannot be read does not end the scan; its error is returned at the end.
     pub(super) fn scan(
         &self,
         series: RecordSeries,
@@ -153,38 +154,38 @@ impl HistoryStore {
             .lock_listed()?
             .windows_in_range(series, time_of(from), time_of(until));
 
-        let mut is_over = false;
-        let mut refused = None;
+        let mut has_visitor_stopped = false;
+        let mut last_error = None;
         for id in ids {
             let db = match self.open_window(&mut self.lock(), id) {
                 Ok(db) => db,
-                // The loss was noted, and the other windows are still readable.
+                // `open_window` records the loss, and the other windows are still readable.
                 Err(DbError::Damaged(_)) => continue,
                 Err(error) => {
-                    refused = Some(error);
+                    last_error = Some(error);
                     continue;
                 }
             };
 
-            let mut watched = |key: &[u8], value: &[u8]| {
+            let mut take_and_note_stop = |key: &[u8], value: &[u8]| {
                 let next = take(key, value);
-                is_over = next.is_break();
+                has_visitor_stopped = next.is_break();
                 next
             };
-            match db.scan(from, until, &mut watched) {
+            match db.scan(from, until, &mut take_and_note_stop) {
                 Ok(()) => {}
                 Err(DbError::Damaged(why)) => self.repair_window(id, &db, &why),
                 Err(error) => {
                     self.on_db_error(id, &db, &error);
-                    refused = Some(error);
+                    last_error = Some(error);
                 }
             }
-            if is_over {
+            if has_visitor_stopped {
                 return Ok(());
             }
         }
 
-        refused.map_or(Ok(()), Err)
+        last_error.map_or(Ok(()), Err)
     }
 
     /// Returns the last key of a series before a time.
@@ -227,11 +228,12 @@ impl HistoryStore {
             unsynced.collect()
         };
 
-        for (id, db, last) in unsynced {
+        for (id, db, last_key) in unsynced {
             db.sync().inspect_err(|error| self.on_db_error(id, &db, error))?;
-            self.write_last_key(id, &last);
+            self.write_last_key(id, &last_key);
+            // If a higher key was written during the sync, the window needs another sync.
             if let Some(window) = self.lock().by_id.get_mut(&id)
-                && window.unsynced.as_ref() == Some(&last)
+                && window.unsynced.as_ref() == Some(&last_key)
             {
                 window.unsynced = None;
             }
@@ -240,27 +242,20 @@ impl HistoryStore {
     }
 
     /// Closes unused windows, and removes one if it has expired or the history is too large. Only one expired window is
-    /// removed per call, so that a clock that is wrong for a moment does little harm.
+    /// removed per call, so that a clock that is wrong for a moment does little harm. Returns the size of the history,
+    /// or an error if the disk has too little free space.
     pub(super) fn tidy(&self, now_ms: u64) -> Result<HistorySize, DbError> {
         let mut windows = self.lock_listed()?;
         let disk_space = self.disk_space();
 
-        windows.turn += 1;
-        let turn = windows.turn;
-        for (id, window) in &mut windows.by_id {
-            if window.db.is_some() || window.bytes == 0 {
-                window.bytes = disk_usage(&self.window_path(*id));
-            }
-            if turn.saturating_sub(window.used) > IDLE_TURNS {
-                close_if_idle(window);
-            }
-        }
+        self.measure_and_close_idle_windows(&mut windows);
 
         let size_limit = disk_space.as_ref().map_or(self.keep.bytes_max, |disk_space| {
             self.keep.bytes_max.min(disk_space.disk_bytes / 2)
         });
         // Leaves room for the records that are written until the next call.
         let bytes_max = size_limit.saturating_sub(2 * self.keep.window_bytes_max());
+        // A full disk makes the history shrink only while it has more than a quarter of its maximum size.
         let is_disk_short =
             disk_space.as_ref().is_ok_and(|disk_space| !disk_space.is_enough()) && windows.bytes() > bytes_max / 4;
 
@@ -269,17 +264,17 @@ impl HistoryStore {
             self.remove_window(&mut windows, id);
         }
 
-        // If the disk is short of space, each call removes something, but the loop runs at most once.
-        while windows.bytes() > bytes_max || (is_disk_short && expired.is_none()) {
-            if windows.damaged_bytes > 0 {
-                self.prune_damaged_windows(&mut windows, 0);
-            } else if let Some(id) = windows.find_window_to_remove() {
-                self.remove_window(&mut windows, id);
-            } else {
-                break;
+        if is_disk_short {
+            // Gives up disk space step by step. Within the size limit, an expired window is enough for this call.
+            if windows.bytes() > bytes_max || expired.is_none() {
+                self.free_some_space(&mut windows);
             }
-            if is_disk_short {
-                break;
+        } else {
+            while windows.bytes() > bytes_max {
+                let has_freed = self.free_some_space(&mut windows);
+                if !has_freed {
+                    break;
+                }
             }
         }
 
@@ -294,6 +289,33 @@ impl HistoryStore {
             Ok(_) => Ok(size),
             Err(error) => Err(DbError::Refused(error.to_string())),
         }
+    }
+
+    /// Updates the sizes of the windows, and closes those that were not used for more than `IDLE_TURNS` calls.
+    fn measure_and_close_idle_windows(&self, windows: &mut WindowIndex) {
+        windows.turn += 1;
+        let turn = windows.turn;
+        for (id, window) in &mut windows.by_id {
+            if window.db.is_some() || window.bytes == 0 {
+                window.bytes = disk_usage(&self.window_path(*id));
+            }
+            if turn.saturating_sub(window.used) > IDLE_TURNS {
+                close_if_idle(window);
+            }
+        }
+    }
+
+    /// Deletes all damaged windows, or else one intact window. Returns false if there is nothing to delete.
+    fn free_some_space(&self, windows: &mut WindowIndex) -> bool {
+        if windows.damaged_bytes > 0 {
+            self.prune_damaged_windows(windows, 0);
+            return true;
+        }
+        let Some(id) = windows.find_window_to_remove() else {
+            return false;
+        };
+        self.remove_window(windows, id);
+        true
     }
 
     /// Closes all windows that are not being read.

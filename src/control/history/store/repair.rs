@@ -41,8 +41,9 @@ impl HistoryStore {
         {
             let mut windows = self.lock();
             let current = windows.by_id.get(&id).and_then(|window| window.db.as_ref());
-            if !current.is_some_and(|current| Arc::ptr_eq(current, db)) {
-                // Another thread has found the damage too.
+            let is_still_in_use = current.is_some_and(|current| Arc::ptr_eq(current, db));
+            if !is_still_in_use {
+                // Another thread has found the damage first, and repairs the window.
                 return;
             }
             self.move_window_aside(&mut windows, id);
@@ -52,7 +53,9 @@ impl HistoryStore {
         let mut windows = self.lock();
         let path = self.window_path(id);
         let mut recovered = 0;
-        if !windows.by_id.contains_key(&id) {
+        // The id is taken if the damaged window could not be moved, or if a write has created a new window meanwhile.
+        let is_id_free = !windows.by_id.contains_key(&id);
+        if is_id_free {
             match copied {
                 Ok((copy, count)) if count > 0 => {
                     let window = Window {
@@ -73,6 +76,7 @@ impl HistoryStore {
         self.record_loss(format!("{}: {why}; recovered {records}", describe_window(id)));
     }
 
+    /// Copies the readable records of the damaged `db` to a new database. Returns that with the number of records.
     fn copy_readable_records(&self, id: WindowId, db: &Db) -> Result<(Db, u64), DbError> {
         let copy = Db::open(&self.window_path(id))?;
         let mut count = 0;
@@ -89,7 +93,8 @@ impl HistoryStore {
         };
 
         let mut last_copied = None;
-        let forward = db.scan(&[], &[0xff; 9], &mut |key, value| {
+        let above_all_keys = [0xff; 9];
+        let forward = db.scan(&[], &above_all_keys, &mut |key, value| {
             last_copied = Some(key.to_vec());
             copy_record(key, value)
         });

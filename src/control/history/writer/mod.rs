@@ -32,6 +32,9 @@ const TIDY_EVERY: Duration = Duration::from_secs(10);
 const MADE_AT_ONCE: usize = 12;
 /// The time after the end of an interval by which its samples have arrived, if they arrive at all.
 const LATE: Duration = Duration::from_secs(15);
+/// Indexes into `HistoryWriter::made_until`.
+const FIVE_MINUTES_SLOT: usize = 0;
+const HOUR_SLOT: usize = 1;
 
 /// Writes the records of the history, and computes coarser samples.
 #[derive(Debug)]
@@ -217,38 +220,43 @@ impl HistoryWriter {
         Ok(())
     }
 
-    /// Computes the samples of the next completed interval of this length. Returns false if there is none.
+    /// Computes and stores the samples of the next completed interval of this length. Returns false if there is none.
     fn compute_next_coarser_samples(&mut self, interval: SampleInterval, now_ms: u64) -> Result<bool, DbError> {
         let Some((interval_ms, finer)) = interval.interval_ms().zip(interval.finer_interval()) else {
             return Ok(false);
         };
 
-        // `made_until` has five minutes first, then hours.
-        let slot = usize::from(interval == SampleInterval::Hour);
-        let complete_until = match finer.interval_ms() {
-            // The finer samples from which these are computed have to exist first.
-            Some(_) => self.made_until[0].unwrap_or_default(),
-            None => now_ms.saturating_sub(self.late_ms),
+        // Hours are computed from samples of five minutes, and these from the measured samples, which may arrive late.
+        let is_finer_computed = finer.interval_ms().is_some();
+        let finer_complete_until = if is_finer_computed {
+            self.made_until[FIVE_MINUTES_SLOT].unwrap_or_default()
+        } else {
+            now_ms.saturating_sub(self.late_ms)
         };
-        let end = complete_until / interval_ms * interval_ms;
+        let pending_until = finer_complete_until / interval_ms * interval_ms;
+
+        let slot = if interval == SampleInterval::Hour {
+            HOUR_SLOT
+        } else {
+            FIVE_MINUTES_SLOT
+        };
         let pending_from = match self.made_until[slot] {
-            Some(until) if until <= end => until,
-            // Not read from disk yet, or the clock was ahead and has been set back, so that the last interval is in the
-            // future.
+            Some(until) if until <= pending_until => until,
+            // After a start, or after the clock was set back, the disk tells where to continue.
             _ => {
-                let last_key = self.store.last_key(RecordSeries::Samples(interval), end)?;
-                let stored_until = last_key.and_then(|key| Some(read_key(&key)?.0 + interval_ms));
-                stored_until.unwrap_or_default()
+                let last_key = self.store.last_key(RecordSeries::Samples(interval), pending_until)?;
+                let last_stored = last_key.as_deref().and_then(read_key);
+                last_stored.map_or(0, |(begin_ms, _)| begin_ms + interval_ms)
             }
         };
-        if pending_from >= end {
+        if pending_from >= pending_until {
             self.made_until[slot] = Some(pending_from);
             return Ok(false);
         }
 
         // There may be a long gap without samples, because the peer was down.
-        let Some(first_sample_ms) = self.first_sample_ms(finer, pending_from, end)? else {
-            self.made_until[slot] = Some(end);
+        let Some(first_sample_ms) = self.first_sample_ms(finer, pending_from, pending_until)? else {
+            self.made_until[slot] = Some(pending_until);
             return Ok(false);
         };
 

@@ -49,7 +49,7 @@ pub(super) struct UseLedger {
     crowded: HashSet<SharedKey>,
     places: BTreeMap<NodeKey, PlaceUse>,
     /// Number of reports that this peer still sends if they are empty.
-    reports_left: u8,
+    empty_reports_left: u8,
 }
 
 impl UseLedger {
@@ -63,18 +63,15 @@ impl UseLedger {
         }
     }
 
-    /// Applies the use at the other peers to the limiter, and returns the next report of this peer; `None`: it would
-    /// tell them nothing.
+    /// Tells the limiter how many requests are in flight at the other peers. Returns the next report of this peer, or
+    /// `None` if there is nothing to report.
     pub(super) fn report(&mut self, limiter: &Limiter, recent: RecentUse, now: Instant) -> Option<UseReport> {
         self.others.retain(|_, peer| now < peer.heard_at + PLACES_KEPT_FOR);
 
-        let mut elsewhere: HashMap<SharedKey, u32> = HashMap::new();
-        let heard = self.others.values().filter(|peer| now < peer.heard_at + COUNTED_FOR);
-        for &(key, count) in heard.flat_map(|peer| &peer.report.in_flight) {
-            let sum = elsewhere.entry(key).or_default();
-            *sum = sum.saturating_add(count);
-        }
+        let elsewhere = self.sum_in_flight_elsewhere(now);
 
+        // A key is reported once it is crowded (this peer has used more than its part of the limit) or another peer
+        // reports it, and from then on until it has no requests here.
         let keys = self
             .crowded
             .iter()
@@ -94,14 +91,26 @@ impl UseLedger {
             in_flight,
             places: self.places.clone(),
         };
+        // After the last use, a few empty reports tell the other peers that the use has ended.
         if report != UseReport::default() {
-            self.reports_left = EMPTY_REPORTS;
-        } else if self.reports_left > 0 {
-            self.reports_left -= 1;
+            self.empty_reports_left = EMPTY_REPORTS;
+        } else if self.empty_reports_left > 0 {
+            self.empty_reports_left -= 1;
         } else {
             return None;
         }
         Some(report)
+    }
+
+    /// Returns the requests in flight for each key, summed over the other peers that have reported recently.
+    fn sum_in_flight_elsewhere(&self, now: Instant) -> HashMap<SharedKey, u32> {
+        let mut elsewhere: HashMap<SharedKey, u32> = HashMap::new();
+        let heard = self.others.values().filter(|peer| now < peer.heard_at + COUNTED_FOR);
+        for &(key, count) in heard.flat_map(|peer| &peer.report.in_flight) {
+            let sum = elsewhere.entry(key).or_default();
+            *sum = sum.saturating_add(count);
+        }
+        elsewhere
     }
 
     /// Gives this peer its places at each node with `max_connections_total`.
@@ -110,7 +119,7 @@ impl UseLedger {
         for pool in view.pools() {
             let mut has_more = false;
             for node in pool.instances.iter() {
-                let places = self.places_at(own, pool, node, before.get(&node.key).copied().unwrap_or_default());
+                let places = self.claim_places(own, pool, node, before.get(&node.key).copied().unwrap_or_default());
                 has_more |= node.live.set_places(places);
             }
             if has_more {
@@ -119,8 +128,9 @@ impl UseLedger {
         }
     }
 
-    /// Records the use of a node, and returns the places of this peer there; 0: it has no limit for all peers.
-    fn places_at(&mut self, own: &PeerId, pool: &PoolView, node: &NodeView, before: PlaceUse) -> u32 {
+    /// Computes this peer's share of the node's `max_connections_total`, and records it for the next report. Returns
+    /// the number of connections (places) that this peer may use, or 0 if the node has no such limit.
+    fn claim_places(&mut self, own_id: &PeerId, pool: &PoolView, node: &NodeView, previous_use: PlaceUse) -> u32 {
         let Some(total) = node.settings().max_connections_total else {
             return 0;
         };
@@ -128,15 +138,16 @@ impl UseLedger {
         let queued = u32::try_from(pool.live.queue.len()).unwrap_or(u32::MAX);
         // Without a queue, a full node is the only sign of further demand.
         let waiting = if node.is_full() { queued.max(1) } else { queued };
-        let own_use = before.with_load(node.live.slots_in_use(), waiting);
+        let own_use = previous_use.with_load(node.live.slots_in_use(), waiting);
 
+        // Lists the uses of all peers, including this one, in the order of their ids.
         let of_peer = |peer: &PeerUse| peer.report.places.get(&node.key).copied();
         let mut uses: Vec<PlaceUse> = self
             .others
             .values()
             .map(|peer| of_peer(peer).unwrap_or_default())
             .collect();
-        let own_position = self.others.keys().take_while(|peer| *peer < own).count();
+        let own_position = self.others.keys().take_while(|peer| *peer < own_id).count();
         uses.insert(own_position, own_use);
 
         let own_share = divide(total.get(), &uses, own_position);
@@ -170,27 +181,39 @@ impl PlaceUse {
     }
 }
 
-/// Returns the next use of peer number `own`. Each peer has one place, and the rest is divided by demand. All peers
-/// list `uses` in the same order, so that their roundings add up.
-fn divide(total: u32, uses: &[PlaceUse], own: usize) -> PlaceUse {
+/// Divides the `total` places (connections) of a node among the peers. Returns the use of the peer at `own_index`, with
+/// the places that it claims and the places that it may use now.
+fn divide(total: u32, uses: &[PlaceUse], own_index: usize) -> PlaceUse {
+    let share = fair_share(total, uses, own_index);
+
+    let others = uses.iter().enumerate().filter(|(index, _)| *index != own_index);
+    let held_by_others = others.map(|(_, peer)| peer.in_use.max(peer.claimed).max(1));
+    let free = held_by_others.fold(total, u32::saturating_sub);
+
+    // Within its share, the peer keeps the places that it has, but grows only into free places.
+    let previous = uses[own_index];
+    let available = free.max(previous.granted);
+    let claimed = share.min(available).max(1);
+    // The peer uses only places that it has already claimed in its previous report, so that the others know of them.
+    let granted = claimed.min(previous.claimed).max(1);
+    PlaceUse {
+        granted,
+        claimed,
+        ..previous
+    }
+}
+
+/// Returns the places due to the peer at `index`. Each peer gets one place, and the spare places are divided by demand.
+fn fair_share(total: u32, uses: &[PlaceUse], index: usize) -> u32 {
     let spare = u64::from(total).saturating_sub(uses.len() as u64);
     let weight = |uses: &[PlaceUse]| uses.iter().map(|peer| u128::from(peer.demand) + 1).sum::<u128>();
     let total_weight = weight(uses);
-    let spare_of_first = |count: usize| (u128::from(spare) * weight(&uses[..count]) + total_weight / 2) / total_weight;
-    let share = u32::try_from(1 + spare_of_first(own + 1) - spare_of_first(own)).unwrap_or(total);
 
-    let others = uses.iter().enumerate().filter(|(index, _)| *index != own);
-    let free = others.fold(total, |free, (_, peer)| {
-        free.saturating_sub(peer.in_use.max(peer.claimed).max(1))
-    });
-
-    let here = uses[own];
-    let claimed = share.min(free.max(here.granted)).max(1);
-    PlaceUse {
-        granted: claimed.min(here.claimed).max(1),
-        claimed,
-        ..here
-    }
+    // Rounding running totals makes the shares add up, because all peers list `uses` in the same order. With 10 spare
+    // places and three equal peers, the running totals are 3, 7 and 10, so the peers get 3, 4 and 3.
+    let rounded_spare_of = |peers: &[PlaceUse]| (u128::from(spare) * weight(peers) + total_weight / 2) / total_weight;
+    let spare_share = rounded_spare_of(&uses[..=index]) - rounded_spare_of(&uses[..index]);
+    u32::try_from(1 + spare_share).unwrap_or(total)
 }
 
 #[cfg(test)]
