@@ -191,15 +191,14 @@ impl KeyRing {
             return Err(KeyFileError::TooLong);
         }
 
+        // Each key has its line number, for the error about a repeated key.
         let mut keys: Vec<(usize, ClusterKey)> = Vec::new();
-        for (index, text) in text.lines().enumerate() {
-            let line = index + 1;
-            let text = text.trim();
-            if text.is_empty() || text.starts_with('#') {
+        for (line, content) in (1..).zip(text.lines().map(str::trim)) {
+            if content.is_empty() || content.starts_with('#') {
                 continue;
             }
 
-            let key: ClusterKey = text.parse().map_err(|error| KeyFileError::Line { line, error })?;
+            let key: ClusterKey = content.parse().map_err(|error| KeyFileError::Line { line, error })?;
             if let Some(&(first, _)) = keys.iter().find(|(_, earlier)| *earlier == key) {
                 return Err(KeyFileError::Repeated { line, first });
             }

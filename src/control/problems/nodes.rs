@@ -41,8 +41,38 @@ pub fn is_full(view: &View, node: &NodeView) -> bool {
     sum >= max && (is_total() || view.highest_in_flight_at_one_peer(node) >= max)
 }
 
-/// Finds the problems of the nodes of a pool.
+/// Returns the problems of the nodes of a pool. Nodes with the same trouble are reported together.
 pub fn node_problems(view: &View, pool: &PoolView, managed: &ManagedState, now: Now) -> Vec<Problem> {
+    let nodes = || pool.nodes.iter().map(|node| &**node);
+    let mut problems = down_nodes_and_addresses(view, pool);
+    problems.extend(unresponsive_instances(pool, now));
+
+    // A node that does not respond at all has been reported above.
+    let excluded = usable_instances(pool).filter(|node| node.live.is_excluded() && !node.live.is_not_responding());
+    problems.extend(EXCLUDED.describe(pool, excluded, |_| None));
+
+    let out_of_reach = usable_instances(pool).filter(|node| is_out_of_reach(node, now.at));
+    problems.extend(OUT_OF_REACH.describe(pool, out_of_reach, |_| None));
+
+    let former_primaries =
+        nodes().filter(|node| node.settings().admin == AdminState::Enabled && pool.is_outdated_primary(node));
+    problems.extend(FORMER_PRIMARY.describe(pool, former_primaries, |_| None));
+
+    let full = nodes().filter(|node| node.is_usable() && is_full(view, node));
+    let describe_limit = |node: &NodeView| {
+        Some(format!(
+            "a peer has {}, the maximum",
+            format_count(node.settings().max_connections.get(), "connection")
+        ))
+    };
+    problems.extend(FULL.describe(pool, full, describe_limit));
+
+    problems.extend(draining_nodes(pool, managed));
+    problems
+}
+
+/// Returns a problem for each region with nodes that are down, then for each region with addresses that are down.
+fn down_nodes_and_addresses(view: &View, pool: &PoolView) -> Vec<Problem> {
     let nodes = || pool.nodes.iter().map(|node| &**node);
     let mut problems = Vec::new();
     for (region, down) in by_region(nodes().filter(|node| is_unexpectedly_down(node))) {
@@ -57,50 +87,38 @@ pub fn node_problems(view: &View, pool: &PoolView, managed: &ManagedState, now: 
         problems.push(problem);
     }
 
-    let machines = nodes()
+    // A node with a host name can be usable although some of the addresses behind the name are down.
+    let instances = nodes()
         .filter(|node| node.is_usable())
         .flat_map(|node| pool.instances.behind(node));
-    for (region, down) in by_region(machines.filter(|machine| machine.state.verdict == Verdict::Down)) {
+    for (region, down) in by_region(instances.filter(|instance| instance.state.verdict == Verdict::Down)) {
         problems.push(addresses_down(pool, region, &down));
     }
 
-    let usable = || {
-        pool.instances
-            .iter()
-            .map(|node| &**node)
-            .filter(|node| node.is_usable())
-    };
-    let silent: Vec<_> = usable().filter(|node| node.live.is_not_responding()).collect();
-    let since_ms = silent
+    problems
+}
+
+/// Describes the instances that count as usable but do not respond; `None` if there are none.
+fn unresponsive_instances(pool: &PoolView, now: Now) -> Option<Problem> {
+    let unresponsive: Vec<_> = usable_instances(pool)
+        .filter(|node| node.live.is_not_responding())
+        .collect();
+    let since_ms = unresponsive
         .iter()
         .filter_map(|node| node.live.unresponsive_since())
         .min()
         .map(|since| now.ms_at(since));
-    if let Some(problem) = NOT_RESPONDING.describe(pool, silent, |_| None) {
-        problems.push(Problem { since_ms, ..problem });
-    }
 
-    // A node that does not respond at all is reported as such.
-    let excluded = usable().filter(|node| node.live.is_excluded() && !node.live.is_not_responding());
-    problems.extend(EXCLUDED.describe(pool, excluded, |_| None));
+    let problem = NOT_RESPONDING.describe(pool, unresponsive, |_| None)?;
+    Some(Problem { since_ms, ..problem })
+}
 
-    let out_of_reach = usable().filter(|node| is_out_of_reach(node, now.at));
-    problems.extend(OUT_OF_REACH.describe(pool, out_of_reach, |_| None));
-
-    let former = nodes().filter(|node| node.settings().admin == AdminState::Enabled && pool.is_outdated_primary(node));
-    problems.extend(FORMER_PRIMARY.describe(pool, former, |_| None));
-
-    let full = nodes().filter(|node| node.is_usable() && is_full(view, node));
-    let limit = |node: &NodeView| {
-        Some(format!(
-            "a peer has {}, the maximum",
-            format_count(node.settings().max_connections.get(), "connection")
-        ))
-    };
-    problems.extend(FULL.describe(pool, full, limit));
-
-    problems.extend(draining_nodes(pool, managed));
-    problems
+/// Iterates over the usable instances of a pool. An instance is a node, or one address behind the host name of a node.
+fn usable_instances(pool: &PoolView) -> impl Iterator<Item = &NodeView> {
+    pool.instances
+        .iter()
+        .map(|node| &**node)
+        .filter(|node| node.is_usable())
 }
 
 /// Returns an observer of a node that nobody checks, if `carry_to` may be the reason.
@@ -232,6 +250,7 @@ fn is_out_of_reach(node: &NodeView, now: Instant) -> bool {
     node.observation.reached_before && (node.is_out_of_reach() || fails_requests)
 }
 
+/// Describes the draining nodes of a pool, with the start of the earliest drain; `None` if no node is draining.
 fn draining_nodes(pool: &PoolView, managed: &ManagedState) -> Option<Problem> {
     let draining = || {
         pool.nodes

@@ -31,16 +31,21 @@ pub fn peer_problems(state: &State, started: Instant, now: Now) -> Vec<Problem> 
 fn outdated_peers(state: &State) -> Option<Problem> {
     let catalog = &state.applied.catalog;
     let levels = &state.levels;
-    let mut misread = catalog
+    // Each settings key needs a minimum catalog level. A peer below that level misreads the key.
+    let has_peer_below = |level| levels.below(level).next().is_some();
+    let misread_keys: Vec<_> = catalog
         .key_levels()
         .iter()
-        .filter(|(_, level)| levels.below(**level).next().is_some());
-    let first_misread = misread.clone().next()?;
+        .filter(|(_, level)| has_peer_below(**level))
+        .collect();
+    let first_misread = misread_keys.first().copied()?;
 
-    // A peer ignores the whole route if it does not know one of its keys.
+    // A peer ignores a route with an unknown key, and so also the login of that route. Report such a key first.
     let login_routes = catalog.routes().iter().filter(|route| route.needs_identity());
     let login_prefixes: Vec<String> = login_routes.map(|route| format!("route \"{}\" ", route.name)).collect();
-    let misread_login = misread.find(|(key, _)| login_prefixes.iter().any(|prefix| key.starts_with(prefix)));
+    let misread_login = misread_keys
+        .into_iter()
+        .find(|(key, _)| login_prefixes.iter().any(|prefix| key.starts_with(prefix)));
     let (code, effect) = match misread_login {
         Some(_) => (ProblemCode::LoginsIgnored, ", so they may let everybody pass its login"),
         None => (ProblemCode::PeersOutdated, ""),
@@ -82,7 +87,7 @@ fn missing_peers(state: &State, started: Instant, now: Now) -> Option<Problem> {
         return None;
     }
 
-    let heard = state
+    let silent_since = state
         .peers
         .iter()
         .filter(|row| missing.contains(&row.id))
@@ -99,12 +104,12 @@ fn missing_peers(state: &State, started: Instant, now: Now) -> Option<Problem> {
             join_names(&problem.of, missing.len())
         );
         problem.advice = "Wait a few seconds.".into();
-    } else if missing.len() > 1 && !state.peers.iter().any(|row| row.state == PeerState::Alive) {
+    } else if missing.len() > 1 && state.peers.iter().all(|row| row.state != PeerState::Alive) {
         problem.advice = "This peer reaches no other one, and may be cut off. Check the network of its machine.".into();
     }
 
     Some(Problem {
-        since_ms: heard.map(|heard| now.ms_at(heard)),
+        since_ms: silent_since.map(|since| now.ms_at(since)),
         ..problem
     })
 }

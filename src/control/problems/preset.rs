@@ -12,10 +12,15 @@ use super::problem::{Problem, ProblemCode};
 /// one takes most of the election timeout.
 pub const LAN_ROUND_TRIP_MAX: Duration = Duration::from_millis(50);
 
-/// Finds out whether the preset of this peer is wrong. `farthest`: the peer with the longest round trip.
-pub fn unsuitable_preset(own: Preset, peers: &[PeerRow], farthest: Option<(Duration, &PeerId)>) -> Option<Problem> {
-    let name = own.name();
-    if own != Preset::Wan
+/// Returns a problem if the timing preset of this peer is too fast for the network, or differs from that of another
+/// peer. `farthest`: the peer with the longest round trip.
+pub fn unsuitable_preset(
+    local_preset: Preset,
+    peers: &[PeerRow],
+    farthest: Option<(Duration, &PeerId)>,
+) -> Option<Problem> {
+    let name = local_preset.name();
+    if local_preset != Preset::Wan
         && let Some((round_trip, peer)) = farthest
         && round_trip > LAN_ROUND_TRIP_MAX
     {
@@ -27,20 +32,22 @@ pub fn unsuitable_preset(own: Preset, peers: &[PeerRow], farthest: Option<(Durat
         return Some(Problem::new(ProblemCode::PresetUnsuitable, message, advice));
     }
 
-    let others = peers
-        .iter()
-        .filter(|row| row.state != PeerState::Dead)
-        .filter_map(|row| {
-            let preset = row.setup.map(|setup| setup.preset).filter(|preset| *preset != own)?;
-            Some(format!("{} has `{}`", row.id, preset.name()))
-        });
-    let others: Vec<String> = others.collect();
-    if others.is_empty() {
+    let mut mismatches = Vec::new();
+    for row in peers.iter().filter(|row| row.state != PeerState::Dead) {
+        if let Some(setup) = row.setup
+            && setup.preset != local_preset
+        {
+            mismatches.push(format!("{} has `{}`", row.id, setup.preset.name()));
+        }
+    }
+    if mismatches.is_empty() {
         return None;
     }
 
-    let others = join_names(&others, others.len());
-    let message = format!("This peer has the preset `{name}`, but {others}, so peers may take each other for dead.");
+    let message = format!(
+        "This peer has the preset `{name}`, but {}, so peers may take each other for dead.",
+        join_names(&mismatches, mismatches.len())
+    );
     let advice = "Set the same `preset` in `[cluster]` on all peers.";
     Some(Problem::new(ProblemCode::PresetUnsuitable, message, advice))
 }

@@ -22,42 +22,48 @@ struct Period {
 }
 
 impl StartTimes {
-    /// Notes all current problems and sets the beginning of each: that of its first node or peer. Forgets problems that
-    /// have ended.
+    /// Records the current problems and sets `since_ms` of each. Forgets problems that have ended.
     pub fn update(&mut self, problems: &mut [Problem], now_ms: u64) {
         for problem in problems {
-            let began = Period {
-                since_ms: problem.since_ms.unwrap_or(now_ms),
-                seen_ms: now_ms,
-            };
-            let is_tracked_by_key = problem.of.is_empty() || problem.since_ms.is_some();
-            let names = if is_tracked_by_key {
-                vec![problem.key()]
-            } else {
-                problem.of.clone()
-            };
-
-            let mut earliest_ms = u64::MAX;
-            for name in names {
-                let period = self.0.entry((problem.code, name)).or_insert(began);
-                period.seen_ms = now_ms;
-                if problem
-                    .since_ms
-                    .is_some_and(|known| known.abs_diff(period.since_ms) > JITTER_MS)
-                {
-                    *period = began;
-                }
-                earliest_ms = earliest_ms.min(period.since_ms);
-            }
-            problem.since_ms = Some(earliest_ms);
+            problem.since_ms = Some(self.record(problem, now_ms));
         }
 
+        // Load rises and falls, so a problem of load is remembered across a short pause.
         self.0.retain(|(code, _), period| match code {
             ProblemCode::NodesFull | ProblemCode::PoolFull | ProblemCode::RegionFull => {
                 period.seen_ms + LOAD_PAUSE_MS >= now_ms
             }
             _ => period.seen_ms == now_ms,
         });
+    }
+
+    /// Records that a problem exists now, and returns when it began.
+    fn record(&mut self, problem: &Problem, now_ms: u64) -> u64 {
+        let reported_start_ms = problem.since_ms;
+        let new_period = Period {
+            since_ms: reported_start_ms.unwrap_or(now_ms),
+            seen_ms: now_ms,
+        };
+
+        // Without a reported start, each affected node or peer has its own period, and the earliest counts.
+        let is_tracked_as_whole = problem.of.is_empty() || reported_start_ms.is_some();
+        let names = if is_tracked_as_whole {
+            vec![problem.key()]
+        } else {
+            problem.of.clone()
+        };
+
+        let mut earliest_ms = u64::MAX;
+        for name in names {
+            let period = self.0.entry((problem.code, name)).or_insert(new_period);
+            period.seen_ms = now_ms;
+            let has_start_changed = reported_start_ms.is_some_and(|start| start.abs_diff(period.since_ms) > JITTER_MS);
+            if has_start_changed {
+                *period = new_period;
+            }
+            earliest_ms = earliest_ms.min(period.since_ms);
+        }
+        earliest_ms
     }
 
     /// Returns the time since which a node is down; `None` if that was not seen.

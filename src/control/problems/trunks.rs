@@ -11,36 +11,38 @@ use super::nodes::is_enabled;
 use super::problem::{Problem, ProblemCode};
 
 /// Finds the nodes that the clients of this peer cannot use, although they may work. `obstacle` returns why there is no
-/// trunk to a peer.
+/// trunk to a peer. A trunk is a connection to another peer that forwards traffic to the nodes behind that peer.
 pub fn trunk_problems(
     view: &View,
     trunks: &[TrunkStatus],
     obstacle: impl Fn(&PeerId) -> Option<TrunkObstacle>,
 ) -> Vec<Problem> {
-    let mut groups: BTreeMap<_, Vec<&NodeView>> = BTreeMap::new();
-    let lacking = view
+    let mut by_region_and_owner: BTreeMap<_, Vec<&NodeView>> = BTreeMap::new();
+    let unreachable_nodes = view
         .pools()
         .flat_map(|pool| pool.instances.iter())
-        .filter(|node| node.live.lacks_trunk());
-    for node in lacking.filter(|node| is_enabled(node) && node.state.verdict != Verdict::Down) {
+        .filter(|node| node.live.lacks_trunk() && is_enabled(node) && node.state.verdict != Verdict::Down);
+    for node in unreachable_nodes {
+        // The owner of a node is the only peer that connects to it directly.
         let owner = if let NodeScope::Peer(peer) = &node.settings().scope {
             Some(peer)
         } else {
             None
         };
-        groups
+        by_region_and_owner
             .entry((view.region_of(node.settings()), owner))
             .or_default()
             .push(node);
     }
 
-    groups
+    by_region_and_owner
         .into_iter()
         .filter_map(|((region, owner), nodes)| describe_missing_trunk(view, region, owner, &nodes, trunks, &obstacle))
         .collect()
 }
 
 /// Describes nodes of one region to which this peer has no trunk. `owner`: the peer in their scope, if it names one.
+/// Returns `None` while the first attempt to open the trunk is still running.
 fn describe_missing_trunk(
     view: &View,
     region: &RegionName,
@@ -49,31 +51,32 @@ fn describe_missing_trunk(
     trunks: &[TrunkStatus],
     obstacle: &impl Fn(&PeerId) -> Option<TrunkObstacle>,
 ) -> Option<Problem> {
+    // The first node stands for the whole group.
     let first = nodes.first()?.settings();
     let members = view.members();
     let carrier = members.iter().find(|member| members.may_carry(member, first));
-    let (reason, advice) = match carrier {
-        _ if !first.is_carried => (
-            "only the peers there get a connection".to_owned(),
-            format!(
-                "The region cannot take over for this one. Set `private = true` in [[region]] {region}, and \
-                 `carry_to` in [peer] of its peers."
-            ),
-        ),
-        None => {
-            let reason = owner.map_or("no peer of this private region is alive".to_owned(), |peer| {
-                format!("peer {peer} is not alive")
-            });
-            (
-                reason,
-                "Start a peer there, or correct `region` in [peer] of the one that runs there.".to_owned(),
-            )
-        }
-        Some(Member { id, .. }) => match obstacle(id) {
-            // The first attempt has not ended yet.
-            None if !trunks.iter().any(|trunk| trunk.is_outgoing && trunk.peer == *id) => return None,
-            found => describe_obstacle(id, found.unwrap_or(TrunkObstacle::NoOffer), nodes[0]),
-        },
+    let (reason, advice) = if !first.is_carried {
+        let advice = format!(
+            "The region cannot take over for this one. Set `private = true` in [[region]] {region}, and \
+             `carry_to` in [peer] of its peers."
+        );
+        ("only the peers there get a connection".to_owned(), advice)
+    } else if let Some(Member { id, .. }) = carrier {
+        let has_trunk = trunks.iter().any(|trunk| trunk.is_outgoing && trunk.peer == *id);
+        let cause = match obstacle(id) {
+            Some(cause) => cause,
+            // The trunk is open, so the carrier does not offer the address of the node.
+            None if has_trunk => TrunkObstacle::NoOffer,
+            None => return None,
+        };
+        describe_obstacle(id, cause, nodes[0])
+    } else {
+        let reason = match owner {
+            Some(peer) => format!("peer {peer} is not alive"),
+            None => "no peer of this private region is alive".to_owned(),
+        };
+        let advice = "Start a peer there, or correct `region` in [peer] of the one that runs there.";
+        (reason, advice.to_owned())
     };
 
     let of: Vec<String> = nodes.iter().map(|node| node.settings().id.to_string()).collect();

@@ -12,6 +12,8 @@ use evenkeel_core::model::bounds::USERS_MAX;
 use evenkeel_core::model::{Event, EventKind};
 use evenkeel_core::sys;
 
+/// Expiry of the entry of an existing user. Only the entry of a removed user expires.
+const NEVER_EXPIRES: u64 = u64::MAX;
 /// Time for which the removal of a user is kept. A peer that was down for longer brings the user back.
 const REMOVAL_KEPT_MS: u64 = 365 * 24 * 3_600 * 1_000;
 
@@ -69,37 +71,36 @@ impl UsersHandle {
         self.shared_entries
             .table()
             .get(&secret_name(kind, name))
-            .is_some_and(|user| user.expires_ms == u64::MAX || is_unsaved)
+            .is_some_and(|user| user.expires_ms == NEVER_EXPIRES || is_unsaved)
     }
 
     /// Returns the origins of the passwords of which this peer has only heard from a witness. Their users are refused.
     pub fn missing_passwords(&self) -> Vec<EntryOrigin> {
         let Ok(table) = self.table() else { return Vec::new() };
-        let is_missing = |user: &&SharedEntry| user.expires_ms == u64::MAX && user.value.is_empty();
+        let is_missing = |user: &&SharedEntry| user.expires_ms == NEVER_EXPIRES && user.value.is_empty();
         let missing = table.with_prefix(USER_PREFIX).map(|(_, user)| user).filter(is_missing);
         missing.filter_map(|user| user.origin.clone()).collect()
     }
 
-    /// Adds users, or replaces their passwords. A password that this peer has already is a change too, because other
-    /// peers may have another one. Its sessions go on.
+    /// Adds users, or replaces their passwords. A password is shared even if it is unchanged at this peer, because
+    /// other peers may have a different password. The sessions of such a user stay valid.
     pub async fn set(&self, kind: UserKind, users: &[UserLine]) -> Result<Delivery, UsersError> {
         let table = self.table()?;
-        let forever = u64::MAX;
         let change = |user: &UserLine| {
             EntryChange::new(
                 secret_name(kind, &user.name),
                 user.to_string(),
                 EntryScope::Saved,
-                forever,
+                NEVER_EXPIRES,
             )
         };
         let changes: Vec<EntryChange> = users.iter().map(change).collect();
 
-        let new = changes
+        let added_count = changes
             .iter()
             .filter(|change| table.get(&change.name).is_none())
             .count();
-        if new > 0 && table.with_prefix(USER_PREFIX).count() + new > USERS_MAX {
+        if added_count > 0 && table.with_prefix(USER_PREFIX).count() + added_count > USERS_MAX {
             return Err(UsersError::TooMany);
         }
 
@@ -118,32 +119,31 @@ impl UsersHandle {
             .await
     }
 
-    /// Records an event for each password that has lost against another change since the table `before`.
-    fn record_losers(&self, before: &EntryTable, table: &EntryTable) {
+    /// Records an event for each password that a concurrent change at another peer has overridden. Skips the conflicts
+    /// that `old_table` already contains.
+    fn record_losers(&self, old_table: &EntryTable, table: &EntryTable) {
         let context = self.shared_entries.context();
         for (name, winner) in table.with_prefix(USER_PREFIX) {
-            let is_new = |loser: &&SharedEntry| before.get(name).is_none_or(|known| !known.losers.contains(loser));
-            for loser in winner
-                .losers
-                .iter()
-                .filter(|loser| loser.value != winner.value)
-                .filter(is_new)
-            {
+            for loser in &winner.losers {
+                let is_recorded = old_table.get(name).is_some_and(|entry| entry.losers.contains(loser));
+                if is_recorded || loser.value == winner.value {
+                    continue;
+                }
                 let Ok(user) = loser.value.parse::<UserLine>() else {
                     continue;
                 };
-                let Some(won) = &winner.origin else { continue };
-                let Some(lost) = &loser.origin else { continue };
+                let Some(winner_origin) = &winner.origin else { continue };
+                let Some(loser_origin) = &loser.origin else { continue };
 
                 let happened = EventKind::UserChangeLost {
                     user: user.name,
-                    loser: lost.peer.clone(),
-                    winner: won.peer.clone(),
-                    is_removed: winner.expires_ms != u64::MAX,
+                    loser: loser_origin.peer.clone(),
+                    winner: winner_origin.peer.clone(),
+                    is_removed: winner.expires_ms != NEVER_EXPIRES,
                 };
                 tracing::warn!("{happened}");
                 context.events.keep(Event {
-                    id: format!("{name}-{}-{}", lost.peer, lost.at_ms),
+                    id: format!("{name}-{}-{}", loser_origin.peer, loser_origin.at_ms),
                     at_ms: sys::wall_now_ms(),
                     peer: context.own.id.clone(),
                     happened,

@@ -100,16 +100,10 @@ pub(super) fn least_of_drawn<const DRAWS: usize>(
         // All draws come first, then all costs, then the comparison, so that the processor loads the counters of
         // several nodes at the same time.
         let mut drawn = [0; DRAWS];
-        let mut last = None;
+        let mut previous = None;
         for slot in &mut drawn {
-            let mut candidate = table.draw(rng)?;
-            for _ in 0..REDRAWS_MAX {
-                if last != Some(candidate) {
-                    break;
-                }
-                candidate = table.draw(rng)?;
-            }
-            last = Some(candidate);
+            let candidate = draw_other_than(previous, table, rng)?;
+            previous = Some(candidate);
             *slot = candidate;
         }
 
@@ -127,6 +121,19 @@ pub(super) fn least_of_drawn<const DRAWS: usize>(
         }
     }
     None
+}
+
+/// Draws a candidate, and draws again up to [`REDRAWS_MAX`] times while it is `previous`. `None`: the table is empty.
+#[inline]
+fn draw_other_than(previous: Option<usize>, table: &AliasTable, rng: &mut Rng) -> Option<usize> {
+    let mut candidate = table.draw(rng)?;
+    for _ in 0..REDRAWS_MAX {
+        if previous != Some(candidate) {
+            break;
+        }
+        candidate = table.draw(rng)?;
+    }
+    Some(candidate)
 }
 
 #[cfg(test)]

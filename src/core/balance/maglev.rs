@@ -39,13 +39,15 @@ fn build_table(keys: &[u64], weights: &[f64], slots: u64) -> Vec<u16> {
     }
 
     let mean = weights.iter().sum::<f64>() / weights.len() as f64;
+    // The permutation of a candidate starts at `next_slot` and advances by `skip`. The number of slots is prime, so any
+    // `skip` from 1 to `slots - 1` visits every slot.
     let mut takers: Vec<MaglevCandidate> = (0..keys.len())
         .map(|i| MaglevCandidate {
             candidate: u16::try_from(i).unwrap_or(EMPTY),
             key: keys[i],
-            at: keys[i] % slots,
+            next_slot: keys[i] % slots,
             skip: keys[i].rotate_left(32) % (slots - 1) + 1,
-            share: weights[i] / mean,
+            slots_per_round: weights[i] / mean,
             credit: 0.0,
         })
         .collect();
@@ -56,7 +58,7 @@ fn build_table(keys: &[u64], weights: &[f64], slots: u64) -> Vec<u16> {
     let mut free_slots = table.len();
     loop {
         for taker in &mut takers {
-            taker.credit += taker.share;
+            taker.credit += taker.slots_per_round;
             while taker.credit >= 1.0 {
                 if free_slots == 0 {
                     return table;
@@ -73,9 +75,9 @@ fn build_table(keys: &[u64], weights: &[f64], slots: u64) -> Vec<u16> {
 struct MaglevCandidate {
     candidate: u16,
     key: u64,
-    at: u64,
+    next_slot: u64,
     skip: u64,
-    share: f64,
+    slots_per_round: f64,
     credit: f64,
 }
 
@@ -83,8 +85,8 @@ impl MaglevCandidate {
     /// Returns the next free slot of its permutation. There always is one, because the caller counts the free slots.
     fn next_free_slot(&mut self, table: &mut [u16], slots: u64) -> usize {
         loop {
-            let slot = usize::try_from(self.at).unwrap_or(0);
-            self.at = (self.at + self.skip) % slots;
+            let slot = usize::try_from(self.next_slot).unwrap_or(0);
+            self.next_slot = (self.next_slot + self.skip) % slots;
             if table[slot] == EMPTY {
                 return slot;
             }

@@ -124,7 +124,7 @@ struct CandidateStats {
     score: HealthScore,
     /// Factor for its weight by outlier detection. Without it, the fastest node of a quiet pool would get every request
     /// even if it fails them.
-    quality: f32,
+    outlier_factor: f32,
 }
 
 #[derive(Debug)]
@@ -253,7 +253,7 @@ impl Picker {
             pool,
             may: is_allowed,
         };
-        let proposed = match &self.algorithm {
+        let quick_pick = match &self.algorithm {
             PickAlgorithm::RoundRobin(rotation) => {
                 pick.pick_first_free((0..PROPOSALS_MAX).map_while(|_| rotation.next(&self.turns)))
             }
@@ -269,13 +269,17 @@ impl Picker {
             }),
             PickAlgorithm::Hash(maglev) => pick.pick_not_overloaded(maglev.candidates_for(hash).take(WALK_MAX)),
         };
+        if let Some(index) = quick_pick {
+            return Ok(index);
+        }
 
-        let last_resort = match self.algorithm {
+        // The quick attempt has not taken a slot, so compare all candidates.
+        let cost = match self.algorithm {
             PickAlgorithm::RoundRobin(_) | PickAlgorithm::WeightedRandom(_) => PickCost::Nothing,
             PickAlgorithm::LeastCost { cost, .. } => cost,
             PickAlgorithm::Hash(_) => PickCost::Hash(hash),
         };
-        proposed.map_or_else(|| pick.pick_least_of_all(last_resort, rng), Ok)
+        pick.pick_least_of_all(cost, rng)
     }
 }
 
@@ -351,9 +355,11 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
         least.filter(|&index| self.try_take_slot(index))
     }
 
-    /// Returns the best candidate. One with a reduced share is compared only in its share of the picks: a node that
-    /// fails requests fast is idle most of the time, so it would otherwise get more than the others. `None`: the caller
-    /// has to compare all.
+    /// Takes a slot at the cheapest candidate, in a pool where outlier detection has reduced some shares. `None`: no
+    /// slot was taken, and the caller has to compare all candidates.
+    ///
+    /// A node that fails requests fast is mostly idle, so it would win most comparisons. Therefore a candidate with a
+    /// reduced share competes only if a draw by weight makes it the challenger.
     fn pick_least_by_share(
         &self,
         cost: PickCost,
@@ -361,8 +367,8 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
         scope: ComparisonScope,
         rng: &mut Rng,
     ) -> Option<usize> {
-        let drawn = table.draw(rng)?;
-        let is_reduced = |index: usize| self.stats[index].quality < 1.0;
+        let challenger = table.draw(rng)?;
+        let is_reduced = |index: usize| self.stats[index].outlier_factor < 1.0;
         let cost_of = |index: usize| self.cost_if_available(index, cost);
         let cost_unless_reduced = |index: usize| {
             if is_reduced(index) {
@@ -385,8 +391,8 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
             ),
         }?;
 
-        let picked = if is_reduced(drawn) && cost_of(drawn) <= cost_of(best_unreduced) {
-            drawn
+        let picked = if is_reduced(challenger) && cost_of(challenger) <= cost_of(best_unreduced) {
+            challenger
         } else {
             best_unreduced
         };
@@ -404,15 +410,17 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
         }
     }
 
-    /// Returns the best of all candidates that may be used and have a free slot.
+    /// Takes a slot at the cheapest of all candidates that are allowed and not full, and returns its index.
     fn pick_least_of_all(&self, cost: PickCost, rng: &mut Rng) -> Result<usize, PickError> {
         for _ in 0..COMPARISONS_MAX {
+            // `cost_of` also notes whether an allowed candidate is full, which decides the error below.
             let mut is_any_full = false;
             let cost_of = |index: usize| {
                 let candidate = &self.stats[index];
                 let in_flight = candidate.live.slots_in_use();
                 let is_allowed = self.is_allowed(index);
                 let has_room = in_flight < candidate.live.slots_max(candidate.max_in_flight);
+                // `&` instead of `&&` avoids a branch for each candidate.
                 is_any_full |= is_allowed & !has_room;
                 if is_allowed & has_room {
                     candidate.cost(cost, in_flight)
@@ -431,7 +439,7 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
             }
         }
 
-        // Other requests always take the best candidate first, so use the first available one.
+        // Other requests have won every race for the best candidate, so take any free slot, from a random start.
         let start = rng.below(self.stats.len());
         let mut all = (start..self.stats.len()).chain(0..start);
         all.find(|&index| self.try_take_slot(index)).ok_or(PickError::Full)
@@ -447,11 +455,11 @@ impl CandidateStats {
         match cost {
             PickCost::Nothing => 0.0,
             PickCost::Load => load,
-            PickCost::Score => -self.score.for_connections(in_flight) * self.quality,
-            PickCost::Latency => self.latency_ms * (1.0 + load) / self.quality,
+            PickCost::Score => -self.score.for_connections(in_flight) * self.outlier_factor,
+            PickCost::Latency => self.latency_ms * (1.0 + load) / self.outlier_factor,
             PickCost::ResponseTime => match self.live.response_us() {
-                0 => self.latency_ms * (1.0 + load) / self.quality,
-                us => us as f32 / 1_000.0 * (1.0 + load) / self.quality,
+                0 => self.latency_ms * (1.0 + load) / self.outlier_factor,
+                us => us as f32 / 1_000.0 * (1.0 + load) / self.outlier_factor,
             },
             PickCost::Hash(hash) => (super::hash::combine_hashes(self.key, hash) >> 40) as f32,
         }
@@ -470,6 +478,7 @@ fn weight_for_draws(strategy: Strategy, exact: bool, candidate: &PickCandidate) 
     }
 }
 
+/// Returns the data that a pick reads of each candidate. `shares[i]` is the weight of candidate `i` in random draws.
 #[expect(
     clippy::cast_possible_truncation,
     reason = "what is compared in a pick needs no more than 24 bits"
@@ -497,7 +506,7 @@ fn prepare_candidates(candidates: &[PickCandidate], shares: &[f64]) -> Vec<Candi
             load_per_request: (mean_share / share) as f32,
             latency_ms: latency_ms(candidate).max(LATENCY_MS_MIN) as f32,
             score: candidate.score,
-            quality: candidate.share as f32,
+            outlier_factor: candidate.share as f32,
         })
         .collect()
 }

@@ -63,22 +63,27 @@ fn bucket_of(time: Duration) -> usize {
 pub fn percentile_ms(counts: &[u64], percent: f64) -> Option<f64> {
     #[expect(clippy::cast_precision_loss, reason = "nobody reads the last digits of it")]
     let to_float = |count: u64| count as f64;
-    let all = to_float(counts.iter().sum());
-    if all == 0.0 {
+    let total = to_float(counts.iter().sum());
+    if total == 0.0 {
         return None;
     }
 
-    let target = all * percent / 100.0;
-    let mut below = 0.0;
+    let target_rank = total * percent / 100.0;
+    let mut faster_count = 0.0;
     for (bucket, count) in counts.iter().enumerate() {
-        let Some(high) = BOUNDS_MS.get(bucket).map(|bound| f64::from(*bound)) else {
+        let Some(upper_ms) = BOUNDS_MS.get(bucket).map(|bound| f64::from(*bound)) else {
             break;
         };
-        if below + to_float(*count) >= target {
-            let low = bucket.checked_sub(1).map_or(0.0, |before| f64::from(BOUNDS_MS[before]));
-            return Some(low + (high - low) * (target - below) / to_float(*count).max(1.0));
+        if faster_count + to_float(*count) >= target_rank {
+            let lower_ms = if bucket == 0 {
+                0.0
+            } else {
+                f64::from(BOUNDS_MS[bucket - 1])
+            };
+            let rank_in_bucket = target_rank - faster_count;
+            return Some(lower_ms + (upper_ms - lower_ms) * rank_in_bucket / to_float(*count).max(1.0));
         }
-        below += to_float(*count);
+        faster_count += to_float(*count);
     }
     BOUNDS_MS.last().map(|bound| f64::from(*bound))
 }

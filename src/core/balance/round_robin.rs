@@ -18,19 +18,20 @@ impl RoundRobinSchedule {
     pub(super) fn new(weights: &[f64]) -> Self {
         let quotas = slot_quotas(weights);
 
-        // Earliest deadline first: the k-th slot of a node with quota q is due at (k + phase) / q of the schedule.
-        // Nodes with the same quota get different phases, or all light nodes would be due at the same time.
-        let mut rank_of: Vec<usize> = vec![0; quotas.len()];
-        let mut alike = std::collections::HashMap::<usize, usize>::new();
-        for (rank, &quota) in rank_of.iter_mut().zip(&quotas) {
-            let seen = alike.entry(quota).or_default();
-            *rank = *seen;
-            *seen += 1;
+        // Number the nodes that have the same quota: the quotas [1, 3, 1] give the ranks [0, 0, 1].
+        let mut ranks: Vec<usize> = vec![0; quotas.len()];
+        let mut node_count_by_quota = std::collections::HashMap::<usize, usize>::new();
+        for (rank, &quota) in ranks.iter_mut().zip(&quotas) {
+            let node_count = node_count_by_quota.entry(quota).or_default();
+            *rank = *node_count;
+            *node_count += 1;
         }
 
+        // Earliest deadline first: the k-th slot of a node with quota q is due at (k + phase) / q of the schedule.
+        // Nodes with the same quota get different phases, or all light nodes would be due at the same time.
         let mut due: Vec<(f64, u32)> = Vec::with_capacity(quotas.iter().sum());
-        for (i, (&quota, &rank)) in quotas.iter().zip(&rank_of).enumerate() {
-            let phase = (rank as f64 + 0.5) / alike[&quota] as f64;
+        for (i, (&quota, &rank)) in quotas.iter().zip(&ranks).enumerate() {
+            let phase = (rank as f64 + 0.5) / node_count_by_quota[&quota] as f64;
             let node = u32::try_from(i).unwrap_or(u32::MAX);
             due.extend((0..quota).map(|k| ((k as f64 + phase) / quota as f64, node)));
         }

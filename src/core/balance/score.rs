@@ -39,18 +39,20 @@ impl HealthScore {
             (MEMORY_SHARE, usage.memory_mb.map(memory_points)),
         ];
 
-        let mut shares = CONNECTIONS_SHARE;
-        let mut points = 0.0;
+        let mut measured_shares = CONNECTIONS_SHARE;
+        let mut weighted_points = 0.0;
         for (share, measured) in factors {
             if let Some(measured) = measured {
-                shares += share;
-                points += share * measured;
+                measured_shares += share;
+                weighted_points += share * measured;
             }
         }
 
+        // Scale the shares up to a sum of 1, so that a missing measurement does not lower the score. The points for
+        // connections change with each request, and are added when the score is read.
         Self {
-            settled: points / shares,
-            connections_share: CONNECTIONS_SHARE / shares,
+            settled: weighted_points / measured_shares,
+            connections_share: CONNECTIONS_SHARE / measured_shares,
         }
     }
 

@@ -32,9 +32,9 @@ pub struct SilenceHistory {
     false_alarm_at: Option<Instant>,
     /// Duration of the longest remembered suspicion after which the node responded again, although requests had left
     /// it.
-    usual: Duration,
-    /// Number of requests to the node up to which `usual` is remembered.
-    usual_until: u64,
+    tolerated_silence: Duration,
+    /// Number of requests to the node up to which `tolerated_silence` is remembered.
+    tolerated_until_request: u64,
     /// Time of the last health check that ended a suspicion, and of the last response to a request before it.
     passed_at: Option<Instant>,
     responded_at: Option<Instant>,
@@ -60,8 +60,8 @@ impl SilenceHistory {
     /// Returns how long a suspected node may remain silent before its requests are sent to other nodes. `check_time`:
     /// time for its health check. `request_count`: number of requests to the node so far.
     pub fn retry_delay(&self, check_time: Duration, request_count: u64) -> Duration {
-        if request_count < self.usual_until {
-            check_time.max(self.usual.saturating_mul(2))
+        if request_count < self.tolerated_until_request {
+            check_time.max(self.tolerated_silence.saturating_mul(2))
         } else {
             check_time
         }
@@ -85,8 +85,10 @@ impl SilenceHistory {
         self.passed_at.is_some_and(|passed| passed >= time)
     }
 
-    /// Ends the suspicion, because the node has passed a health check. `last_response`: the last response before it.
-    /// Unless the node `was_reachable`, its silence says nothing about the time that it needs.
+    /// Ends the suspicion that the node is down, because it has passed a health check. If the node `was_reachable`,
+    /// learns from the suspicion to be more patient next time.
+    ///
+    /// `last_response`: the last response before the check. `requests`: number of requests to the node so far.
     pub fn end_suspicion(&mut self, now: Instant, last_response: Option<Instant>, requests: u64, was_reachable: bool) {
         self.responded_at = self.last_response_to_request(last_response);
         self.passed_at = Some(now);
@@ -102,21 +104,29 @@ impl SilenceHistory {
         let suspected_for = now.saturating_duration_since(suspected_at);
         let silent_since = last_response.map_or(suspected_at, |last| last.max(suspected_at));
         if retried == 0 {
+            // No request went to another node. If the check also passed quickly, the node worked all the time.
             if suspected_for < FALSE_ALARM_MAX {
                 self.false_alarms = self.recent_false_alarms(now).saturating_add(1);
                 self.false_alarm_at = Some(now);
             }
         } else if now.saturating_duration_since(silent_since) < FROZEN_MIN {
-            // The node was only slow, so the retries were needless. The next ones wait longer.
-            if requests >= self.usual_until {
-                self.usual = Duration::ZERO;
-                self.usual_until = requests;
-            }
-            self.usual = self.usual.max(suspected_for.min(FROZEN_MIN));
-            self.usual_until = self
-                .usual_until
-                .saturating_add(MEMORY_PER_RETRY.saturating_mul(retried.into()));
+            // The node was only slow, not frozen, so its requests need not have gone to other nodes.
+            self.record_needless_retries(retried, suspected_for, requests);
         }
+    }
+
+    /// Remembers that the node can be silent for this long, so that [`Self::retry_delay`] grows. Each needless retry
+    /// extends the memory by [`MEMORY_PER_RETRY`] requests.
+    fn record_needless_retries(&mut self, retried: u32, suspected_for: Duration, requests: u64) {
+        let has_memory_expired = requests >= self.tolerated_until_request;
+        if has_memory_expired {
+            self.tolerated_silence = Duration::ZERO;
+            self.tolerated_until_request = requests;
+        }
+        self.tolerated_silence = self.tolerated_silence.max(suspected_for.min(FROZEN_MIN));
+        self.tolerated_until_request = self
+            .tolerated_until_request
+            .saturating_add(MEMORY_PER_RETRY.saturating_mul(retried.into()));
     }
 
     fn recent_false_alarms(&self, now: Instant) -> u32 {

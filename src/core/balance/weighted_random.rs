@@ -6,7 +6,7 @@ use crate::sys::Rng;
 /// An alias table. Candidates are numbered from 0.
 #[derive(Debug)]
 pub(super) struct AliasTable {
-    lots: Vec<AliasColumn>,
+    columns: Vec<AliasColumn>,
 }
 
 /// A column of the table. Its own candidate wins if a random 32-bit number is at most `threshold`, otherwise `alias`
@@ -20,32 +20,33 @@ struct AliasColumn {
 impl AliasTable {
     /// Builds the table. Candidate `i` wins with probability `weights[i]` ÷ sum of all weights. Weights are positive.
     pub(super) fn new(weights: &[f64]) -> Self {
+        // Each candidate has one column, which holds exactly the mean weight: a `fill` of 1.
         let mean = weights.iter().sum::<f64>() / weights.len().max(1) as f64;
         let mut fill: Vec<f64> = weights.iter().map(|weight| weight / mean).collect();
-        let (mut small, mut large): (Vec<usize>, Vec<usize>) = (0..fill.len()).partition(|&i| fill[i] < 1.0);
-        let mut lots: Vec<AliasColumn> = (0..fill.len())
+        let (mut underfull, mut overfull): (Vec<usize>, Vec<usize>) = (0..fill.len()).partition(|&i| fill[i] < 1.0);
+        let mut columns: Vec<AliasColumn> = (0..fill.len())
             .map(|i| AliasColumn {
                 threshold: u32::MAX,
                 alias: candidate_index(i),
             })
             .collect();
 
-        // A candidate above the mean weight fills up the column of one below it.
-        while let Some(&poor) = small.last()
-            && let Some(&rich) = large.last()
+        // A donor fills up the column of a receiver, and becomes its alias. That may leave the donor underfull.
+        while let Some(&receiver) = underfull.last()
+            && let Some(&donor) = overfull.last()
         {
-            small.pop();
-            lots[poor] = AliasColumn {
-                threshold: threshold(fill[poor]),
-                alias: candidate_index(rich),
+            underfull.pop();
+            columns[receiver] = AliasColumn {
+                threshold: threshold(fill[receiver]),
+                alias: candidate_index(donor),
             };
-            fill[rich] -= 1.0 - fill[poor];
-            if fill[rich] < 1.0 {
-                large.pop();
-                small.push(rich);
+            fill[donor] -= 1.0 - fill[receiver];
+            if fill[donor] < 1.0 {
+                overfull.pop();
+                underfull.push(donor);
             }
         }
-        Self { lots }
+        Self { columns }
     }
 
     /// Draws a candidate at random. Returns `None` if there are no candidates.
@@ -53,8 +54,8 @@ impl AliasTable {
         let bits = rng.bits();
         // The high half selects the column by multiply and shift (Lemire 2019) without the bias correction: the bias of
         // 10,000 candidates in 2³² is negligible. The low half selects one of the two candidates of the column.
-        let column = ((bits >> 32) * self.lots.len() as u64) >> 32;
-        let lot = self.lots.get(usize::try_from(column).ok()?)?;
+        let column = ((bits >> 32) * self.columns.len() as u64) >> 32;
+        let lot = self.columns.get(usize::try_from(column).ok()?)?;
         let low = bits & u64::from(u32::MAX);
         Some(if low <= u64::from(lot.threshold) {
             usize::try_from(column).ok()?

@@ -28,22 +28,24 @@ pub async fn download(url: &SecretUrl, tls: Trust<'_>, bytes_max: usize) -> Resu
         .map_err(|error| sanitize_line(&error.to_string()))
 }
 
-async fn try_download(first: &SecretUrl, tls: Trust<'_>, bytes_max: usize) -> Result<Bytes, BoxError> {
-    let mut url = first.clone();
-    let mut before = first.address.clone();
+/// Follows redirects from the `original` URL, and returns the body of the first response with status 200.
+async fn try_download(original: &SecretUrl, tls: Trust<'_>, bytes_max: usize) -> Result<Bytes, BoxError> {
+    let mut url = original.clone();
+    let mut previous_address = original.address.clone();
 
     for _ in 0..=REDIRECTS_MAX {
         let ips = resolve(&url.address.host, &NameResolver::from_system_files()).await?;
-        check_redirect(&first.address, &before, &url.address, &ips)?;
+        check_redirect(&original.address, &previous_address, &url.address, &ips)?;
         let response = send(&url, ips, tls, Request::builder(), Bytes::new()).await?;
         let location = match (response.status(), response.headers().get(LOCATION)) {
             (StatusCode::OK, _) => return response.into_body().read_to_end(bytes_max).await,
-            (status, Some(location)) if status.is_redirection() => location.to_str()?.split('#').next(),
+            (status, Some(location)) if status.is_redirection() => location.to_str()?,
             (status, _) => return Err(format!("the server responded with {status}").into()),
         };
 
-        let next = complete_url(&url.path, url.address.tls, location.unwrap_or_default());
-        before = url.address.clone();
+        let without_fragment = location.split('#').next().unwrap_or_default();
+        let next = complete_url(&url.path, url.address.tls, without_fragment);
+        previous_address = url.address.clone();
         if next.starts_with('/') {
             url.path = next.into();
         } else {
@@ -95,14 +97,14 @@ async fn send(
     head: Builder,
     body: Bytes,
 ) -> Result<Response<ResponseBody>, BoxError> {
-    let secure = profile.cloned().map_or(Transport::Tls, Transport::Profile);
-    let transport = if address.tls { &secure } else { &Transport::Plain };
-    let tls = tls.of(transport, InnerProtocol::Http, &address.host)?;
+    let tls_transport = profile.cloned().map_or(Transport::Tls, Transport::Profile);
+    let transport = if address.tls { &tls_transport } else { &Transport::Plain };
+    let tls_client = tls.of(transport, InnerProtocol::Http, &address.host)?;
 
     let stream = connect_to_any(ips, address.port).await?;
-    let stream: BoxedStream = match tls {
+    let stream: BoxedStream = match tls_client {
         None => Box::new(stream),
-        Some((config, name)) => Box::new(TlsConnector::from(config).connect(name, stream).await?),
+        Some((config, server_name)) => Box::new(TlsConnector::from(config).connect(server_name, stream).await?),
     };
 
     let head = head

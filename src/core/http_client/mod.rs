@@ -93,28 +93,31 @@ pub async fn connect_to_any(addresses: Vec<IpAddr>, port: u16) -> Result<TcpStre
             connecting.spawn(async move { (ip, TcpStream::connect((ip, port)).await) });
         }
 
-        let next_attempt = connecting.join_next();
+        let next_to_finish = connecting.join_next();
         let finished = if untried.as_slice().is_empty() {
-            next_attempt.await
+            next_to_finish.await
         } else {
-            match timeout(NEXT_ADDRESS_AFTER, next_attempt).await {
+            match timeout(NEXT_ADDRESS_AFTER, next_to_finish).await {
                 Ok(finished) => finished,
                 // The slow attempts go on while the next address is tried.
                 Err(_elapsed) => continue,
             }
         };
 
-        match finished {
-            Some(Ok((_, Ok(stream)))) => return Ok(stream),
-            Some(Ok((ip, Err(error)))) => {
+        let (ip, connected) = match finished {
+            Some(Ok(attempt)) => attempt,
+            Some(Err(_panic)) => continue,
+            // All addresses have failed.
+            None => return Err(last_error),
+        };
+        match connected {
+            Ok(stream) => return Ok(stream),
+            Err(error) => {
                 last_error = HostConnectError {
                     ip: Some(ip),
                     reason: error.to_string(),
-                }
+                };
             }
-            // The attempt panicked.
-            Some(Err(_)) => {}
-            None => return Err(last_error),
         }
     }
 }

@@ -13,6 +13,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use crate::model::bounds::{HEAD_BYTES_MAX, HEAD_FIELDS_MAX};
 use crate::model::{Host, NodeAddress, ProxyLogin};
 
+/// The first byte of a SOCKS5 greeting, request or reply.
+const SOCKS_VERSION: u8 = 5;
+
 /// The numbers of SOCKS5 (RFC 1928): methods of login, types of addresses, and replies.
 #[expect(missing_docs, reason = "the RFC defines them")]
 pub mod socks {
@@ -63,7 +66,8 @@ pub fn basic_credentials(login: &ProxyLogin) -> String {
 }
 
 /// Opens a tunnel with a CONNECT request (RFC 9110 section 9.3.6). Returns the bytes of the target that have arrived
-/// together with the response.
+/// together with the response. The inner error is a valid response that refuses the tunnel; the outer error is a
+/// failure of the connection or the protocol.
 pub async fn open_http_tunnel(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     NodeAddress { host, port, .. }: &NodeAddress,
@@ -76,23 +80,23 @@ pub async fn open_http_tunnel(
     stream.write_all(head.as_bytes()).await?;
     stream.flush().await?;
 
-    let mut read = Vec::with_capacity(256);
+    let mut received = Vec::with_capacity(256);
     loop {
-        if stream.read_buf(&mut read).await? == 0 {
+        if stream.read_buf(&mut received).await? == 0 {
             return Err(protocol_error("the proxy closed the connection"));
         }
 
         let mut fields = [httparse::EMPTY_HEADER; HEAD_FIELDS_MAX];
         let mut response = httparse::Response::new(&mut fields);
         let parsed = response
-            .parse(&read)
+            .parse(&received)
             .map_err(|error| protocol_error(format!("invalid response of the proxy: {error}")))?;
         let status = response.code.unwrap_or_default();
         match parsed {
-            httparse::Status::Partial if read.len() <= HEAD_BYTES_MAX => {}
+            httparse::Status::Partial if received.len() <= HEAD_BYTES_MAX => {}
             httparse::Status::Partial => return Err(protocol_error("the response headers of the proxy are too long")),
-            httparse::Status::Complete(length) if (200..300).contains(&status) => {
-                return Ok(Ok(read[length..].to_vec()));
+            httparse::Status::Complete(head_length) if (200..300).contains(&status) => {
+                return Ok(Ok(received[head_length..].to_vec()));
             }
             httparse::Status::Complete(_) => {
                 let server = response
@@ -115,21 +119,22 @@ pub async fn authenticate_socks5(
 ) -> io::Result<()> {
     use socks::{NOBODY, PASSWORD};
 
-    let methods: &[u8] = if login.is_some() {
-        &[5, 2, NOBODY, PASSWORD]
+    // The greeting has the version, the number of login methods, and the methods.
+    let greeting: &[u8] = if login.is_some() {
+        &[SOCKS_VERSION, 2, NOBODY, PASSWORD]
     } else {
-        &[5, 1, NOBODY]
+        &[SOCKS_VERSION, 1, NOBODY]
     };
-    stream.write_all(methods).await?;
+    stream.write_all(greeting).await?;
     stream.flush().await?;
 
     let mut chosen = [0; 2];
     stream.read_exact(&mut chosen).await?;
     match (chosen, login) {
-        ([5, NOBODY], _) => Ok(()),
-        ([5, PASSWORD], Some(login)) => send_socks5_login(stream, login).await,
-        ([5, _], None) => Err(protocol_error("the proxy requires a user and a password")),
-        ([5, _], Some(_)) => Err(protocol_error(
+        ([SOCKS_VERSION, NOBODY], _) => Ok(()),
+        ([SOCKS_VERSION, PASSWORD], Some(login)) => send_socks5_login(stream, login).await,
+        ([SOCKS_VERSION, _], None) => Err(protocol_error("the proxy requires a user and a password")),
+        ([SOCKS_VERSION, _], Some(_)) => Err(protocol_error(
             "the proxy does not support login with user and password",
         )),
         _ => Err(protocol_error("it is not a SOCKS5 proxy")),
@@ -161,6 +166,10 @@ pub async fn connect_socks5(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     target: &NodeAddress,
 ) -> io::Result<u8> {
+    const COMMAND_CONNECT: u8 = 1;
+    const RESERVED: u8 = 0;
+    const PORT_BYTES: usize = 2;
+
     let address = match &target.host {
         Host::Ip(IpAddr::V4(ip)) => [&[socks::IPV4][..], &ip.octets()].concat(),
         Host::Ip(IpAddr::V6(ip)) => [&[socks::IPV6][..], &ip.octets()].concat(),
@@ -169,21 +178,22 @@ pub async fn connect_socks5(
             [&[socks::NAME, length], name.as_bytes()].concat()
         }
     };
-    stream
-        .write_all(&[&[5, 1, 0][..], &address, &target.port.to_be_bytes()].concat())
-        .await?;
+    let request_head = [SOCKS_VERSION, COMMAND_CONNECT, RESERVED];
+    let request = [&request_head[..], &address, &target.port.to_be_bytes()].concat();
+    stream.write_all(&request).await?;
     stream.flush().await?;
 
+    // The reply begins with the version, the reply code, a reserved byte and the type of address.
     let mut head = [0; 4];
     stream.read_exact(&mut head).await?;
     // The rest is the address from which the proxy connects. It is read and ignored.
-    let length = match head {
-        [5, reply, ..] if reply != socks::SUCCEEDED => return Ok(reply),
-        [5, _, _, socks::IPV4] => 4,
-        [5, _, _, socks::IPV6] => 16,
-        [5, _, _, socks::NAME] => usize::from(stream.read_u8().await?),
+    let address_bytes = match head {
+        [SOCKS_VERSION, reply, ..] if reply != socks::SUCCEEDED => return Ok(reply),
+        [SOCKS_VERSION, _, _, socks::IPV4] => 4,
+        [SOCKS_VERSION, _, _, socks::IPV6] => 16,
+        [SOCKS_VERSION, _, _, socks::NAME] => usize::from(stream.read_u8().await?),
         _ => return Err(protocol_error("invalid response of the proxy")),
     };
-    stream.read_exact(&mut vec![0; length + 2]).await?;
+    stream.read_exact(&mut vec![0; address_bytes + PORT_BYTES]).await?;
     Ok(socks::SUCCEEDED)
 }

@@ -24,17 +24,17 @@ pub(super) struct CachedDocument<T> {
     /// The section of the provider, for the log.
     section: Arc<str>,
     /// The earliest time for the next read. It is locked during a read.
-    reads_at: Arc<Mutex<Instant>>,
+    next_read_at: Arc<Mutex<Instant>>,
 }
 
 impl<T: Send + Sync + 'static> CachedDocument<T> {
     pub(super) fn new(section: &str) -> Self {
-        let reads_at = Arc::new(Mutex::new(sys::now()));
+        let next_read_at = Arc::new(Mutex::new(sys::now()));
         Self {
             current: Arc::default(),
             failure: Arc::default(),
             section: section.into(),
-            reads_at,
+            next_read_at,
         }
     }
 
@@ -43,12 +43,13 @@ impl<T: Send + Sync + 'static> CachedDocument<T> {
         self.failure.load_full()
     }
 
-    /// Returns the document. If there is none, or `is_enough` rejects it, waits for a read unless there just was one.
+    /// Returns the cached document. If it is missing or `is_enough` rejects it, first waits for `read`, unless the last
+    /// read was too recent. So the result may still be missing or not enough.
     pub(super) async fn get<F>(&self, is_enough: impl Fn(&T) -> bool, read: impl FnOnce() -> F) -> Option<Arc<T>>
     where
         F: Future<Output = Result<T, String>> + Send + 'static,
     {
-        let usable = || {
+        let load_usable = || {
             self.current
                 .load()
                 .as_deref()
@@ -56,25 +57,29 @@ impl<T: Send + Sync + 'static> CachedDocument<T> {
                 .cloned()
         };
 
-        if let Some((document, read_at)) = usable() {
+        if let Some((document, read_at)) = load_usable() {
+            // Refresh an old document in the background. If the lock is taken, another request is already doing so.
             if sys::now() >= read_at + AGE_MAX
-                && let Ok(turn) = Arc::clone(&self.reads_at).try_lock_owned()
+                && let Ok(guard) = Arc::clone(&self.next_read_at).try_lock_owned()
             {
-                self.start_reading(turn, read);
+                self.start_reading(guard, read);
             }
             return Some(document);
         }
 
-        let turn = Arc::clone(&self.reads_at).lock_owned().await;
-        if usable().is_none()
-            && let Some(task) = self.start_reading(turn, read)
-        {
-            let _ = task.await;
+        // The lock is held during a read, so another request may have fetched the document by the time it is free.
+        let guard = Arc::clone(&self.next_read_at).lock_owned().await;
+        if load_usable().is_none() {
+            let reading = self.start_reading(guard, read);
+            if let Some(task) = reading {
+                let _ = task.await;
+            }
         }
         self.current.load().as_deref().map(|(document, _)| Arc::clone(document))
     }
 
-    /// Reads the document if the pause is over. A task does it, so that a client cannot cancel it by disconnecting.
+    /// Spawns a task that reads and stores the document, so that a client cannot cancel the read by disconnecting. The
+    /// task holds the lock `next_read_at` until it ends. Returns `None` if it is too early for another read.
     fn start_reading<F>(
         &self,
         mut next_read_at: OwnedMutexGuard<Instant>,
@@ -95,13 +100,15 @@ impl<T: Send + Sync + 'static> CachedDocument<T> {
             let had_document = current.load().is_some();
             let result = reading.await;
 
-            let previous_error = failure.swap(result.as_ref().err().cloned().map(Arc::new));
+            let new_error = result.as_ref().err().cloned().map(Arc::new);
+            let previous_error = failure.swap(new_error);
             if let Err(error) = &result
                 && previous_error.as_deref() != Some(error)
             {
                 tracing::warn!(provider = %section, error, "Cannot read a login provider");
             }
 
+            // Every read is followed by a pause, except for the first successful read.
             if had_document {
                 *next_read_at = sys::now() + PAUSE;
             } else if result.is_err() {

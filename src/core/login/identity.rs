@@ -39,16 +39,17 @@ impl Claims {
             .min()
     }
 
-    /// Returns the user that the claims describe. Values that cannot stand in a header as they are do not count.
+    /// Returns the user that the claims describe. Ignores values that are not safe in an HTTP header.
     pub(super) fn to_identity(&self, keys: &SharedProviderKeys) -> Identity {
-        let texts = |name: &str| {
+        let safe_values = |name: &str| {
             let is_safe = |text: &Cow<'_, str>| text.trim() == text && !text.contains(char::is_control);
             self.values(name).into_iter().filter(is_safe).map(Cow::into_owned)
         };
 
+        // `None`: the provider does not say. An unverified email address must not become the name of the user.
         let is_verified = self.is_email_verified();
         let lacks_verified_email = &*keys.user_claim == "email" && !is_verified.unwrap_or(keys.trust_email);
-        let name_in = |claim: &str| texts(claim).find(|name| !name.is_empty());
+        let name_in = |claim: &str| safe_values(claim).find(|name| !name.is_empty());
         let name = if lacks_verified_email {
             name_in("sub")
         } else {
@@ -57,20 +58,22 @@ impl Claims {
         let email = if is_verified == Some(false) {
             None
         } else {
-            texts("email").next()
+            safe_values("email").next()
         };
 
-        let groups: Vec<String> = texts(&keys.groups_claim).collect();
+        let groups: Vec<String> = safe_values(&keys.groups_claim).collect();
         // A distributed claim only names a URL with its values (OpenID Connect Core 1.0 section 5.6.2).
-        let is_elsewhere = self
+        let are_groups_distributed = self
             .0
             .get("_claim_names")
             .is_some_and(|names| names.get(&*keys.groups_claim).is_some());
+        // Microsoft Entra ID sends `hasgroups` in place of a list that is too long.
+        let are_groups_omitted = are_groups_distributed || self.0.contains_key("hasgroups");
 
         Identity {
             name: name.unwrap_or_default(),
             email: email.unwrap_or_default(),
-            lacks_groups: groups.is_empty() && (is_elsewhere || self.0.contains_key("hasgroups")),
+            lacks_groups: groups.is_empty() && are_groups_omitted,
             groups,
             lacks_verified_email,
         }
@@ -105,11 +108,13 @@ pub struct Identity {
 impl Identity {
     /// Returns the reason why the user may not pass a login; `None`: the user may pass.
     pub fn find_refusal(&self, login: &Login) -> Option<&'static str> {
-        // Other names that differ only in case may belong to different users.
-        let is_address = self.name.contains('@') && (login.oidc.is_some() || login.jwt.is_some());
-        let is_user = |user: &TextPattern| matches_pattern(user.as_str().as_bytes(), self.name.as_bytes(), is_address);
-        if (login.users.is_empty() && login.groups.is_empty())
-            || login.users.iter().any(is_user)
+        // Only email addresses from a provider ignore case: "Ada" and "ada" may be different users.
+        let ignores_case = self.name.contains('@') && (login.oidc.is_some() || login.jwt.is_some());
+        let matches_name =
+            |user: &TextPattern| matches_pattern(user.as_str().as_bytes(), self.name.as_bytes(), ignores_case);
+        let allows_every_user = login.users.is_empty() && login.groups.is_empty();
+        if allows_every_user
+            || login.users.iter().any(matches_name)
             || self.groups.iter().any(|group| is_named_in(group, &login.groups))
         {
             return None;

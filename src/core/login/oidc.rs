@@ -124,6 +124,7 @@ impl OidcProvider {
             ("scope", &format!("openid {scopes}")),
             ("state", &verifier.state()),
             ("nonce", &verifier.derive("nonce ")),
+            // Without a label, this is the plain SHA-256 of the verifier, as PKCE requires (RFC 7636 section 4.2).
             ("code_challenge", &verifier.derive("")),
             ("code_challenge_method", "S256"),
         ];
@@ -147,7 +148,7 @@ impl OidcProvider {
         redirect_uri: &str,
         verifier: &CodeVerifier,
     ) -> Result<Identity, String> {
-        let _place = self
+        let _permit = self
             .logins
             .try_acquire()
             .map_err(|_| "too many logins wait for the provider")?;
@@ -158,11 +159,13 @@ impl OidcProvider {
 
         let (head, body) = self.token_request(&metadata, code, redirect_uri, verifier);
         let exchanged = self.exchange_code(&metadata, head, body).await;
+        // Remember failures of the provider. A rejected code does not count, because any visitor can send a wrong code.
         match &exchanged {
             Err(error) if is_code_rejected(error) => {}
-            Err(error) => self
-                .exchange_failure
-                .store(Some(Arc::new((Arc::new(error.clone()), sys::now())))),
+            Err(error) => {
+                let failure = (Arc::new(error.clone()), sys::now());
+                self.exchange_failure.store(Some(Arc::new(failure)));
+            }
             Ok(_) => self.exchange_failure.store(None),
         }
         let (tokens, keys) = exchanged?;
@@ -214,6 +217,7 @@ impl OidcProvider {
             .await;
         let mut userinfo = match response {
             Ok(userinfo) => userinfo,
+            // The login can go on without userinfo only if the ID token names the user.
             Err(error) if claims.values(&self.settings.shared.user_claim).is_empty() => return Err(error),
             Err(error) => {
                 tracing::warn!(oidc = %self.settings.name, error, "A login has only the claims of its ID token");
@@ -224,7 +228,7 @@ impl OidcProvider {
             return Err("the userinfo endpoint describes another user".to_owned());
         }
 
-        // The proof of one address does not count for another one.
+        // The email address of the ID token wins. If userinfo has verified a different address, drop that verification.
         if let Some(email) = claims.0.get("email")
             && userinfo.0.get("email") != Some(email)
         {

@@ -30,6 +30,8 @@ const CHECK_WAITS_MAX: Duration = Duration::from_secs(3);
 const WRONG_A_USER: u32 = 5;
 /// Maximum number of failed logins per minute from one client address, as any user.
 const WRONG_AN_ADDRESS: u32 = 20;
+/// The name under which the failed logins of a client are counted for all users together.
+const ANY_USER: &str = "";
 /// Nice value of the thread that verifies the password of a client. On a busy core, it gets a tenth of the time.
 const NICE: i32 = 10;
 
@@ -110,9 +112,11 @@ impl PasswordChecker {
         };
 
         let mut secret = [0; 32];
-        // Without random numbers the digests are still kept in memory only.
+        // The secret is the key for the digests of verified passwords. A failure to make it random is tolerable,
+        // because the digests never leave the memory of this process.
         let _ = aws_lc_rs::rand::fill(&mut secret);
 
+        let concurrent_checks = if is_for_clients { 1 } else { 2 };
         Self(Arc::new(CheckerState {
             limiter,
             of_address: limit(WRONG_AN_ADDRESS, is_for_clients),
@@ -121,12 +125,12 @@ impl PasswordChecker {
             is_for_clients,
             verified: ArcSwap::default(),
             secret,
-            turns: Arc::new(Semaphore::new(if is_for_clients { 1 } else { 2 })),
+            turns: Arc::new(Semaphore::new(concurrent_checks)),
             after_failure: Semaphore::new(1),
         }))
     }
 
-    /// Checks the password of the user with this name and hash, and returns the hash. An unknown user has none.
+    /// Checks a password against the `hash` of a user, and returns the hash if it matches. An unknown user has no hash.
     /// `log_failure` is called for a wrong password, even if the client has disconnected.
     pub async fn check(
         &self,
@@ -136,8 +140,8 @@ impl PasswordChecker {
         password: Zeroizing<String>,
         log_failure: impl FnOnce() + Send + 'static,
     ) -> Result<PasswordHash, PasswordError> {
-        // A hash that matches no password: an unknown user takes as long as a known one.
-        static NOBODY: LazyLock<Option<PasswordHash>> = LazyLock::new(|| PasswordHash::of("").ok());
+        // The password of an unknown user is compared with this hash, so that timing does not reveal which users exist.
+        static DUMMY_HASH: LazyLock<Option<PasswordHash>> = LazyLock::new(|| PasswordHash::of("").ok());
 
         let digest = self.digest(hash.as_ref(), &password);
         if self.is_remembered(client, name, &digest)?
@@ -146,24 +150,25 @@ impl PasswordChecker {
             return Ok(hash);
         }
 
-        let turn = timeout(CHECK_WAITS_MAX, self.wait_for_turn(client))
+        // Hashing is expensive, so few checks run at a time. `None`: the wait has timed out.
+        let permit = timeout(CHECK_WAITS_MAX, self.wait_for_turn(client))
             .await
             .ok()
             .flatten();
-        // Meanwhile the limit may have been reached, or another request may have verified the same password.
+        // Meanwhile the client may have been blocked, or another request may have verified the same password.
         if self.is_remembered(client, name, &digest)?
             && let Some(hash) = hash
         {
             return Ok(hash);
         }
-        let turn = turn.ok_or(PasswordError::Busy)?;
+        let permit = permit.ok_or(PasswordError::Busy)?;
 
         let checker = self.clone();
         let name = name.to_owned();
         let (sender, result) = oneshot::channel();
-        // The thread continues if the client disconnects, so it holds the turn and counts the failure itself.
+        // The thread continues if the client disconnects, so it holds the permit and counts the failure itself.
         let verify = move || {
-            let compared_hash = hash.as_ref().or(NOBODY.as_ref());
+            let compared_hash = hash.as_ref().or(DUMMY_HASH.as_ref());
             let is_right = compared_hash.is_some_and(|compared| compared.is_of(&password));
             let verified_hash = if is_right { hash } else { None };
             if verified_hash.is_some() {
@@ -172,7 +177,7 @@ impl PasswordChecker {
                 checker.record_failure(client, LoginAttempt::Password(&name));
                 log_failure();
             }
-            drop(turn);
+            drop(permit);
             let _ = sender.send(verified_hash);
         };
 
@@ -213,9 +218,9 @@ impl PasswordChecker {
         // The mark lasts for a minute from the last failure.
         self.0
             .limiter
-            .take_back(CounterScope::Attempts(""), &self.0.of_first_failure, client);
+            .take_back(CounterScope::Attempts(ANY_USER), &self.0.of_first_failure, client);
         let limits = self.limits(tried).map(|(scope, limit, _)| (scope, limit));
-        for (scope, limit) in limits.chain([(CounterScope::Attempts(""), &self.0.of_first_failure)]) {
+        for (scope, limit) in limits.chain([(CounterScope::Attempts(ANY_USER), &self.0.of_first_failure)]) {
             // The result does not matter here: `check_limits` rejects the next attempt.
             let _ = self.0.limiter.pass(scope, limit, client, sys::now());
         }
@@ -230,27 +235,23 @@ impl PasswordChecker {
         let CheckerState {
             of_address, of_user, ..
         } = &*self.0;
-        let limits = match tried {
-            LoginAttempt::Token => [
-                Some((
-                    CounterScope::Tokens,
-                    of_address,
-                    "requests with an invalid token from this client",
-                )),
-                None,
-            ],
-            LoginAttempt::Password(name) => [
-                Some((CounterScope::Attempts(""), of_address, "failed logins from this client")),
-                Some((
-                    CounterScope::Attempts(name),
-                    of_user,
-                    "failed logins as this user from this client",
-                )),
-            ],
+        let (address_scope, description) = match tried {
+            LoginAttempt::Token => (CounterScope::Tokens, "requests with an invalid token from this client"),
+            LoginAttempt::Password(_) => (CounterScope::Attempts(ANY_USER), "failed logins from this client"),
         };
-        limits.into_iter().flatten()
+        let user_limit = match tried {
+            LoginAttempt::Token => None,
+            LoginAttempt::Password(name) => Some((
+                CounterScope::Attempts(name),
+                of_user,
+                "failed logins as this user from this client",
+            )),
+        };
+        std::iter::once((address_scope, of_address, description)).chain(user_limit)
     }
 
+    /// Waits for the permit to verify a password. Clients with a failed login in the last minute pass an extra queue
+    /// first. `None`: a semaphore is closed.
     async fn wait_for_turn(&self, client: LimitKey<'static>) -> Option<OwnedSemaphorePermit> {
         let CheckerState {
             limiter,
@@ -259,16 +260,16 @@ impl PasswordChecker {
             turns,
             ..
         } = &*self.0;
-        let has_failed = || {
-            let left = limiter.left(CounterScope::Attempts(""), of_first_failure, client, sys::now());
+        let has_failed_recently = || {
+            let left = limiter.left(CounterScope::Attempts(ANY_USER), of_first_failure, client, sys::now());
             left.requests == 0
         };
 
-        if !has_failed() {
-            let turn = Arc::clone(turns).acquire_owned().await.ok();
-            // The client may have sent many passwords at once.
-            if !has_failed() {
-                return turn;
+        if !has_failed_recently() {
+            let permit = Arc::clone(turns).acquire_owned().await.ok();
+            // Another password of this client may have failed during the wait. Then the client gives the permit back.
+            if !has_failed_recently() {
+                return permit;
             }
         }
 

@@ -228,7 +228,8 @@ impl FromStr for NodeAddress {
             None => (false, None, text),
         };
 
-        let rest = if implied_port.is_some() {
+        let is_url = implied_port.is_some();
+        let rest = if is_url {
             rest.strip_suffix('/').unwrap_or(rest)
         } else {
             rest
@@ -242,11 +243,7 @@ impl FromStr for NodeAddress {
 
         let (host, port) = split_host_and_port(rest)?;
         let port = match (port, implied_port) {
-            (Some(port), _) => port
-                .parse::<u16>()
-                .ok()
-                .filter(|&number| number != 0 && port.bytes().all(|b| b.is_ascii_digit()))
-                .ok_or_else(|| AddressError::Port(port.to_owned()))?,
+            (Some(port), _) => parse_port(port)?,
             (None, Some(implied_port)) => implied_port,
             (None, None) => return Err(AddressError::PortMissing),
         };
@@ -279,6 +276,14 @@ fn split_host_and_port(text: &str) -> Result<(Host, Option<&str>), AddressError>
         Err(_) => return Err(AddressError::Host(host.to_owned())),
     };
     Ok((host, port))
+}
+
+/// Parses a port from 1 to 65535. Only digits are allowed, although `u16` also accepts a leading `+`.
+fn parse_port(text: &str) -> Result<u16, AddressError> {
+    match text.parse::<u16>() {
+        Ok(port) if port != 0 && text.bytes().all(|byte| byte.is_ascii_digit()) => Ok(port),
+        _ => Err(AddressError::Port(text.to_owned())),
+    }
 }
 
 impl fmt::Display for NodeAddress {

@@ -121,6 +121,52 @@ impl CatalogParts {
             }
         }
     }
+
+    /// Checks that regions and servers are unique, and that each server that a node names exists.
+    fn check_regions_and_servers(&self) -> Result<(), CatalogError> {
+        let mut region_names = HashSet::new();
+        for region in &self.regions {
+            if !region_names.insert(&region.name) {
+                return Err(CatalogError::RegionTwice(region.name.clone()));
+            }
+        }
+
+        let mut server_ids = HashSet::new();
+        for server in &self.servers {
+            if !server_ids.insert(&server.id) {
+                return Err(CatalogError::ServerTwice(server.id.clone()));
+            }
+        }
+        for node in self.pools.iter().flat_map(|pool| &pool.nodes) {
+            if let Some(server) = &node.server
+                && !server_ids.contains(server)
+            {
+                return Err(CatalogError::NodeOnNoServer(node.id.clone(), server.clone()));
+            }
+        }
+
+        Ok(())
+    }
+
+    /// Checks that routes have unique names, and lead only to these pools and nodes.
+    fn check_routes(&self, pool_names: &HashSet<&PoolName>, node_ids: &HashSet<&NodeId>) -> Result<(), CatalogError> {
+        let mut route_names = HashSet::new();
+        for route in &self.routes {
+            if !route_names.insert(&route.name) {
+                return Err(CatalogError::RouteTwice(route.name.clone()));
+            }
+        }
+        for route in &self.routes {
+            if let Some(pool) = route.then.pools().find(|pool| !pool_names.contains(pool)) {
+                return Err(CatalogError::RouteToNowhere(route.name.clone(), pool.clone()));
+            }
+            if let Some(node) = route.then.node().filter(|node| !node_ids.contains(node)) {
+                return Err(CatalogError::RouteToNoNode(route.name.clone(), node.clone()));
+            }
+        }
+
+        Ok(())
+    }
 }
 
 /// A valid catalog. Names of pools, regions and routes and ids of nodes and servers are unique, and everything that a
@@ -161,8 +207,10 @@ impl Catalog {
             if !pool_names.insert(&pool.name) {
                 return Err(CatalogError::PoolTwice(pool.name.clone()));
             }
-            if let Some(node) = pool.nodes.iter().find(|node| !node_ids.insert(&node.id)) {
-                return Err(CatalogError::NodeTwice(node.id.clone()));
+            for node in &pool.nodes {
+                if !node_ids.insert(&node.id) {
+                    return Err(CatalogError::NodeTwice(node.id.clone()));
+                }
             }
         }
 
@@ -176,36 +224,8 @@ impl Catalog {
             return Err(CatalogError::RoutesTooMany(routes.len()));
         }
 
-        let mut region_names = HashSet::new();
-        if let Some(region) = regions.iter().find(|region| !region_names.insert(&region.name)) {
-            return Err(CatalogError::RegionTwice(region.name.clone()));
-        }
-
-        let mut server_ids = HashSet::new();
-        if let Some(server) = servers.iter().find(|server| !server_ids.insert(&server.id)) {
-            return Err(CatalogError::ServerTwice(server.id.clone()));
-        }
-        for node in pools.iter().flat_map(|pool| &pool.nodes) {
-            if let Some(server) = &node.server
-                && !server_ids.contains(server)
-            {
-                return Err(CatalogError::NodeOnNoServer(node.id.clone(), server.clone()));
-            }
-        }
-
-        let mut route_names = HashSet::new();
-        if let Some(route) = routes.iter().find(|route| !route_names.insert(&route.name)) {
-            return Err(CatalogError::RouteTwice(route.name.clone()));
-        }
-        for route in routes {
-            if let Some(pool) = route.then.pools().find(|pool| !pool_names.contains(pool)) {
-                return Err(CatalogError::RouteToNowhere(route.name.clone(), pool.clone()));
-            }
-            if let Some(node) = route.then.node().filter(|node| !node_ids.contains(node)) {
-                return Err(CatalogError::RouteToNoNode(route.name.clone(), node.clone()));
-            }
-        }
-
+        parts.check_regions_and_servers()?;
+        parts.check_routes(&pool_names, &node_ids)?;
         Ok(Self(parts))
     }
 
@@ -298,8 +318,8 @@ impl Catalog {
             .any(|region| region.private && region.name == *name)
     }
 
-    /// Returns the catalog with the scope of each node, and whether a peer reaches it only through others; `None`: all
-    /// peers connect to all nodes.
+    /// Returns the catalog as `peer` sees it: nodes in private regions get the scope of their region, and `is_carried`
+    /// marks the nodes that `peer` reaches only through other peers. `None`: all peers connect to all nodes directly.
     pub fn for_peer(&self, peer: &Member) -> Option<Self> {
         let private: HashSet<&RegionName> = self
             .0
@@ -314,10 +334,11 @@ impl Catalog {
 
         let mut catalog = self.clone();
         catalog.change_nodes(|node| {
-            let is_private = node
-                .region
-                .as_ref()
-                .map_or(!private.is_empty(), |region| private.contains(region));
+            let is_private = match &node.region {
+                Some(region) => private.contains(region),
+                // A node without a region counts as private as soon as any region is.
+                None => !private.is_empty(),
+            };
             if is_private && node.scope == NodeScope::Cluster {
                 node.scope = NodeScope::Region;
             }
@@ -346,41 +367,31 @@ impl Catalog {
     /// Returns the catalog with more parts. `nodes` are added to their pools. Parts whose name or id exists already are
     /// left out, and so are those that exceed a limit or lack their pool.
     pub fn with_parts(&self, pools: &[Pool], nodes: &[(PoolName, Node)], routes: &[Route], servers: &[Server]) -> Self {
-        fn append<T: Clone, K: Eq + Hash>(list: &mut Vec<T>, more: Vec<&T>, max: usize, key: impl Fn(&T) -> K) {
-            let mut keys: HashSet<K> = list.iter().map(&key).collect();
-            for part in more {
-                if list.len() >= max {
-                    break;
-                }
-                if keys.insert(key(part)) {
-                    list.push(part.clone());
-                }
-            }
-        }
-
         let mut parts = self.0.clone();
-        append(&mut parts.pools, pools.iter().collect(), POOLS_MAX, |pool| {
+        append_unique(&mut parts.pools, pools.iter().collect(), POOLS_MAX, |pool| {
             pool.name.clone()
         });
-        append(&mut parts.servers, servers.iter().collect(), SERVERS_MAX, |server| {
+        append_unique(&mut parts.servers, servers.iter().collect(), SERVERS_MAX, |server| {
             server.id.clone()
         });
 
         let pool_indexes: HashMap<PoolName, usize> =
             parts.pools.iter().map(|pool| pool.name.clone()).zip(0..).collect();
-        let complete_routes = routes
+        let routes_with_pools = routes
             .iter()
             .filter(|route| route.then.pools().all(|pool| pool_indexes.contains_key(pool)));
-        append(&mut parts.routes, complete_routes.collect(), ROUTES_MAX, |route| {
+        append_unique(&mut parts.routes, routes_with_pools.collect(), ROUTES_MAX, |route| {
             route.name.clone()
         });
 
-        let mut ids: HashSet<&NodeId> = self.nodes().map(|(_, node)| &node.id).collect();
+        let mut node_ids: HashSet<&NodeId> = self.nodes().map(|(_, node)| &node.id).collect();
         for (pool, node) in nodes {
-            if let Some(&index) = pool_indexes.get(pool)
-                && ids.len() < NODES_MAX
-                && ids.insert(&node.id)
-            {
+            let Some(&index) = pool_indexes.get(pool) else { continue };
+            if node_ids.len() >= NODES_MAX {
+                break;
+            }
+            let is_new = node_ids.insert(&node.id);
+            if is_new {
                 parts.pools[index].nodes.push(node.clone());
             }
         }
@@ -415,5 +426,18 @@ impl Catalog {
             .pools
             .iter()
             .flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)))
+    }
+}
+
+/// Appends each part of `more` whose `key` is not in `list` yet, until `list` has `max` parts.
+fn append_unique<T: Clone, K: Eq + Hash>(list: &mut Vec<T>, more: Vec<&T>, max: usize, key: impl Fn(&T) -> K) {
+    let mut keys: HashSet<K> = list.iter().map(&key).collect();
+    for part in more {
+        if list.len() >= max {
+            break;
+        }
+        if keys.insert(key(part)) {
+            list.push(part.clone());
+        }
     }
 }

@@ -177,7 +177,7 @@ impl Check {
 pub struct Checks(Vec<Arc<Check>>);
 
 impl Checks {
-    /// Reads the health checks of a pool. Without any, it has one with the defaults.
+    /// Reads the health checks of a pool. A pool that configures none gets one check with the default settings.
     pub(super) fn read(s: &mut SectionReader<'_>, key: Declaration) -> Option<Self> {
         if !s.is_set(key.name) {
             return table(Check::read).read(s, key).map(Self::from);
@@ -185,12 +185,12 @@ impl Checks {
 
         let checks = one_or_more(CHECKS_PER_POOL_MAX, Check::read).read(s, key)?;
         let mut names = HashSet::new();
-        if let Some(twice) = checks.iter().find(|check| !names.insert(&check.name)) {
-            s.error(
-                key.name,
-                format!("two checks have the name {}", twice.name),
-                "give one of them another `name`",
-            );
+        for check in &checks {
+            if !names.insert(&check.name) {
+                let message = format!("two checks have the name {}", check.name);
+                s.error(key.name, message, "give one of them another `name`");
+                break;
+            }
         }
         if checks.len() > 1 && checks.iter().any(|check| check.kind == CheckKind::None) {
             s.error(

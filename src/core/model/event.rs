@@ -463,33 +463,8 @@ impl EventKind {
 
 impl fmt::Display for EventKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let because = |why: Option<&str>| match why {
-            Some(why) if !why.is_empty() => format!(": {why}"),
-            _ => String::new(),
-        };
-
         match self {
-            Self::PlanBegun(plan) => {
-                let to = plan
-                    .to
-                    .as_ref()
-                    .map(|to| format!(" to server {to}"))
-                    .unwrap_or_default();
-                let PlanEvent {
-                    intent,
-                    plan: kind,
-                    node,
-                    trigger,
-                    evidence,
-                    ..
-                } = plan;
-                write!(
-                    f,
-                    "plan {intent}: {} of node {node}{to}, {trigger}{}",
-                    kind.name(),
-                    because(Some(evidence))
-                )
-            }
+            Self::PlanBegun(plan) => write_plan_begun(f, plan),
             Self::PlanStep {
                 intent,
                 node,
@@ -501,7 +476,7 @@ impl fmt::Display for EventKind {
                     f,
                     "plan {intent} for node {node} is at step {}{}",
                     step.name(),
-                    because(failure.as_deref())
+                    reason_suffix(failure.as_deref().unwrap_or_default())
                 )
             }
             Self::PlanEnded {
@@ -515,7 +490,7 @@ impl fmt::Display for EventKind {
                 write!(
                     f,
                     "plan {intent}: {plan} of node {node} ended: {outcome}{}",
-                    because(failure.as_deref())
+                    reason_suffix(failure.as_deref().unwrap_or_default())
                 )
             }
             Self::PlanRefused {
@@ -533,7 +508,7 @@ impl fmt::Display for EventKind {
                     f,
                     "{} {subject} refused ({constraint}){}",
                     plan.name(),
-                    because(Some(reason))
+                    reason_suffix(reason)
                 )
             }
             Self::OrderRefused {
@@ -548,40 +523,8 @@ impl fmt::Display for EventKind {
                         {highest}"
                 )
             }
-            Self::ShiftBegun(ShiftEvent {
-                region,
-                shift,
-                stays_percent,
-                why,
-                ..
-            }) => {
-                let kind = shift.name();
-                let why = because(Some(why));
-                write!(
-                    f,
-                    "traffic of region {region} is shifted to other regions, {stays_percent} % stay ({kind}){why}"
-                )
-            }
-            Self::ShiftTurned(ShiftEvent {
-                region,
-                stays_percent: 0,
-                why,
-                ..
-            }) => {
-                write!(
-                    f,
-                    "traffic of region {region} is shifted away again{}",
-                    because(Some(why))
-                )
-            }
-            Self::ShiftTurned(ShiftEvent {
-                region, stays_percent, ..
-            }) => {
-                write!(
-                    f,
-                    "traffic is returning to region {region}: {stays_percent} % stay there"
-                )
-            }
+            Self::ShiftBegun(shift) => write_shift_begun(f, shift),
+            Self::ShiftTurned(shift) => write_shift_turned(f, shift),
             Self::ShiftEnded(ShiftEvent { region, .. }) => write!(f, "region {region} has all of its traffic again"),
             Self::DrillEnded(DrillEvent {
                 region, outcome, why, ..
@@ -590,7 +533,7 @@ impl fmt::Display for EventKind {
                     f,
                     "a drill of region {region}: {}{}",
                     outcome.name(),
-                    because(Some(why))
+                    reason_suffix(why)
                 )
             }
             Self::PrimaryChanged {
@@ -671,6 +614,63 @@ impl fmt::Display for EventKind {
                 )
             }
         }
+    }
+}
+
+fn write_plan_begun(f: &mut fmt::Formatter<'_>, plan: &PlanEvent) -> fmt::Result {
+    let to = plan
+        .to
+        .as_ref()
+        .map(|to| format!(" to server {to}"))
+        .unwrap_or_default();
+    let PlanEvent {
+        intent,
+        plan: kind,
+        node,
+        trigger,
+        evidence,
+        ..
+    } = plan;
+    write!(
+        f,
+        "plan {intent}: {} of node {node}{to}, {trigger}{}",
+        kind.name(),
+        reason_suffix(evidence)
+    )
+}
+
+fn write_shift_begun(f: &mut fmt::Formatter<'_>, event: &ShiftEvent) -> fmt::Result {
+    let ShiftEvent {
+        region, stays_percent, ..
+    } = event;
+    let kind = event.shift.name();
+    let why = reason_suffix(&event.why);
+    write!(
+        f,
+        "traffic of region {region} is shifted to other regions, {stays_percent} % stay ({kind}){why}"
+    )
+}
+
+fn write_shift_turned(f: &mut fmt::Formatter<'_>, event: &ShiftEvent) -> fmt::Result {
+    let region = &event.region;
+    let stays_percent = event.stays_percent;
+    if stays_percent == 0 {
+        let why = reason_suffix(&event.why);
+        write!(f, "traffic of region {region} is shifted away again{why}")
+    } else {
+        write!(
+            f,
+            "traffic is returning to region {region}: {stays_percent} % stay there"
+        )
+    }
+}
+
+/// Returns `: reason` for the end of a message, or an empty text if the reason is empty.
+fn reason_suffix(reason: &str) -> String {
+    if reason.is_empty() {
+        String::new()
+    } else {
+        format!(": {reason}")
     }
 }
 

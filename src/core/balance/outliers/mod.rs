@@ -191,33 +191,64 @@ impl OutlierHistory {
         };
     }
 
-    /// Adds new responses and returns them. `decay`: remaining weight of earlier ones.
-    fn add_responses(&mut self, figures: &NodeStats<'_>, decay: f64) -> ResponseCounts {
+    /// Adds the responses since the last update to the recent counts, and returns the added counts. The earlier counts
+    /// are first multiplied by `decay`.
+    fn add_responses(&mut self, stats: &NodeStats<'_>, decay: f64) -> ResponseCounts {
         let (finished_before, failed_before) = self.seen;
-        let finished = figures.finished.saturating_sub(finished_before);
-        let failed = figures.failed.saturating_sub(failed_before);
-        self.seen = (figures.finished, figures.failed);
+        let finished = stats.finished.saturating_sub(finished_before);
+        let failed = stats.failed.saturating_sub(failed_before);
+        self.seen = (stats.finished, stats.failed);
 
-        let new = ResponseCounts {
+        let new_responses = ResponseCounts {
             finished: finished as f64,
             failed: failed as f64,
         };
         self.recent.finished *= decay;
         self.recent.failed *= decay;
-        self.recent = self.recent.add(new);
+        self.recent = self.recent.add(new_responses);
 
-        if finished > failed {
+        let has_any_succeeded = finished > failed;
+        if has_any_succeeded {
             self.failures_in_a_row = 0;
         } else {
             self.failures_in_a_row = self.failures_in_a_row.saturating_add(failed);
         }
-        new
+        new_responses
     }
 
     fn exclude(&mut self, now: Instant) {
         self.free_since = None;
         self.exclusions = self.exclusions.saturating_add(1);
         self.excluded_until = Some(now + EXCLUDED_FOR.saturating_mul(self.exclusions).min(EXCLUDED_MAX));
+    }
+
+    /// Resets the count of exclusions once the node has gone without an exclusion for [`EXCLUDED_MAX`].
+    fn forget_old_exclusions(&mut self, now: Instant) {
+        let free_for = self.free_since.map(|since| now.saturating_duration_since(since));
+        if free_for.is_some_and(|time| time >= EXCLUDED_MAX) {
+            self.exclusions = 0;
+            self.free_since = None;
+        }
+    }
+
+    /// Sets the share of the node. It is reduced if the node fails more than the others, or has been slow for long.
+    fn update_share(&mut self, other_nodes: ResponseCounts, is_slow: bool, now: Instant) {
+        self.slow_since = if is_slow { self.slow_since.or(Some(now)) } else { None };
+        let is_slow_for_long = self
+            .slow_since
+            .is_some_and(|since| now.saturating_duration_since(since) >= SLOW_FOR);
+
+        let excess_failure_rate = self.excess_failure_rate(other_nodes, ERRORS_SHARE);
+        let mut share = (1.0 - LOSS * excess_failure_rate).max(SHARE_MIN);
+        if is_slow_for_long {
+            share *= SLOW_SHARE;
+        }
+
+        // A small change is not worth a new distribution, except for the last step back to the whole share.
+        let is_whole_again = share >= 1.0 && self.share < 1.0;
+        if is_whole_again || (share - self.share).abs() >= SHARE_STEP {
+            self.share = share;
+        }
     }
 
     /// Returns true if the consecutive failures cannot be chance. `other_nodes`: recent responses of the other nodes;
@@ -241,9 +272,23 @@ impl OutlierHistory {
             && chance(others_since) < CHANCE_SINCE_MAX
     }
 
+    /// Returns true if the failure rate is above `rate_max`, rests on enough responses, and clearly exceeds the rate of
+    /// the other nodes.
+    fn fails_significantly_above(&self, rate_max: f64, other_nodes: ResponseCounts) -> bool {
+        self.recent.failure_rate() > rate_max
+            && self.recent.finished >= RATE_RESPONSES
+            && self.recent.failed >= RATE_FAILURES
+            && self.excess_failure_rate(other_nodes, ERRORS_EXCLUDED) >= RATE_EXCESS
+    }
+
     /// Returns true if the node fails most requests.
     fn is_failing(&self) -> bool {
         self.failures_in_a_row >= FAILURES_IN_A_ROW.into() || self.recent.failure_rate() >= OTHERS_FAILURES_MAX
+    }
+
+    /// Returns true if the node has its whole share, and none of its timers is running.
+    fn is_at_rest(&self) -> bool {
+        self.share >= 1.0 && self.excluded_until.is_none() && self.free_since.is_none() && self.slow_since.is_none()
     }
 
     /// Returns the excess of its failure rate over that of the others, less this number of standard errors; at least 0.
@@ -276,11 +321,7 @@ impl OutlierDetector {
             .updated_at
             .replace(now)
             .map_or(Duration::ZERO, |before| now.saturating_duration_since(before));
-        let decay_min = RESPONSES_KEPT / self.average_responses(all_stats).max(RESPONSES_KEPT);
-        // The same for all nodes, so that their responses of the same time are compared.
-        let decay = 0.5_f64
-            .powf(elapsed.as_secs_f64() / HALF_LIFE.as_secs_f64())
-            .max(decay_min);
+        let decay = self.decay_factor(all_stats, elapsed);
 
         for stats in all_stats {
             let seen = (stats.finished, stats.failed);
@@ -289,6 +330,7 @@ impl OutlierDetector {
                 .entry(stats.node)
                 .or_insert_with(|| OutlierHistory::new(seen));
             if stats.is_suspect {
+                // The node may be down, so skip its responses until a health check has decided.
                 record.seen = seen;
                 continue;
             }
@@ -301,20 +343,28 @@ impl OutlierDetector {
             if !stats.is_in_use || is_idle_backup || has_exclusion_ended {
                 record.reset(now);
             }
-            let free_for = record.free_since.map(|since| now.saturating_duration_since(since));
-            if free_for.is_some_and(|time| time >= EXCLUDED_MAX) {
-                record.exclusions = 0;
-                record.free_since = None;
-            }
+            record.forget_old_exclusions(now);
         }
 
-        if self.nodes.len() > all_stats.len() {
+        let has_removed_nodes = self.nodes.len() > all_stats.len();
+        if has_removed_nodes {
             let present: HashSet<NodeKey> = all_stats.iter().map(|stats| stats.node).collect();
             self.nodes.retain(|node, _| present.contains(node));
         }
+
+        // If a node begins to fail now, it is compared with the responses of the pool from this point on.
         for record in self.nodes.values_mut().filter(|record| record.failures_in_a_row == 0) {
             record.total_before = self.total;
         }
+    }
+
+    /// Returns the factor by which earlier responses lose weight in `elapsed`. All nodes use the same factor, so that
+    /// their counts cover the same period.
+    fn decay_factor(&self, all_stats: &[NodeStats<'_>], elapsed: Duration) -> f64 {
+        // The average node keeps at least `RESPONSES_KEPT` responses, or all of them if it has fewer.
+        let decay_min = RESPONSES_KEPT / self.average_responses(all_stats).max(RESPONSES_KEPT);
+        let half_lives = elapsed.as_secs_f64() / HALF_LIFE.as_secs_f64();
+        0.5_f64.powf(half_lives).max(decay_min)
     }
 
     /// Updates the counters and returns the new share of each node. `is_busy`: every node is needed, so none is
@@ -323,19 +373,14 @@ impl OutlierDetector {
         self.update_histories(all_stats, now);
 
         let is_compared = |stats: &&NodeStats<'_>| stats.is_in_use && !stats.is_suspect;
-        let mut in_use: Vec<&NodeStats<'_>> = all_stats.iter().filter(is_compared).collect();
-        self.exclude_outliers(&in_use, is_busy, now);
-        in_use.retain(|stats| !stats.is_backup);
-        self.update_shares(&in_use, now);
+        let mut compared: Vec<&NodeStats<'_>> = all_stats.iter().filter(is_compared).collect();
+        self.exclude_outliers(&compared, is_busy, now);
+        compared.retain(|stats| !stats.is_backup);
+        self.update_shares(&compared, now);
 
-        let is_at_rest = |record: &OutlierHistory| {
-            record.share >= 1.0
-                && record.excluded_until.is_none()
-                && record.free_since.is_none()
-                && record.slow_since.is_none()
-        };
+        // While all nodes are at rest, `needs_no_update` lets the caller skip updates until this sum changes.
         let finished = all_stats.iter().map(|stats| stats.finished).sum();
-        self.rests_at = self.nodes.values().all(is_at_rest).then_some(finished);
+        self.rests_at = self.nodes.values().all(OutlierHistory::is_at_rest).then_some(finished);
 
         all_stats
             .iter()
@@ -359,25 +404,15 @@ impl OutlierDetector {
         self.nodes.values().map(|record| record.recent.finished).sum::<f64>() / count.max(1) as f64
     }
 
-    /// Excludes the nodes that fail far more than the others: at most a third of the nodes, but one of two, or the only
-    /// one if there is a backup node.
+    /// Excludes the nodes that fail far more than the others, up to [`Self::exclusion_limit`].
     fn exclude_outliers(&mut self, in_use: &[&NodeStats<'_>], is_busy: bool, now: Instant) {
-        let main_node_count = in_use.iter().filter(|stats| !stats.is_backup).count();
-        let records = in_use.iter().filter_map(|stats| self.nodes.get(&stats.node));
-        let mut serving = records.filter(|record| record.excluded_until.is_none());
-        // An exclusion is useless if the remaining nodes fail too, or if none remains.
-        let are_others_failing = serving.all(OutlierHistory::is_failing);
-        let excluded_max = if in_use.len() < 2 || is_busy || are_others_failing {
-            0
-        } else {
-            (main_node_count / 3).max(1)
-        };
+        let excluded_max = self.exclusion_limit(in_use, is_busy);
 
         let mut excluded: Vec<(Instant, NodeKey)> = in_use
             .iter()
             .filter_map(|stats| Some((self.nodes.get(&stats.node)?.excluded_until?, stats.node)))
             .collect();
-        // Nodes may have left the pool since, so that fewer exclusions are allowed.
+        // The limit may have dropped, for example because nodes have left. End the exclusions that expire first.
         excluded.sort_unstable();
         let too_many = excluded.len().saturating_sub(excluded_max);
         for (_, node) in excluded.drain(..too_many) {
@@ -395,6 +430,21 @@ impl OutlierDetector {
         }
     }
 
+    /// Returns how many nodes may be excluded at a time: a third of the main nodes, but at least one if another node,
+    /// even a backup node, can take the requests.
+    fn exclusion_limit(&self, in_use: &[&NodeStats<'_>], is_busy: bool) -> usize {
+        let main_node_count = in_use.iter().filter(|stats| !stats.is_backup).count();
+        let records = in_use.iter().filter_map(|stats| self.nodes.get(&stats.node));
+        let mut serving = records.filter(|record| record.excluded_until.is_none());
+        // An exclusion is useless if the remaining nodes fail too, or if none remains.
+        let are_others_failing = serving.all(OutlierHistory::is_failing);
+        if in_use.len() < 2 || is_busy || are_others_failing {
+            0
+        } else {
+            (main_node_count / 3).max(1)
+        }
+    }
+
     /// Returns the nodes to exclude, the worst first.
     fn find_outliers(&self, in_use: &[&NodeStats<'_>]) -> Vec<NodeKey> {
         let records = || in_use.iter().filter_map(|stats| self.nodes.get(&stats.node));
@@ -408,12 +458,8 @@ impl OutlierDetector {
         let rate_max = Self::usual_failure_rate_max(&rates);
 
         let is_outlier = |record: &OutlierHistory| {
-            let ResponseCounts { finished, failed } = record.recent;
             let other_nodes = all_responses.subtract(record.recent);
-            let has_unusual_rate = rate_max.is_some_and(|limit| record.recent.failure_rate() > limit)
-                && finished >= RATE_RESPONSES
-                && failed >= RATE_FAILURES
-                && record.excess_failure_rate(other_nodes, ERRORS_EXCLUDED) >= RATE_EXCESS;
+            let has_unusual_rate = rate_max.is_some_and(|limit| record.fails_significantly_above(limit, other_nodes));
             has_unusual_rate || record.fails_beyond_chance(other_nodes, self.total)
         };
 
@@ -458,26 +504,18 @@ impl OutlierDetector {
                 continue;
             };
 
-            let is_slow = stats.response_time.is_some_and(|time| {
-                median_without(&times[stats.region], time)
-                    .is_some_and(|usual| time > (usual * SLOW_TIMES).max(usual + SLOW_MORE))
-            });
-            record.slow_since = if is_slow { record.slow_since.or(Some(now)) } else { None };
-            let is_slow_for_long = record
-                .slow_since
-                .is_some_and(|since| now.saturating_duration_since(since) >= SLOW_FOR);
-
-            let excess_failure_rate = record.excess_failure_rate(all_responses.subtract(record.recent), ERRORS_SHARE);
-            let mut share = (1.0 - LOSS * excess_failure_rate).max(SHARE_MIN);
-            if is_slow_for_long {
-                share *= SLOW_SHARE;
-            }
-            let is_whole_again = share >= 1.0 && record.share < 1.0;
-            if is_whole_again || (share - record.share).abs() >= SHARE_STEP {
-                record.share = share;
-            }
+            let is_slow = stats
+                .response_time
+                .is_some_and(|time| is_far_above_median(time, &times[stats.region]));
+            let other_nodes = all_responses.subtract(record.recent);
+            record.update_share(other_nodes, is_slow, now);
         }
     }
+}
+
+/// Returns true if `time`, which is one of `sorted_times`, is far above the median of the other times.
+fn is_far_above_median(time: Duration, sorted_times: &[Duration]) -> bool {
+    median_without(sorted_times, time).is_some_and(|median| time > (median * SLOW_TIMES).max(median + SLOW_MORE))
 }
 
 /// Returns the lower median of sorted times without one time of value `without`; `None` if there is no other time.

@@ -54,7 +54,7 @@ struct QueueState {
     releases: u64,
     /// Number of the last released slot that no request without a turn could use; 0: there is none. A request whose
     /// turn began before tries again when its turn fails. If it waits for a certain node, only slots there count.
-    unclaimed: u64,
+    last_unclaimed_release: u64,
     /// Number of such slots for which no new request has got a turn yet.
     unclaimed_count: usize,
 }
@@ -128,8 +128,9 @@ impl RequestQueue {
             },
         );
 
+        // A turn is the permission to try for a slot. The new request gets a turn at once only if no request is trying,
+        // or if a released slot is left over. Otherwise it could take the slot that an earlier request was woken for.
         if state.turns == 0 || state.unclaimed_count > 0 {
-            // One turn for each slot. Otherwise new requests could take the slots for which others wait.
             state.unclaimed_count = state.unclaimed_count.saturating_sub(1);
             state.give_turn(ticket, None);
         }
@@ -173,9 +174,10 @@ impl RequestQueue {
 
         let mut state = self.0.lock();
         if state.turns > 0 {
-            // Requests with a turn may have tried before the change.
+            // Requests that are trying right now may have missed the change. Count the change as a released slot that
+            // nobody has claimed, which makes them try again if they fail.
             state.releases += 1;
-            state.unclaimed = state.releases;
+            state.last_unclaimed_release = state.releases;
         }
 
         for waiter in state.waiting.values_mut() {
@@ -210,33 +212,37 @@ impl QueuePosition {
         self.wait_for_slot(Some((node, max_in_flight)));
     }
 
-    fn wait_for_slot(&mut self, node: Option<(&NodeActivity, u32)>) {
+    /// Ends the turn of a request that has found no slot, and wakes the next request. If a slot may have become free
+    /// meanwhile, the request keeps its turn instead, and tries again.
+    ///
+    /// `required_node`: the only node that the request can use, with its number of slots; `None`: any node will do.
+    fn wait_for_slot(&mut self, required_node: Option<(&NodeActivity, u32)>) {
         let mut state = self.queue.lock();
         let releases = state.releases;
-        let unclaimed = state.unclaimed;
+        let last_unclaimed_release = state.last_unclaimed_release;
         let Some(waiter) = state.waiting.get_mut(&self.ticket) else {
             return;
         };
         let WaiterState::Turn(offer) = waiter.state else { return };
 
-        // A slot may have been released after the request has tried, and nobody else may have got a turn for it.
-        let may_be_free = match node {
+        // Releases are numbered. An unclaimed release after the start of this turn may have come too late for the try.
+        let may_be_free = match required_node {
             Some((node, max_in_flight)) => node.has_free_slot(max_in_flight),
-            None => waiter.releases_before_turn < unclaimed,
+            None => waiter.releases_before_turn < last_unclaimed_release,
         };
         if may_be_free {
             waiter.releases_before_turn = releases;
             return;
         }
 
-        let wanted = node.map_or(ReleasedSlot::Anywhere, |(node, _)| ReleasedSlot::at(node));
+        let wanted = required_node.map_or(ReleasedSlot::Anywhere, |(node, _)| ReleasedSlot::at(node));
         waiter.state = WaiterState::Tried(wanted);
         state.turnless_from = state.turnless_from.min(self.ticket);
         state.end_turn();
 
-        // The node is full again, so nobody else can use this slot either. Its next release gives another turn.
-        let is_taken = node.is_some() && offer.is_some_and(|offer| offer.slot == wanted);
-        let waker = if is_taken {
+        // If the offered slot was at the required node, which is full, the slot is gone and cannot be passed on.
+        let is_offer_gone = required_node.is_some() && offer.is_some_and(|offer| offer.slot == wanted);
+        let waker = if is_offer_gone {
             state.give_turn_to_untried()
         } else {
             state.pass_on_turn(self.ticket, offer)
@@ -262,6 +268,8 @@ impl QueuePosition {
         self.leave(true);
     }
 
+    /// Removes the request from the queue. If it had a turn to try for a slot, another request may get a turn: unless
+    /// this request `is_served`, the slot that it was offered is passed on.
     fn leave(&self, is_served: bool) {
         let mut state = self.queue.lock();
         let Some(waiter) = state.waiting.remove(&self.ticket) else {
@@ -351,7 +359,7 @@ impl QueueState {
     fn end_turn(&mut self) {
         self.turns -= 1;
         if self.turns == 0 {
-            self.unclaimed = 0;
+            self.last_unclaimed_release = 0;
             self.unclaimed_count = 0;
         }
     }
@@ -363,13 +371,13 @@ impl QueueState {
         self.give_next_turn(0, Some(SlotOffer { slot, number }))
     }
 
-    /// Gives a turn for this slot to the first request without one that may use it. The search begins at the ticket
-    /// `from`, and ends with the requests before it.
+    /// Lets the next request that can use the offered slot try for it, and returns the waker of that request. Without
+    /// an `offer`, only requests that have not tried yet qualify. The search begins at ticket `from` and wraps around.
     fn give_next_turn(&mut self, from: u64, offer: Option<SlotOffer>) -> Option<Waker> {
         let first_eligible = if offer.is_some() {
-            self.skip_turns()
+            self.advance_to_first_without_turn()
         } else {
-            self.find_fresh()?
+            self.advance_to_first_fresh()?
         };
 
         let from = from.max(first_eligible);
@@ -384,11 +392,12 @@ impl QueueState {
             return self.give_turn(next, offer);
         }
 
-        // No request got the slot. Those that have a turn may have tried before its release.
+        // No sleeping request can use the slot. Record it, so that the requests that are trying right now try again if
+        // they fail: they may have looked before the slot was released.
         if let Some(SlotOffer { number, .. }) = offer
             && self.turns > 0
         {
-            self.unclaimed = self.unclaimed.max(number);
+            self.last_unclaimed_release = self.last_unclaimed_release.max(number);
             self.unclaimed_count += 1;
         }
         None
@@ -406,12 +415,12 @@ impl QueueState {
         if self.turns > 0 {
             return None;
         }
-        let ticket = self.find_fresh()?;
+        let ticket = self.advance_to_first_fresh()?;
         self.give_turn(ticket, None)
     }
 
     /// Returns the ticket of the first request without a turn, or the next ticket if all have one.
-    fn skip_turns(&mut self) -> u64 {
+    fn advance_to_first_without_turn(&mut self) -> u64 {
         let mut later = self.waiting.range(self.turnless_from..);
         let first = later.find(|(_, waiter)| !matches!(waiter.state, WaiterState::Turn(_)));
         self.turnless_from = first.map_or(self.ticket_next, |(&ticket, _)| ticket);
@@ -419,7 +428,7 @@ impl QueueState {
     }
 
     /// Returns the ticket of the first request that has not tried yet.
-    fn find_fresh(&mut self) -> Option<u64> {
+    fn advance_to_first_fresh(&mut self) -> Option<u64> {
         let fresh = self
             .waiting
             .range(self.fresh_from..)
