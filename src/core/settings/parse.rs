@@ -155,19 +155,22 @@ impl TomlFile<'_> {
         let is_assignment = line[first_word.len()..].trim_start().starts_with('=');
 
         let code = line.split('#').next().unwrap_or_default();
-        let (why, hint) = if let Some((why, hint)) = code.chars().find_map(name_lookalike) {
+        let lookalike_character = code.chars().find_map(name_lookalike);
+        let (why, hint) = if let Some((why, hint)) = lookalike_character {
             (why, hint.to_owned())
         } else if !is_assignment && let Some(advice) = find_advice(section, first_word) {
+            // The line is a directive of another program, such as nginx.
             ("this line is not TOML, which has key = value".to_owned(), advice)
         } else {
             let (why, hint) = explain_message(message, line);
             (why.to_owned(), hint.to_owned())
         };
 
-        // Any value may be a secret, so only names are shown. In a text of several lines, not even these are certain.
+        // Any value may be a secret, so the excerpt shows only the name of a section or key. Inside a multi-line
+        // string, even a line that looks like `key = ...` is part of a value.
         let is_name = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "[]._- ".contains(c));
-        let may_be_in_text = lines.iter().any(|line| line.contains("\"\"\"") || line.contains("'''"));
-        let excerpt = if may_be_in_text {
+        let may_be_in_multiline_string = lines.iter().any(|line| line.contains("\"\"\"") || line.contains("'''"));
+        let excerpt = if may_be_in_multiline_string {
             None
         } else if line.starts_with('[') && is_name(line) {
             Some(shorten(line))

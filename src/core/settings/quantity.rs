@@ -98,18 +98,10 @@ fn format_bound(limit: Duration) -> String {
 }
 
 impl DurationRange {
+    /// Parses a duration such as `30s`, and checks that it is in this range.
     fn parse(&self, text: &str) -> Result<Duration, ValueError> {
-        // Other programs take a number for seconds, or for milliseconds.
         if let Ok(number) = text.parse::<u64>() {
-            let forms =
-                [("s", "seconds"), ("ms", "milliseconds")].map(|(unit, name)| (format!("{number}{unit}"), name));
-            let allowed = forms.iter().filter(|(text, _)| self.parse(text).is_ok());
-            let hints: Vec<String> = allowed.map(|(text, name)| format!("\"{text}\" for {name}")).collect();
-            let hint = (!hints.is_empty()).then(|| format!("write {}", hints.join(", or ")));
-            return Err(ValueError {
-                why: "the unit is missing".to_owned(),
-                hint,
-            });
+            return Err(self.missing_unit_error(number));
         }
 
         let Some(ms) = parse_quantity(text, &TIME_UNITS) else {
@@ -117,10 +109,33 @@ impl DurationRange {
             return Err(ValueError::new("it is not a duration").with_hint(hint));
         };
 
-        match ms.map_or(Duration::MAX, Duration::from_millis) {
-            short if short < self.0 => Err(ValueError::new(format!("it is less than {}", format_bound(self.0)))),
-            long if long > self.1 => Err(ValueError::new(format!("it is more than {}", format_bound(self.1)))),
-            duration => Ok(duration),
+        // `ms` is `None` if the number is too large for 64 bits.
+        let duration = ms.map_or(Duration::MAX, Duration::from_millis);
+
+        let Self(min, max) = *self;
+        if duration < min {
+            return Err(ValueError::new(format!("it is less than {}", format_bound(min))));
+        }
+        if duration > max {
+            return Err(ValueError::new(format!("it is more than {}", format_bound(max))));
+        }
+        Ok(duration)
+    }
+
+    /// Returns the error for a number without a unit. Other programs take such a number for seconds or milliseconds, so
+    /// the hint suggests each of these units with which the number is in range.
+    fn missing_unit_error(&self, number: u64) -> ValueError {
+        let mut suggestions = Vec::new();
+        for (unit, unit_name) in [("s", "seconds"), ("ms", "milliseconds")] {
+            let with_unit = format!("{number}{unit}");
+            if self.parse(&with_unit).is_ok() {
+                suggestions.push(format!("\"{with_unit}\" for {unit_name}"));
+            }
+        }
+
+        ValueError {
+            why: "the unit is missing".to_owned(),
+            hint: (!suggestions.is_empty()).then(|| format!("write {}", suggestions.join(", or "))),
         }
     }
 }

@@ -23,6 +23,19 @@ enum Shape {
     },
 }
 
+impl Shape {
+    /// Returns true if messages and the reference show the section as a `[[list]]`.
+    fn is_list(self) -> bool {
+        matches!(
+            self,
+            Self::List | Self::LongList | Self::OneOrMore { is_list: true, .. }
+        )
+    }
+}
+
+/// A section to read: the prefix of its keys in messages, such as `upstream.`, and its table if the document has one.
+type PrefixedSection<'a> = (String, Option<&'a DocumentValue>);
+
 /// Declares keys that are a struct of their own, but not a section of their own.
 pub fn inline<'f, T: 'f>(read: impl FnOnce(&mut SectionReader<'_>) -> Option<T> + 'f) -> Field<'f, T> {
     Field::new(|s, _| read(s))
@@ -83,22 +96,17 @@ impl<'a> SectionReader<'a> {
         }
     }
 
-    /// Returns the sections to read under a key, each with the beginning of the full names of its keys. Returns `None`
-    /// if the value has the wrong form, which is reported.
-    fn find_sections(&mut self, key: Declaration, shape: Shape) -> Option<Vec<(String, Option<&'a DocumentValue>)>> {
+    /// Returns the sections to read under a key. If the value has the wrong form, reports that and returns `None`.
+    fn find_sections(&mut self, key: Declaration, shape: Shape) -> Option<Vec<PrefixedSection<'a>>> {
         let name = self.inner_name(key.name);
         let path = self.key_path(key.name);
-        let is_list = matches!(
-            shape,
-            Shape::List | Shape::LongList | Shape::OneOrMore { is_list: true, .. }
-        );
-        let header = if is_list {
+        let header = if shape.is_list() {
             format!("[[{name}]]")
         } else {
             format!("[{name}]")
         };
-        let single = |value| Some(vec![(format!("{path}."), value)]);
 
+        // The pass that describes the settings visits each section once, without values.
         if let Pass::Describe(sections) = &mut self.reader.pass {
             let may_be_list = !matches!(shape, Shape::Table | Shape::OptionalTable);
             sections.push(SectionDescription {
@@ -108,47 +116,34 @@ impl<'a> SectionReader<'a> {
                 may_be_list,
                 keys: Vec::new(),
             });
-            return single(None);
+            return Some(vec![single_section(&path, None)]);
         }
 
         self.known_keys.push(key.name);
         let has_effect = !self.report_if_unmet(key.name);
         let value = if has_effect { self.get(key.name) } else { None };
         let Some(value) = value else {
-            return if matches!(shape, Shape::Table) {
-                single(None)
-            } else {
-                Some(Vec::new())
+            return match shape {
+                // A missing table is read anyway, so that its keys get their defaults.
+                Shape::Table => Some(vec![single_section(&path, None)]),
+                _ => Some(Vec::new()),
             };
         };
         self.reader.add_place(&path, &value.origin);
 
-        let why = match (&value.content, shape) {
-            (ValueContent::Table(_), Shape::Table | Shape::OptionalTable | Shape::OneOrMore { .. }) => {
-                return single(Some(value));
+        match split_into_sections(&path, value, shape) {
+            Ok(sections) => Some(sections),
+            Err(why) => {
+                self.report_wrong_form(key.name, value, why, &header);
+                None
             }
-            (ValueContent::List(list), Shape::OneOrMore { max, .. }) if list.is_empty() || list.len() > max => {
-                format!("it has {} elements, but 1 to {max} are allowed", list.len())
-            }
-            (ValueContent::List(list), Shape::List | Shape::LongList | Shape::OneOrMore { .. }) => {
-                let Some(other) = list.iter().find(|element| element.as_table().is_none()) else {
-                    let numbered = list.iter().zip(1..);
-                    let sections = numbered.map(|(element, number)| (format!("{path} {number} "), Some(element)));
-                    return Some(sections.collect());
-                };
-                format!("it contains {}, not a table", other.content.type_name())
-            }
-            (content, _) => {
-                let expected = if is_list { "a list" } else { "a table" };
-                format!("it is {}, not {expected}", content.type_name())
-            }
-        };
-        self.report_wrong_form(key.name, value, why, &header);
-        None
+        }
     }
 
+    /// Reports that the value of `key` is not the section that `header` stands for, such as `[[pool]]`.
     fn report_wrong_form(&mut self, key: &str, value: &DocumentValue, why: String, header: &str) {
         let hint = match (&self.reader.pass, &value.content) {
+            // Errors over the limit are only counted, so they need no hint.
             _ if self.reader.faults.count() >= FAULTS_MAX => String::new(),
             (_, ValueContent::Boolean(false) | ValueContent::Null) => "remove it".to_owned(),
             (Pass::File(_), _) => {
@@ -173,6 +168,7 @@ impl<'a> SectionReader<'a> {
             .collect();
         fault.allowed = (!keys.is_empty()).then(|| format!("a section with the keys {}", keys.join(", ")));
 
+        // The section may define names, so references to unknown names must not cause further errors.
         self.reader.names.incomplete.insert(self.inner_name(key));
         self.reader.faults.push(fault.with_found(format!("{key} = ...")));
     }
@@ -193,9 +189,43 @@ impl<'a> SectionReader<'a> {
         inner.prefix = prefix;
         inner.table = value.and_then(DocumentValue::as_table);
         inner.lists_defaults = self.lists_defaults && !matches!(shape, Shape::LongList);
-        inner.inherited = self
-            .inherited
-            .map(|(table, text)| (table.and_then(|outer| outer.get(key)?.as_table()), text));
+        if let Some((outer_defaults, description)) = self.inherited {
+            // If this section inherits from `[a]`, its inner section `b` inherits from `[a.b]`.
+            let inner_defaults = outer_defaults.and_then(|table| table.get(key)?.as_table());
+            inner.inherited = Some((inner_defaults, description));
+        }
         inner
     }
+}
+
+/// Returns the sections in the value at `path`, or the reason why the value does not have this shape.
+fn split_into_sections<'a>(
+    path: &str,
+    value: &'a DocumentValue,
+    shape: Shape,
+) -> Result<Vec<PrefixedSection<'a>>, String> {
+    match (&value.content, shape) {
+        (ValueContent::Table(_), Shape::Table | Shape::OptionalTable | Shape::OneOrMore { .. }) => {
+            Ok(vec![single_section(path, Some(value))])
+        }
+        (ValueContent::List(list), Shape::OneOrMore { max, .. }) if list.is_empty() || list.len() > max => {
+            Err(format!("it has {} elements, but 1 to {max} are allowed", list.len()))
+        }
+        (ValueContent::List(list), Shape::List | Shape::LongList | Shape::OneOrMore { .. }) => {
+            if let Some(non_table) = list.iter().find(|element| element.as_table().is_none()) {
+                return Err(format!("it contains {}, not a table", non_table.content.type_name()));
+            }
+            let numbered = list.iter().zip(1..);
+            let sections = numbered.map(|(element, number)| (format!("{path} {number} "), Some(element)));
+            Ok(sections.collect())
+        }
+        (content, _) => {
+            let expected = if shape.is_list() { "a list" } else { "a table" };
+            Err(format!("it is {}, not {expected}", content.type_name()))
+        }
+    }
+}
+
+fn single_section<'a>(path: &str, table: Option<&'a DocumentValue>) -> PrefixedSection<'a> {
+    (format!("{path}."), table)
 }

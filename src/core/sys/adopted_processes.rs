@@ -41,22 +41,23 @@ impl ProcessIds {
     }
 }
 
-/// Reaps such processes when they end, if the system gives them to this process. Otherwise, it returns at once. Needs a
-/// runtime.
+/// Reaps orphaned processes that this process has adopted, whenever they end. Returns at once if the system gives no
+/// orphans to this process. Needs a runtime.
 pub async fn reap_adopted_processes() {
-    if process::id() != 1 && !matches!(child_subreaper(), Ok(Some(_))) {
+    let adopts_orphans = process::id() == 1 || matches!(child_subreaper(), Ok(Some(_)));
+    if !adopts_orphans {
         return;
     }
-    let own = ProcessIds::read(process::id());
-    let Ok(mut ended) = signal(SignalKind::child()) else {
+    let this_process = ProcessIds::read(process::id());
+    let Ok(mut child_signals) = signal(SignalKind::child()) else {
         return;
     };
-    let Some(own) = own else { return };
+    let Some(this_process) = this_process else { return };
 
-    while ended.recv().await.is_some() {
+    while child_signals.recv().await.is_some() {
         let children = process_ids()
             .filter_map(ProcessIds::read)
-            .filter(|child| child.is_adopted_by(own));
+            .filter(|child| child.is_adopted_by(this_process));
         for child in children.filter_map(|child| Pid::from_raw(child.id.try_into().ok()?)) {
             // This does nothing if the process is still running.
             let _ = waitpid(Some(child), WaitOptions::NOHANG);

@@ -329,10 +329,10 @@ async fn terminate_group(
 
     let until = sys::now() + ENDS_WITHIN;
     // The output is read while the command shuts down. Otherwise the command could block on a full pipe.
-    let read_on = async { tokio::join!(stdout.discard_all(), stderr.discard_all()) };
+    let discard_output_forever = async { tokio::join!(stdout.discard_all(), stderr.discard_all()) };
     let ended_in_time = tokio::select! {
         () = wait_group_ended(child, group) => true,
-        _ = read_on => false,
+        _ = discard_output_forever => false,
         () = sleep_until(until.into()) => false,
     };
 

@@ -1,7 +1,7 @@
 //! Files that settings name.
 
 use std::fs::File;
-use std::io::{ErrorKind, Read};
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
@@ -14,26 +14,31 @@ use crate::sys::closed_folder;
 
 /// Reads a file of at most `bytes_max` bytes into `bytes`. `missing_hint` is the hint if there is no such file.
 pub fn read_bounded(path: &Path, bytes_max: usize, bytes: &mut Vec<u8>, missing_hint: &str) -> Result<(), ValueError> {
-    let (why, hint) = match File::open(path).and_then(|file| file.take(bytes_max as u64 + 1).read_to_end(bytes)) {
-        Ok(length) if length <= bytes_max => return Ok(()),
-        Ok(_) => (
-            format!("it is larger than {bytes_max} bytes"),
-            "check that it is the right file".to_owned(),
-        ),
-        Err(error) => match (error.kind(), closed_folder(path)) {
-            (ErrorKind::NotFound, _) => ("there is no such file".to_owned(), missing_hint.to_owned()),
-            (ErrorKind::IsADirectory, _) => ("it is a directory".to_owned(), "write the path of a file".to_owned()),
-            (ErrorKind::PermissionDenied, closed) => {
-                let hint = match closed {
-                    Some(folder) => closed_folder_hint(&folder),
-                    None => "give it the group of the user that runs evenkeel, with mode 0640".to_owned(),
-                };
-                ("permission denied".to_owned(), hint)
-            }
-            _ => (format!("it cannot be read: {error}"), "check the path".to_owned()),
-        },
-    };
-    Err(ValueError::new(why).with_hint(hint))
+    let length = File::open(path)
+        .and_then(|file| file.take(bytes_max as u64 + 1).read_to_end(bytes))
+        .map_err(|error| explain_read_error(&error, path, missing_hint))?;
+    if length > bytes_max {
+        let why = format!("it is larger than {bytes_max} bytes");
+        return Err(ValueError::new(why).with_hint("check that it is the right file"));
+    }
+    Ok(())
+}
+
+/// Tells the user why the file at `path` cannot be read, and what to do.
+fn explain_read_error(error: &io::Error, path: &Path, missing_hint: &str) -> ValueError {
+    let inaccessible_folder = closed_folder(path);
+    match error.kind() {
+        ErrorKind::NotFound => ValueError::new("there is no such file").with_hint(missing_hint),
+        ErrorKind::IsADirectory => ValueError::new("it is a directory").with_hint("write the path of a file"),
+        ErrorKind::PermissionDenied => {
+            let hint = match inaccessible_folder {
+                Some(folder) => closed_folder_hint(&folder),
+                None => "give it the group of the user that runs evenkeel, with mode 0640".to_owned(),
+            };
+            ValueError::new("permission denied").with_hint(hint)
+        }
+        _ => ValueError::new(format!("it cannot be read: {error}")).with_hint("check the path"),
+    }
 }
 
 /// A file that the key of a section names. It is read together with the settings, so that `evenkeel check` finds its

@@ -94,10 +94,13 @@ pub async fn connect_with_delayed_ack(host: &Host, address: SocketAddr) -> io::R
 }
 
 impl NodeSocketRules {
+    /// Connects to the Unix socket of a node. Fails with `PermissionDenied` if the path is not permitted, or if the
+    /// socket belongs to a container engine, to the API of a peer, or to this process.
     async fn connect(&self, path: &Path) -> io::Result<UnixStream> {
         let reject = |reason: &str| Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
-        let is_plain = !path.components().any(|part| part == Component::ParentDir);
-        if !is_plain || !self.permitted.iter().any(|permitted| path.starts_with(permitted)) {
+        let has_parent_dir = path.components().any(|part| part == Component::ParentDir);
+        let is_permitted = !has_parent_dir && self.permitted.iter().any(|permitted| path.starts_with(permitted));
+        if !is_permitted {
             return reject("the settings of this peer do not permit this socket; add it to peer.node_sockets");
         }
 
@@ -112,20 +115,15 @@ impl NodeSocketRules {
         // `path` may be a link, so the name is taken from the address that the listening process has bound.
         let bound = stream.peer_addr()?;
         let bound_name = bound.as_pathname().and_then(Path::file_name);
-        let file_id = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
-        let is_same_file = |other: &PathBuf| file_id(other).is_some_and(|id| file_id(path) == Some(id));
-        if ENGINES.iter().any(|engine| bound_name == Some(engine.as_ref())) || self.engines.iter().any(is_same_file) {
+        let has_engine_name = ENGINES.iter().any(|engine| bound_name == Some(engine.as_ref()));
+        if has_engine_name || self.engines.iter().any(|engine| is_same_file(engine, path)) {
             return reject("the socket of a container engine cannot be a node");
         }
 
         // Each peer creates its `commands.sock` as `commands.<process id>`, and renames it.
         let process_id = bound_name.and_then(|name| name.to_str()?.strip_prefix("commands."));
-        let is_api = API_SOCKETS
-            .read()
-            .unwrap_or_else(PoisonError::into_inner)
-            .iter()
-            .any(is_same_file);
-        if is_api || process_id.is_some_and(|id| id.parse::<u32>().is_ok()) {
+        let is_command_socket = process_id.is_some_and(|id| id.parse::<u32>().is_ok());
+        if is_api_of_this_process(path) || is_command_socket {
             return reject("the API of a peer cannot be a node");
         }
 
@@ -134,6 +132,17 @@ impl NodeSocketRules {
         }
         Ok(stream)
     }
+}
+
+fn is_api_of_this_process(path: &Path) -> bool {
+    let api_sockets = API_SOCKETS.read().unwrap_or_else(PoisonError::into_inner);
+    api_sockets.iter().any(|socket| is_same_file(socket, path))
+}
+
+/// Returns true if both paths lead to the same existing file, perhaps through links.
+fn is_same_file(a: &Path, b: &Path) -> bool {
+    let file_id = |path: &Path| path.metadata().ok().map(|metadata| (metadata.dev(), metadata.ino()));
+    file_id(a).is_some_and(|id| file_id(b) == Some(id))
 }
 
 #[cfg(test)]

@@ -174,22 +174,28 @@ impl ProcessSamples {
 
     /// Measures each group with its descendants, and keeps their CPU times for the next measurement.
     fn measure_groups(&mut self, groups: HashSet<ListenerGroup>) -> HashMap<ListenerGroup, ResourceUsage> {
-        let (ticks_of_machine, cpus) = read_machine_ticks().unwrap_or_default();
+        let (ticks_of_machine, machine_cpus) = read_machine_ticks().unwrap_or_default();
         let mut ticks_by_group = HashMap::new();
         let mut usages = HashMap::with_capacity(groups.len());
 
-        for ids in groups {
-            let members = process_tree(&ids, &self.parents);
+        for group in groups {
+            let members = process_tree(&group, &self.parents);
             let stats = members.iter().filter_map(read_process_stat);
             let ticks: u64 = stats.map(|(_parent, ticks)| ticks).sum();
-            ticks_by_group.insert(Arc::clone(&ids), ticks);
+            ticks_by_group.insert(Arc::clone(&group), ticks);
 
-            let before = self.ticks.get(&ids);
-            let share =
-                before.and_then(|before| cpu_share((*before, self.ticks_of_machine), (ticks, ticks_of_machine)));
-            let cpu_percent = share.map(|share| (share * 100.0 * cpus / available_cpus(&ids).min(cpus)).min(100.0));
+            // CPU usage is the difference between two measurements, so a new group has none yet.
+            let share_of_machine = self.ticks.get(&group).and_then(|&previous_ticks| {
+                cpu_share((previous_ticks, self.ticks_of_machine), (ticks, ticks_of_machine))
+            });
+            // The percentage refers to the CPUs that the group may use: a quarter of 8 CPUs is 50% of 4 usable CPUs.
+            let cpu_percent = share_of_machine.map(|share| {
+                let usable_cpus = available_cpus(&group).min(machine_cpus);
+                (share * 100.0 * machine_cpus / usable_cpus).min(100.0)
+            });
+
             let memory_mb = memory_mb(&members);
-            usages.insert(ids, ResourceUsage { cpu_percent, memory_mb });
+            usages.insert(group, ResourceUsage { cpu_percent, memory_mb });
         }
 
         self.ticks = ticks_by_group;
@@ -300,29 +306,33 @@ fn find_listeners(addresses: Vec<SocketAddr>) -> Vec<(SocketAddr, ListenerGroup)
         return Vec::new();
     }
 
-    let mut sockets: HashMap<u16, Vec<(IpAddr, String)>> = HashMap::new();
+    let mut sockets_by_port: HashMap<u16, Vec<(IpAddr, String)>> = HashMap::new();
     for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
         for (bound, socket) in read_listening_sockets(table) {
-            sockets.entry(bound.port()).or_default().push((bound.ip(), socket));
+            sockets_by_port
+                .entry(bound.port())
+                .or_default()
+                .push((bound.ip(), socket));
         }
     }
 
-    let mut local_ips: HashMap<IpAddr, bool> = HashMap::new();
-    let mut sockets_at = |address: SocketAddr| -> Vec<&str> {
-        let Some(at_port) = sockets.get(&address.port()) else {
-            return Vec::new();
-        };
-        let ip = address.ip().to_canonical();
-        if !*local_ips.entry(ip).or_insert_with(|| is_local_address(ip)) {
-            return Vec::new();
+    let mut is_local_cache: HashMap<IpAddr, bool> = HashMap::new();
+    let mut by_address: Vec<(SocketAddr, Vec<&str>)> = Vec::with_capacity(addresses.len());
+    for address in addresses {
+        let mut sockets = Vec::new();
+        if let Some(at_port) = sockets_by_port.get(&address.port()) {
+            // A socket at 0.0.0.0 or [::] serves every address of this machine, but no address of another machine.
+            let ip = address.ip().to_canonical();
+            let is_local = *is_local_cache.entry(ip).or_insert_with(|| is_local_address(ip));
+            if is_local {
+                let matching = at_port
+                    .iter()
+                    .filter(|(bound, _)| bound.is_unspecified() || *bound == ip);
+                sockets.extend(matching.map(|(_, socket)| socket.as_str()));
+            }
         }
-        let matching = at_port.iter().filter(|(own, _)| own.is_unspecified() || *own == ip);
-        matching.map(|(_, socket)| socket.as_str()).collect()
-    };
-    let by_address: Vec<(SocketAddr, Vec<&str>)> = addresses
-        .into_iter()
-        .map(|address| (address, sockets_at(address)))
-        .collect();
+        by_address.push((address, sockets));
+    }
 
     let owners = find_socket_owners(by_address.iter().flat_map(|(_, sockets)| sockets).copied());
     by_address

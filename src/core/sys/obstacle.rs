@@ -82,13 +82,18 @@ impl Obstacle {
             .map(|error| Self::from_errno(error, purpose, folder))
     }
 
+    /// Describes why this user cannot use `path`. `purpose` is the verb in "this user may not ... /path".
     fn from_errno(error: Errno, purpose: &str, path: &Path) -> Self {
-        let closed = if error == Errno::ACCESS {
+        // If a folder on the way to `path` denies access, the message is about that folder instead.
+        let inaccessible_folder = if error == Errno::ACCESS {
             closed_folder(path)
         } else {
             None
         };
-        let (purpose, path) = closed.as_deref().map_or((purpose, path), |folder| (OPEN_FILES, folder));
+        let (purpose, path) = match inaccessible_folder.as_deref() {
+            Some(folder) => (OPEN_FILES, folder),
+            None => (purpose, path),
+        };
         let path = path.display();
 
         match error {

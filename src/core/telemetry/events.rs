@@ -243,32 +243,38 @@ impl Default for EventCounts {
 }
 
 impl EventCounts {
+    /// Counts an event, and tracks how long nodes are down until they recover or are moved.
     fn add(&mut self, Event { happened, at_ms, .. }: &Event) {
-        let recovered = match happened {
+        match happened {
             EventKind::PlanEnded { plan, outcome, .. } => {
                 *self.plans.entry([plan.plan.name(), outcome.name()]).or_default() += 1;
                 let has_moved = plan.plan == PlanKind::Move && *outcome == PlanOutcome::Done;
-                has_moved.then_some(&plan.node)
+                if has_moved {
+                    self.count_recovery(&plan.node, *at_ms);
+                }
             }
             EventKind::ShiftBegun(shift) => {
                 *self.shifts.entry([shift.shift.name()]).or_default() += 1;
-                None
             }
             EventKind::VerdictChanged(change) if change.verdict == Verdict::Down => {
-                // Nodes that are removed while they are down never recover.
+                // Nodes that are removed while they are down never recover, so their entries would pile up.
                 if self.down_since_ms.len() >= NODES_MAX {
                     self.down_since_ms.clear();
                 }
                 if change.was != Verdict::Unknown {
                     self.down_since_ms.insert(change.node.clone(), *at_ms);
                 }
-                None
             }
-            EventKind::VerdictChanged(change) if change.verdict != Verdict::Unknown => Some(&change.node),
-            _ => None,
-        };
+            EventKind::VerdictChanged(change) if change.verdict != Verdict::Unknown => {
+                self.count_recovery(&change.node, *at_ms);
+            }
+            _ => {}
+        }
+    }
 
-        if let Some(since_ms) = recovered.and_then(|node| self.down_since_ms.remove(node)) {
+    /// Counts a recovery and its duration, if the node was down.
+    fn count_recovery(&mut self, node: &NodeId, at_ms: u64) {
+        if let Some(since_ms) = self.down_since_ms.remove(node) {
             self.recoveries += 1;
             self.recovery_time += Duration::from_millis(at_ms.saturating_sub(since_ms));
         }

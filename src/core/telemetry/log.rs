@@ -150,7 +150,7 @@ impl LogQueue {
             waiting.is_writing = true;
             drop(waiting);
 
-            // This is the next line after `text`.
+            // This message goes into the emptied queue, so it is written after `text`, where the lines are missing.
             if dropped > 0 {
                 tracing::error!(lines = dropped, "Dropped log lines: nobody read standard error");
             }

@@ -96,16 +96,19 @@ impl Certificate {
         let pem = Zeroizing::new([chain, keys].map(String::from_utf8_lossy).join("\n"));
         let keys: Vec<_> = read_private_keys(keys)?.into_iter().map(CertificateKey::load).collect();
 
-        // The file may also contain an authority whose key is in the key file. It has no names, and stays in the chain.
-        let key_of = |(index, certificate): (usize, &CertificateDer<'static>)| {
-            let may_have_key =
+        let mut matching_keys: Vec<Option<&CertificateKey>> = Vec::with_capacity(all.len());
+        for (index, certificate) in all.iter().enumerate() {
+            // A later certificate without names is an authority. It stays in the chain even if `keys` has its key.
+            let may_be_leaf =
                 index == 0 || x509::parse_certificate(certificate).is_some_and(|fields| !fields.names.is_empty());
-            if !may_have_key {
-                return None;
-            }
-            keys.iter().flatten().find(|key| key.matches(certificate))
-        };
-        let matching_keys: Vec<Option<&CertificateKey>> = all.iter().enumerate().map(key_of).collect();
+            let mut usable_keys = keys.iter().flatten();
+            let key = if may_be_leaf {
+                usable_keys.find(|key| key.matches(certificate))
+            } else {
+                None
+            };
+            matching_keys.push(key);
+        }
         if matching_keys[0].is_none() {
             return Err(explain_missing_key(&all[0], first, &keys));
         }
@@ -118,16 +121,11 @@ impl Certificate {
                 continue;
             }
 
-            // Certificates without a key form the chain. Those after this one most likely belong to it, and come first.
-            let mut own_chain = vec![certificate.clone()];
-            for other in (index + 1..all.len()).chain(0..index) {
-                if matching_keys[other].is_none() {
-                    own_chain.push(all[other].clone());
-                }
-            }
-            certificates.extend(Self::new(own_chain, key));
+            let leaf_chain = build_chain(index, &all, &matching_keys);
+            certificates.extend(Self::new(leaf_chain, key));
         }
 
+        // The PEM text is kept only if it stands for a single certificate.
         if let [only] = &mut certificates[..] {
             only.pem = Some(Arc::new(pem));
         }
@@ -352,6 +350,25 @@ impl CertificateKey {
             Ok(()) | Err(Error::InconsistentKeys(InconsistentKeys::Unknown))
         )
     }
+}
+
+/// Returns the certificate at index `leaf`, followed by all certificates without a matching key. Those that follow the
+/// leaf in the file most likely belong to it, so they come first.
+fn build_chain(
+    leaf: usize,
+    certificates: &[CertificateDer<'static>],
+    matching_keys: &[Option<&CertificateKey>],
+) -> Vec<CertificateDer<'static>> {
+    let after_leaf = leaf + 1..certificates.len();
+    let before_leaf = 0..leaf;
+
+    let mut chain = vec![certificates[leaf].clone()];
+    for index in after_leaf.chain(before_leaf) {
+        if matching_keys[index].is_none() {
+            chain.push(certificates[index].clone());
+        }
+    }
+    chain
 }
 
 /// Returns the reason why none of these keys belongs to the certificate.

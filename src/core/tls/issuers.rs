@@ -92,8 +92,8 @@ impl IssuerStore {
             .collect()
     }
 
-    /// Verifies a certificate with those authorities that are valid at this time. If another authority has signed it,
-    /// the error says that its validity period is over or has not begun.
+    /// Verifies a certificate by calling `verify_with` with the authorities that are valid at `now`. If an authority
+    /// that has expired or is not valid yet has signed the certificate, the error says so.
     pub(super) fn verify(
         &self,
         now: UnixTime,
@@ -116,21 +116,25 @@ impl IssuerStore {
         Err(error)
     }
 
+    /// Returns the authorities that are valid at `now`, and caches them.
     fn valid_at(&self, now: UnixTime) -> Arc<RootCertStore> {
         let seconds = now.as_secs();
-        let last = self.valid.load();
-        if last.period.contains(&seconds) {
-            return Arc::clone(&last.roots);
+        let cached = self.valid.load();
+        if cached.period.contains(&seconds) {
+            return Arc::clone(&cached.roots);
         }
 
         // The result is the same until the next validity period begins or ends.
-        let limits = || {
+        let boundaries = || {
             self.issuers
                 .iter()
                 .flat_map(|issuer| [issuer.period.start, issuer.period.end])
         };
-        let start = limits().filter(|limit| *limit <= seconds).max().unwrap_or(0);
-        let end = limits().filter(|limit| *limit > seconds).min().unwrap_or(u64::MAX);
+        let start = boundaries().filter(|boundary| *boundary <= seconds).max().unwrap_or(0);
+        let end = boundaries()
+            .filter(|boundary| *boundary > seconds)
+            .min()
+            .unwrap_or(u64::MAX);
 
         let valid = self.issuers.iter().filter(|issuer| issuer.period.contains(&seconds));
         let roots: Arc<RootCertStore> = Arc::new(valid.map(|issuer| issuer.anchor.clone()).collect());

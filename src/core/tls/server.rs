@@ -93,9 +93,9 @@ pub struct TlsServer {
     identity: [u8; 32],
 }
 
-/// A server with the ordered certificates from which it was made.
+/// A server with the certificates of the cluster from which it was made.
 struct ExtendedServer {
-    ordered: Arc<Vec<Certificate>>,
+    cluster_certificates: Arc<Vec<Certificate>>,
     server: Arc<TlsServer>,
 }
 
@@ -107,27 +107,28 @@ impl TlsServer {
         Self::build(settings, None)
     }
 
-    /// Returns this server with the ticket keys of the cluster, and with those of its certificates that it uses.
+    /// Returns a copy of this server that also uses the ticket keys and certificates of the cluster. The copy is cached
+    /// until the certificates of the cluster change.
     pub fn with_shared(self: &Arc<Self>, shared: &SharedTls) -> Arc<Self> {
-        let ordered = shared.certificates.load();
+        let cluster_certificates = shared.certificates.load();
         if let Some(extended) = self.extended.load().as_ref()
-            && Arc::ptr_eq(&extended.ordered, &ordered)
+            && Arc::ptr_eq(&extended.cluster_certificates, &cluster_certificates)
         {
             return Arc::clone(&extended.server);
         }
 
         let settings = TlsServerSettings {
-            certificates: self.merge_certificates(&ordered),
+            certificates: self.merge_certificates(&cluster_certificates),
             ..self.settings.clone()
         };
         let built = Self::build(settings, Some(&shared.tickets));
-        // Certificates cannot make it fail: this server was built from the same settings.
+        // Building cannot fail: `self` was built from the same settings, and certificates cause no errors.
         let Ok(server) = built.map(Arc::new) else {
             return Arc::clone(self);
         };
 
         self.extended.store(Some(Arc::new(ExtendedServer {
-            ordered: Arc::clone(&ordered),
+            cluster_certificates: Arc::clone(&cluster_certificates),
             server: Arc::clone(&server),
         })));
         server
@@ -139,7 +140,8 @@ impl TlsServer {
         let mut merged = Vec::new();
 
         for certificate in of_cluster {
-            // The cluster has taken over the renewal of such a file, for example from certbot.
+            // If a file has a certificate for the same name, the cluster has taken over its renewal, for example from
+            // certbot.
             let replaces_file = files
                 .iter()
                 .flat_map(Certificate::names)
@@ -148,7 +150,8 @@ impl TlsServer {
             if replaces_file {
                 merged.push(certificate.clone());
             } else if self.uses_cluster_certificates() {
-                // An exact name would win over the wildcard of a file.
+                // A file for `*.example.com` keeps serving `www.example.com`. An exact name would win over the
+                // wildcard, so that name is removed.
                 merged.push(certificate.clone().retain_names(|name| !self.has_wildcard_for(name)));
             }
         }
@@ -295,11 +298,8 @@ impl TlsServer {
             Some(name) => self.certificates_for(name),
             None => (local_ip.and_then(|ip| self.addresses.get(&ip)), None),
         };
-        let default = if exact.or(wildcard).is_none() {
-            Some(&self.default)
-        } else {
-            None
-        };
+        let needs_default = exact.is_none() && wildcard.is_none();
+        let default = if needs_default { Some(&self.default) } else { None };
         let candidates = exact.into_iter().chain(wildcard).chain(default).flatten();
 
         let count_versions = |(certificate, config): &&(Certificate, Arc<ServerConfig>)| {
@@ -309,7 +309,7 @@ impl TlsServer {
                 &config.crypto_provider().cipher_suites,
             )
         };
-        // Of equal candidates, `min_by_key` returns the first.
+        // The first candidate with the most versions wins. `max_by_key` would return the last.
         let chosen = candidates
             .map(|&index| &self.certificates[index])
             .min_by_key(|certificate| Reverse(count_versions(certificate)));

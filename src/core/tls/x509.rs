@@ -131,7 +131,7 @@ pub(crate) fn parse_certificate(certificate: &[u8]) -> Option<CertificateFields>
     let common_name = common_name_text(subject).and_then(|name| CertificateName::parse(&name));
 
     let mut names = Vec::new();
-    let mut authority = None;
+    let mut ca_flag = None;
     let mut issuer_key_id = None;
     let mut purposes = vec![CertificatePurpose::ServerAuth, CertificatePurpose::ClientAuth];
     while let Some((kind, content)) = body.next()? {
@@ -144,7 +144,7 @@ pub(crate) fn parse_certificate(certificate: &[u8]) -> Option<CertificateFields>
             match id {
                 SUBJECT_ALT_NAME => names = parse_names(value)?,
                 AUTHORITY_KEY_ID => issuer_key_id = parse_key_id(value),
-                BASIC_CONSTRAINTS => authority = Some(parse_basic_constraints(value)?),
+                BASIC_CONSTRAINTS => ca_flag = Some(parse_basic_constraints(value)?),
                 EXTENDED_KEY_USAGE => purposes = parse_purposes(value)?,
                 _ => {}
             }
@@ -159,8 +159,9 @@ pub(crate) fn parse_certificate(certificate: &[u8]) -> Option<CertificateFields>
         common_name,
         issuer: issuer.into(),
         subject: subject.into(),
-        is_authority: authority == Some(true),
-        may_issue: authority.unwrap_or(issuer == subject),
+        is_authority: ca_flag == Some(true),
+        // Old certificates have no such flag. They may issue others if they are self-issued.
+        may_issue: ca_flag.unwrap_or(issuer == subject),
         purposes,
         not_before,
         not_after,
@@ -271,15 +272,18 @@ impl<'a> DerReader<'a> {
         let Some((&tag, rest)) = self.0.split_first() else {
             return Some(None);
         };
-        let (&first, mut rest) = rest.split_first()?;
+        let (&length_byte, mut rest) = rest.split_first()?;
 
-        let length = match first {
-            0..=0x7f => usize::from(first),
-            // Certificates are shorter than 2^24 bytes.
+        let length = match length_byte {
+            // Short form: the byte is the length.
+            0..=0x7f => usize::from(length_byte),
+            // Long form: the low bits say how many bytes the length has. Three are enough for any certificate.
             0x81..=0x83 => {
-                let (length, behind) = rest.split_at_checked(usize::from(first & 0x7f))?;
-                rest = behind;
-                length.iter().fold(0, |length, &byte| (length << 8) | usize::from(byte))
+                let (big_endian, after_length) = rest.split_at_checked(usize::from(length_byte & 0x7f))?;
+                rest = after_length;
+                big_endian
+                    .iter()
+                    .fold(0, |length, &byte| (length << 8) | usize::from(byte))
             }
             _ => return None,
         };

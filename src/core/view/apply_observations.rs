@@ -5,9 +5,9 @@ use std::time::Instant;
 
 use super::builder::ViewDraft;
 use super::peer_reports::{NodePosition, OWN, StoredReport};
-use super::pending_changes::{PeerChange, ViewChanges};
+use super::pending_changes::{NodeChange, PeerChange, ViewChanges};
 use super::snapshot::View;
-use crate::model::PeerId;
+use crate::model::{NodeHealthReport, PeerId};
 
 impl ViewDraft<'_> {
     /// Applies all collected events to the next view, except a new catalog.
@@ -15,38 +15,7 @@ impl ViewDraft<'_> {
         for (key, change) in changes.nodes {
             let place = self.previous.index.keys.get(&key).filter(|place| !place.is_address);
             let Some(&place) = place else { continue };
-            if let Some(addresses) = &change.addresses {
-                self.set_instances(place, &change.instances, addresses, now);
-            }
-
-            let node = self.node_mut(place);
-            if let Some(observation) = change.observation {
-                node.observation = observation;
-            }
-
-            // An instance that has left has no address.
-            let mut has_moved = false;
-            if let Some(addresses) = change.addresses
-                && !node.has_left()
-            {
-                node.addresses = addresses;
-                has_moved = node.update_address_key();
-            }
-
-            if let Some(share) = change.share {
-                node.share = share;
-            }
-            if let Some(latency) = change.latency_through {
-                node.latency_through = latency;
-            }
-            let earlier_drain = change
-                .drain
-                .and_then(|(begun, since)| node.drain?.with_earlier_start(begun, since));
-            if earlier_drain.is_some() {
-                node.drain = earlier_drain;
-                self.next.deadlines_moved += 1;
-            }
-            self.has_moved_nodes |= has_moved;
+            self.apply_node_change(place, change, now);
         }
 
         self.next.members = changes.members.unwrap_or_else(|| Arc::clone(&self.previous.members));
@@ -63,10 +32,51 @@ impl ViewDraft<'_> {
         }
 
         for (id, change) in changes.peers {
-            if !self.try_apply_peer_change(&id, change) {
+            let is_applied = self.try_apply_peer_change(&id, change);
+            if !is_applied {
                 self.next.dropped += 1;
             }
         }
+    }
+
+    /// Applies what this peer has observed about the node at `place`.
+    fn apply_node_change(&mut self, place: NodePosition, change: NodeChange, now: Instant) {
+        if let Some(addresses) = &change.addresses {
+            self.set_instances(place, &change.instances, addresses, now);
+        }
+
+        let node = self.node_mut(place);
+        if let Some(observation) = change.observation {
+            node.observation = observation;
+        }
+
+        // An instance that has left has no address.
+        let mut has_new_key = false;
+        if let Some(addresses) = change.addresses
+            && !node.has_left()
+        {
+            node.addresses = addresses;
+            has_new_key = node.update_address_key();
+        }
+
+        if let Some(share) = change.share {
+            node.share = share;
+        }
+        if let Some(latency) = change.latency_through {
+            node.latency_through = latency;
+        }
+
+        // A drain counts from the earliest time at which any peer knew of it.
+        let earlier_drain = change
+            .drain
+            .and_then(|(revision, since)| node.drain?.with_earlier_start(revision, since));
+        if earlier_drain.is_some() {
+            node.drain = earlier_drain;
+            self.next.deadlines_moved += 1;
+        }
+
+        // The index finds nodes by their keys, so a new key needs a new index.
+        self.has_moved_nodes |= has_new_key;
     }
 
     /// Applies the reports of one peer. Returns false if there is no free slot for another peer.
@@ -77,7 +87,9 @@ impl ViewDraft<'_> {
             self.forget_observer(slot);
         }
 
-        if change.swept.is_none() && change.pages.is_empty() && change.load.is_none() && change.demand.is_none() {
+        let has_nothing_to_store =
+            change.swept.is_none() && change.pages.is_empty() && change.load.is_none() && change.demand.is_none();
+        if has_nothing_to_store {
             return true;
         }
 
@@ -89,18 +101,8 @@ impl ViewDraft<'_> {
             self.next.observers.record_sweep(slot, swept_at);
         }
 
-        for (page, nodes) in change.pages {
-            let places: Vec<NodePosition> = nodes.iter().map(|(place, _)| *place).collect();
-            let before = self.next.observers.replace_page(slot, page, places);
-            for &place in before.iter() {
-                let is_still_on_page = nodes.binary_search_by_key(&place, |(place, _)| *place).is_ok();
-                if !is_still_on_page {
-                    self.remove_report(place, slot, Some(page));
-                }
-            }
-            for (place, report) in nodes {
-                self.store_report(place, StoredReport { slot, page, report });
-            }
+        for (page, reports) in change.pages {
+            self.apply_page(slot, page, reports);
         }
 
         if let Some(load) = change.load {
@@ -111,6 +113,21 @@ impl ViewDraft<'_> {
         }
 
         true
+    }
+
+    /// Replaces one page of the reports of the observer in `slot`. `reports` are sorted by position.
+    fn apply_page(&mut self, slot: usize, page: u16, reports: Vec<(NodePosition, NodeHealthReport)>) {
+        let places: Vec<NodePosition> = reports.iter().map(|(place, _)| *place).collect();
+        let previous_places = self.next.observers.replace_page(slot, page, places);
+        for &place in previous_places.iter() {
+            let is_still_on_page = reports.binary_search_by_key(&place, |(place, _)| *place).is_ok();
+            if !is_still_on_page {
+                self.remove_report(place, slot, Some(page));
+            }
+        }
+        for (place, report) in reports {
+            self.store_report(place, StoredReport { slot, page, report });
+        }
     }
 
     /// Returns the slot of an observer. If none is free, a member takes the slot of a peer that is no member.

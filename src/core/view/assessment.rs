@@ -83,40 +83,32 @@ impl<'p> NodeAssessor<'p> {
         }
     }
 
-    /// Updates the verdicts and measurements of `nodes`, except those that are the same in `previous`. Returns the time
-    /// at which the next drain expires, or the next verdict that no votes support.
+    /// Updates the verdicts and measurements of `nodes`, and marks drains that are over. `previous` has the same nodes
+    /// in the previous view, if their verdicts can be reused. Returns the earliest [`next_deadline`] of all nodes.
     pub(super) fn assess_all(
         mut self,
         nodes: &mut [Arc<NodeView>],
         previous: Option<&[Arc<NodeView>]>,
         now: Instant,
     ) -> Option<Instant> {
-        let mut expires_at: Option<Instant> = None;
         for (index, node) in nodes.iter_mut().enumerate() {
             let has_changed = previous.is_none_or(|previous| !Arc::ptr_eq(&previous[index], node));
-            // A node without votes depends on the local status, which changes without an event.
-            if has_changed || node.silent_since.is_some() {
+            // Without votes, the verdict depends on `local_health`, which changes without an event.
+            let has_no_votes = node.silent_since.is_some();
+            if has_changed || has_no_votes {
                 let assessment = self.assess_node(node, now);
                 if assessment != NodeAssessment::from_node(node) {
                     assessment.apply_to(Arc::make_mut(node));
                 }
             }
 
-            let cut_at = node.drain_deadline();
-            let hold_ends_at = node.silent_since.map(|since| since + HOLD);
-            expires_at = [hold_ends_at, cut_at]
-                .into_iter()
-                .flatten()
-                .filter(|&deadline| now < deadline)
-                .chain(expires_at)
-                .min();
-
-            let drain_is_over = cut_at.is_some_and(|cut_at| cut_at <= now);
+            let drain_is_over = node.drain_deadline().is_some_and(|deadline| deadline <= now);
             if node.drain_is_over != drain_is_over {
                 Arc::make_mut(node).drain_is_over = drain_is_over;
             }
         }
-        expires_at
+
+        nodes.iter().filter_map(|node| next_deadline(node, now)).min()
     }
 
     /// Returns the observers whose reports on this node count.
@@ -143,12 +135,13 @@ impl<'p> NodeAssessor<'p> {
         }
     }
 
+    /// Combines the reports on a node into one verdict and the medians of its measurements.
     fn assess_node(&mut self, node: &NodeView, now: Instant) -> NodeAssessment {
         let counting = self.observers_of(node);
-        let counted = || node.reports_from(counting).map(|(_, report)| report);
+        let reports = || node.reports_from(counting).map(|(_, report)| report);
 
         self.votes.clear();
-        self.votes.extend(counted().filter_map(|report| {
+        self.votes.extend(reports().filter_map(|report| {
             Some(HealthVote {
                 health: report.vote?,
                 reached_before: report.reached_before,
@@ -156,31 +149,15 @@ impl<'p> NodeAssessor<'p> {
         }));
 
         self.times.clear();
-        self.times.extend(counted().filter_map(|report| report.latency));
+        self.times.extend(reports().filter_map(|report| report.latency));
         let mut latency = node.latency_through.or_else(|| median(&mut self.times, Ord::cmp));
 
-        let mut median_of = |figure: fn(NodeHealthReport) -> Option<f64>| {
-            self.figures.clear();
-            self.figures.extend(counted().filter_map(figure));
-            median(&mut self.figures, f64::total_cmp)
-        };
-        let mut usage = ResourceUsage {
-            cpu_percent: median_of(|report| report.usage.cpu_percent),
-            memory_mb: median_of(|report| report.usage.memory_mb),
-        };
-
-        self.roles.clear();
-        self.roles.extend(counted().filter_map(|report| report.replication));
-        let mut replication = combine_replication(&mut self.roles);
-        if self.pool.checks.postgres().is_some() {
-            // The role of a server is kept while it is down, so that a server of an earlier timeline does not replace
-            // it.
-            replication = replication.or(node.replication);
-        }
+        let mut usage = self.median_usage(node, counting);
+        let replication = self.assess_replication(node, counting);
 
         let mut silent_since = None;
         if self.votes.is_empty() {
-            silent_since = node.silent_since.or(Some(now));
+            silent_since = Some(node.silent_since.unwrap_or(now));
             // Without any votes, the last values remain.
             latency = latency.or(node.latency);
             usage = node.usage;
@@ -201,6 +178,45 @@ impl<'p> NodeAssessor<'p> {
             silent_since,
         }
     }
+
+    /// Returns the medians of the CPU and memory usage that these observers report for a node.
+    fn median_usage(&mut self, node: &NodeView, observers: ObserverSet) -> ResourceUsage {
+        let mut median_of = |figure: fn(NodeHealthReport) -> Option<f64>| {
+            let reports = node.reports_from(observers).map(|(_, report)| report);
+            self.figures.clear();
+            self.figures.extend(reports.filter_map(figure));
+            median(&mut self.figures, f64::total_cmp)
+        };
+        ResourceUsage {
+            cpu_percent: median_of(|report| report.usage.cpu_percent),
+            memory_mb: median_of(|report| report.usage.memory_mb),
+        }
+    }
+
+    /// Returns the replication state of a node, combined from the reports of these observers.
+    fn assess_replication(&mut self, node: &NodeView, observers: ObserverSet) -> Option<ReplicationState> {
+        let states = node
+            .reports_from(observers)
+            .filter_map(|(_, report)| report.replication);
+        self.roles.clear();
+        self.roles.extend(states);
+        let reported = combine_replication(&mut self.roles);
+
+        if self.pool.checks.postgres().is_some() {
+            // A server that is down keeps its last role, so that a server of an earlier timeline does not replace it.
+            reported.or(node.replication)
+        } else {
+            reported
+        }
+    }
+}
+
+/// Returns the next time after `now` at which a node has to be assessed even without an event: its drain times out, or
+/// its last verdict expires after [`HOLD`] without votes.
+fn next_deadline(node: &NodeView, now: Instant) -> Option<Instant> {
+    let verdict_expires_at = node.silent_since.map(|since| since + HOLD);
+    let deadlines = [verdict_expires_at, node.drain_deadline()].into_iter().flatten();
+    deadlines.filter(|&deadline| now < deadline).min()
 }
 
 /// Returns the lower median of the values that observers measured. If two observers differ, the lower latency counts,

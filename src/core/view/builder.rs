@@ -148,24 +148,11 @@ impl<'v> ViewDraft<'v> {
         } = self;
 
         // Which votes count is decided over all pools before any node is judged.
-        let alive = next.observers.alive(&next.members);
-        let mut fresh_by_interval = HashMap::new();
-        let mut stale_at: Option<Instant> = None;
-        let mut total_tally = VoteTally::default();
-        let mut tallies = Vec::with_capacity(pools.len());
-        for draft in &pools {
-            let interval = draft.pool.checks.first().interval;
-            let (fresh, fresh_until) = *fresh_by_interval.entry(interval).or_insert_with(|| {
-                next.observers
-                    .fresh_with_expiry(alive, next.members.is_alone(), interval, now)
-            });
-            stale_at = [stale_at, fresh_until].into_iter().flatten().min();
-
-            let tally = draft.tally_contradictions(fresh);
-            total_tally.add(&tally);
-            tallies.push((fresh, tally));
-        }
-        let doubtful: ObserverSet = total_tally.doubtful().into_iter().collect();
+        let ObserverSurvey {
+            tallies,
+            doubtful,
+            stale_at,
+        } = survey_observers(&next, &pools, now);
 
         let near = NearbyObservers::new(&next.observers, &next.members);
         let same_members = next.members == previous.members;
@@ -177,21 +164,21 @@ impl<'v> ViewDraft<'v> {
                 counting: fresh.difference(doubtful),
             };
 
-            // The previous pool, if nothing has changed that affects the verdicts of all its nodes.
-            let still_valid = draft
+            // Previous verdicts hold if the settings, members and observers are the same, and no deadline has passed.
+            let with_valid_verdicts = draft
                 .previous_if_unchanged()
                 .filter(|pool| same_members && pool.observers == observers && pool.due.is_none_or(|due| now < due));
             let same_nodes = matches!(draft.nodes, Cow::Borrowed(_));
             if same_nodes
                 && same_regions
-                && let Some(pool) = still_valid
+                && let Some(pool) = with_valid_verdicts
             {
                 return Arc::clone(pool);
             }
 
             let previous_pool = draft.previous.map(Arc::as_ref);
             let live = previous_pool.map_or_else(Arc::default, |pool| Arc::clone(&pool.live));
-            let judged = still_valid.map(|pool| pool.instances.with_nodes());
+            let judged = with_valid_verdicts.map(|pool| pool.instances.with_nodes());
             let context = AssessmentContext {
                 observers,
                 regions: &next.regions,
@@ -220,6 +207,7 @@ impl<'v> ViewDraft<'v> {
                     node: node_index,
                     is_address: false,
                 };
+                // A node with a host name can have a second key, for the only address behind that name.
                 for key in node.keys() {
                     let key_place = NodePosition {
                         is_address: key != node.key,
@@ -249,6 +237,44 @@ impl<'v> ViewDraft<'v> {
 
     pub(super) fn node_mut(&mut self, place: NodePosition) -> &mut NodeView {
         Arc::make_mut(&mut self.pools[place.pool].nodes.to_mut()[place.node])
+    }
+}
+
+/// The data that decides whose votes count.
+struct ObserverSurvey {
+    /// For each pool, the observers with fresh reports, and how often their votes contradict each other.
+    tallies: Vec<(ObserverSet, Arc<VoteTally>)>,
+    /// Observers whose votes are ignored because they contradict all others.
+    doubtful: ObserverSet,
+    /// The first time at which the reports of a fresh observer become stale.
+    stale_at: Option<Instant>,
+}
+
+/// Finds the observers whose reports are fresh for each pool, and those that contradict the others over all pools.
+fn survey_observers(view: &View, pools: &[PoolDraft<'_>], now: Instant) -> ObserverSurvey {
+    let alive = view.observers.alive(&view.members);
+    let mut fresh_by_interval = HashMap::new();
+    let mut stale_at: Option<Instant> = None;
+    let mut total_tally = VoteTally::default();
+    let mut tallies = Vec::with_capacity(pools.len());
+    for draft in pools {
+        // Freshness depends on the check interval, so pools with the same interval share the result.
+        let interval = draft.pool.checks.first().interval;
+        let (fresh, fresh_until) = *fresh_by_interval.entry(interval).or_insert_with(|| {
+            view.observers
+                .fresh_with_expiry(alive, view.members.is_alone(), interval, now)
+        });
+        stale_at = [stale_at, fresh_until].into_iter().flatten().min();
+
+        let tally = draft.tally_contradictions(fresh);
+        total_tally.add(&tally);
+        tallies.push((fresh, tally));
+    }
+
+    ObserverSurvey {
+        tallies,
+        doubtful: total_tally.doubtful().into_iter().collect(),
+        stale_at,
     }
 }
 
@@ -289,7 +315,8 @@ struct AssessmentContext<'n> {
     judged: Option<&'n [Arc<NodeView>]>,
 }
 
-/// Judges the nodes, calculates their weights relative to each other, and prepares the picks.
+/// Judges the nodes, calculates their weights relative to each other, and prepares the picks. `nodes` has the nodes of
+/// the catalog, followed by the instances behind their host names.
 fn build_pool(
     pool: Arc<Pool>,
     live: Arc<PoolActivity>,
@@ -306,23 +333,25 @@ fn build_pool(
         judged,
     } = context;
 
-    let has_leaving_instances = update_instances_from_nodes(&mut nodes, pool.nodes.len(), now);
+    let catalog_node_count = pool.nodes.len();
+    let has_leaving_instances = update_instances_from_nodes(&mut nodes, catalog_node_count, now);
     for node in &nodes {
         node.live.set_exempts_relays(!node.settings().limits_relays());
     }
 
     let expires_at = NodeAssessor::new(&pool, observers.counting, near).assess_all(&mut nodes, judged, now);
     let is_ramping = update_weights(&pool, &mut nodes, now);
-    update_nodes_from_instances(&mut nodes, pool.nodes.len());
+    update_nodes_from_instances(&mut nodes, catalog_node_count);
 
+    // The pool is built again at the earliest of these times, even without an event.
     let ramps_at = is_ramping.then(|| now + RAMP_STEP);
     let leaves_at = has_leaving_instances.then(|| now + LEAVING_STEP);
     let due = [expires_at, ramps_at, leaves_at].into_iter().flatten().min();
 
     let previous_roles = previous.and_then(|previous| previous.roles.as_deref());
     let roles = ReplicationRoles::from_nodes(&pool, &nodes, previous_roles, now).map(Arc::new);
-    let instances = Instances::new(nodes, pool.nodes.len());
-    let nodes = instances.with_nodes()[..pool.nodes.len()].to_vec();
+    let instances = Instances::new(nodes, catalog_node_count);
+    let catalog_nodes = instances.with_nodes()[..catalog_node_count].to_vec();
 
     let rules = TierRules {
         rank: &node_rank,
@@ -333,7 +362,7 @@ fn build_pool(
     let base = PoolView {
         pool,
         live,
-        nodes,
+        nodes: catalog_nodes,
         instances,
         tiers,
         away: None,

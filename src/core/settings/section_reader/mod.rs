@@ -175,7 +175,8 @@ impl<'a> SectionReader<'a> {
         }
     }
 
-    /// Returns true if the condition of the key is not met. That is an error if the document sets the key.
+    /// Returns true if the key has no effect, because the condition on another setting is not met. If the document sets
+    /// the key anyway, reports an error, once for each condition.
     pub(super) fn report_if_unmet(&mut self, key: &'static str) -> bool {
         let Some(Condition {
             text,
@@ -185,9 +186,11 @@ impl<'a> SectionReader<'a> {
             return false;
         };
 
-        // One environment can serve peers with different files.
+        // A key from an environment variable is no error: peers with different files may share the same variables.
         let is_in_document = |(name, value): &(String, DocumentValue)| name == key && value.origin.is_document();
-        if self.table.is_some_and(|table| table.0.iter().any(is_in_document)) && !self.unmet.contains(&text) {
+        let is_set = self.table.is_some_and(|table| table.0.iter().any(is_in_document));
+        let is_reported = self.unmet.contains(&text);
+        if is_set && !is_reported {
             self.unmet.push(text);
             let is_listed = self.reader.faults.count() < FAULTS_MAX;
             let advice = if is_listed { find_advice(&self.name, key) } else { None };
@@ -202,7 +205,8 @@ impl<'a> SectionReader<'a> {
 const LISTED_SECTIONS_MAX: usize = 3;
 
 impl SectionReader<'_> {
-    /// Reports the keys that were not read, unless they are kept. Returns true if there are any.
+    /// Reports an error for each key that was not read, unless the document may keep that unknown key. Returns true if
+    /// an error was reported.
     fn report_unknown_keys(&mut self) -> bool {
         let faults_before = self.reader.faults.count();
         for (key, value) in self.table.into_iter().flat_map(|table| &table.0) {
@@ -216,6 +220,8 @@ impl SectionReader<'_> {
 
             let is_section = matches!(value.content, ValueContent::Table(_) | ValueContent::List(_));
             if is_section {
+                // A misspelled section may define names. Marking the intended section as incomplete prevents further
+                // errors about references to those names.
                 let meant = find_nearest(key, self.known_keys.iter().copied());
                 let section = meant.map_or_else(|| self.name.clone(), |meant| self.inner_name(meant));
                 self.reader.names.incomplete.insert(section);
@@ -257,21 +263,25 @@ impl SectionReader<'_> {
             ));
         }
 
+        // The owners are the sections that have this key, or that are named like it, as `pool.node` for `node`.
         let is_named = |section: &&SectionDescription| section.name.rsplit('.').next() == Some(key);
         let mut owners: Vec<&SectionDescription> = sections
             .iter()
             .filter(|section| has_key(section) || is_named(section))
             .collect();
+        let typo_hint =
+            || find_nearest(key, self.known_keys.iter().copied()).map(|meant| format!("did you mean {meant}?"));
         if owners.is_empty() {
-            return find_nearest(key, self.known_keys.iter().copied()).map(|meant| format!("did you mean {meant}?"));
+            return typo_hint();
         }
 
+        // The best guess is a section under the same top-level section, then a typo, then any other section.
         let top_section = self.name.split('.').next();
         let is_related = |section: &&SectionDescription| section.name.split('.').next() == top_section;
         if owners.iter().any(is_related) {
             owners.retain(is_related);
-        } else if let Some(meant) = find_nearest(key, self.known_keys.iter().copied()) {
-            return Some(format!("did you mean {meant}?"));
+        } else if let Some(hint) = typo_hint() {
+            return Some(hint);
         }
 
         let headers: Vec<&str> = owners

@@ -120,25 +120,26 @@ impl SectionReader<'_> {
         self.reader.settings.push(Setting { key, value, origin });
     }
 
+    /// Parses the value of the key `name`. If the value is invalid, reports the error and returns `None`.
     fn parse_or_report<S: SettingType>(
         &mut self,
         name: &str,
         setting_type: &S,
         value: &DocumentValue,
     ) -> Option<S::Out> {
+        let is_secret = self.secret_keys.contains(&name);
         let parsed = match &value.content {
             ValueContent::Invalid(written) => {
+                // The value is not valid TOML, as in `timeout = 5m`. The hint depends on whether quotes would fix it.
                 let in_quotes = setting_type.parse_value(&written.as_str().into()).map(drop);
-                Err(explain_invalid(written, in_quotes, self.secret_keys.contains(&name)))
+                Err(explain_invalid(written, in_quotes, is_secret))
             }
-            _ if setting_type.is_file() && !self.secret_keys.contains(&name) => {
-                setting_type.parse_value(&self.resolve_path(value))
-            }
+            _ if setting_type.is_file() && !is_secret => setting_type.parse_value(&self.resolve_path(value)),
             content => setting_type.parse_value(content),
         };
 
         match &parsed {
-            Ok(_) if self.secret_keys.contains(&name) && has_variable(value) => {
+            Ok(_) if is_secret && has_variable(value) => {
                 self.warn(
                     name,
                     "variables are not replaced, so it is used as it is; write the value itself",

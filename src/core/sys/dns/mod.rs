@@ -152,12 +152,14 @@ impl NameResolver {
         }
     }
 
+    /// Resolves a name with the first source that knows it: static addresses such as the hosts file, then DNS, then the
+    /// resolver of the system.
     async fn try_sources(&self, name: &str) -> Result<ResolvedName, NameError> {
         let (hosts, dns) = self.0.files.lock().await.refresh(now()).await;
-        let found = if let Some(addresses) = static_addresses(&hosts, name) {
+        let answer = if let Some(addresses) = static_addresses(&hosts, name) {
             HostAddresses::without_ttl(addresses)
-        } else if let Some(found) = query_dns(dns, name).await {
-            found
+        } else if let Some(answer) = query_dns(dns, name).await {
+            answer
         } else {
             HostAddresses::without_ttl(self.query_system(name).await?)
         };
@@ -165,7 +167,7 @@ impl NameResolver {
             addresses,
             valid_for,
             is_partial,
-        } = found;
+        } = answer;
 
         // A set sorts the addresses, so that results can be compared, and removes duplicates.
         let addresses: BTreeSet<IpAddr> = addresses.into_iter().collect();
@@ -341,30 +343,30 @@ impl ResolverFile {
     }
 
     /// Returns the content of the file if it has changed since the last call. The content is empty if the file was
-    /// removed.
+    /// removed, is too large or cannot be read.
     async fn read_if_changed(&mut self) -> Option<Vec<u8>> {
         let path = self.path.clone();
-        let known = self.seen;
+        let last_version = self.seen;
         let read = spawn_blocking(move || {
-            let seen = path
-                .metadata()
-                .ok()
-                .and_then(|metadata| Some((metadata.modified().ok()?, metadata.len())));
-            if seen == known {
+            // The modification time and the length identify a version of the file.
+            let metadata = path.metadata().ok();
+            let version = metadata.and_then(|metadata| Some((metadata.modified().ok()?, metadata.len())));
+            if version == last_version {
                 return None;
             }
 
-            let is_small = seen.is_some_and(|(_, length)| length <= FILE_BYTES_MAX);
+            let is_small = version.is_some_and(|(_, length)| length <= FILE_BYTES_MAX);
             let content = if is_small {
                 std::fs::read(&path).unwrap_or_default()
             } else {
                 Vec::new()
             };
-            Some((seen, content))
+            Some((version, content))
         });
 
-        let (seen, content) = read.await.ok()??;
-        self.seen = seen;
+        let change = read.await.ok()?;
+        let (version, content) = change?;
+        self.seen = version;
         Some(content)
     }
 }

@@ -53,43 +53,30 @@ impl NameServers {
     /// Creates a resolver for each server in `config`. Returns `None` if there are none.
     pub(super) fn new(config: ResolverConfig, options: &ResolverOpts) -> Option<Self> {
         let (domain, mut search, servers) = config.into_parts();
-        // This can be the domain of the host name, which the C library ignores if there is a list of domains. So it
-        // comes last.
+        // `domain` may come from the host name of this machine. The C library ignores that domain if there is a search
+        // list, so here it is tried last.
         search.extend(domain);
 
-        let build_resolver = |server: NameServerConfig| {
-            let is_docker = server.ip == DOCKER_SERVER;
-            let config = ResolverConfig::from_parts(None, search.clone(), vec![server]);
-            let mut builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
-            let own_options = builder.options_mut();
-            *own_options = options.clone();
-            own_options.use_hosts_file = ResolveHosts::Never;
-            own_options.negative_max_ttl = Some(MISSING_VALID);
-            if is_docker {
-                own_options.positive_max_ttl = Some(DOCKER_VALID);
-            }
-            builder.build().ok()
-        };
         let resolvers: Vec<TokioResolver> = servers
             .into_iter()
             .take(SERVERS_MAX)
-            .filter_map(build_resolver)
+            .filter_map(|server| build_resolver(server, &search, options))
             .collect();
         if resolvers.is_empty() {
             return None;
         }
 
-        let mut domains: Vec<Name> = Vec::new();
+        let mut unique_domains: Vec<Name> = Vec::new();
         for domain in search {
-            if !domains.contains(&domain) {
-                domains.push(domain);
+            if !unique_domains.contains(&domain) {
+                unique_domains.push(domain);
             }
         }
 
         Some(Self(Arc::new(ServerList {
             resolvers,
             preferred: AtomicUsize::new(0),
-            search: domains,
+            search: unique_domains,
             ndots: options.ndots,
         })))
     }
@@ -110,10 +97,15 @@ impl NameServers {
             .filter_map(|domain| name.clone().append_domain(domain).ok());
         let mut names: Vec<Name> = completed.collect();
 
-        let is_first = usize::from(name.num_labels()) > self.0.ndots;
-        let mut complete = name;
-        complete.set_fqdn(true);
-        names.insert(if is_first { 0 } else { names.len() }, complete);
+        // As in resolv.conf(5), a name with at least `ndots` dots is first tried without a search domain.
+        let has_enough_dots = usize::from(name.num_labels()) > self.0.ndots;
+        let mut absolute_name = name;
+        absolute_name.set_fqdn(true);
+        if has_enough_dots {
+            names.insert(0, absolute_name);
+        } else {
+            names.push(absolute_name);
+        }
         names
     }
 
@@ -154,21 +146,34 @@ impl NameServers {
                 Err(_timed_out) => continue,
             };
 
-            match done {
-                Ok((server, Ok(response))) => {
-                    preferred.store(server, Relaxed);
-                    return Ok(response);
-                }
-                Ok((server, Err(error))) if error.is_no_records_found() => {
-                    preferred.store(server, Relaxed);
-                    return Err(error);
-                }
-                Ok((_, Err(error))) => last_error = error,
+            let Ok((server, result)) = done else {
                 // The query panicked.
-                Err(_) => {}
+                continue;
+            };
+            match result {
+                Err(error) if !error.is_no_records_found() => last_error = error,
+                response => {
+                    preferred.store(server, Relaxed);
+                    return response;
+                }
             }
         }
     }
+}
+
+/// Creates a resolver that queries only this server; `None` if that fails.
+fn build_resolver(server: NameServerConfig, search: &[Name], options: &ResolverOpts) -> Option<TokioResolver> {
+    let is_docker = server.ip == DOCKER_SERVER;
+    let config = ResolverConfig::from_parts(None, search.to_vec(), vec![server]);
+    let mut builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
+    let server_options = builder.options_mut();
+    *server_options = options.clone();
+    server_options.use_hosts_file = ResolveHosts::Never;
+    server_options.negative_max_ttl = Some(MISSING_VALID);
+    if is_docker {
+        server_options.positive_max_ttl = Some(DOCKER_VALID);
+    }
+    builder.build().ok()
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Instant;
 
 use hickory_resolver::proto::rr::{RData, RecordType};
 use serde::{Deserialize, Serialize};
@@ -47,28 +48,36 @@ impl NameResolver {
             .map_err(|_| NameError::TimedOut { name: name.to_owned() })?
             .map_err(no_address)?;
 
-        let mut hosts: HashMap<Arc<str>, Vec<IpAddr>> = HashMap::new();
+        self.resolve_instance_hosts(&mut resolved, until).await;
+        Ok(resolved)
+    }
+
+    /// Fills in the addresses of the instances of a service, resolving all their hosts at the same time. An instance
+    /// gets no addresses if its host cannot be resolved before the deadline.
+    async fn resolve_instance_hosts(&self, service: &mut ResolvedName, deadline: Instant) {
+        let mut addresses_by_host: HashMap<Arc<str>, Vec<IpAddr>> = HashMap::new();
         let mut queries = JoinSet::new();
-        for instance in &resolved.instances {
+        for instance in &service.instances {
             let host = Arc::clone(&instance.host);
-            if hosts.insert(Arc::clone(&host), Vec::new()).is_none() {
+            let is_new_host = addresses_by_host.insert(Arc::clone(&host), Vec::new()).is_none();
+            if is_new_host {
                 let resolver = self.clone();
                 queries.spawn(async move { (resolver.try_sources(&host).await, host) });
             }
         }
 
-        while let Ok(Some(done)) = timeout_at(until.into(), queries.join_next()).await {
-            if let Ok((Ok(resolved_host), host)) = done {
-                resolved.valid_for = resolved.valid_for.min(resolved_host.valid_for);
-                resolved.partial_hosts.extend(resolved_host.partial_hosts);
-                hosts.insert(host, resolved_host.addresses);
+        while let Ok(Some(task)) = timeout_at(deadline.into(), queries.join_next()).await {
+            let Ok((lookup, host)) = task else { continue };
+            if let Ok(resolved_host) = lookup {
+                service.valid_for = service.valid_for.min(resolved_host.valid_for);
+                service.partial_hosts.extend(resolved_host.partial_hosts);
+                addresses_by_host.insert(host, resolved_host.addresses);
             }
         }
 
-        for instance in &mut resolved.instances {
-            instance.addresses = hosts.get(&instance.host).cloned().unwrap_or_default();
+        for instance in &mut service.instances {
+            instance.addresses = addresses_by_host.get(&instance.host).cloned().unwrap_or_default();
         }
-        Ok(resolved)
     }
 }
 

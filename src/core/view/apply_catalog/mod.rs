@@ -84,24 +84,24 @@ impl<'v> ViewDraft<'v> {
         }
     }
 
-    /// Creates the node for the new catalog, with its previous state if it is the same node.
+    /// Creates the node for the new catalog, with its previous state if its id and address are unchanged.
     fn node_with_previous_state(&self, pool: &Pool, node: &Node, now: Instant) -> Arc<NodeView> {
         let previous_node = self.previous.index.nodes.get(&node.id).map(|&place| self.node(place));
-        let Some(before) = previous_node.filter(|before| before.settings().is_at_same_place(node)) else {
+        let Some(previous) = previous_node.filter(|previous| previous.settings().is_at_same_place(node)) else {
             let new = NodeView {
                 is_from_start: self.previous.pools.is_empty(),
                 ..new_node(node, pool, now)
             };
-            // The node's container was not at the old address. The component that follows containers soon reports
-            // whether it is at the new one.
-            new.live
-                .set_address_stale(previous_node.is_some_and(|before| before.live.is_address_stale()));
+            // An address is stale if the node's container is no longer there. The new address inherits that mark until
+            // the component that follows containers reports whether the container is at the new address.
+            let was_address_stale = previous_node.is_some_and(|previous| previous.live.is_address_stale());
+            new.live.set_address_stale(was_address_stale);
             return Arc::new(new);
         };
 
         let needs_confirmed_id = pool.checks.identify_nodes();
-        if before.settings() == node && before.needs_confirmed_id == needs_confirmed_id {
-            return Arc::clone(before);
+        if previous.settings() == node && previous.needs_confirmed_id == needs_confirmed_id {
+            return Arc::clone(previous);
         }
         Arc::new(NodeView {
             node: node.clone(),
@@ -109,10 +109,10 @@ impl<'v> ViewDraft<'v> {
             state: NodeState {
                 admin: node.admin,
                 run: node.run,
-                ..before.state
+                ..previous.state
             },
-            drain: DrainStart::from_admin(node.admin, before.drain, &before.live, now),
-            ..NodeView::clone(before)
+            drain: DrainStart::from_admin(node.admin, previous.drain, &previous.live, now),
+            ..NodeView::clone(previous)
         })
     }
 }
@@ -120,8 +120,9 @@ impl<'v> ViewDraft<'v> {
 /// Creates a node of the view without observations and counters, as at the start of the peer.
 pub(super) fn new_node(node: &Node, pool: &Pool, now: Instant) -> NodeView {
     let live = Arc::new(NodeActivity::default());
-    // Each peer has one place until the peers have divided the others.
-    live.set_places(node.max_connections_total.is_some().into());
+    // Until the peers have divided `max_connections_total`, each may open one connection. 0 stands for no limit.
+    let has_total_limit = node.max_connections_total.is_some();
+    live.set_places(u32::from(has_total_limit));
     live.set_lacks_trunk(node.is_carried);
 
     NodeView {
