@@ -17,10 +17,9 @@ pub fn sanitize_line(text: &str) -> String {
 
     let mut characters = text.trim().chars().map(shown);
     let mut line: String = characters.by_ref().take(WORDS_CHARS_MAX - 1).collect();
-    match (characters.next(), characters.next()) {
-        (Some(last), None) => line.push(last),
-        (Some(_), Some(_)) => line.push('…'),
-        (None, _) => {}
+    if let Some(last_that_fits) = characters.next() {
+        let is_too_long = characters.next().is_some();
+        line.push(if is_too_long { '…' } else { last_that_fits });
     }
     line
 }

@@ -26,7 +26,10 @@ impl Pool {
         let uses_request_port = |check: &Check| check.port.is_none_or(|port| port.get() == node.address.port);
         let can_verify = |check: &Arc<Check>| check.critical && check.kind.connects() && uses_request_port(check);
         match checks.iter().position(can_verify) {
-            Some(index) => checks[..=index].rotate_right(1),
+            Some(index) => {
+                let verifying_check = checks.remove(index);
+                checks.insert(0, verifying_check);
+            }
             None => {
                 let connection_check = Check {
                     name: connection_check_name(),
@@ -36,6 +39,7 @@ impl Pool {
             }
         }
 
+        // On the port for requests, the node expects the same protocols from a check as from a request.
         if self.http2 || self.proxy_protocol.is_some() {
             for check in checks.iter_mut().filter(|check| uses_request_port(check)) {
                 let check = Arc::make_mut(check);

@@ -206,6 +206,8 @@ impl ProxyHeader {
         Some(header.ok_or(ProxyHeaderError::Malformed))
     }
 
+    /// Parses a header of version 1, such as `PROXY TCP4 192.0.2.1 192.0.2.2 56324 443`. Returns `None` if it is
+    /// invalid. `PROXY UNKNOWN` is a valid header without addresses.
     fn from_v1(line: &[u8]) -> Option<Self> {
         let words: Vec<&str> = str::from_utf8(line).ok()?.strip_suffix("\r\n")?.split(' ').collect();
         let connection = match words[..] {
@@ -213,7 +215,9 @@ impl ProxyHeader {
             [_, family @ ("TCP4" | "TCP6"), from, to, from_port, to_port] => {
                 let address = |ip: &str, port: &str| {
                     let ip: IpAddr = ip.parse().ok()?;
-                    if ip.is_ipv4() != (family == "TCP4") || port.starts_with('+') {
+                    let has_wrong_family = ip.is_ipv4() != (family == "TCP4");
+                    // `parse` would accept a port such as "+80".
+                    if has_wrong_family || port.starts_with('+') {
                         return None;
                     }
                     Some(SocketAddr::new(ip, port.parse().ok()?))

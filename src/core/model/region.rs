@@ -158,14 +158,18 @@ impl Region {
     }
 
     fn check(&self, s: &mut SectionReader<'_>) {
-        let mut regions = HashSet::from([&self.name]);
-        if let Some(again) = self.prefer.iter().find(|preferred| !regions.insert(preferred)) {
-            let why = if *again == self.name {
-                "it contains the region itself"
-            } else {
-                "it contains a region twice"
-            };
-            s.error("prefer", why, "list each other region once, the preferred ones first");
+        let mut seen_regions = HashSet::from([&self.name]);
+        for region in &self.prefer {
+            let is_repeated = !seen_regions.insert(region);
+            if is_repeated {
+                let why = if *region == self.name {
+                    "it contains the region itself"
+                } else {
+                    "it contains a region twice"
+                };
+                s.error("prefer", why, "list each other region once, the preferred ones first");
+                break;
+            }
         }
 
         if let Some(scheduled) = &self.drill

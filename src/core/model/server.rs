@@ -53,7 +53,8 @@ impl FromStr for ServerAddress {
                 host: address.host,
                 port: NonZeroU16::new(address.port),
             }),
-            // The host has the same syntax as that of a node.
+            // The port is optional here, but `NodeAddress` needs a port or a scheme. The scheme is added only so that
+            // the host can be parsed.
             Err(AddressError::PortMissing) => Ok(Self {
                 host: format!("http://{text}").parse::<NodeAddress>()?.host,
                 port: None,

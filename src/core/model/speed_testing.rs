@@ -211,22 +211,20 @@ impl SpeedTestSettings {
     fn check(&self, s: &mut SectionReader<'_>) {
         let is_direct = self.way == SpeedTestPath::Direct;
         for (key, target) in [("download", &self.download), ("upload", &self.upload)] {
-            match target.as_ref().map(|target| target.address.is_some()) {
-                Some(true) if is_direct => {
-                    s.error(
-                        key,
-                        "way = \"direct\" tests only the node itself",
-                        "write the path without the host",
-                    );
-                }
-                Some(false) if !is_direct => {
-                    s.error(
-                        key,
-                        "it is only a path, but a test through a node needs a URL",
-                        "write the whole URL",
-                    );
-                }
-                _ => {}
+            let Some(target) = target else { continue };
+            let has_host = target.address.is_some();
+            if is_direct && has_host {
+                s.error(
+                    key,
+                    "way = \"direct\" tests only the node itself",
+                    "write the path without the host",
+                );
+            } else if !is_direct && !has_host {
+                s.error(
+                    key,
+                    "it is only a path, but a test through a node needs a URL",
+                    "write the whole URL",
+                );
             }
         }
 

@@ -211,6 +211,8 @@ impl DailyTime {
         self.find_occurrence(yesterday, civil::Date::tomorrow, |moment| moment > now)
     }
 
+    /// Returns the first scheduled moment for which `fits` returns true. The search begins on the day of `from`, and
+    /// `step` moves it one day forward or back.
     fn find_occurrence(
         &self,
         from: jiff::Timestamp,
@@ -221,16 +223,8 @@ impl DailyTime {
         // A week, and the days before and after it.
         for _ in 0..10 {
             let is_scheduled_day = self.days.is_empty() || self.days.iter().any(|weekday| weekday.0 == day.weekday());
-            let moment = || {
-                let midnight = day.to_datetime(civil::Time::midnight());
-                let local = midnight
-                    .checked_add(jiff::SignedDuration::from_mins(i64::from(self.at.get())))
-                    .ok()?;
-                // A time that clocks skip is shifted by the skipped time. If a time occurs twice, the first one counts.
-                Some(local.to_zoned(self.zone.0.clone()).ok()?.timestamp())
-            };
             if is_scheduled_day
-                && let Some(moment) = moment()
+                && let Some(moment) = self.moment_on(day)
                 && fits(moment)
             {
                 return Some(moment);
@@ -238,6 +232,16 @@ impl DailyTime {
             day = step(day).ok()?;
         }
         None
+    }
+
+    /// Returns the moment at which `day` has this time of day.
+    fn moment_on(&self, day: civil::Date) -> Option<jiff::Timestamp> {
+        let midnight = day.to_datetime(civil::Time::midnight());
+        let local = midnight
+            .checked_add(jiff::SignedDuration::from_mins(i64::from(self.at.get())))
+            .ok()?;
+        // A time that clocks skip is shifted by the skipped time. If a time occurs twice, the first one counts.
+        Some(local.to_zoned(self.zone.0.clone()).ok()?.timestamp())
     }
 }
 

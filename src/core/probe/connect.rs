@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr, UdpSocket};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Instant;
@@ -57,6 +57,20 @@ pub(super) async fn with_deadline<T>(
     timeout_at(deadline.into(), step)
         .await
         .unwrap_or(Err(ProbeError::TimedOut(phase)))
+}
+
+/// Awaits `response` while polling `connection`, which transfers data only while it is polled. The connection may end
+/// at the moment in which it delivers the response, so its end is no error.
+pub(super) async fn drive_until<T>(mut connection: impl Future + Unpin, response: impl Future<Output = T>) -> T {
+    let mut response = pin!(response);
+    let mut is_open = true;
+    loop {
+        tokio::select! {
+            biased;
+            output = &mut response => break output,
+            _ = &mut connection, if is_open => is_open = false,
+        }
+    }
 }
 
 /// Message that asks a PostgreSQL server to switch to TLS (PostgreSQL manual, "SSL Session Encryption").

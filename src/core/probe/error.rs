@@ -112,7 +112,8 @@ impl ProbeError {
         use io::ErrorKind as Kind;
         use rustix::io::Errno;
 
-        let own = [
+        // This peer has run out of files, memory or ports, which says nothing about the node.
+        let local_shortages = [
             Errno::MFILE,
             Errno::NFILE,
             Errno::NOBUFS,
@@ -121,7 +122,7 @@ impl ProbeError {
         ];
         if error
             .raw_os_error()
-            .is_some_and(|raw| own.iter().any(|errno| errno.raw_os_error() == raw))
+            .is_some_and(|raw| local_shortages.iter().any(|errno| errno.raw_os_error() == raw))
         {
             return Self::Own(sanitize_message(error));
         }

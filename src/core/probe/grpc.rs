@@ -15,7 +15,7 @@ use http::uri::{Authority, Scheme};
 use http::{HeaderMap, Request, Response, StatusCode, Uri, Version};
 use tokio::time::timeout;
 
-use super::connect::{open, with_deadline};
+use super::connect::{drive_until, open, with_deadline};
 use super::error::{ProbeError, ProbePhase, sanitize_message};
 use super::report::{ProbeMeasurements, ProbeSuccess};
 use crate::http_client;
@@ -51,7 +51,7 @@ pub(super) async fn check(
     };
 
     // The deadline may pass while the connection closes, which must not change a result that is known.
-    let mut decided = None;
+    let mut result_before_close = None;
     let outcome = with_deadline(deadline, ProbePhase::Answer, async {
         let mut builder = Builder::new();
         builder
@@ -63,29 +63,20 @@ pub(super) async fn check(
             .map_err(|error| convert_error(&error))?;
         let mut connection = pin!(connection);
 
-        let outcome = {
-            let mut response = pin!(call_health_check(sender, request, &check.service));
-            let mut is_open = true;
-            loop {
-                tokio::select! {
-                    biased;
-                    outcome = &mut response => break outcome,
-                    _ = &mut connection, if is_open => is_open = false,
-                }
-            }
-        };
+        let response = call_health_check(sender, request, &check.service);
+        let outcome = drive_until(connection.as_mut(), response).await;
+        result_before_close = Some((outcome.clone(), sys::now()));
 
-        decided = Some((outcome.clone(), sys::now()));
         // Without any streams or senders, the connection sends GOAWAY and closes.
         let _ = timeout(CLOSE_TIME_MAX, connection).await;
         outcome
     })
     .await;
-    decided.unwrap_or_else(|| (outcome, sys::now()))
+    result_before_close.unwrap_or_else(|| (outcome, sys::now()))
 }
 
 fn build_request(target: &CheckTarget, deadline: Instant) -> Result<Request<()>, ProbeError> {
-    let own = |error: http::Error| ProbeError::Own(sanitize_message(error));
+    let local_error = |error: http::Error| ProbeError::Own(sanitize_message(error));
     let scheme = if target.transport == Transport::Plain {
         Scheme::HTTP
     } else {
@@ -94,13 +85,13 @@ fn build_request(target: &CheckTarget, deadline: Instant) -> Result<Request<()>,
     let authority: Authority = target
         .authority
         .parse()
-        .map_err(|error| own(http::Error::from(error)))?;
+        .map_err(|error| local_error(http::Error::from(error)))?;
     let uri = Uri::builder()
         .scheme(scheme)
         .authority(authority)
         .path_and_query(METHOD)
         .build()
-        .map_err(own)?;
+        .map_err(local_error)?;
 
     let left_ms = deadline.saturating_duration_since(sys::now()).as_millis().max(1);
     Request::post(uri)
@@ -110,19 +101,21 @@ fn build_request(target: &CheckTarget, deadline: Instant) -> Result<Request<()>,
         .header("grpc-timeout", format!("{left_ms}m"))
         .header(USER_AGENT, http_client::USER_AGENT)
         .body(())
-        .map_err(own)
+        .map_err(local_error)
 }
 
+/// Asks the server for the health of `service`, and converts its response into the result of the check.
 async fn call_health_check(
     sender: SendRequest<Bytes>,
     request: Request<()>,
     service: &str,
 ) -> Result<ProbeSuccess, ProbeError> {
     let mut sender = sender.ready().await.map_err(|error| convert_error(&error))?;
-    let (answer, mut body) = sender
+    let (answer, mut request_body) = sender
         .send_request(request, false)
         .map_err(|error| convert_error(&error))?;
-    body.send_data(encode_request(service).into(), true)
+    request_body
+        .send_data(encode_request(service).into(), true)
         .map_err(|error| convert_error(&error))?;
 
     let (head, mut body) = answer.await.map_err(|error| convert_error(&error))?.into_parts();

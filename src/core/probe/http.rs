@@ -54,8 +54,9 @@ pub(super) async fn check(
         Err(error) => return (Err(error), sys::now()),
     };
 
-    // The deadline may pass while a body is discarded, which must not change a result that is known.
-    let mut decided = None;
+    // If the head of the response decides the check, the result is saved here. It then counts even if the deadline
+    // passes while the body is read.
+    let mut result_from_head = None;
     let outcome = with_deadline(deadline, ProbePhase::Answer, async {
         let sent = send_request(connection, request, is_http2).await;
         let (answer, connection) = sent.map_err(|error| ProbeError::from_hyper(&error))?;
@@ -66,20 +67,20 @@ pub(super) async fn check(
         let answer = connection.drive(answer).await;
         let answer = answer.map_err(|error| ProbeError::from_hyper(&error))?;
 
-        let outcome = check_head(&answer, check, &target.node);
-        if outcome.is_err() {
-            decided = Some((outcome.clone(), sys::now()));
+        let head_outcome = check_head(&answer, check, &target.node);
+        if head_outcome.is_err() {
+            result_from_head = Some((head_outcome.clone(), sys::now()));
             connection.discard_and_close(answer).await;
-            return outcome;
+            return head_outcome;
         }
 
         if check.body == BodyCheck::Any {
-            // The result does not depend on the body.
-            decided = Some((outcome.clone(), sys::now()));
-            if let Ok((begin, is_whole)) = timeout(DRAIN_TIME_MAX, connection.drive(read_body(answer))).await {
-                (measurements.usage, measurements.refused) = read_usage_in_body(&begin, is_whole, check);
+            // The body is read only for the resource usage that the node may report in it.
+            result_from_head = Some((head_outcome.clone(), sys::now()));
+            if let Ok((body_start, is_whole)) = timeout(DRAIN_TIME_MAX, connection.drive(read_body(answer))).await {
+                (measurements.usage, measurements.refused) = read_usage_in_body(&body_start, is_whole, check);
             }
-            return outcome;
+            return head_outcome;
         }
 
         let body = connection.read_whole_body(answer).await?;
@@ -87,11 +88,11 @@ pub(super) async fn check(
         if let Ok(json) = &json {
             (measurements.usage, measurements.refused) = reported_health::read_usage(json, &check.usage);
         }
-        check_body(&body, json, &check.body, &target.node, outcome)
+        check_body(&body, json, &check.body, &target.node, head_outcome)
     })
     .await;
 
-    let (outcome, decided_at) = decided.unwrap_or_else(|| (outcome, sys::now()));
+    let (outcome, decided_at) = result_from_head.unwrap_or_else(|| (outcome, sys::now()));
     let has_responded = !matches!(outcome, Err(ProbeError::TimedOut(_) | ProbeError::Own(_)));
     if check.accepts_any_response() && has_responded {
         (Ok(ProbeSuccess::Connected), decided_at)
@@ -201,6 +202,7 @@ fn check_head(answer: &Response<Incoming>, check: &HttpCheck, node: &NodeId) -> 
     }
 }
 
+/// Returns an error unless the response has the header `name`, with the expected `value` if one is given.
 fn check_header(
     answer: &Response<Incoming>,
     ExpectedField { name, value }: &ExpectedField,
@@ -217,23 +219,24 @@ fn check_header(
         return Ok(());
     }
 
-    let value = value.as_ref().map(|value| format!(": {value}")).unwrap_or_default();
-    let error = ProbeError::Silent(format!("it has no header {name}{value}"));
+    let value_suffix = value.as_ref().map(|value| format!(": {value}")).unwrap_or_default();
+    let error = ProbeError::Silent(format!("it has no header {name}{value_suffix}"));
     Err(match expected {
         Some(expected) => expected.other_server_error_or(error),
         None => error,
     })
 }
 
+/// Checks the body of a response; `json` is the same body, parsed. Returns `head_outcome` if any body is accepted.
 fn check_body(
     body: &[u8],
     json: Result<Value, serde_json::Error>,
     check: &BodyCheck,
     node: &NodeId,
-    outcome: Result<ProbeSuccess, ProbeError>,
+    head_outcome: Result<ProbeSuccess, ProbeError>,
 ) -> Result<ProbeSuccess, ProbeError> {
     match check {
-        BodyCheck::Any => outcome,
+        BodyCheck::Any => head_outcome,
         BodyCheck::Contains(text) => {
             let expected = ExpectedText::new(text, node);
             match memmem::find(body, &expected.text) {

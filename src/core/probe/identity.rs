@@ -24,21 +24,22 @@ impl<'a> ExpectedText<'a> {
     pub(super) fn new(text: &'a [u8], node: &NodeId) -> Self {
         let finder = Finder::new(Check::NODE_PLACEHOLDER);
         let mut filled = Vec::new();
-        let mut copied = 0;
-        for at in finder.find_iter(text) {
-            filled.extend_from_slice(&text[copied..at]);
+        let mut copied_until = 0;
+        for placeholder_start in finder.find_iter(text) {
+            filled.extend_from_slice(&text[copied_until..placeholder_start]);
             filled.extend_from_slice(node.as_str().as_bytes());
-            copied = at + Check::NODE_PLACEHOLDER.len();
+            copied_until = placeholder_start + Check::NODE_PLACEHOLDER.len();
         }
 
-        if copied == 0 {
+        let has_placeholder = copied_until > 0;
+        if !has_placeholder {
             return Self {
                 text: Cow::Borrowed(text),
                 names_node: false,
             };
         }
 
-        filled.extend_from_slice(&text[copied..]);
+        filled.extend_from_slice(&text[copied_until..]);
         Self {
             text: Cow::Owned(filled),
             names_node: true,

@@ -46,27 +46,27 @@ pub async fn run_check(target: &CheckTarget, check: &Check, tls: &NodeTls) -> Pr
 
     let began = sys::now();
     let deadline = began + check.timeout;
-    let mut seen = ProbeMeasurements::default();
+    let mut measured = ProbeMeasurements::default();
     let only_connect = TcpCheck::default();
-    let is_bare = target.transport == Transport::Plain && target.proxy_protocol.is_none();
+    let is_plain_tcp = target.transport == Transport::Plain && target.proxy_protocol.is_none();
 
-    // Boxed, so that the task of a small check has no room for the largest one.
+    // Without the box, the future of every check would take as much memory as that of the largest kind.
     let exchange: Pin<Box<dyn Future<Output = CheckOutcome> + Send>> = match &check.kind {
         CheckKind::Http(http) if check.http2 && http.accepts_any_response() => {
-            Box::pin(ping::check(target, tls, deadline, &mut seen))
+            Box::pin(ping::check(target, tls, deadline, &mut measured))
         }
-        CheckKind::Http(http) => Box::pin(http::check(target, http, check.http2, tls, deadline, &mut seen)),
-        CheckKind::Tcp(tcp) if *tcp == only_connect && is_bare => {
-            Box::pin(tcp::check_port(target, deadline, &mut seen))
+        CheckKind::Http(http) => Box::pin(http::check(target, http, check.http2, tls, deadline, &mut measured)),
+        CheckKind::Tcp(tcp) if *tcp == only_connect && is_plain_tcp => {
+            Box::pin(tcp::check_port(target, deadline, &mut measured))
         }
-        CheckKind::Tcp(tcp) => Box::pin(tcp::check(target, tcp, tls, deadline, &mut seen)),
-        CheckKind::Tls(tls_check) => Box::pin(tls::check(target, tls_check, tls, deadline, &mut seen)),
-        CheckKind::Mqtt(mqtt) => Box::pin(mqtt::check(target, mqtt, tls, deadline, &mut seen)),
-        CheckKind::Mysql(user) => Box::pin(mysql::check(target, user, tls, deadline, &mut seen)),
-        CheckKind::Grpc(grpc) => Box::pin(grpc::check(target, grpc, tls, deadline, &mut seen)),
-        CheckKind::Postgres(postgres) => Box::pin(postgres::check(target, postgres, tls, deadline, &mut seen)),
+        CheckKind::Tcp(tcp) => Box::pin(tcp::check(target, tcp, tls, deadline, &mut measured)),
+        CheckKind::Tls(tls_check) => Box::pin(tls::check(target, tls_check, tls, deadline, &mut measured)),
+        CheckKind::Mqtt(mqtt) => Box::pin(mqtt::check(target, mqtt, tls, deadline, &mut measured)),
+        CheckKind::Mysql(user) => Box::pin(mysql::check(target, user, tls, deadline, &mut measured)),
+        CheckKind::Grpc(grpc) => Box::pin(grpc::check(target, grpc, tls, deadline, &mut measured)),
+        CheckKind::Postgres(postgres) => Box::pin(postgres::check(target, postgres, tls, deadline, &mut measured)),
         CheckKind::Docker(_) | CheckKind::Exec(_) | CheckKind::None => {
-            Box::pin(tcp::check(target, &only_connect, tls, deadline, &mut seen))
+            Box::pin(tcp::check(target, &only_connect, tls, deadline, &mut measured))
         }
     };
     let (outcome, decided_at) = exchange.await;
@@ -78,7 +78,7 @@ pub async fn run_check(target: &CheckTarget, check: &Check, tls: &NodeTls) -> Pr
         replication,
         log_position,
         refused,
-    } = seen;
+    } = measured;
     ProbeReport {
         connect,
         tls,

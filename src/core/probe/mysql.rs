@@ -48,40 +48,46 @@ pub(super) async fn check(
     (outcome, decided_at)
 }
 
+/// Logs in as `user` without a password: responds to each packet until the server accepts or rejects the login.
 async fn log_in(
     connection: &mut (impl AsyncRead + AsyncWrite + Unpin),
     user: &str,
 ) -> Result<ProbeSuccess, ProbeError> {
     let broken = |error: std::io::Error| ProbeError::from_io(&error, ProbePhase::Answer);
     loop {
-        // The head of a packet has three bytes for its length, and one for its sequence number.
-        let head = connection.read_u32_le().await.map_err(broken)?;
-        let packet_length = head & 0x00ff_ffff;
-        let [.., sequence_number] = head.to_le_bytes();
-        let mut packet = Vec::new();
-        (&mut *connection)
-            .take(u64::from(packet_length))
-            .read_to_end(&mut packet)
-            .await
-            .map_err(broken)?;
-
+        let (sequence_number, packet) = read_packet(connection).await.map_err(broken)?;
         let response = match packet.first() {
             Some(&OK) => return Ok(ProbeSuccess::Accepted),
             Some(&ERROR) => return read_error(&packet),
             Some(&GREETING) => encode_login(user),
-            // An empty password is empty with every method.
+            // The server asks for another authentication method. Every method sends an empty password as no bytes.
             Some(&OTHER_METHOD) => Vec::new(),
             _ => return Err(ProbeError::Malformed("it is not from a MySQL server".to_owned())),
         };
 
-        let mut response_head = u32::try_from(response.len()).unwrap_or_default().to_le_bytes();
-        response_head[3] = sequence_number.wrapping_add(1);
-        connection
-            .write_all(&[&response_head, &response[..]].concat())
-            .await
-            .map_err(broken)?;
+        let response = encode_packet(sequence_number.wrapping_add(1), &response);
+        connection.write_all(&response).await.map_err(broken)?;
         connection.flush().await.map_err(broken)?;
     }
+}
+
+/// Reads a packet, and returns its sequence number and its payload.
+async fn read_packet(connection: &mut (impl AsyncRead + Unpin)) -> std::io::Result<(u8, Vec<u8>)> {
+    // The head of a packet has three bytes for its length, and one for its sequence number.
+    let head = connection.read_u32_le().await?;
+    let length = head & 0x00ff_ffff;
+    let [.., sequence_number] = head.to_le_bytes();
+
+    let mut payload = Vec::new();
+    connection.take(u64::from(length)).read_to_end(&mut payload).await?;
+    Ok((sequence_number, payload))
+}
+
+/// Puts the head of a packet before `payload`: three bytes for the length, then the sequence number.
+fn encode_packet(sequence_number: u8, payload: &[u8]) -> Vec<u8> {
+    let mut head = u32::try_from(payload.len()).unwrap_or_default().to_le_bytes();
+    head[3] = sequence_number;
+    [head.as_slice(), payload].concat()
 }
 
 /// Encodes the response to the greeting of a server: capabilities, no limit for packets, UTF-8, 23 reserved bytes, the

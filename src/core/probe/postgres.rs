@@ -17,7 +17,7 @@ use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Config, NoTls, SimpleQueryMessage, SimpleQueryRow};
 
-use super::connect::{ProbeConnection, open, with_deadline};
+use super::connect::{ProbeConnection, drive_until, open, with_deadline};
 use super::error::{ProbeError, ProbePhase, sanitize_message};
 use super::report::{ProbeMeasurements, ProbeSuccess};
 use crate::model::{CheckTarget, PostgresCheck, PostgresRole, ReplicationState};
@@ -126,6 +126,7 @@ impl From<PostgresResult> for ProbeSuccess {
     }
 }
 
+/// Logs in, queries the server's replication state and logs out. Returns the result and the time at which it was known.
 async fn run_session(connection: ProbeConnection, config: &Config) -> Result<(PostgresResult, Instant), ProbeError> {
     let (client, connection) = match config.connect_raw(connection, NoTls).await {
         Ok(session) => session,
@@ -137,17 +138,7 @@ async fn run_session(connection: ProbeConnection, config: &Config) -> Result<(Po
     };
 
     let mut connection = pin!(connection);
-    let answer = {
-        let mut answer = pin!(client.simple_query(QUESTION));
-        let mut is_open = true;
-        loop {
-            tokio::select! {
-                biased;
-                answer = &mut answer => break answer,
-                _ = &mut connection, if is_open => is_open = false,
-            }
-        }
-    };
+    let answer = drive_until(connection.as_mut(), client.simple_query(QUESTION)).await;
     let decided_at = sys::now();
 
     // Ends the session properly, so that the server logs no lost client.

@@ -63,6 +63,7 @@ pub(super) async fn check(
     (outcome, decided_at)
 }
 
+/// Connects, sends `check.send` and reads until `check.expect` arrives. Returns the result and the open connection.
 async fn exchange(
     target: &CheckTarget,
     check: &TcpCheck,
@@ -86,14 +87,18 @@ async fn exchange(
         let finder = Finder::new(&*expected.text);
         let mut received = Vec::new();
         while received.len() < CHECK_ANSWER_BYTES_MAX {
-            // Bytes from before may hold the beginning of what is expected, so the search goes back by its length.
-            let from = received.len().saturating_sub(expected.text.len() - 1);
+            // The expected text may be split between two reads, so the end of the earlier bytes is searched again.
+            let search_start = received.len().saturating_sub(expected.text.len() - 1);
             received.reserve(READ_BYTES);
-            match connection.read_buf(&mut received).await.map_err(broken)? {
-                0 if received.is_empty() => return Err(ProbeError::Closed(ProbePhase::Answer)),
-                0 => break,
-                _ if finder.find(&received[from..]).is_some() => return Ok((ProbeSuccess::Expected, connection)),
-                _ => {}
+            let bytes_read = connection.read_buf(&mut received).await.map_err(broken)?;
+            if bytes_read == 0 {
+                if received.is_empty() {
+                    return Err(ProbeError::Closed(ProbePhase::Answer));
+                }
+                break;
+            }
+            if finder.find(&received[search_start..]).is_some() {
+                return Ok((ProbeSuccess::Expected, connection));
             }
         }
         Err(expected.other_server_error_or(ProbeError::ExpectedMissing {

@@ -36,6 +36,13 @@ pub(super) struct CountSlot {
     slot: usize,
 }
 
+/// Position of a slot, and the word that was read from it.
+struct SlotSnapshot {
+    level: usize,
+    slot: usize,
+    word: u64,
+}
+
 /// The maximum number of concurrent requests is reached.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct ConcurrencyLimitError;
@@ -65,24 +72,18 @@ impl ConcurrencyTable {
                 return Err(ConcurrencyLimitError);
             }
 
-            let (level, slot, word) = match slot_of_key {
-                Some(occupied) => occupied,
-                None => {
-                    let CountBucket(slots) = self.levels.bucket(newest, hash);
-                    let mut words = slots.iter().map(|slot| slot.load(Acquire)).enumerate();
-                    let free_slot = words.find(|(_, word)| word & COUNT_MASK == 0);
-                    match free_slot {
-                        Some((slot, word)) => (newest, slot, word),
-                        None if self.levels.grow(newest) => continue,
-                        None => {
-                            self.uncounted.fetch_add(1, Relaxed);
-                            return Ok(None);
-                        }
-                    }
+            let usable_slot = slot_of_key.or_else(|| self.find_free_slot(hash, newest));
+            let Some(SlotSnapshot { level, slot, word }) = usable_slot else {
+                let has_grown = self.levels.grow(newest);
+                if has_grown {
+                    continue;
                 }
+                self.uncounted.fetch_add(1, Relaxed);
+                return Ok(None);
             };
 
-            // A word holds a part of the hash, and the count. If another thread has changed it, the loop repeats.
+            // The word in a slot has the key's hash in its high bits and the count in its low bits. If another thread
+            // has changed the word since it was read, the loop repeats.
             let incremented = (hash & !COUNT_MASK) | ((word & COUNT_MASK) + 1);
             let CountBucket(slots) = self.levels.bucket(level, hash);
             let exchanged = slots[slot].compare_exchange_weak(word, incremented, AcqRel, Relaxed);
@@ -90,6 +91,14 @@ impl ConcurrencyTable {
                 return Ok(Some(CountSlot { hash, level, slot }));
             }
         }
+    }
+
+    /// Returns a slot with a count of 0 in the key's bucket of this level.
+    fn find_free_slot(&self, hash: u64, level: usize) -> Option<SlotSnapshot> {
+        let CountBucket(slots) = self.levels.bucket(level, hash);
+        let mut words = slots.iter().map(|slot| slot.load(Acquire)).enumerate();
+        let (slot, word) = words.find(|(_, word)| word & COUNT_MASK == 0)?;
+        Some(SlotSnapshot { level, slot, word })
     }
 
     /// Ends the count of a request in its slot.
@@ -104,9 +113,9 @@ impl ConcurrencyTable {
     }
 
     /// Returns the number of concurrent requests of a key, and a slot that it occupies.
-    fn count_and_slot(&self, hash: u64, newest: usize) -> (u64, Option<(usize, usize, u64)>) {
+    fn count_and_slot(&self, hash: u64, newest: usize) -> (u64, Option<SlotSnapshot>) {
         let mut count = 0;
-        let mut own = None;
+        let mut slot_of_key = None;
         for level in 0..=newest {
             let Some(CountBucket(slots)) = self.levels.existing_bucket(level, hash) else {
                 continue;
@@ -114,11 +123,11 @@ impl ConcurrencyTable {
             for (slot, word) in slots.iter().map(|slot| slot.load(Acquire)).enumerate() {
                 if word & COUNT_MASK > 0 && word & !COUNT_MASK == hash & !COUNT_MASK {
                     count += word & COUNT_MASK;
-                    own = Some((level, slot, word));
+                    slot_of_key = Some(SlotSnapshot { level, slot, word });
                 }
             }
         }
-        (count, own)
+        (count, slot_of_key)
     }
 
     /// Returns the number of requests that were admitted without being counted.

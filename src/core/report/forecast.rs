@@ -79,9 +79,13 @@ pub fn forecast(series: &TimeSeries, steps: usize) -> Result<Forecast, ForecastE
     }
 
     let steps_per_day = usize::try_from(DAY_MS / series.step_ms.max(1)).unwrap_or(usize::MAX);
-    let is_daily =
-        steps_per_day > 1 && DAY_MS.is_multiple_of(series.step_ms) && values.len() >= steps_per_day.saturating_mul(2);
-    let predicted = if values.iter().all(|value| (value - values[0]).abs() < f64::EPSILON) {
+    let steps_divide_day = steps_per_day > 1 && DAY_MS.is_multiple_of(series.step_ms);
+    let has_two_days = values.len() >= steps_per_day.saturating_mul(2);
+    let is_daily = steps_divide_day && has_two_days;
+    let is_constant = values.iter().all(|value| (value - values[0]).abs() < f64::EPSILON);
+
+    // Each prediction is the expected value, and the low and high end of its interval.
+    let predicted = if is_constant {
         // No model can be fitted to a constant series, and none is needed.
         vec![(values[0], values[0], values[0]); steps]
     } else if is_daily && let Some(daily) = predict_daily(values, steps_per_day, steps) {

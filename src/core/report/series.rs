@@ -68,25 +68,36 @@ impl TimeSeries {
             *count += 1;
         }
 
+        let totals = by_step.into_iter().map(|(step, by_node)| {
+            let node_means = by_node.values().map(|(sum, count)| sum / f64::from(*count));
+            (step, node_means.sum::<f64>())
+        });
+        Self::from_steps(totals, step_ms)
+    }
+
+    /// Creates a series from ascending step numbers and their values. Fills short gaps by linear interpolation, and
+    /// leaves out everything before a long gap. Returns `None` if there are no steps.
+    fn from_steps(steps: impl Iterator<Item = (u64, f64)>, step_ms: u64) -> Option<Self> {
         let mut values: Vec<f64> = Vec::new();
         let mut last: Option<(u64, f64)> = None;
-        for (step, by_node) in by_step {
-            let value: f64 = by_node.values().map(|(sum, count)| sum / f64::from(*count)).sum();
-            match last {
-                Some((last_step, last_value)) if step - last_step <= GAP_STEPS_MAX + 1 => {
-                    let distance = step - last_step;
+        for (step, value) in steps {
+            if let Some((last_step, last_value)) = last {
+                let distance = step - last_step;
+                let missing_steps = distance - 1;
+                if missing_steps > GAP_STEPS_MAX {
+                    values.clear();
+                } else {
                     let interpolate = |offset: u64| last_value + (value - last_value) * offset as f64 / distance as f64;
-                    values.extend((1..distance).map(interpolate));
+                    values.extend((1..=missing_steps).map(interpolate));
                 }
-                _ => values.clear(),
             }
             values.push(value);
             last = Some((step, value));
         }
 
-        let (last, _) = last?;
+        let (last_step, _) = last?;
         Some(Self {
-            last_at_ms: last * step_ms,
+            last_at_ms: last_step * step_ms,
             step_ms,
             values,
         })

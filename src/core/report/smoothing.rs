@@ -64,7 +64,7 @@ impl Smoothing {
         let mut value = self.level;
         let mut trend = self.trend;
         let mut variance = self.variance;
-        let mut fading = 0.0;
+        let mut damping_sum = 0.0;
 
         let mut predictions = Vec::with_capacity(steps);
         for _ in 0..steps {
@@ -75,9 +75,10 @@ impl Smoothing {
                 deviation: variance.sqrt(),
             });
 
-            // The error of this step affects later ones through the level and the trend.
-            fading = phi * (1.0 + fading);
-            variance += self.variance * (alpha + beta * fading).powi(2);
+            // Errors add up. An error changes the value n steps later through the level (by `alpha`) and through the
+            // trend (by `beta * damping_sum`), where `damping_sum` is phi + phi^2 + ... + phi^n.
+            damping_sum = phi * (1.0 + damping_sum);
+            variance += self.variance * (alpha + beta * damping_sum).powi(2);
         }
         predictions
     }
@@ -90,16 +91,20 @@ fn best_parameters(shape: ModelShape, values: &[f64], start: (f64, f64)) -> Smoo
         beta: if shape == ModelShape::Level { 0.0 } else { 0.05 },
         phi: if shape == ModelShape::DampedTrend { 0.9 } else { 1.0 },
     };
-    let mut error = apply_model(values, start, best).0;
+    let error_with = |parameters: SmoothingParameters| {
+        let (squared_error, ..) = apply_model(values, start, parameters);
+        squared_error
+    };
+    let mut least_error = error_with(best);
 
     let mut width = 0.25;
     while width > PRECISION {
-        let neighbor = neighbors(shape, best, width)
-            .map(|parameters| (apply_model(values, start, parameters).0, parameters))
+        let best_neighbor = neighbors(shape, best, width)
+            .map(|parameters| (error_with(parameters), parameters))
             .min_by(|(a, _), (b, _)| a.total_cmp(b));
-        match neighbor {
-            Some((lower, parameters)) if lower < error => {
-                error = lower;
+        match best_neighbor {
+            Some((error, parameters)) if error < least_error => {
+                least_error = error;
                 best = parameters;
             }
             _ => width /= 2.0,
@@ -108,24 +113,29 @@ fn best_parameters(shape: ModelShape, values: &[f64], start: (f64, f64)) -> Smoo
     best
 }
 
-/// Fits a forecast model of one shape. The first value is its corrected Akaike criterion; lower is better.
+/// Fits a forecast model of one shape. Returns its corrected Akaike information criterion (AICc), and the model. The
+/// criterion is lower, and so better, for a model with smaller errors and fewer estimated quantities.
 fn fit_shape(shape: ModelShape, values: &[f64]) -> (f64, Smoothing) {
     let start = initial_state(shape, values);
     let parameters = best_parameters(shape, values, start);
-    let (error, level, trend) = apply_model(values, start, parameters);
+    let (squared_error, level, trend) = apply_model(values, start, parameters);
 
     let count = values.len() as f64;
-    // Number of free parameters: level and variance, and for some shapes their own parameters and the initial trend.
-    let free = match shape {
+    // Every shape estimates `alpha`, the initial level and the variance. A trend adds `beta` and the initial trend, and
+    // damping adds `phi`.
+    let unknowns = match shape {
         ModelShape::Level => 3.0,
         ModelShape::Trend => 5.0,
         ModelShape::DampedTrend => 6.0,
     };
-    let variance = error / (count - free + 1.0).max(1.0);
+    let variance = squared_error / (count - unknowns + 1.0).max(1.0);
 
     // A series that a model fits without any error must not win by an infinite margin.
-    let likelihood = count * (error / count).max(f64::MIN_POSITIVE).ln();
-    let criterion = likelihood + 2.0 * free + 2.0 * free * (free + 1.0) / (count - free - 1.0).max(1.0);
+    let error_penalty = count * (squared_error / count).max(f64::MIN_POSITIVE).ln();
+    let complexity_penalty = 2.0 * unknowns;
+    let short_series_penalty = complexity_penalty * (unknowns + 1.0) / (count - unknowns - 1.0).max(1.0);
+    let criterion = error_penalty + complexity_penalty + short_series_penalty;
+
     let model = Smoothing {
         parameters,
         level,
@@ -163,6 +173,7 @@ fn initial_state(shape: ModelShape, values: &[f64]) -> (f64, f64) {
         return (mean, 0.0);
     }
 
+    // The least-squares line has the value `mean` at the step `middle`.
     let middle = (count - 1.0) / 2.0;
     let mut products = 0.0;
     let mut squares = 0.0;
@@ -173,7 +184,9 @@ fn initial_state(shape: ModelShape, values: &[f64]) -> (f64, f64) {
     }
 
     let slope = if squares > 0.0 { products / squares } else { 0.0 };
-    (mean - slope * (middle + 1.0), slope)
+    // Follow the line back to step -1, which comes before the first value.
+    let level = mean - slope * (middle + 1.0);
+    (level, slope)
 }
 
 /// Applies exponential smoothing to all values. Returns the sum of the squared errors, and the level and trend at the

@@ -334,8 +334,8 @@ impl<'a> ReportTotals<'a> {
         } = self;
         summary.error_percent = error_percent(summary.errors, summary.requests);
 
-        // Removed nodes that had no requests leave nothing to report. Errors may follow after the period of their
-        // requests.
+        // Leave out regions and pools that have no nodes now and had no activity. Errors alone count as activity of a
+        // region, because their requests may have been counted before the period began.
         by_region.retain(|_, RegionTotals { report, .. }| {
             report.node_count > 0 || report.requests > 0 || report.errors > 0 || report.failover_events > 0
         });

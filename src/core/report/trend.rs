@@ -42,10 +42,10 @@ pub fn trend(points: &[(f64, f64)]) -> Option<Trend> {
         .filter(|(time, value)| time.is_finite() && value.is_finite())
         .collect();
     points.sort_by(|a, b| a.0.total_cmp(&b.0));
-    let points: Vec<(f64, f64)> = points
-        .chunks(points.len().div_ceil(POINTS_MAX).max(1))
-        .map(mean)
-        .collect();
+
+    // The work grows with the number of pairs, so a long series is reduced to the means of adjacent points.
+    let group_size = points.len().div_ceil(POINTS_MAX).max(1);
+    let points: Vec<(f64, f64)> = points.chunks(group_size).map(mean).collect();
 
     let (first_time, _) = *points.first()?;
     let (last_time, _) = *points.last()?;
@@ -66,6 +66,7 @@ pub fn trend(points: &[(f64, f64)]) -> Option<Trend> {
         .sum();
     let fluctuation = distances / points.len() as f64;
 
+    // A change has a direction only if it stands out against both the typical value and the noise.
     let significant_change = (STEADY_SHARE * median_value.abs()).max(fluctuation);
     let direction = if change < significant_change || change == 0.0 {
         TrendDirection::Steady

@@ -13,8 +13,8 @@ pub(super) enum MatchFrequency {
 }
 
 impl MatchFrequency {
-    /// Determines whether the conditions match connections with these facts, which are not HTTP. If the facts contain
-    /// no region, it is not known.
+    /// Returns whether the conditions match the non-HTTP connections of the client in `facts` always, sometimes or
+    /// never.
     pub(super) fn of_connections<F: RequestFacts + ?Sized>(when: &Conditions, facts: &F) -> Self {
         let Conditions {
             listeners,
@@ -32,21 +32,24 @@ impl MatchFrequency {
         let always_if = |holds: bool| if holds { Self::Always } else { Self::Never };
         let most_frequent = |groups: &[Conditions]| groups.iter().map(|group| Self::of_connections(group, facts)).max();
         let in_region = match facts.region() {
-            None if !regions.is_empty() => Self::Sometimes,
-            region => always_if(regions.is_empty() || region.is_some_and(|region| regions.contains(region))),
+            _ if regions.is_empty() => Self::Always,
+            Some(region) => always_if(regions.contains(region)),
+            // The client's region is unknown, so it may be one of `regions`.
+            None => Self::Sometimes,
         };
+        let varies_by_connection = !times.is_empty() || share.is_some() || !server_names.is_empty();
 
-        // All conditions have to hold, so the rarest one decides.
+        // All conditions have to hold, so the rarest one decides: `Never < Sometimes < Always`.
         let parts = [
             always_if(listeners.is_empty() || listeners.contains(facts.listener())),
             always_if(scheme.is_none_or(|scheme| scheme == facts.scheme())),
             always_if(clients.is_empty() || has_client(clients, facts)),
             always_if(!when.needs_destination()),
             in_region,
-            if times.is_empty() && share.is_none() && server_names.is_empty() {
-                Self::Always
-            } else {
+            if varies_by_connection {
                 Self::Sometimes
+            } else {
+                Self::Always
             },
             most_frequent(any).unwrap_or(Self::Always),
             most_frequent(not).map_or(Self::Always, Self::negate),

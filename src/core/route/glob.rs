@@ -4,32 +4,34 @@
 /// few stars.
 pub fn matches_pattern(pattern: &[u8], text: &[u8], ignore_case: bool) -> bool {
     let same = |a: u8, b: u8| a == b || (ignore_case && a.eq_ignore_ascii_case(&b));
-    let mut in_pattern = 0;
-    let mut in_text = 0;
+    let mut pattern_index = 0;
+    let mut text_index = 0;
     // Position of the last star, and the position in the text up to which it matches. On a mismatch the star takes one
     // more byte.
-    let mut star: Option<(usize, usize)> = None;
+    let mut last_star: Option<(usize, usize)> = None;
 
-    while in_text < text.len() {
-        match pattern.get(in_pattern) {
+    while text_index < text.len() {
+        match pattern.get(pattern_index) {
             Some(b'*') => {
-                star = Some((in_pattern, in_text));
-                in_pattern += 1;
+                last_star = Some((pattern_index, text_index));
+                pattern_index += 1;
             }
-            Some(&byte) if same(byte, text[in_text]) => {
-                in_pattern += 1;
-                in_text += 1;
+            Some(&byte) if same(byte, text[text_index]) => {
+                pattern_index += 1;
+                text_index += 1;
             }
             _ => {
-                let Some((star_at, matched)) = star else { return false };
-                star = Some((star_at, matched + 1));
-                in_pattern = star_at + 1;
-                in_text = matched + 1;
+                let Some((star_index, star_match_end)) = last_star else {
+                    return false;
+                };
+                pattern_index = star_index + 1;
+                text_index = star_match_end + 1;
+                last_star = Some((star_index, text_index));
             }
         }
     }
 
-    pattern[in_pattern..].iter().all(|&byte| byte == b'*')
+    pattern[pattern_index..].iter().all(|&byte| byte == b'*')
 }
 
 /// Returns whether every text that matches `narrower` also matches `wider`.

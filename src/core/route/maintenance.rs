@@ -43,8 +43,8 @@ impl MaintenanceCell {
         self.0.store(Arc::new(periods));
     }
 
-    /// Returns the milliseconds for which a request with these routes is still refused; `None`: it passes. The clock
-    /// is read only for a host in maintenance.
+    /// Returns the milliseconds until the maintenance that blocks this request ends; `None` if no maintenance blocks
+    /// it. The dashboard is never blocked. The clock is read only for a host in maintenance.
     pub fn time_left_ms(
         &self,
         authority: &[u8],
@@ -58,18 +58,24 @@ impl MaintenanceCell {
         }
 
         let site = decision.site().map(|(site, _)| site.as_str());
-        let is_meant = |host: &String| {
-            // A wildcard leaves out the hosts of other sites.
-            let may_match = site.is_none() || !host.contains('*');
-            Some(host.as_str()) == site || (may_match && matches_pattern(host.as_bytes(), host_of(authority), true))
+        let matches_request = |host: &String| {
+            if Some(host.as_str()) == site {
+                return true;
+            }
+            // Maintenance of `*.example.com` does not block `shop.example.com` if that host is a separate site.
+            if site.is_some() && host.contains('*') {
+                return false;
+            }
+            matches_pattern(host.as_bytes(), host_of(authority), true)
         };
-        let concerns = |period: &&Maintenance| period.hosts.iter().any(is_meant);
 
-        let closed = periods
+        let blocking_periods = periods
             .iter()
-            .filter(concerns)
+            .filter(|period| period.hosts.iter().any(matches_request))
             .filter(|period| !period.allow.iter().any(|range| range.contains(client)));
-        let left_ms = closed.map(|period| period.until_ms.saturating_sub(now_ms())).max()?;
+        let left_ms = blocking_periods
+            .map(|period| period.until_ms.saturating_sub(now_ms()))
+            .max()?;
         (left_ms > 0 && decision.dashboard().is_none()).then_some(left_ms)
     }
 }

@@ -86,7 +86,8 @@ struct PendingNode<'k> {
 }
 
 impl ForestBuilder {
-    /// Adds a tree for these texts.
+    /// Adds a radix tree for these texts, and returns its id. Nodes are appended in breadth-first order, so that the
+    /// children of a node are adjacent.
     pub(super) fn add_tree(&mut self, texts: TrieTexts) -> TreeId {
         let keys: Vec<TrieEntry> = texts.0.into_iter().collect();
         let root = self.nodes.len();
@@ -100,28 +101,18 @@ impl ForestBuilder {
         while let Some(PendingNode { mut keys, label }) = pending.pop_front() {
             let depth = label.end;
             let label_bytes = keys.first().map_or(&[][..], |(text, _)| &text[label]);
-            let label_start = self.labels.len();
-            self.labels.extend_from_slice(label_bytes);
-            self.firsts.push(label_bytes.first().copied().unwrap_or_default());
 
             // The texts are sorted, so only the first one can end at this node.
-            let prefix_start = self.values.len();
-            let mut exact_start = prefix_start;
-            if let Some(((text, text_values), rest)) = keys.split_first()
+            if let Some(((text, values), longer_keys)) = keys.split_first()
                 && text.len() == depth
             {
-                self.values.extend_from_slice(&text_values.prefix_values);
-                exact_start = self.values.len();
-                self.values.extend_from_slice(&text_values.exact_values);
-                keys = rest;
+                self.push_node(label_bytes, values, next_child);
+                keys = longer_keys;
+            } else {
+                self.push_node(label_bytes, &TrieValues::default(), next_child);
             }
-            self.nodes.push(TrieNode {
-                label: index(label_start),
-                children: index(next_child),
-                prefix_values: index(prefix_start),
-                exact_values: index(exact_start),
-            });
 
+            // Texts with the same next byte share a child, whose label extends as far as these texts are equal.
             for group in keys.chunk_by(|(a, _), (b, _)| a[depth] == b[depth]) {
                 pending.push_back(PendingNode {
                     keys: group,
@@ -132,16 +123,22 @@ impl ForestBuilder {
         }
 
         // This additional node marks where the data of the last one ends.
-        let values_end = index(self.values.len());
-        let label = index(self.labels.len());
-        self.nodes.push(TrieNode {
-            label,
-            children: index(next_child),
-            prefix_values: values_end,
-            exact_values: values_end,
-        });
-        self.firsts.push(0);
+        self.push_node(&[], &TrieValues::default(), next_child);
         TreeId(index(root))
+    }
+
+    /// Appends a node with its label and values. Its children will be stored from the index `first_child` on.
+    fn push_node(&mut self, label: &[u8], values: &TrieValues, first_child: usize) {
+        self.nodes.push(TrieNode {
+            label: index(self.labels.len()),
+            children: index(first_child),
+            prefix_values: index(self.values.len()),
+            exact_values: index(self.values.len() + values.prefix_values.len()),
+        });
+        self.firsts.push(label.first().copied().unwrap_or_default());
+        self.labels.extend_from_slice(label);
+        self.values.extend_from_slice(&values.prefix_values);
+        self.values.extend_from_slice(&values.exact_values);
     }
 
     /// Returns the forest with all trees that were added.
@@ -206,6 +203,21 @@ impl RadixForest {
         }
     }
 
+    /// Returns the child of `parent` whose label begins with `byte`.
+    #[inline]
+    fn find_child(&self, parent: usize, byte: u8) -> Option<usize> {
+        let children_start = self.nodes[parent].children;
+        let children_end = self.nodes[parent + 1].children;
+        position(&self.firsts, children_start, children_end, byte)
+    }
+
+    #[inline]
+    fn label_after_first_byte(&self, node: usize) -> &[u8] {
+        let label_start = self.nodes[node].label;
+        let label_end = self.nodes[node + 1].label;
+        slice_between(&self.labels, label_start + 1, label_end)
+    }
+
     fn node_values(&self, at: usize) -> NodeValues<'_> {
         let node = self.nodes[at];
         let next = self.nodes[at + 1];
@@ -234,40 +246,36 @@ impl<'t> TrieWalk<'t> {
         let forest = self.forest;
         let mut text = text;
         loop {
+            // If the text ends within the label of the current node, the next call matches the rest of the label.
             if text.len() < self.label.len() {
-                let (part, left) = self.label.split_at(text.len());
-                self.label = left;
-                return part == text;
+                let (label_start, label_rest) = self.label.split_at(text.len());
+                self.label = label_rest;
+                return label_start == text;
             }
-            let (read, rest) = text.split_at(self.label.len());
-            if !is_same(self.label, read) {
+            let (text_start, rest) = text.split_at(self.label.len());
+            if !is_same(self.label, text_start) {
                 return false;
             }
 
             self.label = &[];
             text = rest;
-            if std::mem::take(&mut self.is_new) {
+            if self.is_new {
+                self.is_new = false;
                 visit(forest.node_values(self.at));
             }
 
-            let Some((&byte, behind)) = text.split_first() else {
+            let Some((&byte, rest)) = text.split_first() else {
                 return true;
             };
-            let node = forest.nodes[self.at];
-            let next = forest.nodes[self.at + 1];
-            let Some(child) = position(&forest.firsts, node.children, next.children, byte) else {
+            let Some(child) = forest.find_child(self.at, byte) else {
                 return false;
             };
 
             self.at = child;
             self.is_new = true;
-            text = behind;
+            text = rest;
             // The first byte was already matched when the child was selected.
-            self.label = slice_between(
-                &forest.labels,
-                forest.nodes[child].label + 1,
-                forest.nodes[child + 1].label,
-            );
+            self.label = forest.label_after_first_byte(child);
         }
     }
 

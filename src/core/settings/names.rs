@@ -49,7 +49,8 @@ pub struct Reference {
 }
 
 impl SectionReader<'_> {
-    /// Gives this element of a list the name in its key `key`, which is `None` if it is invalid.
+    /// Registers the name of this list element, such as a `[[pool]]`, and reports an error if the name is taken. `name`
+    /// is the value of the key `key`, or `None` if that value is invalid.
     pub(super) fn define_name(&mut self, key: &str, name: Option<String>) {
         let Some(name) = name else {
             self.reader.names.incomplete.insert(self.name.clone());
@@ -59,16 +60,16 @@ impl SectionReader<'_> {
             return;
         }
 
-        // The name replaces the number in `pool 1 `.
+        // Later messages identify the element by its name: their prefix `pool 1 ` becomes `pool "web" `.
         let list = self.prefix.trim_end_matches(|c: char| c == ' ' || c.is_ascii_digit());
         self.prefix = format!("{list} \"{name}\" ");
         let origin = self.key_origin(key);
         self.reader.add_place(self.prefix.trim_end(), &origin);
 
         let names = self.reader.names.defined.entry(self.name.clone()).or_default();
-        if let Some(first) = names.insert(name.clone(), origin) {
+        if let Some(earlier_origin) = names.insert(name.clone(), origin) {
             let kind = self.name.rsplit('.').next().unwrap_or_default();
-            let hint = format!("this name is already used at {first}; rename or remove one of them");
+            let hint = format!("this name is already used at {earlier_origin}; rename or remove one of them");
             self.error(key, format!("{kind} {name} is defined twice"), &hint);
         }
     }

@@ -100,7 +100,8 @@ impl FinalAction {
     /// The keys of which a route can have only one.
     pub const KEYS: [&str; 7] = ["pool", "node", "redirect", "answer", "refuse", "files", "direct"];
 
-    /// Reads the final action of a route, which need not have one.
+    /// Reads the final action of a route. Returns `Some(None)` if the route has no final action, and `None` if its keys
+    /// are invalid, which is reported to `s`.
     pub(super) fn read(s: &mut SectionReader<'_>) -> Option<Option<Self>> {
         let keys = DestinationKeys::read(s);
         let set_keys: Vec<_> = Self::KEYS.into_iter().filter(|key| s.is_set(key)).collect();
@@ -124,25 +125,30 @@ impl FinalAction {
             allow,
         } = keys?;
 
-        let to = pool
-            .map(ForwardTarget::Pool)
-            .or(node.map(|node| ForwardTarget::Node { node, strict }));
-        let regions = region.map(|prefer| RegionChoice { prefer, strict });
-        let forward = to.map(|to| {
+        let pool_target = pool.map(ForwardTarget::Pool);
+        let node_target = node.map(|node| ForwardTarget::Node { node, strict });
+        let action = if let Some(to) = pool_target.or(node_target) {
+            let regions = region.map(|prefer| RegionChoice { prefer, strict });
             Self::Forward(Forward {
                 to,
                 regions,
                 fallback,
                 passthrough,
             })
-        });
-
-        let local = redirect
-            .map(Self::Redirect)
-            .or(answer.map(Self::Answer))
-            .or(files.map(Self::Files));
-        let direct = direct.then(|| Self::Direct(allow.unwrap_or_default()));
-        Some(forward.or(local).or(refuse.map(Self::Refuse)).or(direct))
+        } else if let Some(redirect) = redirect {
+            Self::Redirect(redirect)
+        } else if let Some(answer) = answer {
+            Self::Answer(answer)
+        } else if let Some(files) = files {
+            Self::Files(files)
+        } else if let Some(status) = refuse {
+            Self::Refuse(status)
+        } else if direct {
+            Self::Direct(allow.unwrap_or_default())
+        } else {
+            return Some(None);
+        };
+        Some(Some(action))
     }
 }
 

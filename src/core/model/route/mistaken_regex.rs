@@ -41,11 +41,7 @@ pub(super) fn explain_regexes(conditions: &Conditions, is_refused: bool) -> Vec<
         ..
     } = conditions;
 
-    // `/.*` matches hidden files, which a route may refuse on purpose.
-    let matches_hidden_files = |path: &str| {
-        path.split_once("/.*")
-            .is_some_and(|(before, _)| before.is_empty() || before.ends_with('*'))
-    };
+    // `/.*` looks like a regular expression, but is the right pattern for refusing hidden files such as `/.env`.
     let is_intended = |path: &str| is_refused && matches_hidden_files(path);
     let regex_paths = paths
         .iter()
@@ -75,4 +71,10 @@ pub(super) fn explain_regexes(conditions: &Conditions, is_refused: bool) -> Vec<
         warnings.extend(explain_regexes(nested, is_refused));
     }
     warnings
+}
+
+/// Returns true for path patterns such as `/.*` and `/*/.*`, which match files whose names begin with a dot.
+fn matches_hidden_files(path: &str) -> bool {
+    path.split_once("/.*")
+        .is_some_and(|(folder, _)| folder.is_empty() || folder.ends_with('*'))
 }

@@ -117,6 +117,7 @@ fn check_length_and_wildcards(text: &str, bytes_max: usize) -> Result<(), Patter
     }
 }
 
+/// Validates a host pattern, and returns it in the form in which it is compared with requests.
 fn parse_host(text: &str) -> Result<Arc<str>, PatternError> {
     check_length_and_wildcards(text, HOST_BYTES_MAX)?;
     if !text.is_empty() && text.bytes().all(|byte| byte == b'*') {
@@ -136,7 +137,8 @@ fn parse_host(text: &str) -> Result<Arc<str>, PatternError> {
         return Ok(Arc::from(address.host.to_string()));
     }
 
-    // An address with wildcards is treated as a name, which can match an address: 10.0.0.* matches 10.0.0.1.
+    // A pattern with wildcards must have the syntax of a name. `10.0.0.*` has that syntax, since it was parsed as
+    // `10.0.0.x`, and matches 10.0.0.1 as text.
     if matches!(address.host, Host::Ip(_)) {
         Err(PatternError::Host)
     } else {

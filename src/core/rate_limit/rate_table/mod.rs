@@ -125,7 +125,8 @@ impl RateTable {
         let _ = self.update(hash, gcra, now, |arrival| Ok(gcra.charge(arrival, cost, now)));
     }
 
-    /// Replaces the arrival time of a key by the result of `decide`, unless that is a time to wait.
+    /// Passes the theoretical arrival time of a key to `decide`, and stores the new arrival time that `decide` returns.
+    /// If `decide` rejects the request, returns its error: the time to wait.
     fn update(
         &self,
         hash: u64,
@@ -133,31 +134,42 @@ impl RateTable {
         now: u64,
         decide: impl Fn(u64) -> Result<u64, Duration>,
     ) -> Result<(), Duration> {
+        // The key 0 marks a slot that was never used.
         let key = hash.max(1);
         loop {
             let level = self.levels.newest_level();
             let bucket = self.levels.bucket(level, hash);
-            let Some(slot) = bucket.find(key) else {
-                let before = self.find_in_earlier_levels(level, hash, now).unwrap_or_default();
-                // A key that is over its limit was found in an earlier level, where it stays, so it needs no new slot.
-                decide(before.next())?;
-                self.claim_slot(bucket, level, key, before, now);
-                continue;
-            };
+            if let Some(slot) = bucket.find(key) {
+                return Self::update_slot(slot, gcra, &decide);
+            }
 
-            let mut word = slot.load(Acquire);
-            loop {
-                let decision = decide(ArrivalTime(word).next());
-                let new_word = match decision {
-                    // A refusal only sets a mark, so nothing has to be written if it is set already.
-                    Err(_) if ArrivalTime(word).was_refused() => return decision.map(|_| ()),
-                    Err(_) => word | REFUSED,
-                    Ok(next) => ArrivalTime::new(next, gcra, ArrivalTime(word)).0,
-                };
-                match slot.compare_exchange_weak(word, new_word, AcqRel, Acquire) {
-                    Ok(_) => return decision.map(|_| ()),
-                    Err(newer) => word = newer,
-                }
+            // The key is new, or was last seen before the table grew. If its old state already rejects the request,
+            // the key needs no new slot. Otherwise it claims one, which the next iteration finds and updates.
+            let old_state = self.find_in_earlier_levels(level, hash, now).unwrap_or_default();
+            decide(old_state.next())?;
+            self.claim_slot(bucket, level, key, old_state, now);
+        }
+    }
+
+    /// Applies `decide` to the arrival time in `slot`, and retries if another thread changes the slot in between.
+    fn update_slot(
+        slot: &AtomicU64,
+        gcra: Gcra,
+        decide: &impl Fn(u64) -> Result<u64, Duration>,
+    ) -> Result<(), Duration> {
+        let mut word = slot.load(Acquire);
+        loop {
+            let arrival = ArrivalTime(word);
+            let decision = decide(arrival.next());
+            let new_word = match decision {
+                Ok(next) => ArrivalTime::new(next, gcra, arrival).0,
+                // A rejection only sets a flag, so nothing has to be written if the flag is set already.
+                Err(wait) if arrival.was_refused() => return Err(wait),
+                Err(_) => word | REFUSED,
+            };
+            match slot.compare_exchange_weak(word, new_word, AcqRel, Acquire) {
+                Ok(_) => return decision.map(|_| ()),
+                Err(newer) => word = newer,
             }
         }
     }

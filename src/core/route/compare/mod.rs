@@ -63,9 +63,12 @@ impl Comparison {
 
         // Every path begins with a slash. The only exception is `OPTIONS *`, for which nobody writes a route.
         let is_any_path = paths.iter().any(|path| path.as_str() == "/*");
+        // Tests a condition on `narrower` itself, or else on all of its `any` alternatives.
         let always_holds = |condition: &dyn Fn(&Conditions) -> bool| self.always_holds(narrower, condition);
 
-        self.try_step()
+        // All comparisons share a limit on their work. Beyond that limit, the result is false.
+        let is_within_work_limit = self.try_step();
+        is_within_work_limit
             && share.is_none_or(|share| share.percent == Percent::ALL)
             && always_holds(&|when| are_within(&when.listeners, listeners, |a, b| a == b))
             && always_holds(&|when| scheme.is_none() || when.scheme == *scheme)

@@ -207,6 +207,26 @@ struct HostIndexBuilder {
 }
 
 impl HostIndexBuilder {
+    fn add_for_any_host(&mut self, paths: &[PathPattern], route_index: u32) {
+        add_paths(self.any.get_or_insert_default(), b"", paths, route_index);
+    }
+
+    fn add_for_host(&mut self, host: &str, paths: &[PathPattern], route_index: u32) {
+        let mut host_key = reversed(host);
+        host_key.push(HOST_ENDS);
+        add_paths(&mut self.names, &host_key, paths, route_index);
+    }
+
+    /// Adds a route for all hosts with an ending such as `.example.com`.
+    fn add_for_host_ending(&mut self, ending: &str, paths: &[PathPattern], route_index: u32) {
+        if paths.is_empty() {
+            self.names.add_prefix(&reversed(ending), route_index);
+        } else {
+            // The rest of the host is unknown, so the paths cannot follow it in `names`. They get a separate tree.
+            add_paths(self.below.entry(ending.into()).or_default(), b"", paths, route_index);
+        }
+    }
+
     fn build(self) -> HostIndex {
         let mut forest = ForestBuilder::default();
         let any = self.any.map(|paths| forest.add_tree(paths));
@@ -220,6 +240,21 @@ impl HostIndexBuilder {
             names,
             any,
             forest: forest.build(),
+        }
+    }
+}
+
+/// Adds a route under `host_key` followed by each of `paths`. Without `paths`, the route is added for every path.
+fn add_paths(texts: &mut TrieTexts, host_key: &[u8], paths: &[PathPattern], route_index: u32) {
+    if paths.is_empty() {
+        texts.add_prefix(host_key, route_index);
+    }
+    for path in paths {
+        match PathKey::from_pattern(path) {
+            PathKey::Whole(path) => texts.add_exact(&[host_key, path.as_bytes()].concat(), route_index),
+            PathKey::Beginning(prefix) | PathKey::Checked(prefix) => {
+                texts.add_prefix(&[host_key, prefix.as_bytes()].concat(), route_index);
+            }
         }
     }
 }
@@ -284,7 +319,7 @@ struct TableBuilder {
 }
 
 impl TableBuilder {
-    /// Adds the next route, which keeps the counters of its `previous` entry.
+    /// Adds the next route. `previous` is the route's entry in the table that is replaced; its counters are kept.
     fn add(&mut self, route: &Route, route_index: u32, previous: Option<&RouteEntry>) {
         let indexed = choose_indexed_conditions(route);
         self.index_for_requests(route, indexed, route_index);
@@ -293,9 +328,10 @@ impl TableBuilder {
         }
 
         let seed = xxhash_rust::xxh3::xxh3_64(route.name.as_str().as_bytes());
-        let checked = conditions_checked_by_index(route, indexed);
+        // A lookup in the index proves some conditions, such as an exact host. Only the remaining ones need checks.
+        let already_checked = conditions_checked_by_index(route, indexed);
         self.headers.push(RouteHeader {
-            checks: self.checks.add(&route.when, checked, seed),
+            checks: self.checks.add(&route.when, already_checked, seed),
             ends: route.then.end.is_some(),
             is_passthrough: route.then.is_passthrough(),
             is_random: route.when.is_random(),
@@ -451,40 +487,26 @@ impl Table {
         rng: &mut Rng,
         stops: impl Fn(u32) -> bool,
     ) -> MatchedRoutes<'_> {
-        let mut lists = CandidateLists::default();
-        match facts.head() {
-            Some(head) => {
-                let mut buffer = [0; HOST_BYTES_MAX];
-                let host = reverse_host(head.host(), &mut buffer);
-                let own = if self.by_listener.is_empty() {
-                    None
-                } else {
-                    self.by_listener.get(facts.listener())
-                };
-                for hosts in own.into_iter().chain([&self.all_listeners]) {
-                    hosts.visit_candidates(host, head.path, &mut |route_indexes| lists.add(route_indexes));
-                }
-            }
-            None => {
-                lists.add(self.tcp_routes.get(facts.listener()).map_or(&[], Vec::as_slice));
-                if facts.undecrypted() == Some(Undecrypted::Https) {
-                    lists.add(&self.shared_routes);
-                }
-            }
-        }
+        let mut candidates = CandidateLists::default();
+        self.collect_candidates(facts, &mut candidates);
 
         let mut matched = MatchedRoutes {
             table: self,
             before: Vec::new(),
             end: None,
         };
-        while let Some(route_index) = lists.next() {
+        while let Some(route_index) = candidates.next() {
             let header = self.headers[route_index as usize];
-            // The decision to decrypt has to be the same each time: a request for a name that is passed through gets
-            // 421.
-            let is_skipped = (header.is_passthrough && facts.head().is_some())
-                || (header.is_random && facts.undecrypted().is_some());
-            if is_skipped || !self.checks.all_hold(header.checks, facts, rng) {
+            // Only whole TLS connections can be passed through, not HTTP requests.
+            if header.is_passthrough && facts.head().is_some() {
+                continue;
+            }
+            // Chance must not decide whether a TLS connection is decrypted. The decision has to be the same each time,
+            // because a decrypted request for a name that is passed through is rejected with 421.
+            if header.is_random && facts.undecrypted().is_some() {
+                continue;
+            }
+            if !self.checks.all_hold(header.checks, facts, rng) {
                 continue;
             }
 
@@ -495,6 +517,30 @@ impl Table {
             matched.before.push(route_index);
         }
         matched
+    }
+
+    /// Adds the routes that may match a request or a non-HTTP connection to `candidates`.
+    fn collect_candidates<'t, F: RequestFacts + ?Sized>(&'t self, facts: &F, candidates: &mut CandidateLists<'t>) {
+        match facts.head() {
+            Some(head) => {
+                let mut buffer = [0; HOST_BYTES_MAX];
+                let host = reverse_host(head.host(), &mut buffer);
+                let listener_index = if self.by_listener.is_empty() {
+                    None
+                } else {
+                    self.by_listener.get(facts.listener())
+                };
+                for hosts in listener_index.into_iter().chain([&self.all_listeners]) {
+                    hosts.visit_candidates(host, head.path, &mut |route_indexes| candidates.add(route_indexes));
+                }
+            }
+            None => {
+                candidates.add(self.tcp_routes.get(facts.listener()).map_or(&[], Vec::as_slice));
+                if facts.undecrypted() == Some(Undecrypted::Https) {
+                    candidates.add(&self.shared_routes);
+                }
+            }
+        }
     }
 
     /// Finds the final routes that earlier connections with these facts may have taken, whatever the time and the share
@@ -551,42 +597,22 @@ fn conditions_checked_by_index(route: &Route, planned: IndexedConditions) -> Ind
     }
 }
 
-fn add_to_index(hosts: &mut HostIndexBuilder, route: &Route, planned: IndexedConditions, route_index: u32) {
-    let when = &route.when;
-    let paths: &[PathPattern] = if planned.path { &when.paths } else { &[] };
-    let put_paths = |texts: &mut TrieTexts, host: &[u8]| {
-        if paths.is_empty() {
-            texts.add_prefix(host, route_index);
-        }
-        for path in paths {
-            match PathKey::from_pattern(path) {
-                PathKey::Whole(path) => texts.add_exact(&[host, path.as_bytes()].concat(), route_index),
-                PathKey::Beginning(prefix) | PathKey::Checked(prefix) => {
-                    texts.add_prefix(&[host, prefix.as_bytes()].concat(), route_index);
-                }
-            }
-        }
-    };
+/// Adds a route to `index` under each combination of its hosts and paths. If the route has no hosts, or `indexed`
+/// leaves them out, the route becomes a candidate for every host. The same holds for paths.
+fn add_to_index(index: &mut HostIndexBuilder, route: &Route, indexed: IndexedConditions, route_index: u32) {
+    let hosts: &[HostPattern] = if indexed.host { &route.when.hosts } else { &[] };
+    let paths: &[PathPattern] = if indexed.path { &route.when.paths } else { &[] };
 
-    if when.hosts.is_empty() || !planned.host {
-        put_paths(hosts.any.get_or_insert_default(), b"");
-        return;
+    if hosts.is_empty() {
+        index.add_for_any_host(paths, route_index);
     }
-
-    for host in &when.hosts {
+    for host in hosts {
         match HostKey::from_pattern(host) {
-            HostKey::Exact(host) => {
-                let mut host = reversed(host);
-                host.push(HOST_ENDS);
-                put_paths(&mut hosts.names, &host);
-            }
-            HostKey::Below(ending) | HostKey::Checked(Some(ending)) if paths.is_empty() => {
-                hosts.names.add_prefix(&reversed(ending), route_index);
-            }
+            HostKey::Exact(host) => index.add_for_host(host, paths, route_index),
             HostKey::Below(ending) | HostKey::Checked(Some(ending)) => {
-                put_paths(hosts.below.entry(ending.into()).or_default(), b"");
+                index.add_for_host_ending(ending, paths, route_index);
             }
-            HostKey::Checked(None) => put_paths(hosts.any.get_or_insert_default(), b""),
+            HostKey::Checked(None) => index.add_for_any_host(paths, route_index),
         }
     }
 }
@@ -596,27 +622,38 @@ impl HostIndex {
     /// route can name this host.
     fn visit_candidates<'t>(&'t self, reversed_host: Option<&[u8]>, path: &[u8], visit: &mut impl FnMut(&'t [u32])) {
         let Self { names, any, forest } = self;
-        if let Some(paths) = *any {
-            forest.walk(paths, path, visit);
+        if let Some(paths_of_any_host) = *any {
+            forest.walk(paths_of_any_host, path, visit);
+        }
+        let (Some(names), Some(host)) = (*names, reversed_host) else {
+            return;
+        };
+
+        // A key in `names` is a reversed host, then `HOST_ENDS`, then a path. So the walk along `www.example.com`
+        // passes `.example.com`, where the wildcard `*.example.com` is stored.
+        let mut walk = forest.start_walk(names);
+        let has_walked_host = walk.advance(host, &mut |wildcard| {
+            let NodeValues {
+                prefix_values: routes_for_all_paths,
+                exact_values: path_trees,
+            } = wildcard;
+            visit(routes_for_all_paths);
+            for &path_tree in path_trees {
+                forest.walk(TreeId(path_tree), path, visit);
+            }
+        });
+        if !has_walked_host {
+            return;
         }
 
-        if let Some(names) = *names
-            && let Some(host) = reversed_host
-        {
-            let mut walk = forest.start_walk(names);
-            // Values within a host belong to wildcards: see `names`.
-            let is_known = walk.advance(host, &mut |wildcard| {
-                visit(wildcard.prefix_values);
-                for &paths in wildcard.exact_values {
-                    forest.walk(TreeId(paths), path, visit);
-                }
-            });
-
-            let mut visit_prefix = |node: NodeValues<'t>| visit(node.prefix_values);
-            if is_known && walk.advance(&[HOST_ENDS], &mut visit_prefix) && walk.advance(path, &mut visit_prefix) {
-                visit(walk.exact_values());
+        // The rest of the key leads to the routes of exactly this host: first by path prefixes, then by the whole path.
+        for key_part in [[HOST_ENDS].as_slice(), path] {
+            let has_walked_part = walk.advance(key_part, &mut |node| visit(node.prefix_values));
+            if !has_walked_part {
+                return;
             }
         }
+        visit(walk.exact_values());
     }
 }
 

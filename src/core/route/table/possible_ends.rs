@@ -82,38 +82,42 @@ impl<'t> EndSearch<'t> {
             .take_while(|_| self.has_steps_left())
     }
 
-    /// Does the same as [`Self::find`] for one part of the conditions, and only among `routes`.
+    /// Returns the final routes among `routes` that HTTP requests matching `when` may reach; `None` stands for the
+    /// listener's pool. A route for which `intercepts` returns true keeps its requests from later routes, as a final
+    /// route does, but is not returned.
     fn find_for_part(
         &self,
         routes: impl Iterator<Item = &'t Route>,
         when: &Conditions,
-        stops: &impl Fn(&Route) -> bool,
+        intercepts: &impl Fn(&Route) -> bool,
     ) -> Vec<Option<&'t Route>> {
-        let mut earlier: Vec<&Route> = Vec::new();
-        let mut ends = Vec::new();
+        let mut earlier_routes: Vec<&Route> = Vec::new();
+        let mut final_routes = Vec::new();
         for route in routes {
-            let is_deciding = stops(route) || (route.then.end.is_some() && !route.then.is_passthrough());
-            if !is_deciding || self.comparison.excludes(&route.when, when) {
+            let takes_requests = intercepts(route) || (route.then.end.is_some() && !route.then.is_passthrough());
+            if !takes_requests || self.comparison.excludes(&route.when, when) {
                 continue;
             }
 
+            // The route gets the requests that match both `when` and its conditions, unless an earlier route takes all
+            // of those requests.
             let common_requests = Conditions {
                 any: vec![route.when.clone()],
                 ..when.clone()
             };
-            let takes_them_first = |other: &&Route| self.comparison.covers(&other.when, &common_requests);
-            if !stops(route) && !earlier.iter().any(takes_them_first) {
-                ends.push(Some(route));
+            let takes_common_requests = |earlier: &&Route| self.comparison.covers(&earlier.when, &common_requests);
+            if !intercepts(route) && !earlier_routes.iter().any(takes_common_requests) {
+                final_routes.push(Some(route));
             }
 
             if self.comparison.covers(&route.when, when) {
-                return ends;
+                return final_routes;
             }
-            earlier.push(route);
+            earlier_routes.push(route);
         }
 
         // No route takes all of the requests, so the rest reaches the listener's pool.
-        ends.push(None);
-        ends
+        final_routes.push(None);
+        final_routes
     }
 }

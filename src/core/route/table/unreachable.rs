@@ -102,7 +102,26 @@ impl Table {
         comparison: &Comparison,
         may_relay: &impl Fn(&ListenerName) -> bool,
     ) -> Option<u32> {
-        // A route that matches all of these requests also matches this example, so the index finds all candidates.
+        let matches_non_http = !when.needs_http() && when.listeners.iter().any(may_relay);
+        let is_covering = |&earlier: &u32| {
+            let earlier_when = &self.entries[earlier as usize].route.when;
+            let is_final = self.headers[earlier as usize].ends;
+            // A route applies to non-HTTP connections only if it names their listener and has no HTTP condition.
+            let misses_non_http = matches_non_http && (earlier_when.needs_http() || earlier_when.listeners.is_empty());
+            // `when` may match by the TLS server name, before there is an HTTP request for the earlier route to match.
+            let comes_too_late = !when.needs_http() && when.needs_server_name() && earlier_when.needs_http();
+            is_final && !misses_non_http && !comes_too_late && comparison.covers(earlier_when, when)
+        };
+
+        // A route that matches all requests of `when` matches any one of them, so one example finds all candidates.
+        let mut candidates = self.candidates_for_example(when);
+        std::iter::from_fn(|| candidates.next())
+            .take_while(|&earlier| earlier < route_index)
+            .find(is_covering)
+    }
+
+    /// Returns the routes that may match an example request with the first host, path and listener of `when`.
+    fn candidates_for_example(&self, when: &Conditions) -> CandidateLists<'_> {
         let host = first_value(when, |when| when.hosts.first()).map(|host| host.as_str().replace('*', "x"));
         let path = first_value(when, |when| when.paths.first()).map(|path| path.as_str().replace('*', "x"));
         let listener = first_value(when, |when| when.listeners.first());
@@ -111,31 +130,16 @@ impl Table {
         let host = reverse_host(host.as_deref().unwrap_or_default().as_bytes(), &mut buffer);
         let path = path.as_deref().unwrap_or("/").as_bytes();
         let mut lists = CandidateLists::default();
-        let own = listener.and_then(|name| self.by_listener.get(name));
-        for hosts in own.into_iter().chain([&self.all_listeners]) {
+        let listener_index = listener.and_then(|name| self.by_listener.get(name));
+        for hosts in listener_index.into_iter().chain([&self.all_listeners]) {
             hosts.visit_candidates(host, path, &mut |route_indexes| lists.add(route_indexes));
         }
-
-        let decides_about_relays = !when.needs_http() && when.listeners.iter().any(may_relay);
-        let is_covering = |&earlier: &u32| {
-            let earlier_when = &self.entries[earlier as usize].route.when;
-            let misses_relays =
-                decides_about_relays && (earlier_when.needs_http() || earlier_when.listeners.is_empty());
-            // Such a route may decide before a connection has requests.
-            let comes_too_late = !when.needs_http() && when.needs_server_name() && earlier_when.needs_http();
-            self.headers[earlier as usize].ends
-                && !misses_relays
-                && !comes_too_late
-                && comparison.covers(earlier_when, when)
-        };
-        std::iter::from_fn(|| lists.next())
-            .take_while(|&earlier| earlier < route_index)
-            .find(is_covering)
+        lists
     }
 }
 
-/// Returns true if these conditions match only requests for exactly this path, and GET or HEAD requests among them. If
-/// the path is the `health_path` of a listener, the listener responds to these itself, before any route.
+/// Returns true if `when` matches no other path than `health_path`, and may match GET or HEAD requests. A listener
+/// responds to GET and HEAD requests for its `health_path` itself, so they never reach a route.
 pub fn is_only_for_health_path(when: &Conditions, health_path: &str) -> bool {
     let Ok(path) = health_path.parse::<PathPattern>() else {
         return false;
