@@ -18,14 +18,16 @@ pub(crate) async fn wait_connected(node: &mut Stream) -> Result<(), CarryError> 
     poll_fn(|cx| node.poll_connected(cx)).await
 }
 
-/// Sends the bytes of a TCP client while the peer in between connects, unless the function `withholds` returns true for
-/// the first ones. They stay in the input buffer of the client, for another node. Returns the result of the connection
-/// and the number of bytes that were sent; `None`: the client has disconnected.
+/// Sends the bytes of a TCP client ahead, while the peer that carries the connection is still connecting to the node.
+/// The bytes also stay in the input buffer of the client, so that a retry can send them to another node. Nothing is
+/// sent while `must_hold_back` returns true for the first bytes.
+///
+/// Returns the result of connecting and the number of bytes sent, or `None` if the client has disconnected.
 pub(crate) async fn send_until_connected(
     client: &mut BufferedStream<Stream>,
     node: &mut Box<dyn CarriedStream>,
     buffers: &BufferPool,
-    withholds: &dyn Fn(&[u8]) -> bool,
+    must_hold_back: &dyn Fn(&[u8]) -> bool,
 ) -> Option<(Result<(), CarryError>, usize)> {
     let mut sent = 0;
     poll_fn(|cx| {
@@ -37,10 +39,9 @@ pub(crate) async fn send_until_connected(
         }
 
         let input = client.input.filled();
-        if sent < input.len()
-            && (sent > 0 || !withholds(input))
-            && let Poll::Ready(Ok(count)) = Pin::new(&mut *node).poll_write(cx, &input[sent..])
-        {
+        let has_begun = sent > 0;
+        let may_send = sent < input.len() && (has_begun || !must_hold_back(input));
+        if may_send && let Poll::Ready(Ok(count)) = Pin::new(&mut *node).poll_write(cx, &input[sent..]) {
             sent += count;
         }
         Poll::Pending

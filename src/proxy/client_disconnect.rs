@@ -74,33 +74,34 @@ impl BufferedStream<Stream> {
     }
 }
 
-/// Runs the future `work`, and returns its result, or `None` if the client disconnects first. Uses the timer `timer`
-/// only once the client has closed its sending side. `work` is pinned by the caller, because an async function holds a
-/// future twice that it takes by value.
+/// Runs `work` and returns its result, or `None` if the client disconnects first. A client that has closed only its
+/// sending side counts as disconnected after [`HALF_CLOSED_TIMEOUT`]; `timer` is used for nothing else.
+///
+/// The caller pins `work` to save memory: an async function that takes a future by value reserves room for it twice.
 pub(crate) async fn run_until_disconnect<T>(
     client: &mut BufferedStream<Stream>,
     timer: &mut DeadlineTimer,
     buffers: &BufferPool,
     mut work: Pin<&mut impl Future<Output = T>>,
 ) -> Option<T> {
-    let mut has_ended = false;
+    let mut is_half_closed = false;
     poll_fn(|cx| {
         if let Poll::Ready(done) = work.as_mut().poll(cx) {
             return Poll::Ready(Some(done));
         }
 
-        if !has_ended {
+        if !is_half_closed {
             match client.poll_presence_by_reading(cx, buffers) {
                 ClientPresence::Here => {}
                 ClientPresence::Gone => return Poll::Ready(None),
                 ClientPresence::Ended => {
-                    has_ended = true;
+                    is_half_closed = true;
                     timer.set_deadline(sys::now() + HALF_CLOSED_TIMEOUT);
                 }
             }
         }
 
-        if has_ended && timer.poll(cx).is_ready() {
+        if is_half_closed && timer.poll(cx).is_ready() {
             return Poll::Ready(None);
         }
         Poll::Pending

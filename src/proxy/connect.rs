@@ -177,8 +177,9 @@ pub(crate) struct ConnectionNeeds {
     pub(crate) proxy_header: Option<Box<[u8]>>,
 }
 
-/// Returns a connection or an HTTP/2 stream for a request to a node, and how long the connection was idle before;
-/// `None`: it is new. `alternatives`: see [`connect_or_fail_early`]; `None`: wait for this node.
+/// Returns a connection or an HTTP/2 stream for a request to a node, with its idle time if it is reused.
+///
+/// With `alternatives`, a slow connection attempt may be given up for another node: see [`connect_or_fail_early`].
 pub(crate) async fn reuse_or_connect(
     worker: &Rc<Worker>,
     picked: &PickedNode,
@@ -215,6 +216,7 @@ pub(crate) async fn reuse_or_connect(
         _ => None,
     };
     if let Some((connection, idle_time)) = reused {
+        // With `fresh_only`, this is a stream on a shared HTTP/2 connection, which counts as new.
         let idle_time = if fresh_only { None } else { Some(idle_time) };
         return Ok((connection, idle_time));
     }
@@ -255,8 +257,8 @@ pub(crate) async fn reuse_or_connect(
     Ok((connection?, None))
 }
 
-/// Returns a stream on a new HTTP/2 connection. Requests that arrive together and may share it wait for one that
-/// opens it.
+/// Returns a stream on a new HTTP/2 connection. Of several concurrent requests with `may_share`, only the first opens a
+/// connection. The others wait, and then try to get a stream on that connection.
 async fn open_http2_connection(
     worker: &Rc<Worker>,
     node: &NodeView,
@@ -266,21 +268,22 @@ async fn open_http2_connection(
     may_share: bool,
 ) -> Result<NodeConnection, ConnectError> {
     let mut waits = 0;
-    // Other requests wait for this one for as long as it holds `_opening`.
-    let _opening = loop {
+    // Other requests to the node wait until this guard is dropped.
+    let _opening_guard = loop {
         if !may_share {
             break None;
         }
-        let opening = worker.idle.borrow_mut().begin_opening(&node.live);
-        match opening {
-            Err(mut other_opening) if waits < OPENING_WAITS_MAX => {
-                let _ = other_opening.changed().await;
-            }
-            // It is the turn of this request, or it has waited often enough.
-            opening => break Some(opening),
-        }
+        let turn = worker.idle.borrow_mut().begin_opening(&node.live);
+        let mut other_opening = match turn {
+            Ok(guard) => break Some(guard),
+            Err(_) if waits >= OPENING_WAITS_MAX => break None,
+            Err(other_opening) => other_opening,
+        };
 
+        // Another request is opening a connection, and closes this channel when it is done.
+        let _ = other_opening.changed().await;
         waits += 1;
+
         let config = tls.map(|tls| &tls.config);
         let settings = &worker.shared.settings.idle;
         if let Some((stream, _)) = worker.idle.borrow_mut().open_stream(node, config, sys::now(), settings) {
@@ -327,13 +330,9 @@ pub(crate) async fn connect_or_fail_early(
     let node = picked.node();
     let pool = picked.pool().settings();
 
-    let slow_connect_time = node.connect_time().unwrap_or_default().saturating_mul(CONNECT_TIMES);
-    let address_count = u32::try_from(node.addresses.len()).unwrap_or(u32::MAX);
-    let patience_per_address = silence_timeout(node.live.response_time()).max(slow_connect_time);
-    let patience = opening_timeout(node, patience_per_address.saturating_mul(address_count));
-
-    let may_leave = pool.avoid_silent_nodes && (is_replayable || !pick_request.ask.stays_at(node));
-    if !may_leave || patience >= pool.connect_timeout {
+    let patience = connect_patience(node);
+    let may_switch_node = pool.avoid_silent_nodes && (is_replayable || !pick_request.ask.stays_at(node));
+    if !may_switch_node || patience >= pool.connect_timeout {
         return connecting.await;
     }
 
@@ -348,6 +347,14 @@ pub(crate) async fn connect_or_fail_early(
         return Err(ConnectError::Late(patience));
     }
     connecting.await
+}
+
+/// Returns how long to wait for a connection to `node` before another node is considered.
+fn connect_patience(node: &NodeView) -> Duration {
+    let slow_connect_time = node.connect_time().unwrap_or_default().saturating_mul(CONNECT_TIMES);
+    let address_count = u32::try_from(node.addresses.len()).unwrap_or(u32::MAX);
+    let patience_per_address = silence_timeout(node.live.response_time()).max(slow_connect_time);
+    opening_timeout(node, patience_per_address.saturating_mul(address_count))
 }
 
 /// Returns the time after which a node is blamed for a connection that it has `limit` for. A trunk has failed by then.
@@ -373,7 +380,8 @@ pub(crate) async fn confirm(
 /// Opens a connection to the first address of `node` that accepts one. It begins with the PROXY header, if there is
 /// one, and then with TLS. A connection through another peer without TLS may still be refused: see [`confirm`].
 ///
-/// The node accepts it with the first bytes. A caller that has none calls [`Stream::send_delayed_ack`].
+/// The last ACK of the TCP handshake is delayed until the first bytes are sent, so the node does not see the connection
+/// before then. A caller that has nothing to send must call [`Stream::send_delayed_ack`].
 pub(crate) async fn begin_connection(
     node: &NodeView,
     connect_timeout: Duration,
@@ -381,7 +389,7 @@ pub(crate) async fn begin_connection(
     proxy_header: Option<&[u8]>,
     scratch: &ScratchBuffer,
 ) -> Result<NodeConnection, ConnectError> {
-    let opened = |stream, address, carrier| NodeConnection {
+    let new_connection = |stream, address, carrier| NodeConnection {
         stream,
         setup: ConnectionSetup {
             address,
@@ -392,34 +400,38 @@ pub(crate) async fn begin_connection(
         },
     };
 
+    // Another peer, the carrier, connects to such a node on behalf of this peer.
     if node.settings().is_carried
         && let Some(&address) = node.addresses.first()
     {
         let convert = |error| ConnectError::from_carrier(error, connect_timeout);
         let (carrier, stream) = Carrier::open(node.live.best_trunk(), node.key, connect_timeout).map_err(convert)?;
         let greeting = Box::pin(greet_node(Stream::Carried(stream), tls, proxy_header, scratch));
-        return match timeout(opening_timeout(node, connect_timeout), greeting).await {
-            Ok(Ok(stream)) => Ok(opened(stream, address, Some(carrier))),
-            Ok(Err(error)) => Err(carrier.error().map_or(error, convert)),
-            Err(_) => Err(ConnectError::Timeout(connect_timeout)),
+        let Ok(greeted) = timeout(opening_timeout(node, connect_timeout), greeting).await else {
+            return Err(ConnectError::Timeout(connect_timeout));
         };
+        // If the carrier has failed, its error is the cause of the failed greeting.
+        let stream = greeted.map_err(|error| carrier.error().map_or(error, convert))?;
+        return Ok(new_connection(stream, address, Some(carrier)));
     }
 
     let mut last_error = ConnectError::NoAddress;
     let mut time_left = connect_timeout;
     for (index, &address) in node.addresses.iter().enumerate() {
         // An unreachable address must not use up the time of the addresses after it.
-        let remaining = u32::try_from(node.addresses.len() - index - 1).unwrap_or(u32::MAX);
-        let share = time_left / (remaining + 1);
+        let later_addresses = u32::try_from(node.addresses.len() - index - 1).unwrap_or(u32::MAX);
+        let address_timeout = time_left / (later_addresses + 1);
 
         let began = sys::now();
         let connecting = connect_to_address(&node.settings().address.host, address, tls, proxy_header, scratch);
-        match timeout(share, connecting).await {
+        let connected = timeout(address_timeout, connecting)
+            .await
+            .unwrap_or(Err(ConnectError::Timeout(connect_timeout)));
+        match connected {
             // The address may have passed to another container since the attempt began.
-            Ok(Ok(_)) if node.live.is_address_stale() => return Err(ConnectError::NoAddress),
-            Ok(Ok(stream)) => return Ok(opened(stream, address, None)),
-            Ok(Err(error)) => last_error = error,
-            Err(_) => last_error = ConnectError::Timeout(connect_timeout),
+            Ok(_) if node.live.is_address_stale() => return Err(ConnectError::NoAddress),
+            Ok(stream) => return Ok(new_connection(stream, address, None)),
+            Err(error) => last_error = error,
         }
         time_left = time_left.saturating_sub(sys::now().saturating_duration_since(began));
     }
@@ -495,9 +507,14 @@ pub(crate) fn report_node_connect_failure(worker: &Worker, picked: &PickedNode, 
         }
         // The log and the health of the peer report this for as long as it lasts.
         ConnectError::Unready(_) | ConnectError::Trunk(_) => return,
-        // A check that only connects finds nothing wrong with this node.
+        // This needs a warning, because a health check that only connects finds nothing wrong with the node.
         ConnectError::Http2(_) => {
-            if node.live.counts.mark_error_logged(ProtocolError::NotHttp.bit(false)) {
+            let is_tolerated = false;
+            let should_warn = node
+                .live
+                .counts
+                .mark_error_logged(ProtocolError::NotHttp.bit(is_tolerated));
+            if should_warn {
                 tracing::warn!(node = %node.settings().id, pool = %picked.pool().settings().name, %error,
                     "Cannot use HTTP/2 with a node. Enable it there, or remove \"http2 = true\" from its pool.");
             }
@@ -512,9 +529,10 @@ pub(crate) fn report_node_connect_failure(worker: &Worker, picked: &PickedNode, 
     increment(&node.live.counts.connect_failures);
     tracing::debug!(node = %node.settings().id, %error, "a connection to a node failed");
     match error {
-        ConnectError::Late(after) => {
-            let has_responded = |last| sys::now().saturating_duration_since(last) < *after;
-            if !node.live.last_response().is_some_and(has_responded) {
+        ConnectError::Late(waited) => {
+            let is_during_wait = |time| sys::now().saturating_duration_since(time) < *waited;
+            let has_responded_meanwhile = node.live.last_response().is_some_and(is_during_wait);
+            if !has_responded_meanwhile {
                 worker.report_silent_node(node);
             }
         }

@@ -266,11 +266,12 @@ impl Pump {
         } else {
             TURN_BYTES
         };
-        let turn_ends = self.bytes_moved + turn_bytes;
+        let yield_at_bytes = self.bytes_moved + turn_bytes;
 
         loop {
             let wants_input = self.decode_input(from, OUT_BYTES_MAX, replay_bytes_max)?;
-            if self.out_written < self.out.len() || self.direct > 0 {
+            let has_output = self.out_written < self.out.len() || self.direct > 0;
+            if has_output {
                 self.waits_for = PumpSide::Sink;
                 match self.poll_write(cx, from, to) {
                     Poll::Ready(written) => written.map_err(PumpError::Write)?,
@@ -304,7 +305,8 @@ impl Pump {
                     }
 
                     self.waits_for = PumpSide::Source;
-                    if self.bytes_moved >= turn_ends {
+                    if self.bytes_moved >= yield_at_bytes {
+                        // Returns `Pending` and schedules this task again, so that other tasks get a turn.
                         ready!(pin!(yield_now()).poll(cx));
                     }
                     ready!(self.poll_source(cx, from, to, buffers))?;
@@ -314,7 +316,8 @@ impl Pump {
         }
     }
 
-    /// Takes more bytes from the source, in the cheapest way for their speed. Ready if there is more work to do.
+    /// Takes more bytes from the source. A fast transfer is spliced by the kernel or gets a larger buffer. Ready if the
+    /// pump has more work to do.
     fn poll_source<A: AsyncRead + Framed + Unpin>(
         &mut self,
         cx: &mut Context<'_>,
@@ -322,8 +325,10 @@ impl Pump {
         to: &impl Framed,
         buffers: &BufferPool,
     ) -> Poll<Result<(), PumpError>> {
-        if self.full_reads >= BULK_READS && self.codec.is_none() {
-            if self.splice(from, to, buffers).map_err(PumpError::Read)? {
+        let is_bulk_transfer = self.full_reads >= BULK_READS && self.codec.is_none();
+        if is_bulk_transfer {
+            let has_spliced = self.splice(from, to, buffers).map_err(PumpError::Read)?;
+            if has_spliced {
                 return Poll::Ready(Ok(()));
             }
             from.input.resize_if_empty(BufferSize::Bulk, buffers);
@@ -331,8 +336,9 @@ impl Pump {
             from.input.resize_if_empty(BufferSize::Large, buffers);
         }
 
-        if self.poll_input(cx, from, buffers)?.is_pending() {
-            // The data so far is useful to the client while the source is silent.
+        let read = self.poll_input(cx, from, buffers)?;
+        if read.is_pending() {
+            // While the source is silent, the client should get the data that the compressor still holds.
             if self.codec.as_ref().is_some_and(|codec| codec.has_pending_output()) {
                 self.run_codec(Codec::flush).map_err(PumpError::Compress)?;
                 return Poll::Ready(Ok(()));
@@ -368,6 +374,7 @@ impl Pump {
     ) -> Result<bool, PumpError> {
         while self.state == State::Moving && self.may_have_short_rest() {
             if self.direct > 0 {
+                // Output that still waits in the input buffer blocks the decoder, so it moves to `out`.
                 self.out.extend_from_slice(&from.input.filled()[..self.direct]);
                 from.input.consume(std::mem::take(&mut self.direct));
                 self.encoder.write_suffix(&mut self.out);
@@ -442,9 +449,13 @@ impl Pump {
         self.decoder.skip(written as u64);
         self.bytes_moved += written as u64;
         self.bytes_written += written as u64;
-        if (1..COPY_BYTES_MAX).contains(&written) {
+        let has_slowed_down = (1..COPY_BYTES_MAX).contains(&written);
+        if has_slowed_down {
+            // The pump returns to ordinary reads.
             self.full_reads = 0;
         }
+
+        // Bytes that the sink did not accept are now in the input buffer.
         Ok(written > 0 || !from.input.is_empty())
     }
 
@@ -514,6 +525,8 @@ impl Pump {
         Ok(())
     }
 
+    /// Writes to the sink once, and removes the written bytes from the pending output. That output has two parts: the
+    /// rest of `self.out`, followed by the first `self.direct` bytes of the input buffer.
     fn poll_write<A, B>(
         &mut self,
         cx: &mut Context<'_>,
@@ -525,6 +538,7 @@ impl Pump {
     {
         let buffered = &self.out[self.out_written..];
         let written = if self.head_length > 0 {
+            // An HTTP/2 stream takes the head as a whole, apart from the body.
             to.send_head(&buffered[..self.head_length])?;
             std::mem::take(&mut self.head_length)
         } else if self.direct == 0 {
@@ -543,15 +557,7 @@ impl Pump {
         self.bytes_written += written as u64;
 
         let buffered_written = written.min(buffered.len());
-        self.out_written += buffered_written;
-        if self.out_written == self.out.len() {
-            self.out.clear();
-            self.out_written = 0;
-            if self.out.capacity() > 2 * OUT_BYTES_MAX {
-                // Only a body that was read before its node was picked needs so much.
-                self.out = Vec::new();
-            }
-        }
+        self.consume_out(buffered_written);
 
         let direct_written = written - buffered_written;
         if direct_written > 0 {
@@ -562,6 +568,19 @@ impl Pump {
             }
         }
         Poll::Ready(Ok(()))
+    }
+
+    /// Marks `count` more bytes of `self.out` as written, and empties it once all are.
+    fn consume_out(&mut self, count: usize) {
+        self.out_written += count;
+        if self.out_written == self.out.len() {
+            self.out.clear();
+            self.out_written = 0;
+            if self.out.capacity() > 2 * OUT_BYTES_MAX {
+                // Only a body that was read before its node was picked needs so much.
+                self.out = Vec::new();
+            }
+        }
     }
 }
 

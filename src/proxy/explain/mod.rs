@@ -211,6 +211,7 @@ impl Explainer {
         Ok(explanation)
     }
 
+    /// Explains how a listener would handle the request or connection in `question` if its client is not banned.
     fn explain_without_bans(&self, question: &ExplainRequest, rng: &mut Rng) -> Result<Explanation, ExplainError> {
         let listener = &self.choose_listener(question)?;
         let settings = listener.settings();
@@ -224,21 +225,28 @@ impl Explainer {
         let server_name = question.server_name.as_deref().map(str::as_bytes);
         let is_passed_through = find_passthrough(&view, listener, client, server_name, &self.beside.geo, rng).is_some();
 
-        let end = match (&settings.protocol, &question.head) {
-            _ if expects_proxy_header && question.proxy.is_none() => ExplainedAction::Close(ProxyHeaderError::Missing),
-            _ if !expects_proxy_header && question.proxy.is_some() => {
-                ExplainedAction::Close(ProxyHeaderError::Untrusted)
-            }
-            (Protocol::Http(http), Some(head)) if !is_passed_through => {
-                let explanation = explain_request(listener, http, view, &self.beside, head, question.from, rng);
-                return Ok(explanation);
-            }
-            (Protocol::Http(_), None) if !is_passed_through => ExplainedAction::Decrypt,
-            (Protocol::Proxy(proxy), _) if !proxy.admits(client) => ExplainedAction::Reset,
-            _ => {
-                let is_decrypted = !is_passed_through;
-                let explanation = explain_connection(listener, is_decrypted, view, &self.beside, question, rng);
-                return Ok(explanation);
+        let header_error = match question.proxy {
+            None if expects_proxy_header => Some(ProxyHeaderError::Missing),
+            Some(_) if !expects_proxy_header => Some(ProxyHeaderError::Untrusted),
+            _ => None,
+        };
+
+        // Traffic that reaches the routes returns early. `end` is the action for traffic that stops before them.
+        let end = if let Some(error) = header_error {
+            ExplainedAction::Close(error)
+        } else {
+            match (&settings.protocol, &question.head) {
+                (Protocol::Http(http), Some(head)) if !is_passed_through => {
+                    let explanation = explain_request(listener, http, view, &self.beside, head, question.from, rng);
+                    return Ok(explanation);
+                }
+                (Protocol::Http(_), None) if !is_passed_through => ExplainedAction::Decrypt,
+                (Protocol::Proxy(proxy), _) if !proxy.admits(client) => ExplainedAction::Reset,
+                _ => {
+                    let is_decrypted = !is_passed_through;
+                    let explanation = explain_connection(listener, is_decrypted, view, &self.beside, question, rng);
+                    return Ok(explanation);
+                }
             }
         };
 
@@ -314,6 +322,7 @@ enum ExplainedTraffic {
     Connection(Option<ListenerRole>),
 }
 
+/// Explains which node of the pool would get the traffic, and for an HTTP request, which node would get its retry.
 fn explain_forward(
     view: &View,
     upstream: &UpstreamTarget<'_>,
@@ -331,18 +340,20 @@ fn explain_forward(
         role,
         ..upstream.pick_request(ask, region)
     };
+    let is_http = target.is_some();
     let (pick, retry) = match view.rehearse_with_retry(&pick_request, is_healthy, rng) {
-        // A connection that is not HTTP has no target, and stays at its node.
-        Ok((node, _)) if target.is_none() => (Ok(node), None),
-        Ok((node, second_pick)) => {
-            let retry = match (no_retry_reason, second_pick) {
-                (Some(reason), _) => Err(reason),
-                (None, Ok(second_node)) => Ok(second_node),
-                (None, Err(UnavailableError::Full)) => Err(NoRetryReason::Full),
-                (None, Err(_)) => Err(NoRetryReason::NoOtherNode),
+        Ok((node, second_pick)) if is_http => {
+            let retry = match no_retry_reason {
+                Some(reason) => Err(reason),
+                None => second_pick.map_err(|error| match error {
+                    UnavailableError::Full => NoRetryReason::Full,
+                    _ => NoRetryReason::NoOtherNode,
+                }),
             };
             (Ok(node), Some(retry))
         }
+        // A connection that is not HTTP stays at its node.
+        Ok((node, _)) => (Ok(node), None),
         Err(error) => (Err(error), None),
     };
 

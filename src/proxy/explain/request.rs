@@ -188,13 +188,15 @@ impl RoutedRequest<'_> {
     }
 }
 
-/// Returns the reason why this request never leaves a node of the pool that does not respond. `None`: it is sent to
-/// another node if one is available.
+/// Returns the reason why this request would not be retried at another node if its node does not respond. Returns
+/// `None` if it would be retried.
 fn find_no_retry_reason(request: &RequestHead, pool: &Pool) -> Option<NoRetryReason> {
     let is_permitted =
         |is_replayable| AttemptError::Timeout.permitted_retry(&request.method, is_replayable) == RetryTarget::OtherNode;
     // Only the real request shows whether a body without `Content-Length` is too long.
     let is_too_long = matches!(request.length, Length::Counted(length) if length > REPLAY_BYTES_MAX as u64);
+    let method_permits_retry = is_permitted(true);
+    let body_permits_retry = is_permitted(!is_too_long);
 
     if !pool.avoid_silent_nodes {
         Some(NoRetryReason::Disabled)
@@ -203,9 +205,9 @@ fn find_no_retry_reason(request: &RequestHead, pool: &Pool) -> Option<NoRetryRea
     } else if request.expects_continue && !request.may_buffer_body(pool) {
         // The client sends its body only after 100 (Continue), so a node that does not respond has nothing of it.
         None
-    } else if !is_permitted(true) {
+    } else if !method_permits_retry {
         Some(NoRetryReason::Method)
-    } else if !is_permitted(!is_too_long) {
+    } else if !body_permits_retry {
         Some(NoRetryReason::Body)
     } else {
         None

@@ -9,18 +9,23 @@ use evenkeel_core::model::parse_server_name;
 
 /// The start of a record with handshake messages: its type, and the major version of every TLS.
 pub(super) const HANDSHAKE_RECORD: &[u8] = &[22, 3];
-/// Length of the type, the version and the length of a record.
-const RECORD_HEADER_BYTES: usize = 5;
+/// Length of the type and the version at the start of a record.
+const RECORD_TYPE_AND_VERSION_BYTES: usize = 3;
+/// Size of the length field of a record.
+const RECORD_LENGTH_BYTES: usize = 2;
 const CLIENT_HELLO: u8 = 1;
-/// Length of the type and the length of a handshake message.
-const MESSAGE_HEADER_BYTES: usize = 4;
+/// Size of the length field of a handshake message.
+const MESSAGE_LENGTH_BYTES: usize = 3;
 /// Length of the version and the random number at the start of a ClientHello.
 const VERSION_AND_RANDOM_BYTES: usize = 34;
 const SERVER_NAME_EXTENSION: &[u8] = &[0, 0];
 const HOST_NAME: &[u8] = &[0];
 
-/// Returns the server name in the first bytes of a connection, or `Some(None)` if they have none or are no ClientHello.
-/// `None`: more bytes are needed.
+/// Looks for the server name in the first bytes of a connection. Returns:
+///
+/// - `None` if more bytes are needed,
+/// - `Some(None)` if the bytes are no ClientHello, or a ClientHello without a name,
+/// - `Some(Some(name))` otherwise.
 pub(crate) fn find_server_name(mut bytes: &[u8]) -> Option<Option<Arc<str>>> {
     // The message may be divided among several records.
     let mut message = Vec::new();
@@ -33,15 +38,15 @@ pub(crate) fn find_server_name(mut bytes: &[u8]) -> Option<Option<Arc<str>>> {
             return Some(None);
         }
 
-        take(&mut bytes, RECORD_HEADER_BYTES - 2)?;
-        message.extend_from_slice(take_with_length(&mut bytes, 2)?);
-        match message.split_first() {
-            Some((&CLIENT_HELLO, mut rest)) => {
-                if let Some(hello) = take_with_length(&mut rest, MESSAGE_HEADER_BYTES - 1) {
-                    return Some(name_in_hello(hello));
-                }
-            }
-            _ => return Some(None),
+        take(&mut bytes, RECORD_TYPE_AND_VERSION_BYTES)?;
+        let fragment = take_with_length(&mut bytes, RECORD_LENGTH_BYTES)?;
+        message.extend_from_slice(fragment);
+
+        let Some((&CLIENT_HELLO, mut after_type)) = message.split_first() else {
+            return Some(None);
+        };
+        if let Some(complete_hello) = take_with_length(&mut after_type, MESSAGE_LENGTH_BYTES) {
+            return Some(name_in_hello(complete_hello));
         }
     }
 }
@@ -86,7 +91,8 @@ pub(crate) fn sample_hello(name: Option<&str>, record_bytes: usize) -> Vec<u8> {
     let with_length = |length_bytes: usize, bytes: &[u8]| {
         [&bytes.len().to_be_bytes()[size_of::<usize>() - length_bytes..], bytes].concat()
     };
-    let mut extensions = [&[0xfe, 0x0d][..], &with_length(2, &[7; 300])].concat();
+    let unknown_extension_type: &[u8] = &[0xfe, 0x0d];
+    let mut extensions = [unknown_extension_type, &with_length(2, &[7; 300])].concat();
     if let Some(name) = name {
         let names = with_length(2, &[HOST_NAME, &with_length(2, name.as_bytes())].concat());
         extensions.extend([SERVER_NAME_EXTENSION, &with_length(2, &names)].concat());
@@ -94,14 +100,16 @@ pub(crate) fn sample_hello(name: Option<&str>, record_bytes: usize) -> Vec<u8> {
 
     let hello = [
         &[3; VERSION_AND_RANDOM_BYTES][..],
+        // An empty session id, one cipher suite (0x1301) and one compression method (none), each after its length.
         &[0, 0, 2, 0x13, 1, 1, 0],
         &with_length(2, &extensions),
     ]
     .concat();
     let message = [&[CLIENT_HELLO][..], &with_length(3, &hello)].concat();
+    let minor_version = 1;
     message
         .chunks(record_bytes)
-        .flat_map(|part| [HANDSHAKE_RECORD, &[1], &with_length(2, part)].concat())
+        .flat_map(|part| [HANDSHAKE_RECORD, &[minor_version], &with_length(2, part)].concat())
         .collect()
 }
 

@@ -33,7 +33,7 @@ impl ForbiddenBytes {
         self.is_hello(bytes) || (self.proxy_header && !bytes.is_empty() && ProxyVersion::detect(bytes) != Some(None))
     }
 
-    /// Returns true, and counts it, if the connection of this sender begins with forbidden bytes.
+    /// Returns true, and counts the rejection, if the connection begins with a forbidden ClientHello or PROXY header.
     pub(crate) async fn reject(
         self,
         worker: &Worker,
@@ -43,6 +43,7 @@ impl ForbiddenBytes {
         timer: &mut DeadlineTimer,
     ) -> bool {
         if self.is_hello(stream.input.filled()) {
+            // The ClientHello comes too late: the connection was already routed without a server name.
             increment(&listener.failures.timeouts_handshake);
             return true;
         }

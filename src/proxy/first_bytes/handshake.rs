@@ -41,29 +41,32 @@ pub(super) async fn accept(
     deadline: Instant,
 ) -> Option<Stream> {
     let failures = &listener.failures;
-    let error = match timeout_at(deadline.into(), perform_handshake(worker, tls, stream)).await {
-        // An authority needs nothing but the handshake (RFC 8737 section 4).
-        Ok(Ok(stream)) if stream.session().alpn_protocol() == Some(CHALLENGE_PROTOCOL) => return None,
-        Ok(Ok(stream)) => {
-            increment(&listener.counts.handshakes_total);
-            if stream.session().handshake_kind() == Some(rustls::HandshakeKind::Resumed) {
-                increment(&listener.counts.handshakes_resumed);
-            }
-            return Some(Stream::Tls(Box::new(stream)));
-        }
-        Ok(Err(error)) => error,
-        Err(_) => {
-            increment(&failures.timeouts_handshake);
+    let Ok(handshake) = timeout_at(deadline.into(), perform_handshake(worker, tls, stream)).await else {
+        increment(&failures.timeouts_handshake);
+        return None;
+    };
+    let stream = match handshake {
+        Ok(stream) => stream,
+        Err(error) => {
+            increment(match error {
+                HandshakeError::Unrecognized(_) => &failures.names_unrecognized,
+                HandshakeError::Failed(_) => &failures.handshakes_failed,
+            });
+            tracing::debug!(%client, listener = %listener.settings().name, %error, "a TLS handshake failed");
             return None;
         }
     };
 
-    increment(match error {
-        HandshakeError::Unrecognized(_) => &failures.names_unrecognized,
-        HandshakeError::Failed(_) => &failures.handshakes_failed,
-    });
-    tracing::debug!(%client, listener = %listener.settings().name, %error, "a TLS handshake failed");
-    None
+    // A certificate authority that validates an ACME challenge needs nothing but the handshake (RFC 8737 section 4).
+    if stream.session().alpn_protocol() == Some(CHALLENGE_PROTOCOL) {
+        return None;
+    }
+
+    increment(&listener.counts.handshakes_total);
+    if stream.session().handshake_kind() == Some(rustls::HandshakeKind::Resumed) {
+        increment(&listener.counts.handshakes_resumed);
+    }
+    Some(Stream::Tls(Box::new(stream)))
 }
 
 async fn perform_handshake(

@@ -107,7 +107,8 @@ impl Arrival {
         })
     }
 
-    /// Replaces the sender by the client in its PROXY header, if it is a trusted proxy.
+    /// Reads the PROXY header of a trusted proxy, and sets `self.info` and `permit` for the client that the header
+    /// names. A PROXY header from any other sender is an error.
     async fn read_proxy_header(
         &mut self,
         worker: &Worker,
@@ -132,7 +133,8 @@ impl Arrival {
         }
 
         if settings.tls.is_none() && matches!(settings.protocol, Protocol::Tcp(_)) {
-            // The client may wait for its server to begin, so the relay looks at its first bytes.
+            // The client may send nothing until the server has spoken, so waiting here could block both. The relay
+            // checks for a PROXY header instead, when the first bytes arrive.
             self.forbidden.proxy_header = true;
             return Ok(());
         }
@@ -169,12 +171,13 @@ impl Arrival {
         let timeout = time_until(deadline);
         match read_ahead(&mut self.client, timer, &worker.buffers, timeout, find_server_name).await {
             Err(ReadAheadError::Timeout) => return Err(ArrivalError::Timeout),
-            // A health check of a proxy has only sent its header.
+            // A proxy that checks the health of this listener sends only a PROXY header, and closes.
             Err(ReadAheadError::Ended) if listener.proxy_protocol && self.client.input.is_empty() => {
                 return Err(ArrivalError::Closed);
             }
-            // The handshake, or the node, rejects an incomplete message.
-            found => self.info.server_name = found.ok().flatten(),
+            // The TLS handshake, or the node, rejects an incomplete ClientHello later.
+            Err(_) => self.info.server_name = None,
+            Ok(server_name) => self.info.server_name = server_name,
         }
         Ok(())
     }

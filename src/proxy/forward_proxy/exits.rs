@@ -8,7 +8,7 @@ use evenkeel_core::view::{Affinity, PickContext, PickRequest, PickedNode};
 use tokio::time::sleep;
 
 use super::error::ProxyError;
-use super::outbound::Outbound;
+use super::outbound::{OpenTunnelError, Outbound};
 use super::request::ProxyRequest;
 use crate::attempts::{Attempts, RetryDecision};
 use crate::http::retry::AttemptError;
@@ -29,8 +29,10 @@ pub(super) struct ExitSearch<'a> {
 }
 
 impl ExitSearch<'_> {
-    /// Tries the exits of a pool, and then those of its fallback. A client that names a region gets an exit in that
-    /// one, or in those that the route names instead, and in no other.
+    /// Connects to the destination through an exit of the target's pool, or else of its fallback pool.
+    ///
+    /// If the client asks for an exit region, the choice of regions is strict: the exit must be in the regions of the
+    /// route, or in the requested region if the route names none.
     pub(super) async fn open(&self, target: &UpstreamTarget<'_>) -> Result<Outbound, ProxyError> {
         let exit_region = self.request.destination.exit_region.as_ref();
         let required_regions = exit_region.map(|region| {
@@ -63,25 +65,26 @@ impl ExitSearch<'_> {
         opened
     }
 
+    /// Tries one exit of a pool after another, until one reaches the destination or no retry is permitted. On failure,
+    /// returns the error of the last exit that was tried, if there was one.
     async fn open_in_pool(
         &self,
         mut pick_request: PickRequest<'_>,
         has_fallback: bool,
     ) -> Result<Outbound, ProxyError> {
         let mut attempts = Attempts::default();
-        let mut last_failure: Option<(ProxyError, AttemptError)> = None;
+        let mut last_error: Option<ProxyError> = None;
 
         loop {
-            let mut picked = match (self.pick_exit(&mut pick_request, &mut attempts).await, last_failure) {
-                (Ok(picked), _) => picked,
-                (Err(_), Some((last_error, _))) => return Err(last_error),
-                (Err(error), None) => return Err(error),
-            };
+            let pick = self.pick_exit(&mut pick_request, &mut attempts).await;
+            let mut picked = pick.map_err(|pick_error| last_error.unwrap_or(pick_error))?;
             picked.begin_relay();
-            if let Some((error, failure)) = last_failure
-                && attempts.decide_and_count_retry(&picked, failure, &pick_request, sys::now()) == RetryDecision::No
-            {
-                return Err(error);
+
+            if let Some(error) = last_error {
+                let retry = attempts.decide_and_count_retry(&picked, attempt_error(error), &pick_request, sys::now());
+                if retry == RetryDecision::No {
+                    return Err(error);
+                }
             }
 
             let error = match self.open_at_exit(&picked, &pick_request, &attempts, has_fallback).await {
@@ -94,20 +97,16 @@ impl ExitSearch<'_> {
                 Err(error) => error,
             };
 
-            // Other errors may be those of the destination, so they count as retries: all exits would have them.
-            let failure = if error == ProxyError::EXIT_DOWN {
-                AttemptError::Connect
-            } else {
-                AttemptError::LocalConnect
-            };
-            if !attempts.record_failure_and_check_retry(&picked, failure, &pick_request, sys::now()) {
+            let may_retry =
+                attempts.record_failure_and_check_retry(&picked, attempt_error(error), &pick_request, sys::now());
+            if !may_retry {
                 return Err(error);
             }
-            last_failure = Some((error, failure));
+            last_error = Some(error);
         }
     }
 
-    /// Picks an exit that was not tried yet. Waits only if all are full, and then for any of them.
+    /// Picks an exit that was not tried yet. If all exits are full, waits in the queue of the pool.
     async fn pick_exit(
         &self,
         pick_request: &mut PickRequest<'_>,
@@ -115,18 +114,22 @@ impl ExitSearch<'_> {
     ) -> Result<PickedNode, ProxyError> {
         loop {
             pick_request.ask = self.pick_context(pick_request.pool, pick_request.regions, attempts);
-            // The clients in the queue of the pool may all wait for another region.
+            // The first try skips the queue, because the clients in it may all wait for exits in another region.
             let picked = if let Ok(picked) = pick_next_now(self.worker, pick_request, attempts.nodes()) {
                 picked
             } else {
                 if self.request.session.is_some() {
+                    // A session that has to wait takes whichever exit becomes free first.
                     pick_request.ask.stick = Affinity::Free;
                 }
                 pick_or_wait(self.worker, self.listener, pick_request, attempts.nodes(), || false).await?
             };
 
-            // A node without a region counts as being near the peer, which says nothing about where its traffic leaves.
-            if picked.node().settings().region.is_some() || self.request.destination.exit_region.is_none() {
+            // The pick treats an exit without a region as near this peer, but its traffic may leave anywhere. So such
+            // an exit is skipped if the client asks for a region.
+            let exit_has_region = picked.node().settings().region.is_some();
+            let accepts_any_region = self.request.destination.exit_region.is_none();
+            if exit_has_region || accepts_any_region {
                 return Ok(picked);
             }
             attempts.add_node(&picked);
@@ -151,7 +154,8 @@ impl ExitSearch<'_> {
         })
     }
 
-    /// Asks one exit for the destination. A slow one is only given up for another one.
+    /// Connects to the picked exit, and asks it for a tunnel to the destination. The timeout of the exit applies only
+    /// if there is another exit or a fallback pool to try.
     async fn open_at_exit(
         &self,
         picked: &PickedNode,
@@ -159,37 +163,8 @@ impl ExitSearch<'_> {
         attempts: &Attempts,
         has_fallback: bool,
     ) -> Result<Outbound, ProxyError> {
-        let connect = async || {
-            let connected = connect_to_node(
-                self.worker,
-                self.listener,
-                picked,
-                pick_request,
-                attempts,
-                self.info,
-                ConnectMode::Confirmed,
-            )
-            .await;
-            let connection = connected.map_err(|_| ProxyError::EXIT_DOWN)?;
-            Ok::<_, ProxyError>(Outbound {
-                carrier: connection.setup.carrier,
-                ..Outbound::new(connection.stream)
-            })
-        };
-
-        // Completes after the timeout of the exit, but never if there is no other one to try.
-        let give_up = async {
-            sleep(picked.pool().settings().exit.timeout).await;
-            self.worker.request_health_check(picked.node());
-            let may_retry = attempts.has_retry_left(picked.pool());
-            let has_alternative =
-                has_fallback || (may_retry && attempts.can_switch_node(self.worker, picked, pick_request));
-            if !has_alternative {
-                pending::<()>().await;
-            }
-        };
-
-        let mut outbound = connect().await?;
+        let mut outbound = self.connect_to_exit(picked, pick_request, attempts).await?;
+        let give_up = self.wait_until_giving_up(picked, pick_request, attempts, has_fallback);
         let opened = tokio::select! {
             opened = outbound.open_tunnel(&picked.pool().settings().exit, self.request) => opened,
             () = give_up => return Err(ProxyError::TIMEOUT),
@@ -197,13 +172,13 @@ impl ExitSearch<'_> {
 
         match opened {
             // The exit has refused a tunnel, but may forward the plain request, which gets a new connection.
-            Ok(Ok(())) if !outbound.is_tunnel => Ok(Outbound {
+            Ok(()) if !outbound.is_tunnel => Ok(Outbound {
                 is_tunnel: false,
-                ..connect().await?
+                ..self.connect_to_exit(picked, pick_request, attempts).await?
             }),
-            Ok(Ok(())) => Ok(outbound),
-            Ok(Err(refusal)) => Err(refusal),
-            Err(error) => {
+            Ok(()) => Ok(outbound),
+            Err(OpenTunnelError::Destination(error)) => Err(error),
+            Err(OpenTunnelError::Exit(error)) => {
                 if let Some(times) = self.worker.exits_failed.count_and_take_if_due(sys::now()) {
                     tracing::warn!(node = %picked.node().settings().id, %error, times,
                         "An exit does not work as a proxy. Check `exit` in its pool.");
@@ -212,5 +187,57 @@ impl ExitSearch<'_> {
                 Err(ProxyError::EXIT_DOWN)
             }
         }
+    }
+
+    async fn connect_to_exit(
+        &self,
+        picked: &PickedNode,
+        pick_request: &PickRequest<'_>,
+        attempts: &Attempts,
+    ) -> Result<Outbound, ProxyError> {
+        let connected = connect_to_node(
+            self.worker,
+            self.listener,
+            picked,
+            pick_request,
+            attempts,
+            self.info,
+            ConnectMode::Confirmed,
+        )
+        .await;
+        let connection = connected.map_err(|_| ProxyError::EXIT_DOWN)?;
+        Ok(Outbound {
+            carrier: connection.setup.carrier,
+            ..Outbound::new(connection.stream)
+        })
+    }
+
+    /// Waits for the timeout of the picked exit, and requests a health check of it. Then completes if there is another
+    /// exit or a fallback pool to try, and otherwise never.
+    async fn wait_until_giving_up(
+        &self,
+        picked: &PickedNode,
+        pick_request: &PickRequest<'_>,
+        attempts: &Attempts,
+        has_fallback: bool,
+    ) {
+        sleep(picked.pool().settings().exit.timeout).await;
+        self.worker.request_health_check(picked.node());
+        let may_retry = attempts.has_retry_left(picked.pool());
+        let has_alternative =
+            has_fallback || (may_retry && attempts.can_switch_node(self.worker, picked, pick_request));
+        if !has_alternative {
+            pending::<()>().await;
+        }
+    }
+}
+
+/// Classifies an error for the retry rules. Only an exit that is down counts as an unreachable node, which may be
+/// exempt from the retry limit. Any other error may come from the destination, and would then repeat at every exit.
+fn attempt_error(error: ProxyError) -> AttemptError {
+    if error == ProxyError::EXIT_DOWN {
+        AttemptError::Connect
+    } else {
+        AttemptError::LocalConnect
     }
 }

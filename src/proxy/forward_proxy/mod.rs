@@ -58,7 +58,8 @@ pub(crate) use http::parse_destination;
 /// Time in which a client has to send its request, with its login.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Serves one connection of a client from start to end.
+/// Serves one connection of a client: reads its request, connects to the destination, and transfers the data. An error
+/// in any of these steps is logged, and sent to the client if it is still connected.
 pub(crate) async fn serve(
     worker: &Worker,
     listener: &OpenListener,
@@ -94,7 +95,8 @@ pub(crate) async fn serve(
         Ok::<_, ProxyError>((request.plain, outbound, permits))
     };
     let served = match opening.await {
-        Ok((plain, outbound, _permits)) => {
+        // The permits count the connection against the limits of its routes until the transfer ends.
+        Ok((plain_request, outbound, _permits)) => {
             let transfer = Transfer {
                 worker,
                 listener,
@@ -102,7 +104,7 @@ pub(crate) async fn serve(
                 relayed: &relayed,
             };
             transfer
-                .run(&mut client, plain.as_ref(), outbound, &mut log_guard)
+                .run(&mut client, plain_request.as_ref(), outbound, &mut log_guard)
                 .await
         }
         Err(error) => Err(error),

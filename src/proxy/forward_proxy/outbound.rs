@@ -25,6 +25,20 @@ pub(super) struct Outbound {
     pub(super) is_tunnel: bool,
 }
 
+/// The reason why an exit has opened no tunnel.
+pub(super) enum OpenTunnelError {
+    /// The exit works, but cannot or may not connect to the destination.
+    Destination(ProxyError),
+    /// The exit itself is at fault: for example, it breaks its protocol or rejects the login.
+    Exit(io::Error),
+}
+
+impl From<io::Error> for OpenTunnelError {
+    fn from(error: io::Error) -> Self {
+        Self::Exit(error)
+    }
+}
+
 impl Outbound {
     /// Returns a connection that leads to the destination.
     pub(super) fn new(stream: Stream) -> Self {
@@ -37,24 +51,26 @@ impl Outbound {
         }
     }
 
-    /// Opens the tunnel in the protocol of the exit. The outer error is a fault of the exit itself.
+    /// Asks the exit for a tunnel to the destination, with SOCKS5 or HTTP CONNECT. If an HTTP exit refuses the tunnel
+    /// but may forward the plain request itself, this clears `is_tunnel` and succeeds.
     pub(super) async fn open_tunnel(
         &mut self,
         exit: &ExitSettings,
         request: &ProxyRequest,
-    ) -> io::Result<Result<(), ProxyError>> {
+    ) -> Result<(), OpenTunnelError> {
         let to = &request.destination.address;
         let io = &mut self.stream.io;
 
         if exit.protocol == ExitProtocol::Socks5 {
             authenticate_socks5(io, exit.login.as_ref()).await?;
-            return Ok(match connect_socks5(io, to).await? {
-                socks::SUCCEEDED => Ok(()),
-                socks::NOT_ALLOWED => Err(ProxyError::NOT_ALLOWED),
-                socks::REFUSED => Err(ProxyError::REFUSED),
-                socks::TIMED_OUT => Err(ProxyError::TIMEOUT),
-                _ => Err(ProxyError::UNREACHABLE),
-            });
+            let error = match connect_socks5(io, to).await? {
+                socks::SUCCEEDED => return Ok(()),
+                socks::NOT_ALLOWED => ProxyError::NOT_ALLOWED,
+                socks::REFUSED => ProxyError::REFUSED,
+                socks::TIMED_OUT => ProxyError::TIMEOUT,
+                _ => ProxyError::UNREACHABLE,
+            };
+            return Err(OpenTunnelError::Destination(error));
         }
 
         // A plain request gets a tunnel too, because the errors of an exit can then be told from those of a website.
@@ -64,14 +80,14 @@ impl Outbound {
                 self.is_tunnel = false;
             }
             Err(refusal) => {
-                return match refusal.status {
-                    401 | 407 => Err(io::Error::other("the proxy rejects the user or the password")),
-                    504 => Ok(Err(ProxyError::TIMEOUT)),
-                    500.. => Ok(Err(ProxyError::UNREACHABLE)),
-                    _ => Ok(Err(ProxyError::NOT_ALLOWED)),
-                };
+                return Err(match refusal.status {
+                    401 | 407 => OpenTunnelError::Exit(io::Error::other("the proxy rejects the user or the password")),
+                    504 => OpenTunnelError::Destination(ProxyError::TIMEOUT),
+                    500.. => OpenTunnelError::Destination(ProxyError::UNREACHABLE),
+                    _ => OpenTunnelError::Destination(ProxyError::NOT_ALLOWED),
+                });
             }
         }
-        Ok(Ok(()))
+        Ok(())
     }
 }

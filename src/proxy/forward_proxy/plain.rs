@@ -24,9 +24,11 @@ use crate::http::message::{HttpVersion, Length, RequestHead, ResponseHead};
 use crate::relay::{RelayEnd, RelayLimits};
 use crate::stream::{AbortOnClose, BufferedStream, Stream};
 
-/// Sends a request and returns its response. `exit`: the HTTP proxy that gets the request, if there is no tunnel. The
-/// functions are called with the number of bytes from the client and to it. After an error, the client has no response
-/// yet.
+/// Sends a plain HTTP request to the server, passes the response on to the client, and returns how the transfer ended.
+/// An error means that the client has got no final response, so the caller can still send one.
+///
+/// `exit` is the HTTP proxy that gets the request, if there is no tunnel. `count_up` and `count_down` are called with
+/// the number of bytes written to the server and to the client.
 pub(super) async fn forward(
     client: &mut ProxyClient<'_>,
     server: &mut BufferedStream<Stream>,
@@ -51,23 +53,23 @@ pub(super) async fn forward(
     });
     let mut download = Download::new();
 
-    let mut is_sent = false;
+    let mut is_upload_over = false;
     let mut last_activity = None;
     let ended = poll_fn(|cx| {
         if let Some(end) = (limits.over)() {
             return Poll::Ready(end);
         }
 
-        if !is_sent {
+        if !is_upload_over {
             match upload.poll(cx, client, &mut server.io, buffers, 0) {
                 // A server may respond without reading the whole request.
-                Poll::Ready(Ok(()) | Err(PumpError::Write(_))) => is_sent = true,
+                Poll::Ready(Ok(()) | Err(PumpError::Write(_))) => is_upload_over = true,
                 Poll::Ready(Err(_)) => return Poll::Ready(RelayEnd::Broken),
                 Poll::Pending => {}
             }
         }
 
-        let presence = if is_sent {
+        let presence = if is_upload_over {
             client.poll_presence_by_reading(cx, buffers)
         } else {
             ClientPresence::Here
@@ -78,6 +80,7 @@ pub(super) async fn forward(
             Poll::Pending => {}
         }
 
+        // The timer restarts whenever bytes have moved, or the client has closed its sending side.
         let activity = Some((upload.progress() + download.pump.progress(), presence));
         if activity != last_activity {
             last_activity = activity;
@@ -96,7 +99,7 @@ pub(super) async fn forward(
     count_down(download.pump.bytes_written());
     match ended {
         RelayEnd::Closed => close_after_response(&mut client.io).await,
-        _ if !download.is_final => return Err(ProxyError::NO_RESPONSE),
+        _ if !download.has_final_head => return Err(ProxyError::NO_RESPONSE),
         _ => client.io.abort_on_close(),
     }
     Ok(ended)
@@ -137,7 +140,7 @@ struct Download {
     reader: ResponseReader,
     pump: Pump,
     /// True once the head of the final response has arrived.
-    is_final: bool,
+    has_final_head: bool,
 }
 
 impl Download {
@@ -146,10 +149,12 @@ impl Download {
         Self {
             reader: ResponseReader::new(Tolerance::Lenient),
             pump,
-            is_final: false,
+            has_final_head: false,
         }
     }
 
+    /// Passes the interim (1xx) responses and then the final response from the server to the client. Ready with
+    /// [`RelayEnd::Closed`] once the final response is complete.
     fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -161,25 +166,29 @@ impl Download {
         loop {
             // The pump first passes on the last head that was read, and the body if that head was the final one.
             match ready!(self.pump.poll(cx, server, client, buffers, 0)) {
-                Ok(()) if self.is_final => return Poll::Ready(RelayEnd::Closed),
+                Ok(()) if self.has_final_head => return Poll::Ready(RelayEnd::Closed),
                 Ok(()) => {}
                 Err(_) => return Poll::Ready(RelayEnd::Broken),
             }
 
             let mut head = ResponseHead::default();
-            match self.reader.read_head(server.input.filled(), request, &mut head) {
-                // The client would take the 407 of an exit for one of its own proxy.
-                Ok(Some(_)) if matches!(head.status, 101 | 407) => return Poll::Ready(RelayEnd::Broken),
-                Ok(Some(length)) => server.input.consume(length),
+            let head_length = match self.reader.read_head(server.input.filled(), request, &mut head) {
+                Ok(Some(length)) => length,
+                // The head is incomplete.
                 Ok(None) => match ready!(server.poll_fill(cx, buffers)) {
                     Ok(0) | Err(_) => return Poll::Ready(RelayEnd::Broken),
                     Ok(_) => continue,
                 },
                 Err(_) => return Poll::Ready(RelayEnd::Broken),
+            };
+            // No upgrade (101) was requested. A 407 of the exit would look as if this proxy rejected the client.
+            if matches!(head.status, 101 | 407) {
+                return Poll::Ready(RelayEnd::Broken);
             }
+            server.input.consume(head_length);
 
-            self.is_final = head.status >= 200;
-            if self.is_final {
+            self.has_final_head = head.status >= 200;
+            if self.has_final_head {
                 let plan = ResponsePlan::new(request, &head, false);
                 let date = httpdate::fmt_http_date(sys::wall_now());
                 let decoder = Decoder::for_response(head.length, Tolerance::Lenient);

@@ -147,6 +147,7 @@ fn reject_during_maintenance(context: &ConnectionContext<'_>, exchange: &Exchang
     }
 }
 
+/// Returns where the routes send the request. The dashboard has no user yet: [`authorize`] adds it after the login.
 fn find_destination<'r, 'a: 'r>(
     context: &ConnectionContext<'a>,
     exchange: &Exchange,

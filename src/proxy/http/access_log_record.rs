@@ -119,6 +119,8 @@ pub(super) fn record_unreadable_request(context: &ConnectionContext<'_>, exchang
     write_record(context, exchange, context.listener.log.as_deref(), false);
 }
 
+/// Writes the exchange to the access log and exports its trace, where these are enabled. Then resets `exchange.note`
+/// for the next request. `has_request` is false if the head of the request could not be read.
 fn write_record(context: &ConnectionContext<'_>, exchange: &mut Exchange, log: Option<&AccessLog>, has_request: bool) {
     let ConnectionContext {
         worker,
@@ -161,6 +163,7 @@ fn write_record(context: &ConnectionContext<'_>, exchange: &mut Exchange, log: O
             HttpVersion::Http2 => "HTTP/2.0",
         },
     };
+    let is_response_from_node = note.own.is_none();
     let record = AccessLogRecord {
         began: wall.checked_sub(duration).unwrap_or(wall),
         duration,
@@ -175,12 +178,12 @@ fn write_record(context: &ConnectionContext<'_>, exchange: &mut Exchange, log: O
         route: routed.decision.end.as_ref().map(|entry| &entry.route.name),
         scheme: routed.scheme(listener).as_str(),
         request: has_request.then_some(logged),
-        response: note.own.is_none().then_some(&response.fields),
+        response: is_response_from_node.then_some(&response.fields),
         tls: origin.tls,
         note,
     };
 
-    // The generator is in use only if this runs because a task has panicked.
+    // `worker.rng` can be borrowed already only if a destructor calls this function during a panic.
     if let Some(log) = log
         && let Ok(mut rng) = worker.rng.try_borrow_mut()
     {

@@ -10,7 +10,7 @@ use std::ops::ControlFlow;
 use std::ops::ControlFlow::{Break, Continue};
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use evenkeel_core::model::Pool;
 use evenkeel_core::model::bounds::BODY_BUFFERS_BYTES_MAX;
@@ -20,7 +20,7 @@ use tokio::io::sink;
 
 use super::body::{Decoder, Encoder};
 use super::body_memory::REQUEST_BUFFERS;
-use super::client_connection::ClientConnection;
+use super::client_connection::{ClientConnection, ConnectionContext};
 use super::encoded_message::EncodedMessage;
 use super::exchange::{Exchange, Replay};
 use super::forward::write_continue;
@@ -28,6 +28,7 @@ use super::message::Length;
 use super::reply::Reply;
 use super::status_reply::StatusReply;
 use super::upload::{BodyDeadlines, reply_for_body_error};
+use crate::copy::Pump;
 use crate::listener_counters::increment;
 use crate::request_limits::has_few_connections_left;
 use crate::upstream_target::UpstreamTarget;
@@ -74,7 +75,9 @@ pub(super) async fn read_body_ahead(
         Length::Counted(length) => (client.input.len() as u64) < length,
         Length::Chunked => true,
     };
-    if !is_incomplete || grpc.is_some() || !matches!(replay, Replay::Whole) {
+    let is_unread = matches!(replay, Replay::Whole);
+    let may_read_ahead = is_incomplete && is_unread && grpc.is_none();
+    if !may_read_ahead {
         return Continue(());
     }
 
@@ -117,8 +120,10 @@ async fn ask_for_body(connection: &mut ClientConnection<'_>) -> ControlFlow<Repl
     }
 }
 
-/// Reads the body of the request, until it ends or exceeds the `buffer` of its pool, or there is no time or memory
-/// left for it. The node gets the rest as it arrives. With `needs_length`, the body waits for memory while it has time.
+/// Reads the body of the request into memory, until it ends or exceeds the `buffer` of its pool, or there is no time or
+/// memory left for it. The node gets the rest as it arrives. Breaks with a reply if the body is invalid or too slow.
+///
+/// With `needs_length`, a lack of memory only pauses the reading, until the `buffer_wait` of the pool is over.
 async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool, needs_length: bool) -> ControlFlow<Reply> {
     let buffer_bytes_max = usize::try_from(pool.buffer.min(BODY_BUFFERS_BYTES_MAX)).unwrap_or(usize::MAX);
     let ClientConnection {
@@ -146,25 +151,25 @@ async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool, needs_len
     };
     // A copy that grows step by step would take up to twice the memory.
     upload.start_replay_copy(usize::try_from(expected_bytes).unwrap_or(0));
-    let copies = if pool.http2 || routed.keeps_body_copy(request) {
-        2
-    } else {
-        1
-    };
+    let is_stored_twice = pool.http2 || routed.keeps_body_copy(request);
+    let copies = if is_stored_twice { 2 } else { 1 };
 
     let mut deadlines = BodyDeadlines::new(began, None);
     poll_fn(|cx| {
         loop {
-            let allowed_bytes = if !needs_length || body_memory.claim_room() {
+            let may_grow = if needs_length { body_memory.claim_room() } else { true };
+            let allowed_bytes = if may_grow {
                 buffer_bytes_max
             } else {
                 buffer_bytes_max.min(SMALL_BODY_BYTES)
             };
+            // The pump only collects the body. It is ready at the end, or once it has more than `allowed_bytes`.
             let polled = upload.poll(cx, client, &mut sink(), &context.worker.buffers, allowed_bytes);
             let has_memory = body_memory.grow_to(copies * upload.bytes_moved());
 
             let now = sys::now();
-            let may_wait = (has_memory || needs_length) && wait_until.is_none_or(|wait_until| now < wait_until);
+            let has_time = wait_until.is_none_or(|wait_until| now < wait_until);
+            let may_wait = has_time && (has_memory || needs_length);
             let stopped_for_memory = !upload.is_done() && upload.bytes_moved() <= buffer_bytes_max as u64;
             let next_check = match polled {
                 Poll::Ready(Err(error)) => {
@@ -187,22 +192,37 @@ async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool, needs_len
                 return Poll::Pending;
             }
 
-            let failures = &context.listener.failures;
-            let is_slow = deadlines
-                .rate_deadline(settings, upload)
-                .is_some_and(|deadline| now >= deadline);
-            if now >= deadlines.idle_deadline(settings) {
-                increment(&failures.timeouts_stream_idle);
-                return Poll::Ready(Break(Reply::Last(StatusReply::BODY_TIMEOUT)));
+            if let Break(reply) = enforce_deadlines(context, upload, &mut deadlines, now) {
+                return Poll::Ready(Break(reply));
             }
-            if is_slow
-                && (settings.body_rate_always || has_few_connections_left(context.listener, &context.worker.shared.cap))
-            {
-                increment(&failures.timeouts_body_rate);
-                return Poll::Ready(Break(Reply::Last(StatusReply::BODY_TIMEOUT)));
-            }
-            deadlines.tolerated = is_slow.then_some(now);
         }
     })
     .await
+}
+
+/// Counts a timeout and breaks with its reply if the client has been idle for too long, or sends its body too slowly.
+/// Without `body_rate_always`, a slow client is tolerated while enough connections are left.
+fn enforce_deadlines(
+    context: &ConnectionContext<'_>,
+    upload: &Pump,
+    deadlines: &mut BodyDeadlines,
+    now: Instant,
+) -> ControlFlow<Reply> {
+    let settings = context.settings;
+    let failures = &context.listener.failures;
+    let is_slow = deadlines
+        .rate_deadline(settings, upload)
+        .is_some_and(|deadline| now >= deadline);
+
+    if now >= deadlines.idle_deadline(settings) {
+        increment(&failures.timeouts_stream_idle);
+        return Break(Reply::Last(StatusReply::BODY_TIMEOUT));
+    }
+    if is_slow && (settings.body_rate_always || has_few_connections_left(context.listener, &context.worker.shared.cap))
+    {
+        increment(&failures.timeouts_body_rate);
+        return Break(Reply::Last(StatusReply::BODY_TIMEOUT));
+    }
+    deadlines.tolerated = is_slow.then_some(now);
+    Continue(())
 }

@@ -121,15 +121,17 @@ impl<'a> ClientConnection<'a> {
 
         // Over TLS there may be more to write, and the client may not read it.
         timer.set_deadline(sys::now() + settings.stream_idle_timeout);
-        let is_sent = poll_fn(|cx| match Pin::new(&mut client.io).poll_shutdown(cx) {
+        let shutdown = poll_fn(|cx| match Pin::new(&mut client.io).poll_shutdown(cx) {
             Poll::Pending if timer.poll(cx).is_ready() => Poll::Ready(false),
             result => result.map(|result| result.is_ok()),
         });
-        if !is_sent.await {
+        let is_shut_down = shutdown.await;
+        if !is_shut_down {
             client.io.abort_on_close();
             return;
         }
 
+        // Discard input until the client closes too, is silent for `LINGER_SILENCE_MAX`, or `LINGER_MAX` is over.
         let began = sys::now();
         timer.set_deadline(began + LINGER_SILENCE_MAX);
         poll_fn(|cx| {
@@ -192,7 +194,7 @@ impl<'a> OwnConnections<'a> {
     pub(super) fn proxy_header(&self, picked: &PickedNode, client: IpAddr) -> Option<Box<[u8]>> {
         let version = picked.pool().settings().proxy_protocol?;
 
-        // `X-Forwarded-For` has no port.
+        // A client other than the sender comes from `X-Forwarded-For`, which has no port.
         let port = if client == self.info.client.ip() {
             self.info.client.port()
         } else {
@@ -204,11 +206,17 @@ impl<'a> OwnConnections<'a> {
         };
         let header: Box<[u8]> = version.header(Some(&info)).into();
 
-        let node = &picked.node().live;
+        self.remember_header(&picked.node().live, &header);
+        Some(header)
+    }
+
+    /// Records that a connection to `node` begins with `header`, to close it when the client leaves. If the
+    /// list is full, closes the idle connections with the oldest header.
+    fn remember_header(&self, node: &Arc<NodeActivity>, header: &[u8]) {
         let mut headers = self.headers.borrow_mut();
         let is_known = headers
             .iter()
-            .any(|used| Arc::ptr_eq(&used.node, node) && used.header == header);
+            .any(|used| Arc::ptr_eq(&used.node, node) && *used.header == *header);
         if !is_known {
             if headers.len() == HEADERS_MAX
                 && let Some(oldest) = headers.pop_front()
@@ -217,10 +225,9 @@ impl<'a> OwnConnections<'a> {
             }
             headers.push_back(UsedHeader {
                 node: Arc::clone(node),
-                header: header.clone(),
+                header: Box::from(header),
             });
         }
-        Some(header)
     }
 
     fn close(&self, UsedHeader { node, header }: &UsedHeader) {

@@ -277,14 +277,16 @@ fn revalidates_compressed_response(settings: &Compression, request: &RequestHead
         return false;
     }
 
-    // Compression turns a strong tag into a weak one, so only a strong tag tells the two responses apart.
+    // Compression turns the strong tag `"abc"` into `W/"abc"`, so the form in `If-None-Match` shows which response the
+    // client has. Without such evidence, the response is assumed to be compressed.
     let Some(strong_tag) = fields.first_value(b"etag").filter(|tag| tag.starts_with(b"\"")) else {
         return true;
     };
     let mut client_has_original_tag = false;
     for value in field_values(request_fields, b"if-none-match") {
         for start in memchr::memmem::find_iter(value, strong_tag) {
-            if value[..start].ends_with(b"W/") {
+            let client_has_weakened_tag = value[..start].ends_with(b"W/");
+            if client_has_weakened_tag {
                 return true;
             }
             client_has_original_tag = true;
@@ -335,31 +337,25 @@ fn weaken_validators(fields: &mut Fields) {
     }
 }
 
+/// Changes the head of a response so that it describes a body that is compressed with `algorithm`.
 fn set_encoding_fields(algorithm: CompressionAlgorithm, response: &mut ResponseHead) {
-    let ResponseHead {
-        fields,
-        length,
-        declared_length,
-        ..
-    } = response;
-
+    let fields = &mut response.fields;
     weaken_validators(fields);
     fields.drop_field(b"content-encoding");
     fields.push(b"Content-Encoding", algorithm.name().as_bytes());
-    *declared_length = None;
-    if *length != Length::None {
-        *length = Length::Chunked;
+
+    // The compressed length is not known in advance.
+    response.declared_length = None;
+    let has_body = response.length != Length::None;
+    if has_body {
+        response.length = Length::Chunked;
+    } else {
+        debug_assert!(fields.values(KnownField::TransferEncoding).next().is_none());
     }
-    debug_assert!(
-        fields
-            .values(KnownField::TransferEncoding)
-            .next()
-            .is_none_or(|_| *length != Length::None)
-    );
 }
 
 /// The weight 1 of an encoding in `Accept-Encoding`. All weights are in thousandths.
-const WHOLE: u16 = 1_000;
+const FULL_WEIGHT: u16 = 1_000;
 
 /// Returns the compression algorithm that the client prefers. Among equal ones, the first in `order` is used. Returns
 /// `None` if the client accepts none of them or prefers an uncompressed response.
@@ -410,12 +406,12 @@ fn matches_coding_name(algorithm: CompressionAlgorithm, name: &[u8]) -> bool {
         || (algorithm == CompressionAlgorithm::Gzip && name.eq_ignore_ascii_case(b"x-gzip"))
 }
 
-/// Returns the weight of an encoding, which is in these parameters, or 1 if they contain none. Returns `None` if it is
-/// malformed.
+/// Returns the `q` parameter of an encoding in thousandths: 500 for `q=0.5`, and 1000 if there is no such parameter.
+/// Returns `None` if it is malformed.
 fn parse_weight<'a>(mut parameters: impl Iterator<Item = &'a [u8]>) -> Option<u16> {
     let Some(text) = parameters.find_map(|parameter| parameter.strip_prefix(b"q=").or(parameter.strip_prefix(b"Q=")))
     else {
-        return Some(WHOLE);
+        return Some(FULL_WEIGHT);
     };
 
     let (whole, fraction) = match text {
@@ -431,7 +427,7 @@ fn parse_weight<'a>(mut parameters: impl Iterator<Item = &'a [u8]>) -> Option<u1
     let thousandths = digit(0) * 100 + digit(1) * 10 + digit(2);
     match whole {
         b'0' => Some(thousandths),
-        b'1' if thousandths == 0 => Some(WHOLE),
+        b'1' if thousandths == 0 => Some(FULL_WEIGHT),
         _ => None,
     }
 }

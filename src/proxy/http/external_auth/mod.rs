@@ -138,12 +138,14 @@ async fn send_with_retries(
     let ConnectionContext { worker, listener, .. } = &*context;
     let sending = async {
         let mut attempts = Attempts::default();
-        let picking = pick_or_wait(worker, listener, &pick_request, attempts.nodes(), || false);
-        let first_pick = timeout_at(until.into(), picking).await;
-        let Ok(Ok(mut picked)) = first_pick else {
+        let is_browser = || false;
+        let picking = pick_or_wait(worker, listener, &pick_request, attempts.nodes(), is_browser);
+        let Ok(first_pick) = timeout_at(until.into(), picking).await else {
             return Err(AttemptError::Connect);
         };
+        let mut picked = first_pick.map_err(|_| AttemptError::Connect)?;
 
+        // A retry at the same node must not get another idle connection, which may be stale too.
         let mut fresh_only = false;
         loop {
             let message = Subrequest::new(context, &auth_head, &[], client_ip, &picked, &auth_head.target, None);
@@ -163,16 +165,19 @@ async fn send_with_retries(
                 RetryTarget::SameNode => fresh_only = true,
                 RetryTarget::OtherNode => {
                     // This future is large, and only failed checks need it.
-                    let may_retry =
+                    let waiting =
                         Box::pin(attempts.record_failure_and_wait_for_retry(*worker, picked, failure, &pick_request));
-                    if sys::now() >= until || timeout_at(until.into(), may_retry).await != Ok(true) {
+                    if sys::now() >= until {
+                        return Err(failure);
+                    }
+                    let may_retry = timeout_at(until.into(), waiting).await.unwrap_or(false);
+                    if !may_retry {
                         return Err(failure);
                     }
 
-                    let Ok(next) = pick_next_now(*worker, &pick_request, attempts.nodes()) else {
-                        return Err(failure);
-                    };
-                    if attempts.decide_and_count_retry(&next, failure, &pick_request, sys::now()) == RetryDecision::No {
+                    let next = pick_next_now(*worker, &pick_request, attempts.nodes()).map_err(|_| failure)?;
+                    let retry = attempts.decide_and_count_retry(&next, failure, &pick_request, sys::now());
+                    if retry == RetryDecision::No {
                         return Err(failure);
                     }
 
