@@ -59,7 +59,8 @@ struct RememberedContainer {
 pub struct LocatedContainers(BTreeMap<NodeKey, RememberedContainer>);
 
 impl LocatedContainers {
-    /// Applies what is known about a container now. Returns true if the address of the node may be used.
+    /// Records the current signs about a node's container. Returns true if the address of the node may be used: a
+    /// driver finds the container there, or the container has not restarted since a driver last did.
     pub fn update_and_check_address(&mut self, node: NodeKey, signs: ContainerSigns, now: Instant) -> bool {
         let container = self.0.entry(node).or_default();
         if signs.is_failing {
@@ -72,15 +73,24 @@ impl LocatedContainers {
             return true;
         }
 
-        let is_within = |time: Instant, span: Duration| now.saturating_duration_since(time) < span;
-        let unbroken_since = signs.connection.unbroken_since;
-        let failed_at_outage = was_located && container.failed.is_some_and(|time| is_within(time, FAILURE_COUNTS_FOR));
-        let fails_unwatched = signs.is_failing && unbroken_since.is_none();
-        let is_watched_long_enough = unbroken_since.is_some_and(|time| !is_within(time, PROOF_TIME));
+        let age = |time: Instant| now.saturating_duration_since(time);
+        let connected_since = signs.connection.unbroken_since;
 
-        if signs.is_gone || signs.connection.was_broken || failed_at_outage || fails_unwatched {
+        // A failure just before the driver lost sight of the container may be a restart that it could not report.
+        let failed_recently = container.failed.is_some_and(|time| age(time) < FAILURE_COUNTS_FOR);
+        let failed_as_driver_lost_it = was_located && failed_recently;
+        // Only an unbroken connection to the container shows that a failure is not a restart.
+        let fails_without_connection = signs.is_failing && connected_since.is_none();
+        let may_have_restarted =
+            signs.is_gone || signs.connection.was_broken || failed_as_driver_lost_it || fails_without_connection;
+
+        // Another peer needs time to report a restart, so its report counts only after `PROOF_TIME`.
+        let is_connected_long_enough = connected_since.is_some_and(|time| age(time) >= PROOF_TIME);
+        let is_confirmed_by_other_peer = signs.is_unchanged_elsewhere && is_connected_long_enough;
+
+        if may_have_restarted {
             container.knowledge = Knowledge::Uncertain;
-        } else if signs.is_unchanged_elsewhere && is_watched_long_enough {
+        } else if is_confirmed_by_other_peer {
             container.knowledge = Knowledge::Unchanged;
         }
 

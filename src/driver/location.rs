@@ -56,17 +56,14 @@ impl ContainerAddresses {
         self.published.contains(&address) || self.networks.iter().any(|network| network.ip == address.ip())
     }
 
-    /// Returns the new address of a node whose container was at `address`, if the container is no longer there.
-    ///
-    /// Only an address on a network of the container can have been its own. Any other address in the settings, such as
-    /// another machine, a proxy or a published port, stays. `is_from_driver` is true if the driver reported the
-    /// address, so that it was the container's own in any case. Without any network, the node has only the published
-    /// address.
+    /// Returns the new address of a node whose container has left `address`, or `None` if the node keeps `address`.
+    /// `is_from_driver` is true if a driver reported `address`, and false if it comes from the settings.
     pub fn find_new_address(&self, address: SocketAddr, is_from_driver: bool) -> Option<SocketAddr> {
         if self.is_reachable_at(address) {
             return None;
         }
 
+        // The container has another IP address in the same network. The gateway is the host, never the container.
         let is_gateway = self
             .networks
             .iter()
@@ -75,9 +72,12 @@ impl ContainerAddresses {
             return Some(SocketAddr::new(network.ip, address.port()));
         }
 
+        // Any other address in the settings may be another machine or a proxy, so it must stay.
         if !is_from_driver {
             return None;
         }
+
+        // Follow the published port: at the same IP address, or else the only one of a container without networks.
         if let Some(on_same_host) = self.published.iter().find(|bound| bound.ip() == address.ip()) {
             return Some(*on_same_host);
         }

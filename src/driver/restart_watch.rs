@@ -86,24 +86,30 @@ impl RestartWatch {
             .store(u32::try_from(nodes.len()).unwrap_or(u32::MAX), Relaxed);
 
         for (node, address) in nodes {
-            let address = *address;
-            self.containers.entry(*node).or_insert_with(|| {
-                let history = Arc::<Mutex<ConnectionHistory>>::default();
-                let task_history = Arc::clone(&history);
-                let node_count = Arc::clone(&self.count);
-                let broken = Arc::clone(&self.broken);
-                let [.., last_byte] = node.to_bytes();
+            if self.containers.contains_key(node) {
+                continue;
+            }
+            let container = self.spawn_watch(*node, *address);
+            self.containers.insert(*node, container);
+        }
+    }
 
-                let task = tokio::spawn(async move {
-                    // Spreads the first connections over the interval.
-                    sleep(connection_interval(node_count.load(Relaxed)) * u32::from(last_byte) / 256).await;
-                    watch_container(address, &task_history, &node_count, &broken).await;
-                });
-                WatchedContainer {
-                    history,
-                    task: task.abort_handle(),
-                }
-            });
+    /// Spawns the task that watches one container. Dropping the result stops the task.
+    fn spawn_watch(&self, node: NodeKey, address: SocketAddr) -> WatchedContainer {
+        let history = Arc::<Mutex<ConnectionHistory>>::default();
+        let task_history = Arc::clone(&history);
+        let node_count = Arc::clone(&self.count);
+        let broken = Arc::clone(&self.broken);
+
+        // To spread the first connections, the last byte of the key selects one of 256 slots in the interval.
+        let [.., slot] = node.to_bytes();
+        let task = tokio::spawn(async move {
+            sleep(connection_interval(node_count.load(Relaxed)) * u32::from(slot) / 256).await;
+            watch_container(address, &task_history, &node_count, &broken).await;
+        });
+        WatchedContainer {
+            history,
+            task: task.abort_handle(),
         }
     }
 
@@ -130,29 +136,35 @@ fn connection_interval(count: u32) -> Duration {
 }
 
 impl ConnectionHistory {
-    /// Applies the result of a connection. `last`: time of the last successful one. `pause_max`: the longest time
-    /// between two of them in which a restart is noticed. Returns true if the container may have restarted.
-    fn record_contact(&mut self, contact: Contact, last: &mut Option<Instant>, pause_max: Duration) -> bool {
+    /// Records the result of a connection attempt, and updates `last_accepted_at`. Returns true if the container may
+    /// have restarted. A pause of more than `pause_max` between two accepted connections could hide a restart.
+    fn record_contact(
+        &mut self,
+        contact: Contact,
+        last_accepted_at: &mut Option<Instant>,
+        pause_max: Duration,
+    ) -> bool {
         match contact {
             Contact::Accepted(time) => {
-                let is_late = last.is_some_and(|last| time.saturating_duration_since(last) > pause_max);
-                *last = Some(time);
+                let is_pause_too_long =
+                    last_accepted_at.is_some_and(|previous| time.saturating_duration_since(previous) > pause_max);
+                *last_accepted_at = Some(time);
 
-                if is_late {
+                if is_pause_too_long {
                     self.mark_broken();
                 }
                 self.unbroken_since.get_or_insert(time);
-                is_late
+                is_pause_too_long
             }
             Contact::Refused(time) => {
                 self.mark_broken();
                 self.refused_at = Some(time);
-                *last = None;
+                *last_accepted_at = None;
                 true
             }
             Contact::Closed => {
                 self.mark_broken();
-                *last = None;
+                *last_accepted_at = None;
                 true
             }
             Contact::Unknown => false,

@@ -251,7 +251,8 @@ async fn start_and_join(loaded: &LoadedSettings) -> Result<(Peer, Option<&'stati
     join(peer, &seeds).await
 }
 
-/// Waits until a peer has met another one, and returns it with a warning if it has not. Stops it if it is refused.
+/// Waits up to [`JOIN_TIMEOUT`] until `peer` has met another peer. Returns `peer`, with a warning if no seed responded.
+/// If the seeds refuse `peer`, stops it and returns an error.
 async fn join(peer: Peer, seeds: &[Seed]) -> Result<(Peer, Option<&'static str>), JoinError> {
     let has_other_seeds =
         |cluster: &&ClusterHandles| seeds.iter().any(|seed| *seed != Seed::Address(cluster.advertise));
@@ -266,15 +267,17 @@ async fn join(peer: Peer, seeds: &[Seed]) -> Result<(Peer, Option<&'static str>)
         let links = link.known();
         let live_links = || links.peers.iter().filter(|other| other.state == LinkState::Up);
 
-        // The first gossip may be that of another replica, which says nothing about the seeds.
+        // The first peer to be heard of may be transient (without a data folder), like another replica of this program.
+        // So wait for an ordinary peer, or until every connected peer has become a member.
         let is_ordinary = |row: &PeerRow| row.setup.is_some() && !row.is_transient && row.state != PeerState::Dead;
         let knows_ordinary_peer = state.peers.iter().any(is_ordinary);
-        let knows_enough = knows_ordinary_peer || live_links().all(|other| state.members.contains(&other.id));
-        if !state.members.is_alone() && (knows_enough || sys::now() >= deadline) {
+        let knows_cluster = knows_ordinary_peer || live_links().all(|linked| state.members.contains(&linked.id));
+        let has_met_peer = !state.members.is_alone();
+        if has_met_peer && (knows_cluster || sys::now() >= deadline) {
             return Ok((peer, None));
         }
 
-        // One wrong seed among several does no harm.
+        // If one seed refuses this peer, another seed may still accept it before the deadline.
         let is_refusal_final = sys::now() >= deadline || links.refusals.len() >= seeds.len();
         if is_refusal_final
             && live_links().next().is_none()

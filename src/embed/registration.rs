@@ -106,6 +106,7 @@ impl RegistrationBuilder<'_> {
         })
     }
 
+    /// Registers the service, and renews its lease in the background until the returned handle is dropped.
     fn register(self) -> Result<Registration, RegisterError> {
         let peer = self.peer;
         let service = self.to_service()?;
@@ -139,10 +140,15 @@ impl RegistrationBuilder<'_> {
             sys::spawn_thread("readiness", move || poll_readiness(is_ready, &lease, &lease_ended))?;
         }
 
-        // The lease ends with this task too, and so with the peer.
-        let renewed = Registration(Arc::clone(&registration.0));
+        // Dropping any `Registration` ends the lease. The task owns a second one, so the lease also ends when the peer
+        // stops and drops its tasks.
+        let task_registration = Registration(Arc::clone(&registration.0));
         peer.peer().runtime().spawn(async move {
-            while renewed.0.renew() == Ok(true) {
+            loop {
+                let is_still_active = task_registration.0.renew() == Ok(true);
+                if !is_still_active {
+                    break;
+                }
                 sleep(INTERVAL).await;
             }
         });

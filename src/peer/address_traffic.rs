@@ -27,18 +27,23 @@ impl ListenerAccess for AddressTraffic {
         let listeners = listeners.now();
         let view = view.load();
 
-        let receives = |bound: &SocketAddr| sys::receives_at(bound.ip(), address);
-        let listeners_at_address = || listeners.iter().filter(|listener| receives(&listener.address));
-        let is_served =
-            listeners_at_address().next().is_some() || dns.iter().any(|dns| dns.addresses.iter().any(receives));
+        let receives_at_address = |bound: &SocketAddr| sys::receives_at(bound.ip(), address);
+        let listeners_at_address = || {
+            listeners
+                .iter()
+                .filter(|listener| receives_at_address(&listener.address))
+        };
+        let is_listening = listeners_at_address().next().is_some()
+            || dns.iter().any(|dns| dns.addresses.iter().any(receives_at_address));
 
-        // Failed requests do not count: only the holder has any, so the address would move back and forth.
+        // Failed requests are ignored here. Only the peer that holds the floating address gets requests, so it would
+        // look worse than the other peers, and the address would move back and forth.
         let usable_pools = view.pools().filter(|pool| {
             pool.nodes
                 .iter()
                 .any(|node| node.is_usable() && !node.is_out_of_reach())
         });
-        let can_serve = is_served && self.handles.ready().is_ok();
+        let can_serve = is_listening && self.handles.ready().is_ok();
         Service {
             usable_pools: can_serve.then(|| u16::try_from(usable_pools.count()).unwrap_or(u16::MAX)),
             connections: listeners_at_address()
@@ -47,6 +52,7 @@ impl ListenerAccess for AddressTraffic {
         }
     }
 
+    /// Tells the workers and listeners which connections to reset, close or pause while floating addresses move.
     fn vacate(&self, vacating: &Vacating) {
         self.moved_addresses.send_replace(vacating.moved.clone());
 
@@ -56,11 +62,13 @@ impl ListenerAccess for AddressTraffic {
             TrafficPhase::Serving
         };
         self.phase.send_if_modified(|phase| {
-            let changes = matches!(phase, TrafficPhase::Serving | TrafficPhase::Vacating) && *phase != next;
-            if changes {
+            // A peer that is starting or shutting down keeps its phase.
+            let is_running = matches!(phase, TrafficPhase::Serving | TrafficPhase::Vacating);
+            let must_change = is_running && *phase != next;
+            if must_change {
                 *phase = next;
             }
-            changes
+            must_change
         });
 
         for listener in self.listeners.open_and_pending().iter() {

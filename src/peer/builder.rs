@@ -211,23 +211,24 @@ impl<'p> PartBuilder<'p> {
             saved, listeners, tls, ..
         } = self.resources;
 
+        // Bans never apply to this peer's addresses or to the trusted proxies of its current listeners.
         let floating = self.settings.addresses.iter().map(FloatingAddress::ip);
-        let own: Vec<Cidr> = self
+        let own_addresses: Vec<Cidr> = self
             .advertised_ip()
             .into_iter()
             .chain(floating)
             .map(Cidr::from)
             .collect();
         let listeners = listeners.subscribe();
-        let protected = Arc::new(move || {
+        let protected_ranges = Arc::new(move || {
             let listeners = Arc::clone(&listeners.borrow());
             let proxies = listeners.iter().flat_map(|open| &open.listener.trusted_proxies);
-            proxies.chain(&own).copied().collect()
+            proxies.chain(&own_addresses).copied().collect()
         });
 
         let (handle, children) = LimitsHandle::new(
             shared_entries,
-            protected,
+            protected_ranges,
             &self.settings.lists,
             tls,
             &saved.folder,

@@ -28,22 +28,28 @@ impl Handles {
         filter: NodeFilter,
         from: CheckOrigin,
     ) -> (Vec<(PeerId, ManualCheckReport)>, Vec<PeerId>) {
-        let is_elsewhere = from == CheckOrigin::Here && filter.selects_carried(&self.view.load());
-        let from = if is_elsewhere { CheckOrigin::Observers } else { from };
+        // If only other peers can reach a selected node, the peers that observe the nodes run the checks instead.
+        let origin = match from {
+            CheckOrigin::Here if filter.selects_carried(&self.view.load()) => CheckOrigin::Observers,
+            requested => requested,
+        };
+        // To reach the observers, all peers are asked, and each checks only the nodes that it observes.
         let filter = NodeFilter {
-            observed: from == CheckOrigin::Observers,
+            observed: origin == CheckOrigin::Observers,
             ..filter
         };
 
-        let is_asked = |id: &PeerId| match &from {
+        let is_asked = |id: &PeerId| match &origin {
             CheckOrigin::Here => *id == self.id,
             CheckOrigin::Peer(peer) => peer == id,
             CheckOrigin::Observers => true,
         };
-        let here = async {
+        let check_locally = async {
             let checker = ManualChecker::new(self.checker.clone());
             Some(checker.check_nodes(&self.view.load(), &filter).await)
         };
-        self.context().call_all(&filter, is_asked, RESPONSE_TIMEOUT, here).await
+        self.context()
+            .call_all(&filter, is_asked, RESPONSE_TIMEOUT, check_locally)
+            .await
     }
 }

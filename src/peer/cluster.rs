@@ -1,6 +1,7 @@
 //! Starts the link of a peer to the others of its cluster.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use evenkeel_cluster::link::memory::SimulatedNetwork;
@@ -24,8 +25,9 @@ pub(super) struct ClusterLink {
 }
 
 impl ClusterLink {
-    /// Starts the link on the runtime of the cluster thread; `None`: a cluster of one. `api` is the address of this
-    /// peer's API, which other peers display.
+    /// Starts the link on the runtime of the cluster thread, and returns it with the inboxes for received messages.
+    /// Without cluster settings, returns `None` and closed inboxes. `api` is the address of this peer's API, which
+    /// other peers display.
     pub(super) async fn start(
         runtime: &runtime::Handle,
         settings: &PeerSettings,
@@ -58,41 +60,71 @@ impl ClusterLink {
             Preset::Wan => LinkTiming::WAN,
         };
 
-        let advertise = advertise.map(AdvertisedAddress::get);
-        let (link, quic, advertise, inboxes): (Arc<dyn Link>, _, _, _) = match simulated::<SimulatedNetwork>() {
+        let transport = match simulated::<SimulatedNetwork>() {
             Some(network) => {
                 let (link, inboxes) = network.start_peer(&own, timing, Some(listen));
-                (Arc::new(link), None, listen, inboxes)
+                Transport {
+                    link: Arc::new(link),
+                    quic: None,
+                    advertise: listen,
+                    inboxes,
+                }
             }
             None => {
-                let settings = LinkSettings {
+                let link_settings = LinkSettings {
                     own,
                     listen,
-                    advertise,
+                    advertise: advertise.map(AdvertisedAddress::get),
                     trust,
                     timing,
                     protocols,
                 };
-                let started = runtime.spawn(async move { QuicLink::start(&settings) }).await;
-                let (link, inboxes) = started.map_err(|error| PeerStartError::Thread(io::Error::other(error)))??;
-                let advertise = link.advertised();
-                let link = Arc::new(link);
-                (Arc::<QuicLink>::clone(&link), Some(link), advertise, inboxes)
+                start_quic(runtime, link_settings).await?
             }
         };
 
-        let trunks = quic.is_some().then(|| create_trunks(settings, cluster, incarnation));
+        let trunks = transport
+            .quic
+            .is_some()
+            .then(|| create_trunks(settings, cluster, incarnation));
         let handles = ClusterHandles {
             name,
             preset,
-            advertise,
+            advertise: transport.advertise,
             api: api.to_owned(),
             incarnation,
-            link,
-            quic,
+            link: transport.link,
+            quic: transport.quic,
             trunks,
             gossip: Arc::default(),
         };
-        Ok((Some(Self { handles, incarnations }), inboxes))
+        Ok((Some(Self { handles, incarnations }), transport.inboxes))
     }
+}
+
+/// A started link, over QUIC or over a simulated network.
+struct Transport {
+    link: Arc<dyn Link>,
+    /// The same link with its concrete type; `None` in a simulation.
+    quic: Option<Arc<QuicLink>>,
+    advertise: SocketAddr,
+    inboxes: Inboxes,
+}
+
+/// Starts a QUIC link whose tasks run on `runtime`.
+async fn start_quic(runtime: &runtime::Handle, settings: LinkSettings) -> Result<Transport, PeerStartError> {
+    let task = runtime.spawn(async move { QuicLink::start(&settings) });
+    let started = task
+        .await
+        .map_err(|error| PeerStartError::Thread(io::Error::other(error)))?;
+    let (link, inboxes) = started?;
+
+    let advertise = link.advertised();
+    let link = Arc::new(link);
+    Ok(Transport {
+        link: Arc::<QuicLink>::clone(&link),
+        quic: Some(link),
+        advertise,
+        inboxes,
+    })
 }

@@ -95,7 +95,8 @@ pub(super) fn prepare_folder(folder: &DataFolder, cluster: Option<&ClusterSettin
     Ok(())
 }
 
-/// Does what a command has asked for. The request stays until all is done, so that the next start continues.
+/// Executes the request file that `evenkeel join` or `evenkeel leave` has written: moves the old cluster's data aside,
+/// or deletes it. The request file is removed last, so that the next start continues after a crash.
 fn execute_request(folder: &Path, cluster: Option<&ClusterSettings>) -> io::Result<()> {
     let Some(request) = request_file(folder).read().map_err(io::Error::other)? else {
         return Ok(());
@@ -128,8 +129,8 @@ fn execute_request(folder: &Path, cluster: Option<&ClusterSettings>) -> io::Resu
     File::open(folder)?.sync_all()
 }
 
-/// Returns true if the folder proves that its peer has only ever been a cluster of its own, in which nobody has done
-/// anything.
+/// Returns true if the folder proves that its peer has never been connected to another peer, and has nothing to lose:
+/// no catalog changes, no shared entries such as secrets, and no bans.
 fn is_unused(folder: &DataFolder) -> bool {
     let store = ElectionStore::new(folder.path().join(ELECTION_FOLDER));
     if !store.is_unlinked() {
@@ -138,15 +139,15 @@ fn is_unused(folder: &DataFolder) -> bool {
 
     let StoredState { ballot, damage, .. } = store.load();
     // A change that is accepted but not committed counts too: its author may have been told that it is done.
-    let mut entries = ballot.accepted.iter().chain(&ballot.committed).peekable();
+    let catalog_versions = || ballot.accepted.iter().chain(&ballot.committed);
     let is_untouched = |hash| {
         let Ok(value) = store.read(hash) else { return false };
         CatalogBody::parse(&value.body).is_ok_and(|body| body.desired.is_empty() && body.history.len() <= 1)
     };
 
     damage.is_empty()
-        && entries.peek().is_some()
-        && entries.all(|entry| entry.electors.len() == 1 && is_untouched(entry.hash))
+        && catalog_versions().next().is_some()
+        && catalog_versions().all(|version| version.electors.len() == 1 && is_untouched(version.hash))
         && load_entries(folder).is_empty()
         && !SavedClients::load(folder).has_bans()
 }

@@ -42,6 +42,8 @@ impl Handles {
         self.timeline_page(query).await
     }
 
+    /// Queries the peers for events, and merges their reports of the same event. Returns one page of the result, and
+    /// the peers whose responses are missing.
     async fn timeline_page(&self, query: HistoryQuery) -> PartialPage<TimelineEvent> {
         let limit = query.limit;
         let after = query.after.clone().unwrap_or_else(|| TimelinePosition {
@@ -49,17 +51,18 @@ impl Handles {
             name: String::new(),
         });
 
-        // Include reports that belong to events on earlier pages, so that they are not taken for new events.
+        // Peers report the same event at different times, so query beyond both ends of the page. Otherwise a late
+        // report of an event from the previous page would look like a new event.
         let from_ms = after.at_ms.saturating_sub(history::LATE_MS);
-        let query = HistoryQuery {
+        let wider_query = HistoryQuery {
             from_ms,
             after: Some(after.clone()),
             limit: limit + ITEMS_AHEAD,
             ..query
         };
 
-        let select_page = |answer| match answer {
-            // Skip events of a later version, which this one cannot read.
+        let parse_events = |answer| match answer {
+            // Skip events that this peer cannot parse, because they come from a newer version of Evenkeel.
             HistoryResponse::Events(HistoryPage { items, next }) => {
                 let items = items
                     .into_iter()
@@ -71,7 +74,7 @@ impl Handles {
             }
             _ => None,
         };
-        let (pages, missing) = self.query_pages(query, None, select_page).await;
+        let (pages, missing) = self.query_pages(wider_query, None, parse_events).await;
         (history::merge_events(pages, Some(&after), limit), missing)
     }
 

@@ -72,7 +72,8 @@ impl ContainerTexts {
 }
 
 impl Docker {
-    /// Returns the plan's own container. Creates it if necessary, with a label that names the previous one.
+    /// Returns the container that was created for the plan of this effect. If there is none, creates it with a label
+    /// that names `previous`, the container that it replaces.
     pub(super) async fn ensure_own_container(
         &self,
         client: &DockerClient<'_>,
@@ -92,6 +93,17 @@ impl Docker {
         self.remove_all(client, &containers.own.iter().collect::<Vec<_>>())
             .await?;
 
+        self.create_container(client, effect, previous).await
+    }
+
+    /// Creates the container for an effect. Pulls the image if it is missing, and uses a longer name if the preferred
+    /// name is taken.
+    async fn create_container(
+        &self,
+        client: &DockerClient<'_>,
+        effect: &Effect,
+        previous: Option<&Container>,
+    ) -> Result<Container, EffectError> {
         let preferred_name = container::container_name(effect);
         let create_error =
             |why: &dyn Display| EffectError::new(format!("cannot create container {preferred_name}: {why}"));
@@ -101,16 +113,20 @@ impl Docker {
 
         let mut name = preferred_name.clone();
         let mut created_id = client.create(&name, &body).await;
-        if matches!(&created_id, Err(error) if error.is_not_found())
-            && matches!(client.has_image(&self.settings.image).await, Ok(false))
-        {
+
+        let is_image_missing = match &created_id {
+            Err(error) if error.is_not_found() => matches!(client.has_image(&self.settings.image).await, Ok(false)),
+            _ => false,
+        };
+        if is_image_missing {
             self.pull_missing_image(client)
                 .await
                 .map_err(|why| create_error(&why))?;
             created_id = client.create(&name, &body).await;
         }
 
-        if matches!(&created_id, Err(error) if error.is_conflict()) {
+        let is_name_taken = matches!(&created_id, Err(error) if error.is_conflict());
+        if is_name_taken {
             let node_and_plan = (Some(effect.node.id.clone()), Some(effect.plan_id));
             let name_holder = client.inspect(&name).await.map_err(|error| create_error(&error))?;
             if let Some(holder) = name_holder
@@ -245,6 +261,8 @@ async fn read_registry_login(file: &Path, image: &str) -> Result<Option<String>,
     find_login(&text, image).map_err(|why| format!("{}: {why}", file.display()))
 }
 
+/// Looks up the registry of `image` in the text of Docker's `config.json`. Returns its login as the value of the header
+/// `X-Registry-Auth`, or `None` if the registry is not listed.
 fn find_login(text: &[u8], image: &str) -> Result<Option<String>, String> {
     let config: Value = serde_json::from_slice(text).map_err(|_| "it is not a config.json of Docker")?;
     let registry = registry_of_image(image);
@@ -253,6 +271,7 @@ fn find_login(text: &[u8], image: &str) -> Result<Option<String>, String> {
         return Ok(None);
     };
 
+    // The field `auth` is "user:password" in Base64.
     let decoded = login["auth"]
         .as_str()
         .and_then(|auth| BASE64_STANDARD.decode(auth).ok());
@@ -268,8 +287,8 @@ fn find_login(text: &[u8], image: &str) -> Result<Option<String>, String> {
         ));
     }
 
-    let login = json!({ "username": user, "password": password, "identitytoken": token, "serveraddress": address });
-    Ok(Some(BASE64_URL_SAFE.encode(login.to_string())))
+    let header = json!({ "username": user, "password": password, "identitytoken": token, "serveraddress": address });
+    Ok(Some(BASE64_URL_SAFE.encode(header.to_string())))
 }
 
 /// Returns the registry of an image: `registry.example:5000` for `registry.example:5000/team/exit:1`.

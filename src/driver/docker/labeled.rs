@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use evenkeel_core::http_client::percent_encode;
 use evenkeel_core::sys::{self, NameResolver};
-use futures_util::StreamExt;
+use futures_util::{Stream, StreamExt};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::time::{sleep, sleep_until};
@@ -83,7 +83,8 @@ impl ContainerPort {
 }
 
 impl LabeledContainer {
-    /// Reads an entry of the list; `None`: a driver is responsible for the container.
+    /// Converts an entry of the engine's container list. Returns `None` if the entry lacks a valid id or labels, or if
+    /// [`NODE_LABEL`] shows that a driver manages the container.
     fn from_summary(summary: ContainerSummary) -> Option<Self> {
         let id = summary.id.filter(|id| is_container_id(id))?;
         let labels = summary.labels.filter(|labels| !labels.contains_key(NODE_LABEL))?;
@@ -174,76 +175,118 @@ async fn watch_engine(
 ) -> Result<Infallible, DockerError> {
     let client = DockerClient::connect(wire, ()).await?;
 
-    // The engine may respond to the request for events after the first list, and must include those in between.
+    // The stream connects only when it is first polled, after the first listing. `since` makes the engine replay the
+    // events that happen in between.
     let actions = [LIFE_EVENTS, STATE_EVENTS].concat();
     let filters = encode_filters(&json!({ "type": ["container"], "event": actions }));
     let mut events = pin!(client.stream_events(format!("since={}&filters={filters}", sys::wall_now_ms() / 1_000)));
 
-    // Containers count as stopped from the time of their stop signal.
-    let mut stopping: HashMap<String, Instant> = HashMap::new();
-    let mut containers = list_containers(&client, labels, &Containers::new()).await?;
-    let mut next_list_at = sys::now() + LIST_INTERVAL;
+    let containers = list_containers(&client, labels, &Containers::new()).await?;
+    let mut watch = EngineWatch {
+        containers,
+        stopping: HashMap::new(),
+        next_list_at: sys::now() + LIST_INTERVAL,
+    };
 
     loop {
-        stopping.retain(|_, since| sys::now() < *since + STOPPING_MAX);
-        let with_stop_applied = |container: &LabeledContainer| LabeledContainer {
-            is_running: container.is_running && !stopping.contains_key(&container.id),
-            ..container.clone()
-        };
-        publish(Ok(containers.values().map(with_stop_applied).collect()));
-
-        // The inner loop ends when there is something new to publish.
-        let next_inspection_at = sys::now() + INSPECT_INTERVAL;
-        loop {
-            let event = tokio::select! {
-                biased;
-                Some(event) = events.next() => event?,
-                () = sleep_until(next_list_at.into()) => match list_containers(&client, labels, &containers).await {
-                    Ok(listed) => {
-                        containers = listed;
-                        next_list_at = sys::now() + LIST_INTERVAL;
-                        break;
-                    }
-                    // An engine that shuts down takes no requests, but still reports the stops of its containers.
-                    Err(error) => {
-                        publish(Err(error.to_string()));
-                        next_list_at = sys::now() + RECONNECT_DELAY;
-                        continue;
-                    }
-                },
-                () = sleep_until(next_inspection_at.into()), if client.is_podman => {
-                    add_podman_details(&client, &mut containers).await?;
-                    break;
-                }
-            };
-
-            let id = event["Actor"]["ID"].as_str().unwrap_or_default();
-            let attributes = &event["Actor"]["Attributes"];
-            let owns_network = containers
-                .values()
-                .any(|container| container.network_owner.as_deref() == Some(id));
-            let has_label = labels.iter().any(|label| !attributes[label].is_null());
-            let is_relevant = is_container_id(id) && (owns_network || has_label);
-            if !is_relevant {
-                continue;
-            }
-
-            // After a relevant event, the next list is due at once.
-            next_list_at = next_list_at.min(sys::now());
-            if event["Action"] == "start" {
-                stopping.remove(id);
-            } else if event["Action"] == "kill" && is_stop_signal(&client, id, &attributes["signal"]).await {
-                stopping.insert(id.to_owned(), sys::now());
-                break;
-            }
-        }
+        watch.stopping.retain(|_, since| sys::now() < *since + STOPPING_MAX);
+        publish(Ok(watch.containers_to_publish()));
+        watch.wait_for_update(&client, labels, &mut events, publish).await?;
     }
 }
 
+/// The state of [`watch_engine`] during one connection to the engine.
+struct EngineWatch {
+    containers: Containers,
+    /// The time at which each container got its stop signal, by container id.
+    stopping: HashMap<String, Instant>,
+    next_list_at: Instant,
+}
+
+impl EngineWatch {
+    /// Returns all containers. A container counts as stopped from the time of its stop signal.
+    fn containers_to_publish(&self) -> Vec<LabeledContainer> {
+        let containers = self.containers.values().map(|container| LabeledContainer {
+            is_running: container.is_running && !self.stopping.contains_key(&container.id),
+            ..container.clone()
+        });
+        containers.collect()
+    }
+
+    /// Follows the engine until there is something to publish: a new list, new details from Podman, or a stop signal.
+    /// If listing fails, publishes the error and keeps waiting.
+    async fn wait_for_update(
+        &mut self,
+        client: &DockerClient<'_, ()>,
+        labels: &[&str],
+        events: &mut (impl Stream<Item = Result<Value, DockerError>> + Unpin),
+        publish: &(impl Fn(Result<Vec<LabeledContainer>, String>) + Sync),
+    ) -> Result<(), DockerError> {
+        let next_inspection_at = sys::now() + INSPECT_INTERVAL;
+        loop {
+            tokio::select! {
+                biased;
+                Some(event) = events.next() => {
+                    let event = event?;
+                    let has_stop_begun = self.apply_event(client, labels, &event).await;
+                    if has_stop_begun {
+                        return Ok(());
+                    }
+                }
+                () = sleep_until(self.next_list_at.into()) => {
+                    match list_containers(client, labels, &self.containers).await {
+                        Ok(listed) => {
+                            self.containers = listed;
+                            self.next_list_at = sys::now() + LIST_INTERVAL;
+                            return Ok(());
+                        }
+                        // An engine that shuts down takes no requests, but still reports the stops of its containers.
+                        Err(error) => {
+                            publish(Err(error.to_string()));
+                            self.next_list_at = sys::now() + RECONNECT_DELAY;
+                        }
+                    }
+                }
+                () = sleep_until(next_inspection_at.into()), if client.is_podman => {
+                    return add_podman_details(client, &mut self.containers).await;
+                }
+            }
+        }
+    }
+
+    /// Applies an event about a labeled container, or about a container whose network a labeled container shares.
+    /// Returns true if that container has begun to stop. Ignores other events.
+    async fn apply_event(&mut self, client: &DockerClient<'_, ()>, labels: &[&str], event: &Value) -> bool {
+        let id = event["Actor"]["ID"].as_str().unwrap_or_default();
+        let attributes = &event["Actor"]["Attributes"];
+        let owns_network = self
+            .containers
+            .values()
+            .any(|container| container.network_owner.as_deref() == Some(id));
+        let has_label = labels.iter().any(|label| !attributes[label].is_null());
+        let is_relevant = is_container_id(id) && (owns_network || has_label);
+        if !is_relevant {
+            return false;
+        }
+
+        // After a relevant event, the next list is due at once.
+        self.next_list_at = self.next_list_at.min(sys::now());
+
+        let has_stop_begun = event["Action"] == "kill" && is_stop_signal(client, id, &attributes["signal"]).await;
+        if has_stop_begun {
+            self.stopping.insert(id.to_owned(), sys::now());
+        } else if event["Action"] == "start" {
+            self.stopping.remove(id);
+        }
+        has_stop_begun
+    }
+}
+
+/// Lists the containers that have one of `labels`, and adds the details that the engine's list lacks.
 async fn list_containers(
     client: &DockerClient<'_, ()>,
     labels: &[&str],
-    before: &Containers,
+    previous_list: &Containers,
 ) -> Result<Containers, DockerError> {
     let mut containers = Containers::new();
     for label in labels {
@@ -256,17 +299,20 @@ async fn list_containers(
         }
     }
 
-    // Once its tag has moved to a newer image, the list has only the id of a container's image.
+    // After a tag such as "app:latest" has moved to a newer image, the engine lists older containers with an image
+    // id. Restore the name of the image.
     for container in containers
         .values_mut()
         .filter(|container| container.image.starts_with("sha256:"))
     {
-        container.image = match before.get(&container.id) {
-            Some(known) => known.image.clone(),
+        container.image = match previous_list.get(&container.id) {
+            Some(previous) => previous.image.clone(),
             None => read_config(client, &container.id, "Image").await?,
         };
     }
 
+    // A container with `--network container:OWNER` has the addresses of OWNER. OWNER may be a name, so it is replaced
+    // by the id, which events use.
     for container in containers.values_mut().filter(|container| container.is_running) {
         let Some(owner) = &container.network_owner else {
             continue;

@@ -82,6 +82,26 @@ enum UnhealthyPolicy {
     Passes,
 }
 
+/// Measures for how long a container has been seen running without a restart.
+#[derive(Default)]
+struct UptimeTracker {
+    /// The start time that the engine reports, and when this peer first saw that value.
+    current_run: Option<(String, Instant)>,
+}
+
+impl UptimeTracker {
+    /// Records the start time that the engine reports now, and returns the uptime. A new start time resets it to zero.
+    fn observe(&mut self, reported_start: String, now: Instant) -> Duration {
+        if let Some((start, first_seen)) = &self.current_run
+            && *start == reported_start
+        {
+            return now.saturating_duration_since(*first_seen);
+        }
+        self.current_run = Some((reported_start, now));
+        Duration::ZERO
+    }
+}
+
 impl Docker {
     /// Creates a driver. It labels its containers with their owner, and ignores those of other clusters. It does not
     /// connect to the engine yet, which may start later than the peer.
@@ -157,12 +177,14 @@ impl Docker {
         Ok(done)
     }
 
+    /// Starts a node in a new container, or fails if the node is already running. Replaces leftover containers, which
+    /// this peer created in a previous cluster for the same node or by scaling its pool.
     async fn start(&self, client: &DockerClient<'_>, effect: &Effect) -> Result<EffectResult, EffectError> {
         let containers = self.list_containers(client, effect).await?;
-        let mut others = containers
+        let mut conflicting = containers
             .other_running_containers()
             .filter(|container| !container.is_of_previous_cluster());
-        if let Some(container) = others.next() {
+        if let Some(container) = conflicting.next() {
             let node = &effect.node.id;
             return Err(EffectError::new(format!(
                 "cannot start node {node}: its container {} is already running on the Docker engine at {}; stop the \
@@ -171,23 +193,25 @@ impl Docker {
             )));
         }
 
-        let all = client
+        let all_containers = client
             .list_all()
             .await
             .map_err(|error| request_error("containers of nodes", "listed", &error))?;
-        let is_replaced = |container: &&Container| {
+        let is_leftover = |container: &&Container| {
             container.state == ContainerPhase::Up
                 && container.is_of_previous_cluster()
                 && (container.node == effect.node.id || is_started_by_scaling(&container.node, &effect.node.pool))
         };
-        let previous: Vec<&Container> = all.iter().filter(is_replaced).collect();
+        let leftovers: Vec<&Container> = all_containers.iter().filter(is_leftover).collect();
 
-        let own = self.ensure_own_container(client, effect, &containers, None).await?;
-        self.stop_all(client, &previous).await?;
-        self.remove_all(client, &previous).await?;
-        self.start_own_container(client, &own).await
+        let new_container = self.ensure_own_container(client, effect, &containers, None).await?;
+        self.stop_all(client, &leftovers).await?;
+        self.remove_all(client, &leftovers).await?;
+        self.start_own_container(client, &new_container).await
     }
 
+    /// Rolls back a plan: kills the containers that it created, starts the node's previous container again, and removes
+    /// the killed containers.
     async fn undo(&self, client: &DockerClient<'_>, effect: &Effect) -> Result<EffectResult, EffectError> {
         let containers = self.list_containers(client, effect).await?;
         // If the node has no address, the plan was to start it, so there is no previous container to restore.
@@ -210,6 +234,7 @@ impl Docker {
                 note: "there was no previous container".to_owned(),
             }),
             PreviousContainer::Container(container) => {
+                // A container that the plan never stopped is as it was before, even if it is unhealthy.
                 let unhealthy = if container.state == ContainerPhase::Up {
                     UnhealthyPolicy::Passes
                 } else {
@@ -335,26 +360,19 @@ impl Docker {
         unhealthy: UnhealthyPolicy,
         deadline: Instant,
     ) -> Result<(ContainerDetails, String), EffectError> {
-        // The start time that the engine reports, which changes with a restart, and when it was first seen here.
-        let mut current_run: Option<(String, Instant)> = None;
+        let mut uptime = UptimeTracker::default();
         loop {
-            // If the engine does not respond now, it may do so at the next attempt.
-            let left = deadline
+            let time_left = deadline
                 .saturating_duration_since(sys::now())
                 .max(LAST_CHECK_TIMEOUT_MIN);
-            let waits_for = match client.inspect_within(&container.id, left).await {
+            let why_not_ready = match client.inspect_within(&container.id, time_left).await {
                 Ok(None) => return Err(self.unexpected_removal_error(container)),
                 Ok(Some(details)) => match details.start_progress() {
                     StartProgress::Healthy => return Ok((details, "is healthy".to_owned())),
                     StartProgress::Runs { since } => {
-                        let now = sys::now();
-                        match &current_run {
-                            Some((started, first_seen)) if *started == since => {
-                                if now.saturating_duration_since(*first_seen) >= RUNS_FOR_MIN {
-                                    return Ok((details, "runs".to_owned()));
-                                }
-                            }
-                            _ => current_run = Some((since, now)),
+                        let running_for = uptime.observe(since, sys::now());
+                        if running_for >= RUNS_FOR_MIN {
+                            return Ok((details, "runs".to_owned()));
                         }
                         "it has only just started".to_owned()
                     }
@@ -367,12 +385,13 @@ impl Docker {
                     StartProgress::Ended(how) => return Err(self.startup_error(client, container, &how).await),
                     StartProgress::Waiting(why) => why,
                 },
+                // If the engine does not respond now, it may do so at the next attempt.
                 Err(error) => error.to_string(),
             };
 
             if sys::now() >= deadline {
                 let seconds = self.settings.start_timeout.as_secs();
-                let why = format!("it is not ready after {seconds} s (start_timeout): {waits_for}");
+                let why = format!("it is not ready after {seconds} s (start_timeout): {why_not_ready}");
                 return Err(self.startup_error(client, container, &why).await);
             }
             sleep(CHECK_INTERVAL).await;
@@ -436,13 +455,15 @@ impl Docker {
         removed.map_err(|error| container_error(container, "removed", &error))
     }
 
+    /// Returns the CPU usage, memory, health and addresses of each node that has a running container.
     async fn measure_usage(&self) -> Result<Vec<NodeUsage>, DockerError> {
         let deadline = sys::now() + USAGE_TIME_MAX;
         let client = self.connect().await?;
         let mut running = client.list_running().await?;
         keep_one_per_node(&mut running);
 
-        let limit_needs: Vec<_> = {
+        // CPU usage is relative to a container's CPU limit. The limit takes an extra request, so it is cached.
+        let containers_to_query: Vec<_> = {
             let cpu_samples = sys::lock(&self.cpu_samples);
             let now = sys::now();
             running
@@ -451,22 +472,24 @@ impl Docker {
                 .collect()
         };
         // All at once, because engines before Docker 24 need up to a second for each response.
-        let requests = limit_needs.into_iter().map(async |(container, needs_cpu_limit)| {
-            let config = if needs_cpu_limit {
-                client.host_config(&container.id, deadline).await
-            } else {
-                None
-            };
-            (client.stats(&container.id, deadline).await, config)
-        });
+        let requests = containers_to_query
+            .into_iter()
+            .map(async |(container, needs_cpu_limit)| {
+                let host_config = if needs_cpu_limit {
+                    client.host_config(&container.id, deadline).await
+                } else {
+                    None
+                };
+                (client.stats(&container.id, deadline).await, host_config)
+            });
         let (all_stats, host_configs): (Vec<_>, Vec<_>) = join_all(requests).await.into_iter().unzip();
 
         let now = sys::now();
         let mut cpu_samples = sys::lock(&self.cpu_samples);
         cpu_samples.retain_containers(&running.iter().map(|container| container.id.as_str()).collect());
-        for (container, config) in running.iter().zip(&host_configs) {
-            if let Some(config) = config {
-                cpu_samples.set_cpu_limit(&container.id, config, now);
+        for (container, host_config) in running.iter().zip(&host_configs) {
+            if let Some(host_config) = host_config {
+                cpu_samples.set_cpu_limit(&container.id, host_config, now);
             }
         }
 

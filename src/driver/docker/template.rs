@@ -196,31 +196,35 @@ impl FromStr for ContainerTemplate {
         let mut pieces = Vec::new();
         let mut plain = String::new();
         let mut rest = text;
-        while let Some(found) = rest.find(['{', '}']) {
-            let offset = text.len() - rest.len() + found;
-            let at = text[..offset].chars().count() + 1;
-            plain.push_str(&rest[..found]);
-            let brace = &rest[found..=found];
-            let behind = &rest[found + 1..];
+        while let Some(brace_index) = rest.find(['{', '}']) {
+            plain.push_str(&rest[..brace_index]);
+            let brace = &rest[brace_index..=brace_index];
+            let after_brace = &rest[brace_index + 1..];
+
+            // Errors give the position of the brace in the whole text, in characters and counted from 1.
+            let parsed_bytes = text.len() - after_brace.len();
+            let at = text[..parsed_bytes].chars().count();
 
             // A doubled brace stands for a single one.
-            if let Some(after) = behind.strip_prefix(brace) {
+            if let Some(after_pair) = after_brace.strip_prefix(brace) {
                 plain.push_str(brace);
-                rest = after;
+                rest = after_pair;
                 continue;
             }
 
             if brace == "}" {
                 return Err(ContainerTemplateError::Brace { at });
             }
-            let (word, after) = behind.split_once('}').ok_or(ContainerTemplateError::Brace { at })?;
+            let (word, after_placeholder) = after_brace
+                .split_once('}')
+                .ok_or(ContainerTemplateError::Brace { at })?;
             let word = word.parse().map_err(|()| ContainerTemplateError::Unknown { at })?;
 
             if !plain.is_empty() {
                 pieces.push(ContainerTemplatePart::Text(std::mem::take(&mut plain).into()));
             }
             pieces.push(ContainerTemplatePart::Word(word));
-            rest = after;
+            rest = after_placeholder;
         }
 
         plain.push_str(rest);

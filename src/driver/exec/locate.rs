@@ -59,7 +59,7 @@ struct LocatedNode {
     /// Current address; `None` if the command no longer lists the node.
     address: Option<SocketAddr>,
     /// Former addresses, each with the time at which the node was first missing there.
-    before: Vec<(SocketAddr, Instant)>,
+    former_addresses: Vec<(SocketAddr, Instant)>,
 }
 
 impl Locator {
@@ -80,21 +80,21 @@ impl Locator {
         };
         let secrets: Vec<String> = program.environment.values().cloned().collect();
         let mut located = LocatedNodes::default();
-        let mut located_at = None;
+        let mut last_success_at = None;
         let mut is_failing = false;
 
         loop {
-            let began = sys::now();
-            let found = run_locate_command(&program).await.map_err(|why| {
+            let run_began_at = sys::now();
+            let outcome = run_locate_command(&program).await.map_err(|why| {
                 let path = program.command.first().map_or("", String::as_str);
                 let message = format!("command {path}, called to locate nodes: {why}");
                 sanitize_line(&remove_secrets(&message, &secrets))
             });
 
-            match &found {
+            match &outcome {
                 Ok(nodes) => {
                     located.apply_addresses(nodes, sys::now());
-                    located_at = Some(began);
+                    last_success_at = Some(run_began_at);
                 }
                 Err(error) if !is_failing => {
                     tracing::warn!(%error, "Cannot locate the nodes of a driver; until then, it moves and starts none");
@@ -102,9 +102,9 @@ impl Locator {
                 Err(error) => tracing::debug!(%error, "Still cannot locate the nodes of a driver"),
             }
 
-            is_failing = found.is_err();
-            publish(located.list_locations(found.is_ok(), located_at));
-            *sys::lock(&self.latest) = Some(found);
+            is_failing = outcome.is_err();
+            publish(located.list_locations(outcome.is_ok(), last_success_at));
+            *sys::lock(&self.latest) = Some(outcome);
 
             // Both a notification and the end of the interval start the next run.
             sleep(PAUSE_MIN).await;
@@ -136,6 +136,7 @@ async fn run_locate_command(program: &Program) -> Result<NodeAddresses, String> 
     parse_nodes(&program.run_with(INPUT.to_vec(), &[]).await?)
 }
 
+/// Returns the address of each node from the output of the locate command, or the reason why the output is unusable.
 fn parse_nodes(ended: &CommandResult) -> Result<NodeAddresses, String> {
     let output = serde_json::from_slice::<LocateOutput>(ended.stdout.trim_ascii());
     if !ended.status.success() {
@@ -161,7 +162,7 @@ fn parse_nodes(ended: &CommandResult) -> Result<NodeAddresses, String> {
         let address: NodeAddress = text
             .parse()
             .map_err(|error| format!("it printed an invalid address for node {node}: {error}"))?;
-        // A name may already have the address of another node, or still the old one.
+        // Host names are rejected: DNS may still return the node's old address, or the address of another node.
         let address = address.literal().ok_or_else(|| {
             format!("it printed the host name {text:?} for node {node}; it must print the current IP address")
         })?;
@@ -186,27 +187,28 @@ fn addresses_with_only(address: SocketAddr) -> ContainerAddresses {
 }
 
 impl LocatedNodes {
-    /// Applies the addresses that the command printed.
-    fn apply_addresses(&mut self, nodes: &NodeAddresses, now: Instant) {
-        for node in nodes.keys() {
+    /// Sets each node to the address that the command printed, or to none. An address that a node has left is
+    /// remembered for [`FORMER_ADDRESS_LIFETIME`]. A node without current or former addresses is forgotten.
+    fn apply_addresses(&mut self, printed: &NodeAddresses, now: Instant) {
+        for node in printed.keys() {
             self.0.entry(node.clone()).or_default();
         }
 
         for (id, node) in &mut self.0 {
-            let address = nodes.get(id).copied();
+            let address = printed.get(id).copied();
             if let Some(former) = node.address
                 && node.address != address
             {
-                node.before.push((former, now));
+                node.former_addresses.push((former, now));
             }
             node.address = address;
-            node.before.retain(|(former, left)| {
-                address != Some(*former) && now.saturating_duration_since(*left) < FORMER_ADDRESS_LIFETIME
+            node.former_addresses.retain(|(former, left_at)| {
+                address != Some(*former) && now.saturating_duration_since(*left_at) < FORMER_ADDRESS_LIFETIME
             });
         }
 
         self.0
-            .retain(|_, node| node.address.is_some() || !node.before.is_empty());
+            .retain(|_, node| node.address.is_some() || !node.former_addresses.is_empty());
     }
 
     /// Returns the locations of all nodes. `is_current`: the last run of the command succeeded. `located_at`: the time
@@ -216,7 +218,7 @@ impl LocatedNodes {
             node: id.clone(),
             location: node.address.map(addresses_with_only).unwrap_or_default(),
             before: node
-                .before
+                .former_addresses
                 .iter()
                 .map(|(address, _)| addresses_with_only(*address))
                 .collect(),

@@ -16,8 +16,10 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(600);
 const GONE_FOR: Duration = Duration::from_secs(3_600);
 
 impl ExecutorInner {
-    /// Returns the fence of a node, or the response that there is none. `effect_term` is the term of a request for an
-    /// effect.
+    /// Returns the fence of a node: its record of the latest term and plan. Reads the file on first use.
+    ///
+    /// If the file is missing or damaged, returns [`ExecutorResponse::NoFence`] with a random challenge, which the
+    /// leader must send back to create a new fence. `effect_term` is `None` unless the request is for an effect.
     pub(super) async fn load_fence<'a>(
         &self,
         state: &'a mut ExecutorNodeState,
@@ -35,17 +37,21 @@ impl ExecutorInner {
             };
         }
 
-        // A later term gets a new challenge.
+        // A later term gets a new challenge, so that the leader of an earlier term can no longer create the fence.
         if let Some(term) = effect_term
             && let FenceState::Lost {
                 challenge,
                 challenged_term,
             } = &mut state.memory
         {
-            if challenged_term.is_some_and(|challenged_term| challenged_term < term) {
-                *challenge = sys::lock(&self.rng).bits();
+            match *challenged_term {
+                None => *challenged_term = Some(term),
+                Some(previous_term) if previous_term < term => {
+                    *challenge = sys::lock(&self.rng).bits();
+                    *challenged_term = Some(term);
+                }
+                Some(_) => {}
             }
-            *challenged_term = (*challenged_term).max(Some(term));
         }
 
         // Repeats a write that has failed. Its error was already logged then.

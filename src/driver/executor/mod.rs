@@ -89,6 +89,18 @@ impl fmt::Debug for GuardCell {
     }
 }
 
+/// The decision whether a request starts its effect.
+enum EffectAdmission {
+    /// Call the driver. `again` is true if the same action may have been started before.
+    Start {
+        driver: Arc<dyn Driver>,
+        permit: OwnedSemaphorePermit,
+        again: bool,
+    },
+    /// Do not call the driver, and continue with this step.
+    Skip(RequestStep),
+}
+
 /// The next step of a request after its turn at a node.
 enum RequestStep {
     Respond(ExecutorResponse),
@@ -152,6 +164,12 @@ impl Executor {
             return self.0.measure_inside(node, measure).await;
         }
 
+        self.process_in_task(request).await
+    }
+
+    /// Processes a request that changes a node, and waits at most [`RESPONSE_TIME_MAX`] for the response. The work runs
+    /// in its own task, so that dropping this future does not interrupt it halfway.
+    async fn process_in_task(&self, request: ExecutorRequest) -> ExecutorResponse {
         let Ok(permit) = Arc::clone(&self.0.orders).try_acquire_owned() else {
             return unable_response(format!(
                 "this peer is busy: {ORDERS_MAX} commands for drivers are waiting; try again later"
@@ -171,12 +189,11 @@ impl Executor {
         });
 
         match timeout(RESPONSE_TIME_MAX, response).await {
-            Ok(Ok(response)) => response,
-            Ok(Err(_)) => {
+            Ok(received) => received.unwrap_or_else(|_sender_dropped| {
                 unable_response("this peer is shutting down, or the command failed unexpectedly; try again".to_owned())
-            }
-            Err(_) => {
-                // Setting the flag keeps the effect from starting, unless it has started at the last moment.
+            }),
+            Err(_elapsed) => {
+                // This timeout and the task race to set the flag. The task starts the effect only if it is first.
                 let has_started = is_settled.swap(true, Ordering::AcqRel);
                 if has_started {
                     ExecutorResponse::Running
@@ -224,6 +241,8 @@ impl ExecutorInner {
         }
     }
 
+    /// Processes an `Act` or `Fence` request under the lock of its node, and responds to the caller. Other requests
+    /// never arrive here, because [`Executor::order`] handles them itself.
     async fn process_request(self: Arc<Self>, request: ExecutorRequest, caller: RequestCaller) {
         let response_deadline = sys::now() + RESPONSE_TIME_MAX - ANSWER_SPARE;
         let id = match &request {
@@ -268,7 +287,8 @@ impl ExecutorInner {
         }
     }
 
-    /// Processes a request for an effect. `state` is the locked content of `state_mutex`.
+    /// Starts an effect if it is admitted, saves the node's fence, and returns how to respond to the caller. `state` is
+    /// the locked content of `state_mutex`.
     async fn process_effect(
         self: &Arc<Self>,
         state_mutex: &Arc<Mutex<ExecutorNodeState>>,
@@ -286,57 +306,82 @@ impl ExecutorInner {
         fence.raise_term(effect.term);
 
         let key = EffectKey::from_effect(&effect);
+        match self.admit_effect(state, &fence, driver_name, &effect, &key) {
+            EffectAdmission::Start { driver, permit, again } => {
+                // The start must be on disk before the driver is called.
+                fence.record_start(effect.plan_id, effect.action);
+                if let Err(why) = self.save_fence_if_changed(state, &old_fence, fence).await {
+                    return RequestStep::Respond(unable_response(why));
+                }
+                let is_caller_waiting = caller.disable_cancel_if_waiting();
+                if !is_caller_waiting {
+                    return RequestStep::Gone;
+                }
+
+                let effect = Effect { again, ..effect };
+                let running_effect = self.start_effect(state_mutex, state, key, driver, effect, permit).await;
+                RequestStep::Await(running_effect)
+            }
+            EffectAdmission::Skip(step) => {
+                if let RequestStep::Respond(ExecutorResponse::Stale { .. }) = step {
+                    warn_of_stale_request(&effect.node.id, effect.term, fence.term(), Some(&effect));
+                }
+                // Even if nothing starts, the raised term must be on disk before the response.
+                match self.save_fence_if_changed(state, &old_fence, fence).await {
+                    Ok(()) => step,
+                    Err(why) => RequestStep::Respond(unable_response(why)),
+                }
+            }
+        }
+    }
+
+    /// Decides whether an effect starts now, and reserves its driver if so.
+    fn admit_effect(
+        &self,
+        state: &mut ExecutorNodeState,
+        fence: &Fence,
+        driver_name: &DriverName,
+        effect: &Effect,
+        key: &EffectKey,
+    ) -> EffectAdmission {
+        // Probes of different servers may run side by side. Other effects run one at a time for each node.
         let is_probe = effect.action == DriverAction::Probe;
         let in_progress = if is_probe {
-            state.probes.iter().find(|probe| probe.key == key).cloned()
+            state.probes.iter().find(|probe| probe.key == *key).cloned()
         } else {
             state.current.clone()
         };
 
-        let step = match fence.decide_effect(&effect, in_progress.is_some()) {
-            FenceDecision::Respond(ExecutorResponse::Running) => match in_progress {
-                Some(running_effect) if running_effect.key == key => RequestStep::Await(running_effect),
-                _ => RequestStep::Respond(ExecutorResponse::Running),
-            },
-            FenceDecision::Respond(response) => RequestStep::Respond(response),
-            FenceDecision::Run { again } => {
-                let undelivered = state.undelivered_result(&key);
-                let reservation = self.reserve_driver(driver_name, is_probe);
-                match (undelivered, reservation) {
-                    (Some(running_effect), _) => RequestStep::Await(running_effect),
-                    (None, Err(response)) => RequestStep::Respond(response),
-                    (None, Ok((driver, permit))) => {
-                        // The start must be on disk before the driver is called.
-                        fence.record_start(effect.plan_id, effect.action);
-                        if let Err(why) = self.save_fence_if_changed(state, &old_fence, fence).await {
-                            return RequestStep::Respond(unable_response(why));
-                        }
-                        if !caller.disable_cancel_if_waiting() {
-                            return RequestStep::Gone;
-                        }
-
-                        let effect = Effect {
-                            again: again || effect.again,
-                            ..effect
-                        };
-                        let running_effect = self.start_effect(state_mutex, state, key, driver, effect, permit).await;
-                        return RequestStep::Await(running_effect);
-                    }
-                }
+        let was_started_before = match fence.decide_effect(effect, in_progress.is_some()) {
+            FenceDecision::Run { again } => again,
+            FenceDecision::Respond(ExecutorResponse::Running) => {
+                let step = match in_progress {
+                    Some(same_effect) if same_effect.key == *key => RequestStep::Await(same_effect),
+                    _ => RequestStep::Respond(ExecutorResponse::Running),
+                };
+                return EffectAdmission::Skip(step);
             }
+            FenceDecision::Respond(response) => return EffectAdmission::Skip(RequestStep::Respond(response)),
         };
 
-        if let RequestStep::Respond(ExecutorResponse::Stale { .. }) = step {
-            warn_of_stale_request(&effect.node.id, effect.term, fence.term(), Some(&effect));
+        let undelivered = state.undelivered_result(key);
+        let reservation = self.reserve_driver(driver_name, is_probe);
+        if let Some(finished_effect) = undelivered {
+            // The same effect has already run, and no caller has received its result yet.
+            return EffectAdmission::Skip(RequestStep::Await(finished_effect));
         }
-        // Even if nothing starts, the raised term must be on disk before the response.
-        match self.save_fence_if_changed(state, &old_fence, fence).await {
-            Ok(()) => step,
-            Err(why) => RequestStep::Respond(unable_response(why)),
+        match reservation {
+            Ok((driver, permit)) => EffectAdmission::Start {
+                driver,
+                permit,
+                again: was_started_before || effect.again,
+            },
+            Err(response) => EffectAdmission::Skip(RequestStep::Respond(response)),
         }
     }
 
-    /// Processes the confirmation of a leader that its term is valid for the node.
+    /// Processes a leader's reply to the challenge of [`ExecutorResponse::NoFence`]. If the challenge matches,
+    /// recreates the lost fence of the node with the leader's term.
     async fn process_confirmation(
         &self,
         state: &mut ExecutorNodeState,
@@ -352,7 +397,7 @@ impl ExecutorInner {
             Err(response) => return response,
         };
 
-        // The node was fenced before, and the response was lost.
+        // The fence already exists, for example because the leader repeats a confirmation whose response was lost.
         let mut fence = old_fence.clone();
         fence.raise_term(term);
         if fence.term() > term {
@@ -441,17 +486,10 @@ impl ExecutorInner {
         let mut secrets = driver.secrets(&effect);
         secrets.retain(|secret| !effect.is_public_text(secret));
 
-        // The first poll calls the driver, and is reported so that this function can wait for it.
         let (report_called, driver_called) = oneshot::channel();
         let driver_task = tokio::spawn(async move {
             let _permit = permit;
-            let mut acting = pin!(driver.act(&effect));
-            let first_poll = poll_fn(|context| Poll::Ready(acting.as_mut().poll(context))).await;
-            let _ = report_called.send(());
-            match first_poll {
-                Poll::Ready(outcome) => outcome,
-                Poll::Pending => acting.await,
-            }
+            act_and_report_call(driver.as_ref(), &effect, report_called).await
         });
 
         // A second task takes the result, so that it also sees a panic of the driver.
@@ -500,11 +538,14 @@ impl ExecutorInner {
         // If this executor is gone, another one may use the folder by now.
         let Some(executor) = executor.upgrade() else { return };
         let mut state = state_mutex.lock().await;
-        if let FenceState::Whole { fence: before, .. } = &state.memory {
-            let before = before.clone();
-            let mut fence = before.clone();
+        if let FenceState::Whole { fence: old_fence, .. } = &state.memory {
+            let old_fence = old_fence.clone();
+            let mut fence = old_fence.clone();
             fence.record_result(plan_id, action, &outcome);
-            if let Err(error) = executor.save_fence_if_changed(&mut state, &before, fence.clone()).await {
+            if let Err(error) = executor
+                .save_fence_if_changed(&mut state, &old_fence, fence.clone())
+                .await
+            {
                 tracing::error!(
                     node = %id, intent = %plan_id, %action, error,
                     "Cannot save the result of a driver action to disk. It is lost if this peer stops."
@@ -517,9 +558,10 @@ impl ExecutorInner {
             DriverAction::Probe => state.probes.retain(|probe| !Arc::ptr_eq(probe, running_effect)),
             _ => state.current = None,
         }
-        // The fence does not repeat the results of probes and failed cleanups, so they wait here to be returned once.
-        let is_returned_once = action == DriverAction::Probe || (outcome.is_err() && is_retryable(action));
-        if is_returned_once {
+        // A repeated request normally gets its result from the fence. Probes and failed cleanups would run again
+        // instead, so their results are queued until one caller has received them.
+        let needs_queueing = action == DriverAction::Probe || (outcome.is_err() && is_retryable(action));
+        if needs_queueing {
             if state.undelivered.len() == UNDELIVERED_MAX {
                 state.undelivered.pop_front();
             }
@@ -531,6 +573,22 @@ impl ExecutorInner {
             Ok(done) => ExecutorResponse::Done(done),
             Err(EffectError { why }) => ExecutorResponse::Failed { why },
         }));
+    }
+}
+
+/// Runs an effect and returns its result. Signals `report_called` as soon as the driver has begun its work.
+async fn act_and_report_call(
+    driver: &dyn Driver,
+    effect: &Effect,
+    report_called: oneshot::Sender<()>,
+) -> Result<EffectResult, EffectError> {
+    // A future does nothing until it is polled, so poll it exactly once before the signal.
+    let mut acting = pin!(driver.act(effect));
+    let first_poll = poll_fn(|context| Poll::Ready(acting.as_mut().poll(context))).await;
+    let _ = report_called.send(());
+    match first_poll {
+        Poll::Ready(outcome) => outcome,
+        Poll::Pending => acting.await,
     }
 }
 

@@ -410,7 +410,7 @@ pub(crate) fn remove_files_of_gone_nodes(folder: &Path, older_than: Duration, co
         let modified = fs::metadata(path).and_then(|metadata| metadata.modified());
         modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age >= older_than))
     };
-    let nodes = entries.filter_map(|entry| {
+    let old_fence_files = entries.filter_map(|entry| {
         let path = entry.ok()?.path();
         let name = path.file_name()?.to_str()?;
         let node: NodeId = name.strip_prefix("fence-")?.strip_suffix(".record")?.parse().ok()?;
@@ -418,16 +418,17 @@ pub(crate) fn remove_files_of_gone_nodes(folder: &Path, older_than: Duration, co
     });
 
     let mut removed = 0;
-    for (path, node) in nodes {
-        if !matches!(FenceFile::new(folder, &node).read(), Ok(Some(fence)) if fence.is_removable()) {
+    for (path, node) in old_fence_files {
+        let is_removable = matches!(FenceFile::new(folder, &node).read(), Ok(Some(fence)) if fence.is_removable());
+        if !is_removable {
             continue;
         }
-        if fs::remove_file(&path).is_ok() {
-            removed += 1;
-            for folder in command_folders {
-                // The file exists only if a command has run for the node.
-                let _ = fs::remove_file(folder.join(format!("command-{node}.json")));
-            }
+        let Ok(()) = fs::remove_file(&path) else { continue };
+        removed += 1;
+
+        for command_folder in command_folders {
+            // The file exists only if a command has run for the node.
+            let _ = fs::remove_file(command_folder.join(format!("command-{node}.json")));
         }
     }
     removed
