@@ -55,34 +55,35 @@ impl PeerListeners {
             .map_or_else(|| Arc::clone(&self.now.borrow()), |next| Arc::clone(&next.all))
     }
 
-    /// Replaces the listeners. With `after`, new listeners open when that future completes. An earlier list that still
-    /// waits to be opened is discarded.
-    pub(super) fn replace(&self, all: &Listeners, after: Option<(impl Future<Output = ()> + Send + 'static, &Handle)>) {
+    /// Replaces the listeners with `wanted`. With `delay`, new listeners open only when its future completes on its
+    /// runtime. An earlier list that still waits to be opened is discarded.
+    pub(super) fn replace(
+        &self,
+        wanted: &Listeners,
+        delay: Option<(impl Future<Output = ()> + Send + 'static, &Handle)>,
+    ) {
         let previous = self.open_and_pending();
         let mut pending = self.lock_pending();
         if let Some(PendingListeners { waiting, .. }) = pending.take() {
             waiting.abort();
         }
-        evenkeel_proxy::retire(&previous, all);
+        evenkeel_proxy::retire(&previous, wanted);
 
         let open = Arc::clone(&self.now.borrow());
-        let open_meanwhile = already_open(all, &open);
-        let are_all_open = open_meanwhile.iter().map(Arc::as_ptr).eq(all.iter().map(Arc::as_ptr));
-        let (after, runtime) = match after {
-            Some(after) if !are_all_open => after,
+        let open_meanwhile = already_open(wanted, &open);
+        let are_all_open = open_meanwhile
+            .iter()
+            .map(Arc::as_ptr)
+            .eq(wanted.iter().map(Arc::as_ptr));
+        let (catalog_applied, runtime) = match delay {
+            Some(delay) if !are_all_open => delay,
             _ => {
-                self.publish(Arc::clone(all));
+                self.publish(Arc::clone(wanted));
                 return;
             }
         };
 
-        let is_new = |bound: &&Arc<OpenListener>| open_meanwhile.iter().all(|open| !Arc::ptr_eq(open, bound));
-        let names: Vec<&str> = all
-            .iter()
-            .filter(is_new)
-            .map(|bound| bound.listener.name.as_str())
-            .collect();
-        let names = names.join(", ");
+        let names = names_of_unopened(wanted, &open_meanwhile);
         tracing::info!(
             listeners = names,
             "New listeners will accept connections when the catalog matches the settings file"
@@ -90,27 +91,29 @@ impl PeerListeners {
         self.publish(open_meanwhile);
 
         let this = self.clone();
-        let to_open = Arc::clone(all);
+        let to_open = Arc::clone(wanted);
         let waiting = runtime.spawn(async move {
-            after.await;
-            let mut pending = this.lock_pending();
-            // Keep a newer list that arrived at the same moment.
-            if pending
-                .as_ref()
-                .is_some_and(|pending| Arc::ptr_eq(&pending.all, &to_open))
-            {
-                *pending = None;
-                tracing::info!(
-                    listeners = names,
-                    "New listeners accept connections: the catalog matches the settings file"
-                );
-                this.publish(to_open);
-            }
+            catalog_applied.await;
+            this.open_if_still_pending(to_open, &names);
         });
         *pending = Some(PendingListeners {
-            all: Arc::clone(all),
+            all: Arc::clone(wanted),
             waiting: waiting.abort_handle(),
         });
+    }
+
+    /// Opens `listeners`, unless a newer list has replaced them meanwhile. `new_names` is for the log.
+    fn open_if_still_pending(&self, listeners: Listeners, new_names: &str) {
+        let mut pending = self.lock_pending();
+        let is_still_pending = pending.as_ref().is_some_and(|list| Arc::ptr_eq(&list.all, &listeners));
+        if is_still_pending {
+            *pending = None;
+            tracing::info!(
+                listeners = new_names,
+                "New listeners accept connections: the catalog matches the settings file"
+            );
+            self.publish(listeners);
+        }
     }
 
     /// Closes all listeners.
@@ -143,6 +146,17 @@ fn already_open(all: &Listeners, open: &Listeners) -> Listeners {
             Some(Arc::clone(if is_renamed { old } else { new }))
         })
         .collect()
+}
+
+/// Returns the names of the `wanted` listeners that are not in `open`, separated by commas.
+fn names_of_unopened(wanted: &Listeners, open: &Listeners) -> String {
+    let is_open = |bound: &Arc<OpenListener>| open.iter().any(|listener| Arc::ptr_eq(listener, bound));
+    let names: Vec<&str> = wanted
+        .iter()
+        .filter(|&bound| !is_open(bound))
+        .map(|bound| bound.listener.name.as_str())
+        .collect();
+    names.join(", ")
 }
 
 fn display_listeners(listeners: &Listeners) -> Arc<[BoundListener]> {

@@ -25,15 +25,17 @@ const TRUNKS_MAX: Duration = Duration::from_secs(4);
 /// intervals.
 const VIEW_PAUSE: Duration = Duration::from_millis(2);
 
-/// Waits until a starting peer may accept connections. `preset`: the distance between the peers; `None`: a cluster of
-/// one, which has the current catalog from its start.
+/// Waits until a starting peer may accept connections: it has the current catalog, results of health checks, its
+/// certificates, and its trunks to other peers. Each wait has a time limit, after which the peer goes on anyway.
+///
+/// `preset` is the distance between the peers; `None`: a cluster of one, which has the current catalog from its start.
 pub(super) async fn wait_until_informed(
     context: &PeerContext,
     preset: Option<Preset>,
     certificates: &CertificateHandle,
 ) {
     let has_current_catalog = |state: &State| preset.is_none() || state.applied.is_current(&state.election);
-    let mut informed = pin!(async {
+    let mut catalog_and_checks = pin!(async {
         context.state.wait_for(has_current_catalog).await;
         context.wait_until_view_has_catalog().await;
         context.state.wait_for(|state| state.is_checked).await;
@@ -47,15 +49,16 @@ pub(super) async fn wait_until_informed(
     } else {
         WAIT_MAX
     };
-    let is_late = timeout(limit, informed.as_mut()).await.is_err();
+    let is_timed_out = timeout(limit, catalog_and_checks.as_mut()).await.is_err();
 
     let state = context.state.load();
     // With a leader, the catalog can still arrive. A new peer without certificates could only reject handshakes, so it
     // also waits for a leader.
-    let waits_longer = is_late && (state.leader().is_some() || certificates.lacks_certificates());
-    if waits_longer && !has_current_catalog(&state) {
-        let _ = timeout(FETCH_MAX, informed).await;
+    let is_worth_more_time = is_timed_out && (state.leader().is_some() || certificates.lacks_certificates());
+    if is_worth_more_time && !has_current_catalog(&state) {
+        let _ = timeout(FETCH_MAX, catalog_and_checks).await;
     }
+
     let _ = timeout(FETCH_MAX, certificates.prepare_listeners()).await;
 
     let trunks_opened = async {

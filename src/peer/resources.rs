@@ -55,7 +55,7 @@ impl PeerResources {
         } = sockets;
         settings.apply_node_socket_rules();
 
-        let own = Member {
+        let this_peer = Member {
             id: settings.id.clone(),
             region: settings.region.clone(),
         };
@@ -63,7 +63,7 @@ impl PeerResources {
             .proxy
             .traces
             .clone()
-            .map(|trace_settings| Tracer::open(trace_settings, &own))
+            .map(|trace_settings| Tracer::open(trace_settings, &this_peer))
             .transpose()?;
         let tls = NodeTlsCell::from(NodeTls::new(tls::client_configs_with_system_roots()?, &settings.tls)?);
 
@@ -71,25 +71,26 @@ impl PeerResources {
         let load = move || SavedState::load(&to_load);
         // A transient peer loads in place, because a blocking thread would stay in the runtime of the program for a
         // while.
-        let loaded = if settings.is_transient() {
-            Ok(load())
+        let (saved, applied_catalog) = if settings.is_transient() {
+            load()?
         } else {
-            spawn_blocking(load).await
+            let joined = spawn_blocking(load).await;
+            let loaded = joined.map_err(|error| PeerStartError::Thread(io::Error::other(error)))?;
+            loaded?
         };
-        let (saved, applied) = loaded.map_err(|error| PeerStartError::Thread(io::Error::other(error)))??;
 
-        let (context, view_queue) = PeerContext::new(own, applied);
+        let (context, view_queue) = PeerContext::new(this_peer, applied_catalog);
         // This comes before gossip starts, or another peer could take its turn to restart.
         context.state.update(|state| state.report.is_restarting = is_restart);
         context
             .state
             .update(|state| state.report.carry_policy = Arc::new(settings.carry_policy()));
 
-        let on_disk = match settings.history {
+        let history_on_disk = match settings.history {
             Some(history) if !saved.folder.is_none() => Some((history, saved.folder.path().join(HISTORY_FOLDER))),
             _ => None,
         };
-        let history = History::new(settings.id.clone(), context.events.clone(), on_disk);
+        let history = History::new(settings.id.clone(), context.events.clone(), history_on_disk);
 
         let resources = Self {
             context,

@@ -38,14 +38,15 @@ impl Peer {
             .iter()
             .all(|row| row.state == PeerState::Dead);
         if !is_alone {
+            // Gossip needs this time to bring the announcements of peers that want to restart at the same moment.
             sleep(GossipTiming::from_preset(cluster.preset).interval * ANNOUNCED_INTERVALS).await;
         }
 
-        let before = self.peers_to_wait_for(Some(&self.handles.id));
-        if !before.is_empty() {
+        let peers_ahead = self.peers_to_wait_for(Some(&self.handles.id));
+        if !peers_ahead.is_empty() {
             self.announce_restart(false);
         }
-        before
+        peers_ahead
     }
 
     /// Tells the other peers whether this one restarts.

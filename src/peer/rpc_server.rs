@@ -110,7 +110,8 @@ impl Part for QueryServer {
                 return;
             }
         };
-        let (from, query) = match read_query(&bytes, &from, &self.handles.id) {
+        // The origin differs from the sender if another peer has relayed the query.
+        let (origin, query) = match read_query(&bytes, &from, &self.handles.id) {
             Ok(read) => read,
             Err(error) => {
                 tracing::debug!(peer = %from, %error, "Cannot decode a request from another peer");
@@ -121,11 +122,12 @@ impl Part for QueryServer {
         let kind = QueryKind::from_query(&query);
         let running = self.running.entry(kind).or_default();
         if *running >= QUESTIONS_OF_A_KIND_MAX {
+            // Queries over the limit get no response.
             return;
         }
         *running += 1;
 
-        let answering = catch_panic(answer(Arc::clone(&self.handles), self.checker.clone(), from, query));
+        let answering = catch_panic(answer(Arc::clone(&self.handles), self.checker.clone(), origin, query));
         step.spawn(async move {
             if let Ok(Some(response)) = answering.await {
                 match response.encode() {

@@ -144,26 +144,27 @@ impl Peer {
         self.stop_with(false, ready(())).await
     }
 
-    /// Shuts the peer down like [`Peer::stop`]. With `is_replaced`, its listeners stay open for a process that starts
-    /// when this one has ended. So it accepts connections for as long as it waits for others to finish, and until
-    /// `earlier_ended` completes.
+    /// Shuts the peer down like [`Peer::stop`]. Returns true if all requests and connections finished in time.
+    ///
+    /// With `is_replaced`, the listeners stay open for a process that starts when this one has ended. The peer then
+    /// keeps accepting connections while it waits for active ones to finish, and until `earlier_ended` completes.
     pub(crate) async fn stop_with(self, is_replaced: bool, earlier_ended: impl Future<Output = ()>) -> bool {
         self.handles.readiness.set_draining();
         if let Some(trunks) = self.trunks.get() {
             trunks.withdraw();
         }
-        let announced = self.control.announce_shutdown().await;
+        let announcement_done = self.control.announce_shutdown().await;
         let addresses = &self.handles.addresses;
         addresses.wait_handed_over().await;
 
         let deadline = sys::now() + self.data.settings.announce + self.data.settings.drain;
-        let others_ended = async {
+        let other_traffic_ended = async {
             tokio::join!(earlier_ended, self.trunks.carried_ended());
         };
-        let workers_finished = self.data.stop(is_replaced, others_ended).await;
+        let workers_finished = self.data.stop(is_replaced, other_traffic_ended).await;
         let trunks_finished = self.trunks.finish(deadline).await;
 
-        announced.await;
+        announcement_done.await;
         self.control.stop().await;
         // The next process keeps the addresses that it finds. If there is none, they expire.
         if !is_replaced {

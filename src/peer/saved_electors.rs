@@ -33,28 +33,31 @@ pub(super) const ELECTORS: SavedFile = SavedFile {
     if_lost: "After a restart, this peer finds its cluster only through its seeds.",
 };
 
-/// Restores the levels of the electors, and returns the children that keep the file up to date.
+/// Restores the catalog levels of the electors. Returns two children: one writes the file, the other gives it the
+/// electors whenever they change.
 pub(super) fn children(context: &PeerContext, folder: &DataFolder, saved: &Arc<SavedElectors>) -> [ChildSpec; 2] {
-    // One with a lower level may be down for its upgrade, so that level says nothing.
-    let levels = saved
-        .iter()
-        .filter_map(|(id, elector)| Some((id.clone(), elector.level.as_ref()?.parse().ok()?)));
-    let levels = Arc::new(levels.filter(|(_, level)| *level >= CatalogLevel::OWN).collect());
+    // An elector with a lower level than this peer may be down for its upgrade, so its saved level may be outdated.
+    let trusted_levels = saved.iter().filter_map(|(id, elector)| {
+        let level: CatalogLevel = elector.level.as_ref()?.parse().ok()?;
+        (level >= CatalogLevel::OWN).then(|| (id.clone(), level))
+    });
+    let levels = Arc::new(trusted_levels.collect());
     context.state.update(|state| state.levels = levels);
 
     let (electors, to_write) = watch::channel(Arc::clone(saved));
-    let follow = ChildSpec::task(
+    let watch_electors = ChildSpec::task(
         "saved-electors",
         (context.state.clone(), electors),
-        |(cell, electors)| async move {
+        |(state_cell, electors)| async move {
             loop {
-                let known = Arc::clone(&electors.borrow());
-                let state = cell.wait_for(|state| current_electors(state, &known) != *known).await;
-                electors.send_replace(Arc::new(current_electors(&state, &known)));
+                let last_sent = Arc::clone(&electors.borrow());
+                let has_changed = |state: &State| current_electors(state, &last_sent) != *last_sent;
+                let state = state_cell.wait_for(has_changed).await;
+                electors.send_replace(Arc::new(current_electors(&state, &last_sent)));
             }
         },
     );
-    [ELECTORS.child("electors-file", folder, to_write), follow]
+    [ELECTORS.child("electors-file", folder, to_write), watch_electors]
 }
 
 /// Returns the other electors now. One that gossip has forgotten keeps its address in `known`.

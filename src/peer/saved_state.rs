@@ -54,10 +54,8 @@ impl SavedState {
         let applied = initial_catalog(settings, committed.as_ref());
         let containers = match applied.managed() {
             Some(managed) => managed.containers.clone(),
-            None => {
-                let body = committed.and_then(|committed| CatalogBody::parse(&committed.ok()?.value.body).ok());
-                body.unwrap_or_default().managed.containers
-            }
+            // The peer serves its settings file, but must still know the containers of the committed catalog.
+            None => parse_containers(committed).unwrap_or_default(),
         };
         let containers = Arc::new(containers);
 
@@ -154,4 +152,11 @@ fn initial_catalog(settings: &PeerSettings, committed: Option<&Result<CommittedV
         );
         from_file
     })
+}
+
+/// Returns the containers of nodes in the committed catalog; `None`: there is no such catalog, or it is unreadable.
+fn parse_containers(committed: Option<Result<CommittedValue, String>>) -> Option<BTreeMap<NodeId, NodeContainer>> {
+    let committed = committed?.ok()?;
+    let body = CatalogBody::parse(&committed.value.body).ok()?;
+    Some(body.managed.containers)
 }

@@ -35,8 +35,11 @@ pub(super) fn shared_cookie_keys(cluster: Option<&ClusterSettings>, folder: &Dat
     }
 }
 
-/// Adds the key with which this peer signed cookies before it had the shared ones, so that their sessions go on. That
-/// key is valid until the shared key that has replaced it is removed, which a comment in its file names. Blocks.
+/// Returns the `shared` keys plus the key that this peer used before it had them, so that old session cookies stay
+/// valid. Blocks.
+///
+/// The first call appends `# replaced by FINGERPRINT` to the file of the earlier key, naming the shared key that signs
+/// at that time. The earlier key expires when that shared key is removed.
 fn with_earlier_key(shared: &KeyRing, folder: &DataFolder) -> KeyRing {
     const NOTE: &str = "# replaced by ";
 
@@ -52,14 +55,14 @@ fn with_earlier_key(shared: &KeyRing, folder: &DataFolder) -> KeyRing {
             .trusted()
             .any(|key| key.fingerprint().to_string() == successor.trim()),
         None => {
-            // The key is replaced only now. Without a saved note it would never expire, so it is not used then.
+            // If the note cannot be saved, the earlier key would never expire, so it is left out.
             let text_with_note = format!("{}\n{NOTE}{}\n", text.trim(), shared.issuing().fingerprint());
             let saved = file.replace(text_with_note.as_bytes());
             saved.is_ok()
         }
     };
 
-    // The key that is added last signs new cookies.
+    // The key that is added last signs new cookies, so the shared signing key is added again at the end.
     let ring = if keeps_earlier_key {
         shared.with_issuing(earlier.issuing().clone())
     } else {
@@ -92,7 +95,7 @@ pub(super) fn cookie_keys_after_reload(
 
 /// Returns the child that makes all peers sign cookies with one key, if their settings have none. A peer that finds no
 /// shared key offers its own, and the oldest offer wins. Cookies that were signed with any other offer stay valid, and
-/// so do those of this peer's own key, here.
+/// this peer also accepts cookies that were signed with its own key.
 pub(super) fn cookie_key_child(
     shared_entries: SharedEntries,
     own_key: watch::Receiver<Option<KeyRing>>,
@@ -115,15 +118,16 @@ pub(super) fn cookie_key_child(
                 }
 
                 let table = Arc::clone(&tables.borrow_and_update());
-                // The borrow keeps a reload from changing the keys in between.
-                if let Some((winner, own_ring)) = table.get(SECRET).zip(own_key.borrow().as_ref()) {
+                // `own_key` stays borrowed until `keys` is replaced, so that a reload cannot change the keys meanwhile.
+                if let Some(own_ring) = own_key.borrow().as_ref()
+                    && let Some(winner) = table.get(SECRET)
+                {
                     // The winner comes last, because the key that is added last signs new cookies.
-                    let offers = winner
-                        .losers
-                        .iter()
-                        .chain([winner])
-                        .filter_map(|offer| offer.value.parse().ok());
-                    let ring = offers.fold(own_ring.clone(), |ring, key| ring.with_issuing(key));
+                    let offers = winner.losers.iter().chain([winner]);
+                    let mut ring = own_ring.clone();
+                    for key in offers.filter_map(|offer| offer.value.parse().ok()) {
+                        ring = ring.with_issuing(key);
+                    }
                     keys.replace(CookieKeys::from_key_ring(&ring));
                 }
 

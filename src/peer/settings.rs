@@ -168,24 +168,27 @@ impl PeerSettings {
     pub(crate) fn describe_missing_certificate(&self, catalog: &Catalog, host: &str) -> Option<String> {
         let host = host.trim_matches(['[', ']']).to_ascii_lowercase();
         let wildcard = host.split_once('.').map(|(_, rest)| format!("*.{rest}"));
-        let matching_names: Vec<&str> = [&host].into_iter().chain(&wildcard).map(String::as_str).collect();
+        let host_and_wildcard: Vec<&str> = [&host].into_iter().chain(&wildcard).map(String::as_str).collect();
+
+        // The cluster orders the certificates in the catalog. These are all names of the one that covers the host.
         let ordered_names = catalog
             .certificates()
             .iter()
             .map(|certificate| &certificate.names)
-            .find(|names| names.iter().any(|name| matching_names.contains(&name.as_str())));
+            .find(|names| names.iter().any(|name| host_and_wildcard.contains(&name.as_str())));
         let is_ordered = ordered_names.is_some();
 
-        // Every listener gets the ordered certificates that share a name with one of its files.
-        let mut wanted_names = matching_names;
+        // A listener also gets the ordered certificate if one of its certificate files shares any name with it. So a
+        // file for a.example is enough for b.example, if the cluster orders one certificate for both.
+        let mut sufficient_names = host_and_wildcard;
         if let Some(names) = ordered_names {
-            wanted_names.extend(names.iter().map(SiteName::as_str));
+            sufficient_names.extend(names.iter().map(SiteName::as_str));
         }
-        let has_wanted_name = |file: &Certificate| wanted_names.iter().any(|name| file.lists_name(name));
+        let has_sufficient_name = |file: &Certificate| sufficient_names.iter().any(|name| file.lists_name(name));
 
         let listeners = &self.proxy.listeners;
         let is_served = if listeners.is_empty() {
-            // Without listeners, a catalog that orders no certificates may rely on files.
+            // The listeners are unknown. If the catalog orders no certificates at all, assume that they use files.
             is_ordered || catalog.certificates().is_empty()
         } else {
             listeners
@@ -193,7 +196,7 @@ impl PeerSettings {
                 .filter_map(|listener| listener.tls.as_ref())
                 .any(|tls| {
                     let gets_ordered = is_ordered && tls.server.uses_cluster_certificates();
-                    gets_ordered || tls.server.certificates().any(has_wanted_name)
+                    gets_ordered || tls.server.certificates().any(has_sufficient_name)
                 })
         };
         // Nodes have the certificates for connections that are not decrypted.

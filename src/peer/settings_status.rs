@@ -61,7 +61,8 @@ impl Handles {
         let mut checked = sys::lock(&status.checked);
         let imported = self.certificates.imports().site_names();
 
-        if !checked.catalog.ptr_eq(&Arc::downgrade(catalog)) || checked.imported != imported {
+        let is_cached = checked.catalog.ptr_eq(&Arc::downgrade(catalog)) && checked.imported == imported;
+        if !is_cached {
             let settings = PeerSettings {
                 catalog: catalog.with_imported_names(&imported),
                 ..status.settings.clone()

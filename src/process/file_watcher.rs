@@ -80,18 +80,20 @@ impl FileWatcher {
             let reading = spawn_blocking(move || files.iter().map(|file| file_stamp(file)).collect::<Vec<_>>());
             let Ok(stamps) = reading.await else { continue };
 
-            // Files may still be written, so a change counts once two looks agree, or after `LOOKS_MAX` looks.
-            let has_settled = stamps == self.last_look || self.looks_at_change == LOOKS_MAX;
             let is_changed = !stamps.iter().eq(self.files.values());
+            let is_stable = stamps == self.last_look;
             self.last_look = stamps;
-            self.looks_at_change = if is_changed && !has_settled {
-                self.looks_at_change + 1
-            } else {
-                0
-            };
-            if is_changed && has_settled {
+            if !is_changed {
+                self.looks_at_change = 0;
+                continue;
+            }
+
+            // A program may still be writing, so wait until the files are stable, but at most `LOOKS_MAX` intervals.
+            if is_stable || self.looks_at_change == LOOKS_MAX {
+                self.looks_at_change = 0;
                 return;
             }
+            self.looks_at_change += 1;
         }
     }
 }

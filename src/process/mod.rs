@@ -78,8 +78,8 @@ async fn start(
     stored: SharedSockets,
     predecessor: Option<&Predecessor>,
 ) -> Result<(PeerProcess, Peer), CliError> {
-    // This comes before the settings, which can take a while to load. Until then, SIGHUP would end the process, and
-    // systemd does not start it again after that signal.
+    // Install the handlers before the settings load, which can take a while. Without a handler, SIGHUP ends the
+    // process, and systemd does not start it again after that signal.
     let signals = RequestSignals::install()?;
 
     let mut inherited = match predecessor {
@@ -90,7 +90,8 @@ async fn start(
         None => stored,
     };
 
-    // A pipe changes when it is read.
+    // Note the version of the settings file before reading it, so that the reloader sees every later edit. A pipe is
+    // skipped, because reading it would look like an edit.
     let stamp = sources.file().filter(|file| file.is_file()).and_then(file_stamp);
     let LoadedSettings {
         settings,
@@ -114,9 +115,10 @@ async fn start(
         None => process.bind(&settings, std::mem::take(&mut inherited)).await,
     };
     let sockets = sockets.map_err(|error| start_error(&error))?;
-    // The settings do not have the addresses of the sockets that are left.
+    // Close the inherited sockets whose addresses are no longer in the settings.
     drop(inherited);
 
+    // The predecessor releases the data folder only when it knows that the settings and the addresses work.
     if let Some(predecessor) = predecessor {
         predecessor
             .report_checked_and_wait(sockets.api().url())
@@ -125,20 +127,25 @@ async fn start(
     }
 
     process.set_up_api(sockets.api(), values);
-    let replaced = predecessor.cloned();
-    let allowed = async move {
-        if let Some(predecessor) = replaced {
-            predecessor.report_ready_and_wait().await;
+    let running = match start_on(settings, sockets, wait_for_turn_to_accept(predecessor.cloned())).await {
+        Ok(running) => running,
+        Err(error) => {
+            if predecessor.is_none() {
+                process.close_stored_sockets();
+            }
+            return Err(start_error(&error));
         }
     };
-    let running = start_on(settings, sockets, allowed).await;
-    if running.is_err() && predecessor.is_none() {
-        process.close_stored_sockets();
-    }
-    let running = running.map_err(|error| start_error(&error))?;
 
     report_start(&running);
     Ok((process, running))
+}
+
+/// Tells the predecessor, if there is one, that this process is ready, and waits until it may accept connections.
+async fn wait_for_turn_to_accept(predecessor: Option<Predecessor>) {
+    if let Some(predecessor) = predecessor {
+        predecessor.report_ready_and_wait().await;
+    }
 }
 
 /// Prints the addresses of a peer that has started, and logs it if anyone on this machine may change everything.

@@ -63,8 +63,10 @@ pub(crate) enum ReloadCause {
 }
 
 impl SettingsReloader {
-    /// Starts to watch the settings file and `files`, which it names. `stamp` is the version of the settings file
-    /// before it was read, so that a change since then is not lost; `None`: its current version counts as read.
+    /// Starts to watch the settings file and the `files` that it refers to.
+    ///
+    /// `stamp` is the version of the settings file just before it was read, so an edit since then causes a reload. If
+    /// `stamp` is `None`, only edits from now on do.
     pub(crate) fn new(
         sources: SettingsSources,
         settings: Settings,
@@ -145,16 +147,17 @@ impl SettingsReloader {
         }
 
         match self.apply(&settings, cause, running) {
-            Ok(sections) => {
-                running
-                    .api()
-                    .update_shown_settings(values, |key| keeps_old_value(key, &sections, &self.settings, &settings));
-                self.restart_sections = sections;
+            Ok(restart_sections) => {
+                // `self.settings` now has the values in effect, and `settings` those in the file.
+                let is_unapplied = |key: &str| keeps_old_value(key, &restart_sections, &self.settings, &settings);
+                running.api().update_shown_settings(values, is_unapplied);
+                self.restart_sections = restart_sections;
                 describe_rejected_part(&self.settings.peer, &settings.peer)
             }
             Err(error) => {
                 log_listener_errors(&error);
-                error.0.first().map(ToString::to_string)
+                let ListenersError(bind_errors) = error;
+                bind_errors.first().map(ToString::to_string)
             }
         }
     }
@@ -174,28 +177,20 @@ impl SettingsReloader {
         };
 
         new_settings.peer.apply_node_socket_rules();
-        let changed_sections = [
-            self.apply_tls_profiles(new_settings, running),
-            self.apply_carry_rules(new_settings, running),
-            self.apply_geoip(new_settings, running),
-            self.apply_drivers(new_settings, running),
-            self.apply_receivers(new_settings, running),
-            self.apply_providers(new_settings, running),
-            self.apply_api(new_settings, running),
-            self.apply_speed_test(new_settings, running),
-            self.apply_dns(new_settings, running),
-            self.apply_cluster_keys(new_settings, running),
-        ];
+        let has_changed_sections = self.apply_reloadable_sections(new_settings, running);
 
         // The catalog of the last reload may not be committed yet.
         let pending_file = running.peer().file_under_way();
-        // A changed certificate does not cause the catalog to be applied again, because users may have changed it
-        // since.
+        // A change of another file, such as a renewed certificate, must not apply the catalog again: that would undo
+        // the changes that users have made to the catalog since.
         let reloads_catalog = cause == ReloadCause::Signal || self.settings.peer.desired != new_settings.peer.desired;
         let catalog_reload = if reloads_catalog {
             self.apply_catalog(new_settings, pending_file.as_deref(), running)
         } else {
-            running.peer().file_was_read(&new_settings.peer.desired, false);
+            let applies_catalog = false;
+            running
+                .peer()
+                .file_was_read(&new_settings.peer.desired, applies_catalog);
             CatalogReload::Same
         };
 
@@ -217,12 +212,28 @@ impl SettingsReloader {
                 "Some changed settings need a restart; until then, their old values stay in use"
             );
         }
-        let has_changed =
-            changed_sections.contains(&true) || catalog_reload != CatalogReload::Same || bound_listeners.is_some();
+        let has_changed = has_changed_sections || catalog_reload != CatalogReload::Same || bound_listeners.is_some();
         if !has_changed && restart_sections.is_empty() {
             tracing::info!("Settings reloaded: nothing changed");
         }
         Ok(restart_sections)
+    }
+
+    /// Applies the sections that need no restart, except listeners and the catalog. Returns true if any has changed.
+    fn apply_reloadable_sections(&mut self, new_settings: &Settings, running: &Peer) -> bool {
+        let changed_sections = [
+            self.apply_tls_profiles(new_settings, running),
+            self.apply_carry_rules(new_settings, running),
+            self.apply_geoip(new_settings, running),
+            self.apply_drivers(new_settings, running),
+            self.apply_receivers(new_settings, running),
+            self.apply_providers(new_settings, running),
+            self.apply_api(new_settings, running),
+            self.apply_speed_test(new_settings, running),
+            self.apply_dns(new_settings, running),
+            self.apply_cluster_keys(new_settings, running),
+        ];
+        changed_sections.contains(&true)
     }
 
     /// Applies the TLS profiles for nodes. Returns true if they have changed.
@@ -567,12 +578,14 @@ fn log_settings_errors(refused: &SettingsError) {
 }
 
 /// Returns true if the old value of a setting stays in effect after a reload, because the new one needs a restart or
-/// was rejected. `sections` need a restart, `current` has the settings in effect, and `new_settings` those in the file.
-fn keeps_old_value(key: &str, sections: &[&str], current: &Settings, new_settings: &Settings) -> bool {
+/// was rejected. `current` has the settings in effect, and `new_settings` those in the file.
+fn keeps_old_value(key: &str, restart_sections: &[&str], current: &Settings, new_settings: &Settings) -> bool {
+    // The key of an entry of a list begins with the name of the list and a space. Other keys look like "api.listen".
     if let Some((list @ ("address" | "discover"), _)) = key.split_once(' ') {
-        return sections.contains(&format!("[[{list}]]").as_str());
+        return restart_sections.contains(&format!("[[{list}]]").as_str());
     }
 
+    // The reload is done, so a value that still differs between `current` and `new_settings` was not applied.
     match key.split_once('.') {
         Some(("api", "listen")) => current.api.listen() != new_settings.api.listen(),
         Some(("api", _)) => {
@@ -582,12 +595,13 @@ fn keeps_old_value(key: &str, sections: &[&str], current: &Settings, new_setting
             "cluster",
             "key_file" | "authority_file" | "certificate_file" | "certificate_key_file" | "cookie_key_file",
         )) => current.peer.cluster.as_ref().map(cluster_keys) != new_settings.peer.cluster.as_ref().map(cluster_keys),
+        // Unlike the rest of [peer], these take effect at once.
         Some(("peer", "carry_to" | "guard_checks")) => false,
-        // The names and the limit of the rate take effect at once.
-        Some(("dns", key)) if !matches!(key, "listen" | "public_addresses") => {
+        // DNS names and the rate limit take effect at once, unless the whole section was added or removed.
+        Some(("dns", dns_key)) if !matches!(dns_key, "listen" | "public_addresses") => {
             current.peer.dns.is_some() != new_settings.peer.dns.is_some()
         }
-        Some((section, _)) => sections
+        Some((section, _)) => restart_sections
             .iter()
             .any(|changed| changed.trim_matches(['[', ']']) == section),
         None => false,

@@ -42,12 +42,15 @@ impl Successor {
         let mut arguments = env::args_os();
         let program = arguments.next().ok_or("the path of the program is unknown")?;
 
-        let response = timeout(HandoverStep::Check.time_limit(), start_program(&program, arguments)).await;
-        let response = response.map_err(|_| no_response_message(HandoverStep::Check))?;
+        let launch = start_program(&program, arguments);
+        let Ok(response) = timeout(HandoverStep::Check.time_limit(), launch).await else {
+            return Err(no_response_message(HandoverStep::Check));
+        };
         let (channel, message, mut files) =
             response.map_err(|error| format!("no other process can be started: {error}"))?;
 
-        match (message, files.pop()) {
+        let process_descriptor = files.pop();
+        match (message, process_descriptor) {
             (HandoverMessage::Started { process: id }, Some(process)) => Ok(Self {
                 id,
                 process,
@@ -94,18 +97,21 @@ impl Successor {
         request: impl Future<Output = io::Result<()>>,
     ) -> Result<Option<String>, String> {
         let response = async {
-            // If the process has ended, the next line reports that too.
+            // Sending fails if the process has ended, which `receive` reports too.
             let _ = request.await;
             self.channel.receive().await
         };
 
-        match timeout_at((began + step.time_limit()).into(), response).await {
-            Ok(Ok((message, _))) => step.check_end(message),
-            Ok(Err(error)) if has_ended(&error) => {
+        let deadline = began + step.time_limit();
+        let Ok(received) = timeout_at(deadline.into(), response).await else {
+            return Err(no_response_message(step));
+        };
+        match received {
+            Ok((message, _files)) => step.check_end(message),
+            Err(error) if has_ended(&error) => {
                 Err("the new process ended early; its output is in the log of the peer".to_owned())
             }
-            Ok(Err(error)) => Err(format!("the new process sent no valid message: {error}")),
-            Err(_) => Err(no_response_message(step)),
+            Err(error) => Err(format!("the new process sent no valid message: {error}")),
         }
     }
 

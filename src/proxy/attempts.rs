@@ -113,22 +113,29 @@ impl Attempts {
         self.nodes.add(node);
 
         match failure {
-            // A pool has only one primary, so no other node is left for a connection that writes.
+            // An unreachable node had no work, so the next attempt may be exempt from `retries`. Connections that write
+            // are never exempt, because a pool has only one primary.
             AttemptError::Connect if pick_request.role != Some(ListenerRole::Writer) => {
                 self.unreachable_since = self.unreachable_since.or(Some(now));
                 true
             }
             AttemptError::Connect | AttemptError::LocalConnect => self.has_retry_left(node.pool()),
+            // The request may have reached the node, so a retry also needs a permit from the retry budget.
             _ => {
                 self.unreachable_since = None;
                 let may_retry = self.has_retry_left(node.pool()) || self.may_try_backup(node.pool());
-                may_retry && self.take_retry_permit(node.pool())
+                if !may_retry {
+                    return false;
+                }
+                self.take_retry_permit(node.pool())
             }
         }
     }
 
-    /// Like [`Self::record_failure_and_check_retry`], but if the connection broke and the retry budget is used up, it
-    /// waits for the health check of `node`. The retry needs no permit if the node has failed.
+    /// Records that `node` failed, and returns true if another node may be picked.
+    ///
+    /// Differs from [`Self::record_failure_and_check_retry`] if the connection broke and the retry budget is used up:
+    /// it then waits up to [`EVIDENCE_WAIT`] to learn whether the whole node is down. If so, the retry needs no permit.
     pub(crate) async fn record_failure_and_wait_for_retry(
         &mut self,
         source: &impl PickSource,
@@ -153,12 +160,17 @@ impl Attempts {
         // Requests that wait here must not count as active, which would raise the budget.
         drop(node);
 
+        if self.permit.is_some() {
+            increment(&pool.retries);
+            return true;
+        }
+
         let node_failed = async {
             while !source.with_view(|view| has_failed(view, key)) {
                 sleep(EVIDENCE_LOOK_INTERVAL).await;
             }
         };
-        let may_retry = self.permit.is_some() || timeout(EVIDENCE_WAIT, node_failed).await.is_ok();
+        let may_retry = timeout(EVIDENCE_WAIT, node_failed).await.is_ok();
         if may_retry {
             increment(&pool.retries);
         } else {

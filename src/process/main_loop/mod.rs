@@ -109,9 +109,10 @@ impl PeerProcess {
         }
     }
 
-    /// Binds the addresses in the settings, with the sockets that systemd has stored. One that the settings do not have
-    /// any more can prevent that, such as one at 127.0.0.1 if the new address is 0.0.0.0 with the same port. Then
-    /// systemd closes it first.
+    /// Binds the addresses in the settings, and reuses the sockets that systemd has `stored`.
+    ///
+    /// An obsolete stored socket can block a new address: 127.0.0.1:80 blocks 0.0.0.0:80. So after a failure, this asks
+    /// systemd to close the obsolete sockets, and retries for up to [`REMOVAL_MAX`].
     pub(crate) async fn bind(
         &mut self,
         settings: &Settings,
@@ -120,31 +121,31 @@ impl PeerProcess {
         // Binding takes the sockets, so further attempts need copies.
         let mut configured_sockets = stored.try_clone().unwrap_or_default();
         let obsolete_sockets = configured_sockets.take_except(&BoundSockets::configured_addresses(settings));
-        let mut bound = BoundSockets::bind(settings, &mut stored);
+        let mut result = BoundSockets::bind(settings, &mut stored);
         drop(stored);
-        if bound.is_ok() {
-            return bound;
+        if result.is_ok() {
+            return result;
         }
 
         let Some(manager) = &mut self.manager else {
-            return bound;
+            return result;
         };
         if !obsolete_sockets.is_empty() {
             // If systemd does not respond, the address stays in use, which is reported below.
             let _ = manager.remove_sockets(&obsolete_sockets);
             drop(obsolete_sockets);
 
-            let until = sys::now() + REMOVAL_MAX;
-            while bound.is_err() && sys::now() < until {
+            let deadline = sys::now() + REMOVAL_MAX;
+            while result.is_err() && sys::now() < deadline {
                 sleep(REMOVAL_CHECK_INTERVAL).await;
-                bound = BoundSockets::bind(settings, &mut configured_sockets.try_clone().unwrap_or_default());
+                result = BoundSockets::bind(settings, &mut configured_sockets.try_clone().unwrap_or_default());
             }
         }
 
-        if bound.is_err() {
+        if result.is_err() {
             self.close_stored_sockets();
         }
-        bound
+        result
     }
 
     /// Lets systemd close the stored sockets, because this process cannot start, and ends. Clients should notice that,

@@ -28,7 +28,7 @@ const RELEASE_MAX: Duration = Duration::from_secs(30);
 type AfterRestart = ControlFlow<Result<(), CliError>, Peer>;
 
 /// Saves the shared state, unless the new process can get it from another peer.
-async fn save_only_copies(handles: &Handles) -> Result<(), String> {
+async fn save_unreplicated_state(handles: &Handles) -> Result<(), String> {
     let shared_entries = &handles.shared_entries;
     if shared_entries
         .keepers()
@@ -44,48 +44,53 @@ impl PeerProcess {
     /// Restarts the peer in a new process, if possible. `request`: the request of the API; `None`: a signal asked for
     /// it.
     pub(crate) async fn restart(&mut self, running: Peer, request: Option<RestartRequest>) -> AfterRestart {
-        if request.as_ref().is_some_and(|request| request.reply.is_closed()) {
+        let is_client_gone = request.as_ref().is_some_and(|request| request.reply.is_closed());
+        if is_client_gone {
             return ControlFlow::Continue(running);
         }
 
         self.set_restart_status(true, None);
         let force = request.as_ref().is_some_and(|request| request.force);
         let mut must_stop = false;
-        let error = match self.prepare_successor(&running, force, &mut must_stop).await {
-            Ok((successor, sockets)) => {
-                self.restart_due_since = None;
-                if let Some(request) = request {
-                    let new_api = successor
-                        .api()
-                        .filter(|api| *api != running.api().url())
-                        .map(str::to_owned);
-                    // The client may have gone. The restart goes on.
-                    let _ = request.reply.send(Ok(NewProcess {
-                        id: successor.id(),
-                        new_api,
-                    }));
+        let (successor, sockets) = match self.prepare_successor(&running, force, &mut must_stop).await {
+            Ok(prepared) => prepared,
+            Err(error) => {
+                self.report_restart_error(error, request);
+                if must_stop {
+                    return ControlFlow::Break(self.shut_down(running).await);
                 }
-                return self.hand_over(running, successor, sockets).await;
+                return ControlFlow::Continue(running);
             }
-            Err(error) => error,
         };
 
+        self.restart_due_since = None;
+        if let Some(request) = request {
+            let new_api = successor
+                .api()
+                .filter(|api| *api != running.api().url())
+                .map(str::to_owned);
+            // The client may have gone. The restart goes on.
+            let _ = request.reply.send(Ok(NewProcess {
+                id: successor.id(),
+                new_api,
+            }));
+        }
+        self.hand_over(running, successor, sockets).await
+    }
+
+    /// Marks the restart as ended, and sends the error to the client of the API. A restart that a signal asked for has
+    /// no `request`; it is retried later, or its error is logged.
+    fn report_restart_error(&mut self, error: RestartError, request: Option<RestartRequest>) {
         self.set_restart_status(false, None);
         match request {
             Some(request) => {
-                // The command repeats its request while others restart, and prints the other reasons.
+                // Rejections need no log: `evenkeel restart` retries while other peers restart, and prints the rest.
                 if matches!(error, RestartError::Failed(_)) {
                     log_failure(&error);
                 }
                 let _ = request.reply.send(Err(error));
             }
             None => self.retry_later_or_log_failure(&error),
-        }
-
-        if must_stop {
-            ControlFlow::Break(self.shut_down(running).await)
-        } else {
-            ControlFlow::Continue(running)
         }
     }
 
@@ -105,15 +110,16 @@ impl PeerProcess {
         }
 
         let peer = running.peer();
-        let restarting_peers = if force { Vec::new() } else { peer.restarting_peers() };
-        if !restarting_peers.is_empty() {
-            return Err(RestartError::OtherPeers(restarting_peers));
-        }
-
-        if !force && let Err(error) = save_only_copies(running.handles()).await {
-            let reason =
-                format!("changes of users, certificates or bans would be lost, unless they are saved: {error}");
-            return Err(RestartError::Failed(reason));
+        if !force {
+            let restarting_peers = peer.restarting_peers();
+            if !restarting_peers.is_empty() {
+                return Err(RestartError::OtherPeers(restarting_peers));
+            }
+            if let Err(error) = save_unreplicated_state(running.handles()).await {
+                let reason =
+                    format!("changes of users, certificates or bans would be lost, unless they are saved: {error}");
+                return Err(RestartError::Failed(reason));
+            }
         }
 
         let sockets = running
@@ -131,11 +137,15 @@ impl PeerProcess {
         };
         let prepared = async { tokio::join!(taking_turn, successor.check_settings(&sockets)) };
         let error = tokio::select! {
-            (peers_ahead, checked) = prepared => match checked {
-                _ if !peers_ahead.is_empty() => RestartError::OtherPeers(peers_ahead),
-                Ok(()) => return Ok((successor, sockets)),
-                Err(reason) => RestartError::Failed(reason),
-            },
+            (peers_ahead, settings_check) = prepared => {
+                if !peers_ahead.is_empty() {
+                    RestartError::OtherPeers(peers_ahead)
+                } else if let Err(reason) = settings_check {
+                    RestartError::Failed(reason)
+                } else {
+                    return Ok((successor, sockets));
+                }
+            }
             () = self.stops.next() => {
                 *must_stop = true;
                 RestartError::Busy
@@ -195,8 +205,9 @@ impl PeerProcess {
             tracing::error!(%error, "Cannot report the new main process to systemd");
         }
 
-        // A signal that arrived during the restart: the new process may have read the settings before they changed.
-        if timeout(Duration::ZERO, self.signals.reloads.next()).await.is_ok() {
+        // Pass on a reload signal that arrived during the restart: the new process may have read the old settings.
+        let has_pending_reload = timeout(Duration::ZERO, self.signals.reloads.next()).await.is_ok();
+        if has_pending_reload {
             successor.reload_settings();
         }
 

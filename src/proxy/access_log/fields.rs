@@ -239,6 +239,7 @@ fn url_value(url: Option<&[u8]>, with_query: bool) -> LogFieldValue<'_> {
 }
 
 impl<'a> AccessLogRecord<'a> {
+    /// Returns the value of one field of the log line. Without `with_query`, URLs lose the parts that may be secret.
     fn field_value(&self, field: &Field, with_query: bool) -> LogFieldValue<'a> {
         let note = self.note;
         let request = self.request.as_ref();
@@ -266,7 +267,11 @@ impl<'a> AccessLogRecord<'a> {
             Field::Host => LogFieldValue::from_bytes(request.map(|request| request.authority)),
             Field::Path => url_value(target.map(without_query), with_query),
             Field::Query => {
-                LogFieldValue::from_bytes(target.and_then(|target| target.get(without_query(target).len() + 1..)))
+                let query = target.and_then(|target| {
+                    let question_mark_at = without_query(target).len();
+                    target.get(question_mark_at + 1..)
+                });
+                LogFieldValue::from_bytes(query)
             }
             Field::Target => LogFieldValue::from_bytes(target),
             Field::Protocol => LogFieldValue::from_text(request.map(|request| request.protocol)),
@@ -302,7 +307,7 @@ impl<'a> AccessLogRecord<'a> {
                 .trace
                 .as_ref()
                 .map_or(LogFieldValue::Nothing, |trace| LogFieldValue::Plain(trace.id().into())),
-            Field::TlsVersion => LogFieldValue::from_text(self.tls.map(|tls| tls.0)),
+            Field::TlsVersion => LogFieldValue::from_text(self.tls.map(|version_name| version_name.0)),
             Field::Own => LogFieldValue::from_bytes(note.own.map(str::as_bytes)),
             Field::End => LogFieldValue::from_text(Some(note.end.name())),
             Field::Header(name) => LogFieldValue::from_bytes(header(name)),
@@ -401,38 +406,43 @@ enum EscapeStyle {
 
 /// Writes a value from a client to a log line, escaped and truncated to [`LOG_FIELD_BYTES_MAX`] bytes.
 fn write_escaped_and_truncated(value: &[u8], style: EscapeStyle, out: &mut Vec<u8>) {
-    // Without an early exit, the compiler checks many bytes at once.
-    let is_plain = |all: bool, byte: &u8| all & matches!(byte, b' '..=b'~') & (*byte != b'"') & (*byte != b'\\');
-    if value.len() <= LOG_FIELD_BYTES_MAX && value.iter().fold(true, is_plain) {
+    if value.len() <= LOG_FIELD_BYTES_MAX && is_plain_ascii(value) {
         out.extend_from_slice(value);
         return;
     }
 
-    let end = out.len() + LOG_FIELD_BYTES_MAX;
+    let out_len_max = out.len() + LOG_FIELD_BYTES_MAX;
     for chunk in value.utf8_chunks() {
         for character in chunk.valid().chars() {
-            let before = out.len();
+            let character_start = out.len();
             write_escaped_character(character, style, out);
-            if out.len() > end {
-                out.truncate(before);
+            if out.len() > out_len_max {
+                out.truncate(character_start);
                 out.extend_from_slice(CUT.as_bytes());
                 return;
             }
         }
 
         for byte in chunk.invalid() {
-            let before = out.len();
+            let character_start = out.len();
             match style {
                 EscapeStyle::Json => out.extend_from_slice("\u{fffd}".as_bytes()),
                 EscapeStyle::Text => write_hex_escape(*byte, out),
             }
-            if out.len() > end {
-                out.truncate(before);
+            if out.len() > out_len_max {
+                out.truncate(character_start);
                 out.extend_from_slice(CUT.as_bytes());
                 return;
             }
         }
     }
+}
+
+/// Returns true if `value` is printable ASCII without quotes and backslashes, so that nothing needs an escape.
+fn is_plain_ascii(value: &[u8]) -> bool {
+    // Unlike `all` and `&&`, `fold` and `&` have no early exit, so the compiler checks many bytes at once.
+    let is_plain = |byte: u8| matches!(byte, b' '..=b'~') & (byte != b'"') & (byte != b'\\');
+    value.iter().fold(true, |all_plain, &byte| all_plain & is_plain(byte))
 }
 
 fn write_escaped_character(character: char, style: EscapeStyle, out: &mut Vec<u8>) {

@@ -134,25 +134,26 @@ fn open_file(path: &Path) -> io::Result<File> {
         .open(path)
 }
 
-/// Writes log lines to `out`. If the last write ended within a line, ends that line first, so that the next one stays
-/// intact.
+/// Writes log lines to `out`. On failure returns the number of lost lines and the error.
+///
+/// `is_torn` records that the output ends within a line. The next call ends that line first, so its lines stay intact.
 fn write_lines(out: &mut impl Write, lines: &[u8], is_torn: &mut bool) -> Result<(), (u64, io::Error)> {
-    let count = |left: &[u8]| left.iter().filter(|&&byte| byte == b'\n').count() as u64;
+    let count_lines = |unwritten: &[u8]| unwritten.iter().filter(|&&byte| byte == b'\n').count() as u64;
     if *is_torn {
-        out.write_all(b"\n").map_err(|error| (count(lines), error))?;
+        out.write_all(b"\n").map_err(|error| (count_lines(lines), error))?;
         *is_torn = false;
     }
 
-    let mut left = lines;
-    while !left.is_empty() {
-        match out.write(left) {
-            Ok(0) => return Err((count(left), io::ErrorKind::WriteZero.into())),
+    let mut unwritten = lines;
+    while !unwritten.is_empty() {
+        match out.write(unwritten) {
+            Ok(0) => return Err((count_lines(unwritten), io::ErrorKind::WriteZero.into())),
             Ok(written) => {
-                *is_torn = left[written - 1] != b'\n';
-                left = &left[written..];
+                *is_torn = unwritten[written - 1] != b'\n';
+                unwritten = &unwritten[written..];
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err((count(left), error)),
+            Err(error) => return Err((count_lines(unwritten), error)),
         }
     }
     out.flush().map_err(|error| (0, error))
@@ -203,6 +204,7 @@ impl SyslogSocket {
 }
 
 impl SyslogHeader {
+    /// Returns the syslog header followed by `line`, which is cut to [`DATAGRAM_LINE_BYTES_MAX`].
     fn format_datagram(&self, line: &[u8], now: Timestamp) -> Vec<u8> {
         let Self {
             priority,
@@ -211,7 +213,9 @@ impl SyslogHeader {
             pid,
         } = self;
         let mut datagram = match local_zone {
+            // A remote server gets the format of RFC 5424.
             None => format!("<{priority}>1 {now:.6} {host} {TAG} {pid} access - ").into_bytes(),
+            // The local syslog expects the format of the C library, with local time.
             Some(zone) => {
                 let now = now.to_zoned(zone.clone());
                 format!("<{priority}>{} {TAG}[{pid}]: ", now.strftime("%b %e %H:%M:%S")).into_bytes()
@@ -220,7 +224,8 @@ impl SyslogHeader {
 
         let mut end = line.len().min(DATAGRAM_LINE_BYTES_MAX);
         // A UTF-8 character must not be cut.
-        while end < line.len() && end > 0 && line[end] & 0b1100_0000 == 0b1000_0000 {
+        let is_continuation_byte = |byte: u8| byte & 0b1100_0000 == 0b1000_0000;
+        while end < line.len() && end > 0 && is_continuation_byte(line[end]) {
             end -= 1;
         }
         datagram.extend_from_slice(&line[..end]);

@@ -135,32 +135,17 @@ impl LogWriter {
     }
 }
 
-fn write_queued_lines(mut lines: mpsc::Receiver<Message>, mut sink: LogSink, state: &State, to: &LogDestination) {
+/// Runs the log thread: writes the queued lines in batches until the queue is closed.
+fn write_queued_lines(mut queue: mpsc::Receiver<Message>, mut sink: LogSink, state: &State, to: &LogDestination) {
     let mut batch = Vec::with_capacity(BATCH_BYTES_MAX);
     let mut flush_requests = Vec::new();
     let mut losses = LossReporter::default();
 
-    while let Some(first) = lines.blocking_recv() {
-        let mut next = Some(first);
-        let mut count = 0;
-        while let Some(message) = next {
-            match message {
-                Message::Line(line) => {
-                    state.bytes_waiting.fetch_sub(line.len(), Relaxed);
-                    batch.extend_from_slice(&line);
-                    batch.push(b'\n');
-                    count += 1;
-                }
-                Message::Wake => {}
-                Message::Flush(done) => flush_requests.push(done),
-            }
-            if batch.len() >= BATCH_BYTES_MAX {
-                break;
-            }
-            next = lines.try_recv().ok();
-        }
+    while let Some(first) = queue.blocking_recv() {
+        let line_count = fill_batch(first, &mut queue, &mut batch, &mut flush_requests, state);
 
-        if state.reopens.swap(false, Relaxed) {
+        let must_reopen = state.reopens.swap(false, Relaxed);
+        if must_reopen {
             match sink.reopen() {
                 Ok(()) => tracing::info!(%to, "reopened the access log"),
                 Err(error) => {
@@ -176,7 +161,7 @@ fn write_queued_lines(mut lines: mpsc::Receiver<Message>, mut sink: LogSink, sta
                 lost
             }
         };
-        state.counts.written.fetch_add(count - lost.min(count), Relaxed);
+        state.counts.written.fetch_add(line_count.saturating_sub(lost), Relaxed);
         state.counts.dropped_unwritable.fetch_add(lost, Relaxed);
         losses.report_dropped_lines(state.counts.dropped_full.load(Relaxed), to, sys::now());
 
@@ -194,6 +179,36 @@ fn write_queued_lines(mut lines: mpsc::Receiver<Message>, mut sink: LogSink, sta
             thread::sleep(PAUSE);
         }
     }
+}
+
+/// Moves `first` and the messages after it into `batch` and `flush_requests`, until the batch is full or the queue is
+/// empty. Returns the number of lines added.
+fn fill_batch(
+    first: Message,
+    queue: &mut mpsc::Receiver<Message>,
+    batch: &mut Vec<u8>,
+    flush_requests: &mut Vec<oneshot::Sender<()>>,
+    state: &State,
+) -> u64 {
+    let mut next = Some(first);
+    let mut line_count = 0;
+    while let Some(message) = next {
+        match message {
+            Message::Line(line) => {
+                state.bytes_waiting.fetch_sub(line.len(), Relaxed);
+                batch.extend_from_slice(&line);
+                batch.push(b'\n');
+                line_count += 1;
+            }
+            Message::Wake => {}
+            Message::Flush(done) => flush_requests.push(done),
+        }
+        if batch.len() >= BATCH_BYTES_MAX {
+            break;
+        }
+        next = queue.try_recv().ok();
+    }
+    line_count
 }
 
 /// Reports the number of lost access log lines, immediately and then at intervals.

@@ -27,6 +27,15 @@ impl<T: AsyncRead + AsyncWrite + Debug + Send + Unpin> Io for T {}
 /// A connection, with the peer that carries it.
 type Opened = (Box<dyn Io>, Option<Arc<Carrier>>);
 
+/// A connection before the PROXY header and TLS.
+struct RawConnection {
+    io: Box<dyn Io>,
+    /// The peer that carries the connection; `None`: the connection is direct.
+    carrier: Option<Arc<Carrier>>,
+    /// The addresses of a direct connection, for the PROXY header.
+    addresses: Option<ConnectionInfo>,
+}
+
 impl ProgramCaller {
     /// Opens a connection within the `connect_timeout` of the pool. It begins with the PROXY header and with TLS, if
     /// the pool has them.
@@ -41,7 +50,11 @@ impl ProgramCaller {
         increment(&node.live.counts.connections);
 
         let opening = async {
-            let ((mut io, carrier), addresses) = open(picked).await?;
+            let RawConnection {
+                mut io,
+                carrier,
+                addresses,
+            } = open(picked).await?;
             if let Some(version) = pool.proxy_protocol {
                 io.write_all(&version.header(addresses.as_ref()))
                     .await
@@ -77,9 +90,8 @@ impl ProgramCaller {
     }
 }
 
-/// Connects through a peer, or to the first address of the node that accepts. Also returns the addresses of a direct
-/// connection.
-async fn open(picked: &PickedNode) -> Result<(Opened, Option<ConnectionInfo>), ConnectError> {
+/// Connects through a peer, or to the first address of the node that accepts.
+async fn open(picked: &PickedNode) -> Result<RawConnection, ConnectError> {
     let node = picked.node();
     let connect_timeout = picked.pool().settings().connect_timeout;
 
@@ -90,7 +102,11 @@ async fn open(picked: &PickedNode) -> Result<(Opened, Option<ConnectionInfo>), C
         std::future::poll_fn(|cx| stream.poll_connected(cx))
             .await
             .map_err(convert)?;
-        return Ok(((Box::new(stream), Some(carrier)), None));
+        return Ok(RawConnection {
+            io: Box::new(stream),
+            carrier: Some(carrier),
+            addresses: None,
+        });
     }
 
     let mut last_error = ConnectError::NoAddress;
@@ -98,18 +114,26 @@ async fn open(picked: &PickedNode) -> Result<(Opened, Option<ConnectionInfo>), C
         // An unreachable address must not use up the time of the addresses after it.
         let time_per_address = connect_timeout / u32::try_from(node.addresses.len()).unwrap_or(u32::MAX);
         let host = &node.settings().address.host;
-        match timeout(time_per_address, sys::connect_to_node(host, address)).await {
-            Ok(Ok(_)) if node.live.is_address_stale() => return Err(ConnectError::NoAddress),
-            Ok(Ok(stream)) => {
+        let Ok(connected) = timeout(time_per_address, sys::connect_to_node(host, address)).await else {
+            last_error = ConnectError::Timeout(connect_timeout);
+            continue;
+        };
+
+        match connected {
+            Ok(_) if node.live.is_address_stale() => return Err(ConnectError::NoAddress),
+            Ok(stream) => {
                 sys::tune_connection(&stream);
                 let addresses = stream
                     .local_addr()
                     .ok()
                     .map(|local| ConnectionInfo::new(local, address));
-                return Ok(((Box::new(stream), None), addresses));
+                return Ok(RawConnection {
+                    io: Box::new(stream),
+                    carrier: None,
+                    addresses,
+                });
             }
-            Ok(Err(error)) => last_error = ConnectError::from_socket(error, address),
-            Err(_) => last_error = ConnectError::Timeout(connect_timeout),
+            Err(error) => last_error = ConnectError::from_socket(error, address),
         }
     }
     Err(last_error)

@@ -182,7 +182,8 @@ impl HttpConnections {
 }
 
 impl ProgramCaller {
-    /// Returns a connection for a request. With `fresh_only`, it is no idle one; a shared one counts as new.
+    /// Returns an open connection to the node, or else opens one. With `fresh_only`, idle HTTP/1 connections are not
+    /// reused, but the shared HTTP/2 connection still is.
     pub(super) async fn reuse_or_connect(
         &self,
         picked: &PickedNode,
@@ -195,12 +196,12 @@ impl ProgramCaller {
 
         // On the heap, so that requests over open connections do not need the memory.
         let opening = Box::pin(async {
-            let turn = self
+            let opening_lock = self
                 .connections
                 .with_node(picked.node(), |node| Arc::clone(&node.opening));
-            if is_http2 && let Some(turn) = turn {
-                // One request opens the shared connection, and the others find it when their turn comes.
-                let _turn = turn.lock().await;
+            if is_http2 && let Some(opening_lock) = opening_lock {
+                // One request opens the shared connection, and the others reuse it when they get the lock.
+                let _guard = opening_lock.lock().await;
                 if let Some(connection) = self.reuse(picked.node(), is_http2, fresh_only) {
                     return Ok(connection);
                 }
@@ -209,10 +210,10 @@ impl ProgramCaller {
             self.open_http(picked, is_http2).await
         });
 
-        let within = picked.pool().settings().connect_timeout;
-        timeout(opening_timeout(picked.node(), within), opening)
+        let connect_timeout = picked.pool().settings().connect_timeout;
+        timeout(opening_timeout(picked.node(), connect_timeout), opening)
             .await
-            .unwrap_or(Err(ConnectError::Timeout(within)))
+            .unwrap_or(Err(ConnectError::Timeout(connect_timeout)))
     }
 
     fn reuse(&self, node: &NodeView, is_http2: bool, fresh_only: bool) -> Option<CallConnection> {

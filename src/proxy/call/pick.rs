@@ -88,11 +88,12 @@ impl CallTarget {
         let mut request = *request;
         let mut waited = Duration::ZERO;
         while !caller.is_stopped.load(Relaxed) {
-            match pick_or_queue(caller, &request, &attempted, || false).await {
+            let is_browser = || false;
+            match pick_or_queue(caller, &request, &attempted, is_browser).await {
                 Ok(picked) if waited >= wait_for_better_node(&picked, &request.ask) => {
                     return Ok(self.move_to_session_node(picked, &request, &attempted));
                 }
-                // A better node may still appear.
+                // The picked node has failed and is only a last resort. A healthy node may still appear.
                 Ok(_) => {}
                 Err(NoNodeError::Unusable) => match caller.current_pool(request.pool) {
                     Some(pool) if waited >= pool.settings().queue_timeout => {
@@ -123,8 +124,9 @@ impl CallTarget {
         Some(self.move_to_session_node(picked?, request, attempted))
     }
 
-    /// Keeps the session of a key at one node, in a pool whose settings do not: of the healthy nodes in the region of
-    /// the picked one, at that with the highest rendezvous hash.
+    /// Returns the node of this target's session in place of `picked`, so that calls with the same key reach the same
+    /// node even if the pool has no session affinity. That is the healthy node in the region of `picked` with the
+    /// highest rendezvous hash. Returns `picked` if there is no session, or the session's node cannot take the call.
     fn move_to_session_node(
         &self,
         picked: PickedNode,
@@ -133,21 +135,23 @@ impl CallTarget {
     ) -> PickedNode {
         let Some(session) = self.session else { return picked };
         let pool = picked.pool();
-        if has_session_tables(pool.settings()) || pool.settings().strategy == Strategy::ConsistentHash {
+        let has_affinity = has_session_tables(pool.settings()) || pool.settings().strategy == Strategy::ConsistentHash;
+        if has_affinity {
             return picked;
         }
 
-        let first = picked.node().settings();
-        let is_like_first =
-            |node: &NodeView| node.settings().region == first.region && node.settings().backup == first.backup;
+        let picked_settings = picked.node().settings();
+        let is_in_same_tier = |node: &NodeView| {
+            node.settings().region == picked_settings.region && node.settings().backup == picked_settings.backup
+        };
         let rendezvous_hash = |id: &&NodeId| hash_bytes(&(session ^ hash_bytes(id.as_str().as_bytes())).to_le_bytes());
         let session_node = pool
             .nodes
             .iter()
-            .filter(|node| is_healthy(node) && is_like_first(node) && !tried.contains_node(node))
+            .filter(|node| is_healthy(node) && is_in_same_tier(node) && !tried.contains_node(node))
             .map(|node| &node.settings().id)
             .max_by_key(rendezvous_hash);
-        let Some(id) = session_node.filter(|id| **id != first.id) else {
+        let Some(id) = session_node.filter(|id| **id != picked_settings.id) else {
             return picked;
         };
 

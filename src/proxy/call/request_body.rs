@@ -101,9 +101,14 @@ impl RequestBody {
 }
 
 impl Upload {
-    fn poll_frame(&mut self, read: usize, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        if self.has_ended || read < self.kept.len() {
-            return Poll::Ready(self.kept.get(read).and_then(copy_frame).map(Ok));
+    /// Returns the frame at `index`: a copy if an earlier attempt has read it already, or else the next frame of the
+    /// program's body.
+    fn poll_frame(&mut self, index: usize, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        if let Some(frame) = self.kept.get(index) {
+            return Poll::Ready(copy_frame(frame).map(Ok));
+        }
+        if self.has_ended {
+            return Poll::Ready(None);
         }
 
         self.is_waiting = true;

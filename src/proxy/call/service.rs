@@ -17,6 +17,7 @@ use http::request::Parts;
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Request, Response, Uri, Version};
 use hyper::body::{Body, Incoming};
+use hyper::client::conn::TrySendError;
 use tokio::time::{sleep, timeout_at};
 use tower::{BoxError, Service};
 
@@ -25,7 +26,6 @@ use super::request_body::RequestBody;
 use super::response_body::{PoolResponseBody, grpc_failure};
 use super::{CallError, CallTarget};
 use crate::attempts::{Attempts, RetryDecision};
-use crate::connect::ConnectError;
 use crate::http::message::Method;
 use crate::http::retry::{AttemptError, LOST_TRUNKS_MAX, REFUSALS_MAX, RetryTarget, retry_pause};
 use crate::http::silent_nodes::{SilenceAction, SilenceMonitor};
@@ -110,52 +110,54 @@ struct PendingCall<'s> {
 type Failure = (AttemptError, CallError);
 
 impl PendingCall<'_> {
+    /// Tries nodes until one gives a usable response or no retry is allowed. Returns the last response or error.
     async fn run(&mut self) -> Result<Response<PoolResponseBody>, CallError> {
         let caller = &self.service.target.caller;
         let mut picked = self.service.target.pick_first(&self.pick).await?;
         let mut fresh_only = false;
-        let mut repeats = 0;
+        let mut same_node_retries = 0;
 
         loop {
-            let (mut failure, error) = match self.try_node(&picked, fresh_only).await {
+            match self.try_node(&picked, fresh_only).await {
                 Ok((response, connection, status)) => {
-                    let better = self.pick_better_node(&picked, response.status().as_u16()).await;
+                    let retry_node = self
+                        .pick_retry_if_unavailable(&picked, response.status().as_u16())
+                        .await;
                     let response = response.map(|body| PoolResponseBody {
                         body,
                         caller: Arc::clone(caller),
                         exchange: Some((picked, connection)),
                         status,
                     });
-                    let Some(better) = better else { return Ok(response) };
+                    let Some(retry_node) = retry_node else {
+                        return Ok(response);
+                    };
 
+                    // The node has responded with 502 or 503, and another node gets the request.
                     drop(response);
                     self.body.end_attempt();
                     sleep(caller.with_rng(retry_pause)).await;
-                    picked = better;
-                    fresh_only = false;
-                    continue;
+                    picked = retry_node;
                 }
-                Err(failed) => failed,
-            };
-            if matches!(error, CallError::RequestBody(_)) {
-                return Err(error);
-            }
-
-            match failure.permitted_retry(&self.method, self.body.is_replayable()) {
-                RetryTarget::No => return Err(error),
-                RetryTarget::SameNode => {
-                    repeats += 1;
-                    if self.may_repeat_at(&picked, failure, repeats) {
-                        fresh_only = true;
-                        continue;
-                    }
-                    // The request goes to another node, which needs no protection from this retry.
-                    failure = AttemptError::Connect;
+                Err((_, error @ CallError::RequestBody(_))) => return Err(error),
+                Err((failure, error)) => {
+                    let counted_as = match failure.permitted_retry(&self.method, self.body.is_replayable()) {
+                        RetryTarget::No => return Err(error),
+                        RetryTarget::OtherNode => failure,
+                        RetryTarget::SameNode => {
+                            same_node_retries += 1;
+                            if self.may_repeat_at(&picked, failure, same_node_retries) {
+                                fresh_only = true;
+                                continue;
+                            }
+                            // Give up on this node as if it were unreachable, so that the retry needs no permit.
+                            AttemptError::Connect
+                        }
+                    };
+                    let retry_node = Box::pin(self.pick_after_failure(picked, counted_as)).await;
+                    picked = retry_node.ok_or(error)?;
                 }
-                RetryTarget::OtherNode => {}
             }
-
-            picked = Box::pin(self.pick_after_failure(picked, failure)).await.ok_or(error)?;
             fresh_only = false;
         }
     }
@@ -180,7 +182,7 @@ impl PendingCall<'_> {
     }
 
     /// Returns the node for another attempt, if the response says that this node cannot serve the request.
-    async fn pick_better_node(&mut self, picked: &PickedNode, status: u16) -> Option<PickedNode> {
+    async fn pick_retry_if_unavailable(&mut self, picked: &PickedNode, status: u16) -> Option<PickedNode> {
         if !matches!(status, 502 | 503) || !self.may_retry(picked, AttemptError::Unavailable) {
             return None;
         }
@@ -219,7 +221,8 @@ impl PendingCall<'_> {
         Some(next)
     }
 
-    /// Sends the request to one node. Returns the head of the response, and the status that counts for the node.
+    /// Sends the request to one node. Returns the response, its connection, and the status for the node's statistics,
+    /// which differs from the HTTP status if gRPC reports a failure.
     async fn try_node(
         &self,
         picked: &PickedNode,
@@ -228,68 +231,109 @@ impl PendingCall<'_> {
         let caller = &self.service.target.caller;
         let node = picked.node();
         let is_http2 = self.service.is_grpc || picked.pool().settings().http2;
-        let mut connection = caller
-            .reuse_or_connect(picked, is_http2, fresh_only)
-            .await
-            .map_err(|error: ConnectError| (AttemptError::from(&error), caller.report_connect_failure(node, error)))?;
+        let mut connection = match caller.reuse_or_connect(picked, is_http2, fresh_only).await {
+            Ok(connection) => connection,
+            Err(error) => {
+                let failure = AttemptError::from(&error);
+                let call_error = caller.report_connect_failure(node, error);
+                return Err((failure, call_error));
+            }
+        };
 
         let request = Request::from_parts(self.head_for(picked, &connection), self.body.for_attempt());
         picked.count_request();
-        let sent = sys::now();
+        let sent_at = sys::now();
         let received = match &mut connection.sender {
-            Sender::Http1(sender) => self.wait(picked, sent, sender.try_send_request(request)).await,
-            Sender::Http2(sender) => self.wait(picked, sent, sender.try_send_request(request)).await,
+            Sender::Http1(sender) => {
+                self.wait_for_head(picked, sent_at, sender.try_send_request(request))
+                    .await
+            }
+            Sender::Http2(sender) => {
+                self.wait_for_head(picked, sent_at, sender.try_send_request(request))
+                    .await
+            }
         };
 
-        let (failure, error) = match received {
-            Ok(Ok(response)) => {
-                let now = sys::now();
-                let status = grpc_failure(response.headers()).unwrap_or(response.status().as_u16());
-                node.live.record_response_time(status, now - sent);
-                node.live.note_response(sent, now);
-                picked.pool().live.times.note(now - sent);
-                return Ok((response, connection, status));
-            }
-            Ok(Err(mut error)) => {
-                let is_unsent = error.take_message().is_some();
-                let error = error.into_error();
-                let failure = if is_unsent {
-                    AttemptError::Unprocessed
-                } else {
-                    classify(&error, &connection)
-                };
-                if let Some(error) = self.body.take_error() {
-                    return Err((failure, CallError::RequestBody(error)));
-                }
-
-                // The reset of one stream says nothing about the others.
-                if !h2_error(&error).is_some_and(h2::Error::is_reset) {
-                    caller.connections.discard(node, &connection.setup);
-                }
-                (failure, CallError::from_hyper(&node.settings().id, &error))
-            }
-            Err(failure) => {
+        let exchange = match received {
+            Ok(exchange) => exchange,
+            Err(timeout) => {
                 // A firewall may have dropped the connection, while health checks pass on new ones.
                 caller.connections.discard(node, &connection.setup);
-                (failure, CallError::Timeout(node.settings().id.clone()))
+                self.end_failed_attempt(picked, &connection, timeout, sent_at);
+                return Err((timeout, CallError::Timeout(node.settings().id.clone())));
             }
         };
+        match exchange {
+            Ok(response) => {
+                let now = sys::now();
+                let status = grpc_failure(response.headers()).unwrap_or(response.status().as_u16());
+                node.live.record_response_time(status, now - sent_at);
+                node.live.note_response(sent_at, now);
+                picked.pool().live.times.note(now - sent_at);
+                Ok((response, connection, status))
+            }
+            Err(error) => Err(self.handle_send_error(picked, &connection, error, sent_at)),
+        }
+    }
 
+    /// Returns the failure for an error of hyper. Unless the program's own body is the cause, also ends the attempt and
+    /// discards a broken connection.
+    fn handle_send_error(
+        &self,
+        picked: &PickedNode,
+        connection: &CallConnection,
+        mut error: TrySendError<Request<RequestBody>>,
+        sent_at: Instant,
+    ) -> Failure {
+        let is_unsent = error.take_message().is_some();
+        let error = error.into_error();
+        let failure = if is_unsent {
+            AttemptError::Unprocessed
+        } else {
+            classify(&error, connection)
+        };
+        if let Some(body_error) = self.body.take_error() {
+            return (failure, CallError::RequestBody(body_error));
+        }
+
+        let node = picked.node();
+        // After the reset of one HTTP/2 stream, the connection still works for other streams.
+        let is_stream_reset = h2_error(&error).is_some_and(h2::Error::is_reset);
+        if !is_stream_reset {
+            self.service.target.caller.connections.discard(node, &connection.setup);
+        }
+
+        let call_error = CallError::from_hyper(&node.settings().id, &error);
+        self.end_failed_attempt(picked, connection, failure, sent_at);
+        (failure, call_error)
+    }
+
+    /// Stops the upload of a failed attempt, and reports the node if it may be at fault.
+    fn end_failed_attempt(
+        &self,
+        picked: &PickedNode,
+        connection: &CallConnection,
+        failure: AttemptError,
+        sent_at: Instant,
+    ) {
         self.body.end_attempt();
+
         let idle_time = connection
             .used_at
-            .map(|used_at| sent.saturating_duration_since(used_at));
+            .map(|used_at| sent_at.saturating_duration_since(used_at));
         if failure.is_node_failure(&self.method, self.body.is_replayable(), idle_time) {
+            let caller = &self.service.target.caller;
+            let node = picked.node();
             increment(&node.live.counts.exchange_failures);
             // The request may be the cause, so a health check decides.
             let _ = caller.suspects.try_send(TrafficFailure::Soft(node.key));
         }
-        Err((failure, error))
     }
 
-    /// Waits for the head of a response, for `response_timeout` after the upload has stopped moving. A request that may
-    /// be repeated leaves sooner if its node is silent, down or gone.
-    async fn wait<T>(
+    /// Waits for the `head` of a response. Fails when `response_timeout` has passed since the last progress of the
+    /// upload, or at the drain deadline of the node. A request that another node can take times out early if its own
+    /// node is silent, down or removed.
+    async fn wait_for_head<T>(
         &self,
         picked: &PickedNode,
         sent_at: Instant,
@@ -326,6 +370,7 @@ impl PendingCall<'_> {
                 next_check = next_check.min(silence.next_check());
             }
 
+            // `picked` is a snapshot: the node may have gone down, begun to drain or been removed since.
             let (may_work, drain_deadline) = caller.with_view(|view| match view.node_by_key(node.key) {
                 Some((_, current)) => (current.may_work(), current.drain_deadline()),
                 None => (false, None),
@@ -335,12 +380,13 @@ impl PendingCall<'_> {
                 return Err(AttemptError::Drained);
             }
 
-            let wants_to_leave = is_silent || !may_work;
             let is_timed_out = now >= deadline;
-            if is_timed_out || (wants_to_leave && self.may_leave(picked)) {
-                if is_silent && !is_timed_out {
-                    silence.record_retry(now, live);
-                }
+            let is_node_failing = is_silent || !may_work;
+            let retries_early = !is_timed_out && is_node_failing && self.may_retry_early(picked);
+            if retries_early && is_silent {
+                silence.record_retry(now, live);
+            }
+            if is_timed_out || retries_early {
                 increment(&live.counts.timeouts);
                 live.note_response_time(now - sent_at);
                 return Err(AttemptError::Timeout);
@@ -349,7 +395,7 @@ impl PendingCall<'_> {
     }
 
     /// Returns true if the request may give up on its node before the timeout, because another node can take it.
-    fn may_leave(&self, picked: &PickedNode) -> bool {
+    fn may_retry_early(&self, picked: &PickedNode) -> bool {
         let caller = &*self.service.target.caller;
         picked.pool().settings().avoid_silent_nodes
             && self.may_retry(picked, AttemptError::Timeout)
