@@ -26,15 +26,15 @@ pub(super) fn is_slow(context: &ConnectionContext<'_>, exchange: &Exchange, pick
 /// failed before.
 pub(super) fn record_response(context: &ConnectionContext<'_>, exchange: &mut Exchange, picked: &PickedNode) {
     let status = exchange.response.status;
-    // A second attempt at the same node follows an idle connection that the node has closed, which is no fault.
-    let is_retried = exchange
+    // Retries at the same node do not count: they only mean that the node has closed an idle connection.
+    let has_other_node_failed = exchange
         .timeline
         .failed
         .iter()
         .any(|attempt| attempt.node.as_ref() != Some(&picked.node().settings().id));
     let cause = match status {
         500.. => "the node responded with an error",
-        _ if is_retried => "another node had to respond",
+        _ if has_other_node_failed => "another node had to respond",
         _ if is_slow(context, exchange, picked) => "the response was slow",
         _ => return,
     };
@@ -42,7 +42,7 @@ pub(super) fn record_response(context: &ConnectionContext<'_>, exchange: &mut Ex
     if status >= 500 {
         count_error(exchange);
     }
-    keep(context, exchange, Some(status), cause, Some(picked));
+    add_to_failed_requests(context, exchange, Some(status), cause, Some(picked));
 }
 
 /// Lists a request whose response has failed after its head.
@@ -54,7 +54,7 @@ pub(super) fn record_failed_body(
     cause: &'static str,
 ) {
     count_error(exchange);
-    keep(context, exchange, Some(status), cause, Some(picked));
+    add_to_failed_requests(context, exchange, Some(status), cause, Some(picked));
 }
 
 /// Lists a request to which this peer responds with an error, and returns the id for the error page.
@@ -65,7 +65,7 @@ pub(super) fn record_local_reply(
 ) -> Option<String> {
     let status = match reply {
         LocalReply::Grpc(..) => 504,
-        // This is the health of the peer.
+        // A fixed response without a route comes from the health endpoint, whose 503 is not a failed request.
         LocalReply::Fixed(_) if exchange.routed.decision.end.is_none() => return None,
         _ => reply.status(),
     };
@@ -77,14 +77,14 @@ pub(super) fn record_local_reply(
     if status >= 500 && !is_maintenance {
         count_error(exchange);
     }
-    keep(context, exchange, Some(status), reply.reason(), None)
+    add_to_failed_requests(context, exchange, Some(status), reply.reason(), None)
 }
 
 /// Lists a request whose client has disconnected, if it has waited too long or an attempt has failed.
 pub(super) fn record_disconnect(context: &ConnectionContext<'_>, exchange: &Exchange) {
     if !exchange.timeline.failed.is_empty() {
         let cause = "the client disconnected before the response";
-        keep(context, exchange, None, cause, None);
+        add_to_failed_requests(context, exchange, None, cause, None);
     }
 }
 
@@ -98,9 +98,10 @@ fn count_error(Exchange { routed, timeline, .. }: &mut Exchange) {
     }
 }
 
-/// Returns the id of the request; `None`: it is not kept. `responding` is the node whose response the client gets.
+/// Adds a request to the list of failed requests, and returns the id that it gets there. Returns `None` if the list has
+/// too many recent failures of this kind. `responding` is the node whose response the client gets.
 #[cold]
-fn keep(
+fn add_to_failed_requests(
     context: &ConnectionContext<'_>,
     exchange: &Exchange,
     status: Option<u16>,
@@ -126,15 +127,24 @@ fn keep(
     let site = routed.decision.site().map(|(site, _)| site);
     let path = path::without_query(&request.target);
 
-    let printable = |bytes: &[u8]| {
-        if timeline.is_unreadable {
-            return String::new();
-        }
-        sanitize_line(&String::from_utf8_lossy(&bytes[..bytes.len().min(TEXT_BYTES_MAX)]))
-    };
-
     let now = sys::now();
-    let describe = |id: String| {
+    let listener = &context.listener.settings().name;
+    let failure_kind = (listener, site, route, status, cause);
+    let failed_requests = &context.worker.shared.failed_requests;
+
+    // The list calls the closure only if it keeps the request, so no other request gets an id.
+    let mut kept_id = None;
+    failed_requests.keep(failure_kind, (client, path), now, || {
+        let id = format!("{:012x}", context.worker.rng.borrow_mut().bits() >> 16);
+        kept_id = Some(id.clone());
+
+        let printable = |bytes: &[u8]| {
+            if timeline.is_unreadable {
+                return String::new();
+            }
+            sanitize_line(&String::from_utf8_lossy(&bytes[..bytes.len().min(TEXT_BYTES_MAX)]))
+        };
+
         let began = if timeline.is_unreadable { now } else { *began };
         let last_attempt =
             responding.map(|node| timeline.describe_attempt(node, format!("status {}", response.status)));
@@ -154,18 +164,6 @@ fn keep(
             duration_ms: ms_between(began, now),
             attempts,
         }
-    };
-
-    let listener = &context.listener.settings().name;
-    let failure_kind = (listener, site, route, status, cause);
-    let failed_requests = &context.worker.shared.failed_requests;
-
-    // The list calls the closure only if it keeps the request, so no other request gets an id.
-    let mut kept_id = None;
-    failed_requests.keep(failure_kind, (client, path), now, || {
-        let id = format!("{:012x}", context.worker.rng.borrow_mut().bits() >> 16);
-        kept_id = Some(id.clone());
-        describe(id)
     });
     kept_id
 }

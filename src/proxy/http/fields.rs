@@ -90,24 +90,25 @@ impl KnownField {
         }
     }
 
-    /// Classifies the name of a header field that [`Self::from_listed_name`] does not recognize.
+    /// Classifies a name that [`Self::from_listed_name`] does not recognize. For example, `X-Forwarded-Port` is
+    /// `XForwarded`, `X_Forwarded_Port` and `Content.Length` are `Disguised`, and `My_Field` is `Other`.
     fn classify_unknown_name(name: &[u8]) -> Self {
         const FORWARDED: &[u8] = b"x-forwarded-";
 
-        let has_other_sign = name.iter().any(|&byte| sign_to_hyphen(byte) != byte);
+        let has_non_hyphen_separator = name.iter().any(|&byte| sign_to_hyphen(byte) != byte);
         let is_forwarded = name.len() > FORWARDED.len()
             && name
                 .iter()
                 .zip(FORWARDED)
                 .all(|(&byte, &lower)| sign_to_hyphen(byte).eq_ignore_ascii_case(&lower));
         if is_forwarded {
-            return if has_other_sign {
+            return if has_non_hyphen_separator {
                 Self::Disguised
             } else {
                 Self::XForwarded
             };
         }
-        if !has_other_sign {
+        if !has_non_hyphen_separator {
             return Self::Other;
         }
 

@@ -79,9 +79,9 @@ pub(super) fn write_client_fields(
     edits: Option<&FieldEdits<'_>>,
     out: &mut HeadWriter<'_>,
 ) {
-    let mut has_length = false;
+    let mut has_content_length = false;
     for field in head.fields.iter() {
-        has_length |= field.known == KnownField::ContentLength;
+        has_content_length |= field.known == KnownField::ContentLength;
 
         let passes = match field.known {
             KnownField::Host => false,
@@ -110,18 +110,23 @@ pub(super) fn write_client_fields(
         out.field(b"Max-Forwards", hops_left.saturating_sub(1).to_string().as_bytes());
     }
 
-    match head.length {
-        Length::Chunked => out.connection_field(b"Transfer-Encoding", b"chunked"),
-        _ if has_length => {}
-        Length::Counted(length) => out.field(b"Content-Length", length.to_string().as_bytes()),
-        // Some servers respond 411 without a length (RFC 9110 section 8.6).
-        _ if matches!(head.method.as_bytes(), b"POST" | b"PUT" | b"PATCH") => out.field(b"Content-Length", b"0"),
-        Length::None | Length::UntilClose => {}
-    }
+    write_framing_field(head, has_content_length, out);
 
     if accepts_trailers(head) {
         out.field(b"TE", b"trailers");
         out.connection_field(b"Connection", b"TE");
+    }
+}
+
+/// Writes the field that tells the node where the body ends, unless the client's `Content-Length` already does.
+fn write_framing_field(head: &RequestHead, has_content_length: bool, out: &mut HeadWriter<'_>) {
+    match head.length {
+        Length::Chunked => out.connection_field(b"Transfer-Encoding", b"chunked"),
+        _ if has_content_length => {}
+        Length::Counted(length) => out.field(b"Content-Length", length.to_string().as_bytes()),
+        // Some servers respond 411 without a length (RFC 9110 section 8.6).
+        _ if matches!(head.method.as_bytes(), b"POST" | b"PUT" | b"PATCH") => out.field(b"Content-Length", b"0"),
+        Length::None | Length::UntilClose => {}
     }
 }
 
@@ -159,6 +164,7 @@ pub(super) fn write_forwarded_fields(
         out.extend_from_slice(sender.as_bytes());
     });
 
+    // A route that sets a field also removes the received one.
     let is_set_by_route = |name: &[u8]| edits.is_some_and(|edits| edits.removes(name));
     let route_sets_scheme = is_set_by_route(b"x-forwarded-proto");
     let route_sets_host = is_set_by_route(b"x-forwarded-host");
@@ -178,9 +184,9 @@ pub(super) fn write_forwarded_fields(
     // If a trusted proxy describes the client only in `X-Forwarded-*`, `Forwarded` would contain the address of the
     // proxy and the scheme of its connection. Programs that prefer `Forwarded` would take these for the client's.
     let has_trusted_value = |known| origin.trusted && head.fields.values(known).any(|value| !value.is_empty());
-    if (has_trusted_value(KnownField::XForwardedFor) || has_trusted_value(KnownField::XForwardedProto))
-        && !has_trusted_value(KnownField::Forwarded)
-    {
+    let has_x_forwarded =
+        has_trusted_value(KnownField::XForwardedFor) || has_trusted_value(KnownField::XForwardedProto);
+    if has_x_forwarded && !has_trusted_value(KnownField::Forwarded) {
         return;
     }
 

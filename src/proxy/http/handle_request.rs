@@ -19,11 +19,12 @@ pub(super) async fn handle_request(connection: &mut ClientConnection<'_>) -> Con
     access_log_record::begin_trace(&connection.context, &mut connection.exchange);
     grpc::begin_call(connection);
 
-    let mut is_new = true;
+    // The steps run again if the pool of the request is renamed or removed before anything is sent.
+    let mut is_first_run = true;
     let reply = loop {
-        match run_steps(connection, is_new).await {
+        match run_steps(connection, is_first_run).await {
             Break(reply) => break reply,
-            Continue(()) => is_new = false,
+            Continue(()) => is_first_run = false,
         }
     };
     let reply = if connection.exchange.routed.is_preflight {

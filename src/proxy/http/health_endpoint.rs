@@ -26,11 +26,12 @@ pub(super) fn health_response(worker: &Worker, listener: &OpenListener) -> Fixed
         (name, nodes.len(), usable.count())
     });
 
-    // A balancer in front has to send the request that wakes the pool.
+    let has_pool = !name.is_none();
+    // A sleeping pool counts as healthy. Otherwise a balancer in front would never send the request that wakes it.
     let is_asleep = || worker.with_view(|view| view.pool(name).is_some_and(|pool| pool.settings().is_asleep()));
     let status = if worker.is_going_out_of_service() {
         "draining"
-    } else if usable == 0 && !name.is_none() && !is_asleep() {
+    } else if usable == 0 && has_pool && !is_asleep() {
         "no_node"
     } else {
         "ok"

@@ -76,7 +76,7 @@ impl HedgedRequests {
     ) -> Option<Box<HedgedRequest>> {
         let mut index = 0;
         while let Some(hedged) = self.0.get_mut(index) {
-            match hedged.poll(cx, worker, request, response) {
+            match hedged.poll_usable_response(cx, worker, request, response) {
                 Poll::Pending => index += 1,
                 Poll::Ready(true) => return Some(Box::new(self.0.swap_remove(index))),
                 Poll::Ready(false) => drop(self.0.swap_remove(index)),
@@ -87,9 +87,10 @@ impl HedgedRequests {
 }
 
 impl HedgedRequest {
-    /// Reads the response of the silent node up to the head of the final response. Returns false if no useful response
-    /// can follow, so that the other node decides: a node that recovers may fail the requests that it received before.
-    fn poll(
+    /// Reads the head of the silent node's final response into `response`, and returns true if the client should get
+    /// that response. Returns false for a failure or a 5xx status: a node that recovers from a hang may fail its old
+    /// requests, while the other node that has the request can still succeed.
+    fn poll_usable_response(
         &mut self,
         cx: &mut Context<'_>,
         worker: &Worker,
@@ -102,8 +103,9 @@ impl HedgedRequest {
         }
 
         while ready!(connection.poll_head(cx, picked, &worker.buffers, request, response)).is_ok() {
-            // The client may have received interim responses from the other node.
-            if !matches!(response.status, 100 | 102..=199) {
+            // Interim responses are skipped, because the client may already have those of the other node.
+            let is_interim = matches!(response.status, 100 | 102..=199);
+            if !is_interim {
                 return Poll::Ready((200..500).contains(&response.status));
             }
         }

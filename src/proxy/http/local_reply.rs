@@ -133,7 +133,8 @@ impl LocalReply {
         }
     }
 
-    /// Returns the local reply as a complete response to this request, which is listed as failed if it has an `id`.
+    /// Encodes the reply as a complete response to `request`. `id` is the id of the request in the list of failed
+    /// requests, if it is listed. `edits` are the changes that routes make to the fields.
     pub(crate) fn encode(
         &self,
         request: &RequestHead,
@@ -145,14 +146,14 @@ impl LocalReply {
     ) -> EncodedMessage {
         let status = self.status();
         let (content_type, body) = self.content(request, pages, id);
-        let stays = |name: &[u8]| !edits.is_some_and(|edits| edits.removes(name));
+        let routes_keep = |name: &[u8]| !edits.is_some_and(|edits| edits.removes(name));
 
-        let head = |out: &mut Vec<u8>| {
+        let write_head = |out: &mut Vec<u8>| {
             let mut out = HeadWriter::new(request.client_version, out);
             out.status_line(status, reason_phrase(status).as_bytes());
             out.field(b"Date", date.as_bytes());
             if FixedResponse::may_have_body(status) {
-                if !content_type.is_empty() && stays(b"content-type") {
+                if !content_type.is_empty() && routes_keep(b"content-type") {
                     out.field(b"Content-Type", content_type.as_bytes());
                 }
                 out.field(b"Content-Length", body.len().to_string().as_bytes());
@@ -162,12 +163,12 @@ impl LocalReply {
                 out.field(b"Location", location);
             }
             self.for_each_field(|name, value| {
-                if stays(name) {
+                if routes_keep(name) {
                     out.field(name, value);
                 }
             });
             if let Some(id) = id
-                && stays(b"evenkeel-request-id")
+                && routes_keep(b"evenkeel-request-id")
             {
                 out.field(b"Evenkeel-Request-Id", id.as_bytes());
             }
@@ -184,7 +185,7 @@ impl LocalReply {
         };
 
         let has_body = request.method != Method::Head && FixedResponse::may_have_body(status);
-        EncodedMessage::new(head, if has_body { &body } else { &[] }, Encoder::Plain)
+        EncodedMessage::new(write_head, if has_body { &body } else { &[] }, Encoder::Plain)
     }
 }
 

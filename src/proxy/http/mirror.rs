@@ -50,13 +50,8 @@ pub(super) fn send_copies(context: &ConnectionContext<'_>, exchange: &mut Exchan
     }
 
     add_trace_context_for_copies(exchange);
-    let body = match exchange.request.length {
-        Length::None => Vec::new(),
-        _ if !exchange.upload.is_done() || !exchange.upload.trailers().is_empty() => return,
-        _ => match exchange.upload.take_replay_copy() {
-            Some(body) if body.len() <= REPLAY_BYTES_MAX => body,
-            _ => return,
-        },
+    let Some(body) = take_body_for_copies(exchange) else {
+        return;
     };
     if exchange.request.upgrade {
         return;
@@ -69,6 +64,19 @@ pub(super) fn send_copies(context: &ConnectionContext<'_>, exchange: &mut Exchan
             increment(&context.listener.failures.mirrors_dropped);
         }
     }
+}
+
+/// Takes the buffered body of a request. Returns `None` if the body is incomplete, is too large or has trailers.
+fn take_body_for_copies(exchange: &mut Exchange) -> Option<Vec<u8>> {
+    if exchange.request.length == Length::None {
+        return Some(Vec::new());
+    }
+    if !exchange.upload.is_done() || !exchange.upload.trailers().is_empty() {
+        return None;
+    }
+
+    let body = exchange.upload.take_replay_copy()?;
+    (body.len() <= REPLAY_BYTES_MAX).then_some(body)
 }
 
 /// Starts to send one copy of a request. Returns `None` if too many copies are in progress or no node is available.
@@ -103,18 +111,22 @@ fn try_start_copy(context: &ConnectionContext<'_>, exchange: &Exchange, mirror: 
             .await
         };
 
-        let mut fresh_only = false;
+        let fresh_only = false;
         let Err(failure) = send_copy(fresh_only).await else {
             return;
         };
 
-        // If only the connection was at fault, the node gets the copy once more, over a new one.
-        fresh_only = true;
+        // If only the connection was at fault, the node gets the copy once more, over a new connection.
         let is_replayable = true;
         let may_retry = failure.permitted_retry(&message.request.method, is_replayable) == RetryTarget::SameNode;
-        if !may_retry || send_copy(fresh_only).await.is_err() {
-            increment(&listener.failures.mirrors_failed);
+        if may_retry {
+            let fresh_only = true;
+            let is_delivered = send_copy(fresh_only).await.is_ok();
+            if is_delivered {
+                return;
+            }
         }
+        increment(&listener.failures.mirrors_failed);
     });
     Some(())
 }

@@ -11,7 +11,7 @@ use crate::http::routing::resolve_dot_segments;
 
 /// Request fields that are not copied to the authorization request. They apply to the requested resource, to the
 /// request body, to the encoding of the response or to the handshake of a WebSocket.
-const OF_THE_RESOURCE: [&[u8]; 12] = [
+const RESOURCE_FIELDS: [&[u8]; 12] = [
     b"accept-encoding",
     b"if-match",
     b"if-modified-since",
@@ -41,12 +41,12 @@ const SET_HERE: [&[u8]; 5] = [
     FORWARDED_URI,
 ];
 
-/// Builds the head of the authorization request for a request of the client with this address and scheme. It asks
-/// the server at `path` about `target`.
+/// Builds the head of `GET <auth_path>`, which asks the authorization server whether the client may request `target`.
+/// The fields of the head describe the client's `request`.
 pub(super) fn build_request_head(
     request: &RequestHead,
     target: &[u8],
-    path: &str,
+    auth_path: &str,
     client: IpAddr,
     scheme: Scheme,
 ) -> RequestHead {
@@ -69,7 +69,7 @@ pub(super) fn build_request_head(
 
     RequestHead {
         method: Method::Get,
-        target: path.as_bytes().to_vec(),
+        target: auth_path.as_bytes().to_vec(),
         authority: request.authority.clone(),
         fields,
         length: Length::None,
@@ -92,10 +92,10 @@ fn copy_client_fields(request: &RequestHead) -> Fields {
         let has_name = |name: &[u8]| eq_ignore_case_and_separator(field.name, name);
         let is_copied = match field.known {
             KnownField::ContentLength | KnownField::Expect | KnownField::Te | KnownField::Upgrade => false,
-            // The host and the client that the routes have matched are sent instead, for the same reason as for
-            // `SET_HERE`.
+            // Even a trusted proxy may pass on what the client wrote here. The server gets the host and the client
+            // address that the routes have matched instead.
             KnownField::XForwardedHost | KnownField::XRealIp => false,
-            KnownField::Other | KnownField::XForwarded => !OF_THE_RESOURCE.into_iter().chain(SET_HERE).any(has_name),
+            KnownField::Other | KnownField::XForwarded => !RESOURCE_FIELDS.into_iter().chain(SET_HERE).any(has_name),
             _ => true,
         };
         if is_copied && !field.dropped {

@@ -114,7 +114,7 @@ impl ChunkedDecoder {
 
     /// Handles the line with the size of a chunk.
     fn begin_chunk(&mut self, line: &[u8]) -> Result<(), ProtocolError> {
-        let (size, is_padded) = parse_chunk_size(line)?;
+        let ChunkSize { size, is_padded } = parse_chunk_size(line)?;
         if is_padded {
             self.tolerate(ProtocolError::PaddedChunkSize, Tolerance::Unambiguous)?;
         }
@@ -186,9 +186,15 @@ fn first_line(input: &[u8], bytes_max: usize) -> Result<Option<FramingLine<'_>>,
     }
 }
 
-/// Parses `chunk-size [ chunk-ext ]` (RFC 9112 section 7.1) and ignores the extension. The second value is true if only
-/// white space follows the size.
-fn parse_chunk_size(line: &[u8]) -> Result<(u64, bool), ProtocolError> {
+/// The content of the line that begins a chunk.
+struct ChunkSize {
+    size: u64,
+    /// True if white space, and nothing else, follows the size.
+    is_padded: bool,
+}
+
+/// Parses `chunk-size [ chunk-ext ]` (RFC 9112 section 7.1) and ignores the extension.
+fn parse_chunk_size(line: &[u8]) -> Result<ChunkSize, ProtocolError> {
     let digit_count = line.iter().take_while(|byte| byte.is_ascii_hexdigit()).count();
     let (digits, rest) = line.split_at(digit_count);
     // Some servers write the size with leading zeros, up to a fixed number of digits.
@@ -212,7 +218,8 @@ fn parse_chunk_size(line: &[u8]) -> Result<(u64, bool), ProtocolError> {
         let value = (digit as char).to_digit(16).unwrap_or(0);
         size * 16 + u64::from(value)
     });
-    Ok((size, padding > 0 && extension.is_empty()))
+    let is_padded = padding > 0 && extension.is_empty();
+    Ok(ChunkSize { size, is_padded })
 }
 
 /// Returns the name and value in a line of the trailer section; `None`: it is malformed.

@@ -77,13 +77,14 @@ pub(crate) async fn serve(
         }
 
         let request = &connection.exchange.request;
-        let has_sent_all = is_first && !over_tls && !request.persistent && request.length == Length::None;
+        // Nothing follows a single request without a body, except over TLS, where the client sends `close_notify`.
+        let expects_no_more_input = is_first && !over_tls && !request.persistent && request.length == Length::None;
         is_first = false;
         connection.client.input.release_if_empty(&worker.buffers);
 
         match handle_request(&mut connection).await {
             ConnectionAction::Request => connection.exchange.clear_and_shrink(),
-            ConnectionAction::Close if has_sent_all && connection.needs_no_lingering() => return,
+            ConnectionAction::Close if expects_no_more_input && connection.needs_no_lingering() => return,
             ConnectionAction::Close => return connection.close().await,
             ConnectionAction::Abort => return connection.client.io.abort_on_close(),
             ConnectionAction::Tunnel(node, picked) => return Box::pin(relay_tunnel(connection, *node, picked)).await,
@@ -132,30 +133,15 @@ impl<'a> ClientConnection<'a> {
 
         poll_fn(|cx| {
             loop {
-                let input = &mut self.client.input;
-                match head::leading_empty_lines_length(input.filled()) {
-                    Ok(count) => input.consume(count),
-                    Err(refusal) => return Poll::Ready(HeadResult::Refused(refusal)),
+                if let Some(result) = self.take_buffered_head(&mut scan, is_first) {
+                    return Poll::Ready(result);
                 }
 
-                if !input.is_empty() {
-                    match scan.find_head_end(input.filled()) {
-                        ScanResult::More if is_head_timeout_set => {}
-                        ScanResult::More => {
-                            is_head_timeout_set = true;
-                            self.timer.set_deadline(sys::now() + self.context.settings.head_timeout);
-                        }
-                        ScanResult::Whole(length) => return Poll::Ready(self.parse_head(length, is_first)),
-                        ScanResult::BareLineFeed => {
-                            let refusal = RequestError::bad_request("lines must end with CR LF");
-                            return Poll::Ready(HeadResult::Refused(refusal));
-                        }
-                        ScanResult::TooLong => {
-                            return Poll::Ready(HeadResult::Refused(head::too_long_error(input.filled())));
-                        }
-                    }
+                let has_partial_head = !self.client.input.is_empty();
+                if has_partial_head && !is_head_timeout_set {
+                    is_head_timeout_set = true;
+                    self.timer.set_deadline(sys::now() + self.context.settings.head_timeout);
                 }
-
                 if self.timer.poll(cx).is_ready() {
                     return Poll::Ready(self.count_head_timeout(is_first, is_drain_timeout_set));
                 }
@@ -168,16 +154,16 @@ impl<'a> ClientConnection<'a> {
                         }
                         return Poll::Ready(HeadResult::End);
                     }
-                    Poll::Pending if !self.client.input.is_empty() || is_drain_timeout_set => return Poll::Pending,
+                    Poll::Pending if is_drain_timeout_set => return Poll::Pending,
                     Poll::Pending => {
-                        // Nothing was received, so the connection is idle. The worker wakes it when the peer drains.
-                        if !self.context.worker.is_draining() {
+                        // The worker wakes this task when the peer begins to drain.
+                        let must_close_soon = self.client.input.is_empty() && self.context.worker.is_draining();
+                        if !must_close_soon {
                             return Poll::Pending;
                         }
 
-                        // A new client was accepted, and a client with a recent response was not told that it was the
-                        // last one. Both are served if they send a request soon. Connections that have been idle for
-                        // longer are closed.
+                        // A client that has just connected or received a response may be about to send a request, so it
+                        // gets a short time for that. For a connection that has long been idle, this time is over.
                         is_drain_timeout_set = true;
                         let since = if is_first { sys::now() } else { waits_from };
                         self.timer.set_deadline_if_earlier(since + DRAIN_HEAD_TIMEOUT);
@@ -186,6 +172,28 @@ impl<'a> ClientConnection<'a> {
             }
         })
         .await
+    }
+
+    /// Parses and consumes the head in the input buffer, or rejects it. Returns `None` if more input is needed.
+    fn take_buffered_head(&mut self, scan: &mut HeadScanner, is_first: bool) -> Option<HeadResult> {
+        let input = &mut self.client.input;
+        match head::leading_empty_lines_length(input.filled()) {
+            Ok(count) => input.consume(count),
+            Err(refusal) => return Some(HeadResult::Refused(refusal)),
+        }
+        if input.is_empty() {
+            return None;
+        }
+
+        match scan.find_head_end(input.filled()) {
+            ScanResult::More => None,
+            ScanResult::Whole(length) => Some(self.parse_head(length, is_first)),
+            ScanResult::BareLineFeed => {
+                let refusal = RequestError::bad_request("lines must end with CR LF");
+                Some(HeadResult::Refused(refusal))
+            }
+            ScanResult::TooLong => Some(HeadResult::Refused(head::too_long_error(input.filled()))),
+        }
     }
 
     /// Parses the complete head of this length at the start of the input.

@@ -40,15 +40,24 @@ fn parse_number(digits: &[u8]) -> Option<u64> {
     Some(number)
 }
 
+/// The `Content-Length` of a response.
+struct ResponseLength {
+    /// `None` if the field is absent or ignored.
+    length: Option<u64>,
+    tolerated: Option<ProtocolError>,
+}
+
 /// Returns the `Content-Length` of a response, and the error in it that was tolerated. Repeated equal lengths have a
 /// single meaning (RFC 9112 section 6.3), and are replaced by one field. [`Tolerance::Lenient`] ignores a single field
 /// that is not a number.
-fn response_content_length(
-    fields: &mut Fields,
-    tolerance: Tolerance,
-) -> Result<(Option<u64>, Option<ProtocolError>), ProtocolError> {
+fn normalize_content_length(fields: &mut Fields, tolerance: Tolerance) -> Result<ResponseLength, ProtocolError> {
     let error = match content_length(fields) {
-        Ok(length) => return Ok((length, None)),
+        Ok(length) => {
+            return Ok(ResponseLength {
+                length,
+                tolerated: None,
+            });
+        }
         Err(error) => error,
     };
 
@@ -57,11 +66,17 @@ fn response_content_length(
     {
         fields.drop_field(b"content-length");
         fields.push(b"Content-Length", length.to_string().as_bytes());
-        return Ok((Some(length), Some(ProtocolError::RepeatedLength)));
+        return Ok(ResponseLength {
+            length: Some(length),
+            tolerated: Some(ProtocolError::RepeatedLength),
+        });
     }
     if error == ProtocolError::Length && tolerance == Tolerance::Lenient {
         fields.drop_field(b"content-length");
-        return Ok((None, Some(error)));
+        return Ok(ResponseLength {
+            length: None,
+            tolerated: Some(error),
+        });
     }
     Err(error)
 }
@@ -80,28 +95,29 @@ enum TransferCoding {
     /// `Transfer-Encoding` is exactly `chunked`, once.
     Chunked,
     /// `Transfer-Encoding` has `chunked` after another coding, which this proxy does not decode.
-    Other,
-    Wrong,
+    Compressed,
+    Malformed,
 }
 
+/// Classifies the `Transfer-Encoding` of a message. Returns `None` if there is no such field.
 fn parse_transfer_coding(fields: &Fields) -> Option<TransferCoding> {
     let mut values = fields.values(KnownField::TransferEncoding);
     let value = values.next()?;
     if values.next().is_some() {
-        return Some(TransferCoding::Wrong);
+        return Some(TransferCoding::Malformed);
     }
     if value.eq_ignore_ascii_case(b"chunked") {
         return Some(TransferCoding::Chunked);
     }
 
-    let is_known = |coding: &[u8]| COMPRESSIONS.iter().any(|name| coding.eq_ignore_ascii_case(name));
+    let is_compression = |coding: &[u8]| COMPRESSIONS.iter().any(|name| coding.eq_ignore_ascii_case(name));
     let mut codings: Vec<&[u8]> = value.split(|&byte| byte == b',').map(<[u8]>::trim_ascii).collect();
     let last = codings.pop().unwrap_or_default();
-    let is_layered = !codings.is_empty() && codings.iter().all(|coding| is_known(coding));
-    if is_layered && last.eq_ignore_ascii_case(b"chunked") {
-        Some(TransferCoding::Other)
+    let is_compressed = !codings.is_empty() && codings.iter().all(|coding| is_compression(coding));
+    if is_compressed && last.eq_ignore_ascii_case(b"chunked") {
+        Some(TransferCoding::Compressed)
     } else {
-        Some(TransferCoding::Wrong)
+        Some(TransferCoding::Malformed)
     }
 }
 
@@ -128,8 +144,8 @@ pub(crate) fn request_body_length(head: &RequestHead) -> Result<Length, RequestE
         (Some(_), _) if head.is_http10 => Err(ProtocolError::CodingInHttp10.into()),
         (Some(_), Some(_)) => Err(ProtocolError::LengthAndCoding.into()),
         (Some(TransferCoding::Chunked), None) => Ok(Length::Chunked),
-        (Some(TransferCoding::Other), None) => Err(RequestError::new(501, "transfer coding is not supported")),
-        (Some(TransferCoding::Wrong), None) => Err(RequestError::bad_request("malformed Transfer-Encoding")),
+        (Some(TransferCoding::Compressed), None) => Err(RequestError::new(501, "transfer coding is not supported")),
+        (Some(TransferCoding::Malformed), None) => Err(RequestError::bad_request("malformed Transfer-Encoding")),
     }
 }
 
@@ -148,7 +164,7 @@ pub(crate) fn set_response_body_length(
         }
     };
 
-    let (length, mut tolerated) = response_content_length(&mut head.fields, tolerance)?;
+    let ResponseLength { length, mut tolerated } = normalize_content_length(&mut head.fields, tolerance)?;
     let coding = parse_transfer_coding(&head.fields);
     if coding.is_some() && is_http10 {
         tolerated = tolerate_if_lenient(ProtocolError::CodingInHttp10)?;
@@ -160,7 +176,7 @@ pub(crate) fn set_response_body_length(
     let is_chunked = match coding {
         None => false,
         Some(TransferCoding::Chunked) => true,
-        Some(TransferCoding::Other | TransferCoding::Wrong) => {
+        Some(TransferCoding::Compressed | TransferCoding::Malformed) => {
             let is_chunked = is_chunked_leniently(&head.fields).ok_or(ProtocolError::UnsupportedCoding)?;
             tolerated = tolerate_if_lenient(ProtocolError::Coding)?;
             is_chunked

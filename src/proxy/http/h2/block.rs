@@ -52,7 +52,9 @@ impl HeaderBlock {
     pub(super) fn add(&mut self, name: &[u8], value: &[u8]) -> Option<()> {
         self.bytes += name.len() + ": \r\n".len() + value.len();
         if self.is_too_large() {
-            return (self.bytes <= DECODED_BYTES_MAX).then_some(());
+            // The field is discarded. Decoding the rest keeps the HPACK table valid for the other streams.
+            let may_continue = self.bytes <= DECODED_BYTES_MAX;
+            return may_continue.then_some(());
         }
 
         self.is_malformed |= !is_field_value(value);

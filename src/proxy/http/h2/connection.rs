@@ -110,6 +110,7 @@ impl H2Connection<'_> {
             must_close |= !self.worker.keeps_connections();
             self.handlers.start_request(stream);
         }
+        // `send_goaway` sends nothing until the client's settings have arrived, so the call is repeated.
         if must_close || self.is_going_away {
             self.send_goaway();
         }
@@ -118,7 +119,10 @@ impl H2Connection<'_> {
             self.was_busy = true;
             return Poll::Pending;
         }
-        if std::mem::take(&mut self.was_busy) || self.bytes_written != self.transport.bytes_written() {
+
+        let has_written = self.bytes_written != self.transport.bytes_written();
+        if self.was_busy || has_written {
+            self.was_busy = false;
             self.bytes_written = self.transport.bytes_written();
             self.quiet_since = sys::now();
         }

@@ -174,24 +174,29 @@ async fn handle_streams(stream: H2Stream, mut busy: BusyGuard) {
             connection.close().await;
         }
 
-        let ClientConnection {
-            client: BufferedStream { io, input },
-            exchange,
-            ..
-        } = &mut connection;
-        if let Stream::Http2(stream) = io {
-            stream.finish();
-        }
-        input.consume(input.len());
-        input.release_if_empty(&worker.buffers);
-        exchange.clear_and_shrink();
+        finish_stream(&mut connection, worker);
         drop(busy);
 
         idle.borrow_mut().push(Rc::clone(&mailbox));
         let (next_stream, next_busy) = poll_fn(|cx| mailbox.poll_next(cx)).await;
         busy = next_busy;
-        *io = Stream::Http2(next_stream);
+        connection.client.io = Stream::Http2(next_stream);
     }
+}
+
+/// Ends the current stream, and clears the input and the exchange for the next request.
+fn finish_stream(connection: &mut ClientConnection<'_>, worker: &Worker) {
+    let ClientConnection {
+        client: BufferedStream { io, input },
+        exchange,
+        ..
+    } = connection;
+    if let Stream::Http2(stream) = io {
+        stream.finish();
+    }
+    input.consume(input.len());
+    input.release_if_empty(&worker.buffers);
+    exchange.clear_and_shrink();
 }
 
 /// Handles the request of the stream that `connection` has.
@@ -209,7 +214,7 @@ async fn handle_stream(connection: &mut ClientConnection<'_>) -> ConnectionActio
     let parse = |block: &mut HeaderBlock| {
         head::parse_request(block, &mut context.worker.rng.borrow_mut(), &mut exchange.request)
     };
-    // A stream is accepted together with its head.
+    // A stream is accepted only once its head has arrived, so this poll never waits and needs no waker.
     let Poll::Ready(Ok(parsed)) = stream.poll_head(&Context::from_waker(Waker::noop()), parse) else {
         return ConnectionAction::Abort;
     };

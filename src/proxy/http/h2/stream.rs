@@ -157,7 +157,8 @@ impl Drop for H2Stream {
 }
 
 impl AsyncRead for H2Stream {
-    /// Reads the data that has arrived. An error of the stream follows the data before it, and none follows the end.
+    /// Reads the data that has arrived. An error of the stream is returned only after all buffered data, and not at all
+    /// if the whole message has arrived.
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let session = &mut *self.session.borrow_mut();
         let stream = &mut session.slots[self.slot];
@@ -170,15 +171,19 @@ impl AsyncRead for H2Stream {
             return Poll::Ready(Ok(()));
         }
 
-        match (stream.has_received_end, stream.missing, stream.error) {
-            (true, Some(1..), _) => Poll::Ready(Err(StreamError::Malformed(ProtocolError::Incomplete).into())),
-            (true, ..) => Poll::Ready(Ok(())),
-            (false, _, Some(error)) => Poll::Ready(Err(error.into())),
-            (false, _, None) => {
-                stream.register(cx);
-                Poll::Pending
+        if stream.has_received_end {
+            let is_truncated = stream.missing.is_some_and(|bytes| bytes > 0);
+            if is_truncated {
+                return Poll::Ready(Err(StreamError::Malformed(ProtocolError::Incomplete).into()));
             }
+            return Poll::Ready(Ok(()));
         }
+        if let Some(error) = stream.error {
+            return Poll::Ready(Err(error.into()));
+        }
+
+        stream.register(cx);
+        Poll::Pending
     }
 }
 

@@ -84,6 +84,7 @@ impl Transport {
     /// Reads and writes what is possible now. Ready once the connection has ended, with the error of the other side if
     /// that is the reason.
     pub(super) fn poll(&mut self, cx: &mut Context<'_>, buffers: &BufferPool) -> Poll<Result<(), ErrorCode>> {
+        // While this task runs, new output need not wake it.
         self.session.borrow_mut().set_writer(None);
         loop {
             if let Poll::Ready(ended) = self.poll_read(cx, buffers) {
@@ -92,16 +93,18 @@ impl Transport {
                 return Poll::Ready(ended);
             }
 
-            let has_paused = !self.session.borrow().wants_input();
-            // After an error, the input may still say which requests the other side has processed. It ends soon.
+            // The session pauses reading while too much output waits to be written.
+            let was_reading_paused = !self.session.borrow().wants_input();
+            // A write error is ignored: reading will end soon too, and until then the other side may still report which
+            // requests it has processed.
             self.is_writing = self.poll_write(cx).is_pending();
 
             let session = &mut *self.session.borrow_mut();
             if session.has_ended() && !self.is_writing {
                 return Poll::Ready(Ok(()));
             }
-            // If writing has made room after reading had paused, the loop reads again.
-            if !has_paused || !session.wants_input() {
+            let can_resume_reading = was_reading_paused && session.wants_input();
+            if !can_resume_reading {
                 session.set_writer(Some(cx.waker().clone()));
                 return Poll::Pending;
             }

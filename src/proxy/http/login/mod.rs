@@ -61,8 +61,9 @@ pub(super) async fn answer_own_path(connection: &mut ClientConnection<'_>) -> Re
     }
 }
 
-/// Applies the logins of all matching routes. If the user may pass, the request has the identity in place of the
-/// secrets. Returns the user if a route shows the dashboard.
+/// Checks the logins of all matching routes, and breaks with the reply of the first one that fails. If all pass,
+/// replaces the login cookies and the password in the request with fields that tell the node who the user is. Returns
+/// the user if a route shows the dashboard.
 pub(super) async fn authenticate(
     context: &ConnectionContext<'_>,
     exchange: &mut Exchange,
@@ -76,6 +77,7 @@ pub(super) async fn authenticate(
     for route in exchange.routed.decision.routes() {
         let Some(login) = &route.then.login else { continue };
         let shows_dashboard = dashboard_route == Some(&route.name);
+        // Browsers send CORS preflight requests without credentials, so a login can exempt them.
         if login.preflight && !shows_dashboard && preflight::is_preflight(visit.request) {
             is_preflight = true;
             continue;
@@ -103,7 +105,8 @@ pub(super) async fn authenticate(
 
     let fields = &mut exchange.request.fields;
     remove_own_cookies(fields);
-    if is_preflight || passed.iter().any(|(login, _)| login.oidc.is_none()) {
+    let may_have_site_password = is_preflight || passed.iter().any(|(login, _)| login.oidc.is_none());
+    if may_have_site_password {
         remove_site_password(&context.worker.shared.logins, fields);
     }
     for (login, identity) in passed {

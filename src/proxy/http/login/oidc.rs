@@ -62,6 +62,8 @@ pub(super) async fn ask_for_login(visit: &Visit<'_>, login: &Login, name: &Provi
     }
 }
 
+/// Returns a redirect to the provider's login page, with a cookie that stores what [`finish_login`] needs. Returns
+/// `None` if no code verifier or no login URL is available.
 async fn begin_login(visit: &Visit<'_>, login: &Login, name: &ProviderName, provider: &OidcProvider) -> Option<Reply> {
     let verifier = CodeVerifier::generate()?;
     let url = provider.login_url(&redirect_uri(visit), &verifier).await?;
@@ -75,23 +77,29 @@ async fn begin_login(visit: &Visit<'_>, login: &Login, name: &ProviderName, prov
         since_ms: sys::wall_now_ms(),
     };
     let mut cookies = vec![visit.set_cookie(&cookie_name, PENDING_LIFETIME, &pending, &provider.binding())];
+    delete_oldest_pending_logins(visit, &mut cookies);
+    Some(replies::redirect(&url, &cookies))
+}
 
+/// Adds to `cookies` a deletion for each cookie of an unfinished login, except for the newest ones that fit into
+/// [`PENDING_BYTES_MAX`].
+fn delete_oldest_pending_logins(visit: &Visit<'_>, cookies: &mut Vec<String>) {
     // Browsers send the oldest cookie first.
-    let earlier: Vec<_> = visit
+    let pending_cookies: Vec<_> = visit
         .own_cookies()
         .filter(|(name, _)| name.starts_with(PENDING))
         .collect();
     let mut bytes = 0;
-    for (name, value) in earlier.into_iter().rev() {
+    for (name, value) in pending_cookies.into_iter().rev() {
         bytes += name.len() + value.len();
         if bytes > PENDING_BYTES_MAX {
             cookies.push(delete_cookie(name));
         }
     }
-    Some(replies::redirect(&url, &cookies))
 }
 
-/// Handles the answer of a provider, and begins a session.
+/// Handles the request with which a browser returns from the provider. Returns a redirect to the original page with a
+/// session cookie, or an error reply.
 pub(super) async fn finish_login(visit: &Visit<'_>) -> Reply {
     let target = &visit.request.target;
     let query = target.get(without_query(target).len() + 1..).unwrap_or_default();
@@ -99,6 +107,7 @@ pub(super) async fn finish_login(visit: &Visit<'_>) -> Reply {
     let code = form_value(query, "code");
     let issuer = form_value(query, "iss");
 
+    // `begin_login` has set this cookie. Its signature also covers the settings of the provider (the binding).
     let cookie_name = format!("{PENDING}{}", state.unwrap_or_default());
     let provider_of = |pending: &PendingLogin| visit.logins().provider(pending.provider.as_str());
     let pending = visit.signed_cookie(&cookie_name, |pending| Some(provider_of(pending)?.binding()));
@@ -109,6 +118,7 @@ pub(super) async fn finish_login(visit: &Visit<'_>) -> Reply {
         return reply_without_pending_login(visit);
     };
 
+    // Failed logins at a provider are rate limited for each client, like wrong passwords.
     let passwords = &visit.logins().passwords;
     let client = LimitKey::client(visit.client, Ipv6Prefix::DEFAULT);
     if let Err(error) = passwords.check_limits(client, LoginAttempt::Token) {

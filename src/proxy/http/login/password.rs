@@ -112,9 +112,11 @@ pub(super) async fn submit_form(visit: &Visit<'_>, form: &[u8]) -> Reply {
     let name = form_value(form, "user").unwrap_or_default();
     let password = form_value(form, "password").unwrap_or_default();
 
-    let state = match visit.verify("form", &signed_state, |_: &FormState| Some(String::new())) {
+    // The signature of a form is not bound to a password hash, because the user was not known yet.
+    let no_binding = |_: &FormState| Some(String::new());
+    let state = match visit.verify("form", &signed_state, no_binding) {
         Some(state) if is_from_same_site(visit) => state,
-        // Back and reload may ask for this path without the form.
+        // A user who is logged in can get here without a form, with the back or reload button of the browser.
         _ if session_user(visit, Duration::MAX).is_some() => return replies::redirect(&visit.url_of("/"), &[]),
         _ => return replies::failure(400, "This form is not valid", "Open the page again to get a new one."),
     };
@@ -136,6 +138,7 @@ pub(super) async fn submit_form(visit: &Visit<'_>, form: &[u8]) -> Reply {
                 },
                 since_ms: sys::wall_now_ms(),
             };
+            // The signature covers the password hash, so changing the password ends the session.
             let cookie = visit.set_cookie(SESSION, state.session, &session, &hash.to_string());
             replies::redirect(&visit.url_of(&state.return_path), &[cookie])
         }

@@ -23,7 +23,7 @@ pub(crate) struct HeadScanner {
     /// The tolerance for errors in the line breaks of the head.
     tolerance: Tolerance,
     /// True if the first line of the head ends with LF and not with CR LF.
-    has_line_feeds: bool,
+    expects_bare_line_feeds: bool,
     /// True if a later line ends differently from the first.
     is_mixed: bool,
 }
@@ -52,7 +52,7 @@ impl HeadScanner {
 
     /// Returns the error in the line breaks of the head that was tolerated.
     pub(super) fn tolerated_error(&self) -> Option<ProtocolError> {
-        match (self.has_line_feeds, self.is_mixed) {
+        match (self.expects_bare_line_feeds, self.is_mixed) {
             (_, true) => Some(ProtocolError::MixedLineEnds),
             (true, false) => Some(ProtocolError::LineFeeds),
             (false, false) => None,
@@ -64,8 +64,11 @@ impl HeadScanner {
         while let Some(offset) = memchr::memchr(b'\n', &input[self.seen..]) {
             let line_feed = self.seen + offset;
             let is_bare = line_feed == 0 || input[line_feed - 1] != b'\r';
-            if is_bare != self.has_line_feeds && !self.tolerate_line_end() {
-                return ScanResult::BareLineFeed;
+            if is_bare != self.expects_bare_line_feeds {
+                let is_tolerated = self.record_unexpected_line_end();
+                if !is_tolerated {
+                    return ScanResult::BareLineFeed;
+                }
             }
 
             self.seen = line_feed + 1;
@@ -90,9 +93,9 @@ impl HeadScanner {
 
     /// Records that the first line of the head ends with LF, or that a later one ends differently. Returns true if that
     /// is tolerated.
-    fn tolerate_line_end(&mut self) -> bool {
+    fn record_unexpected_line_end(&mut self) -> bool {
         if self.line_start == 0 {
-            self.has_line_feeds = true;
+            self.expects_bare_line_feeds = true;
             self.tolerance >= Tolerance::Unambiguous
         } else {
             self.is_mixed = true;
@@ -104,6 +107,8 @@ impl HeadScanner {
 /// Returns the number of bytes in the empty lines before a request line. Returns an error if the following bytes cannot
 /// be a request line.
 pub(crate) fn leading_empty_lines_length(input: &[u8]) -> Result<usize, RequestError> {
+    const TLS_HANDSHAKE_RECORD: u8 = 0x16;
+
     let mut rest = input;
     let mut lines = 0;
     while let Some(after) = rest.strip_prefix(b"\r\n") {
@@ -117,7 +122,7 @@ pub(crate) fn leading_empty_lines_length(input: &[u8]) -> Result<usize, RequestE
     match rest {
         [] | [b'\r'] => Ok(input.len() - rest.len()),
         [first, ..] if is_token_byte(*first) => Ok(input.len() - rest.len()),
-        [0x16, ..] => Err(RequestError::bad_request(
+        [TLS_HANDSHAKE_RECORD, ..] => Err(RequestError::bad_request(
             "an HTTPS request was sent to a plain HTTP port",
         )),
         _ => Err(RequestError::bad_request("malformed request line")),
@@ -146,8 +151,10 @@ pub(crate) fn parse_request(bytes: &[u8], over_tls: bool, head: &mut RequestHead
         Ok(_) => return Err(RequestError::bad_request("malformed request head")),
         Err(httparse::Error::TooManyHeaders) => return Err(RequestError::new(431, "request head has too many fields")),
         Err(error) => {
+            // httparse rejects HTTP/1.2 to 1.9, which must be read like HTTP/1.1.
             let line_end = memchr::memchr(b'\r', bytes).unwrap_or(bytes.len());
-            return match downgrade_to_http11(bytes, line_end.saturating_sub("HTTP/1.1".len())) {
+            let version_at = line_end.saturating_sub("HTTP/1.1".len());
+            return match downgrade_to_http11(bytes, version_at) {
                 Some(bytes) => parse_request(&bytes, over_tls, head),
                 None => Err(explain_parse_error(bytes, error)),
             };
@@ -233,9 +240,9 @@ fn parse_target(target: &[u8], over_tls: bool, head: &mut RequestHead) -> Result
         return Err(RequestError::bad_request("malformed request target"));
     }
     match head.method {
-        // Proxy listeners rely on the fields of a CONNECT request being read by now. TRACE would show the client which
-        // fields the node gets.
+        // The forward proxy catches this error and serves the request, so `head` must have its fields by now.
         Method::Connect => return Err(RequestError::new(405, "CONNECT is not allowed")),
+        // TRACE would show the client which fields the node gets.
         Method::Trace => return Err(RequestError::new(405, "TRACE is not allowed")),
         _ => {}
     }
@@ -253,50 +260,53 @@ fn parse_target(target: &[u8], over_tls: bool, head: &mut RequestHead) -> Result
 
     head.target.clear();
     head.authority.clear();
-    if target[0] == b'/' {
-        head.target.extend_from_slice(target);
-        head.authority.extend_from_slice(host.unwrap_or_default());
-    } else if target == b"*" {
-        if head.method != Method::Options {
-            return Err(RequestError::bad_request(
-                "the request target * is valid for OPTIONS only",
-            ));
-        }
-        head.target.extend_from_slice(target);
-        head.authority.extend_from_slice(host.unwrap_or_default());
-    } else if let Some(rest) = strip_scheme(target, if over_tls { b"https://" } else { b"http://" }) {
-        // The target takes precedence over `Host` (RFC 9112 section 3.2.2). The node gets the host of the target.
-        let end = rest
-            .iter()
-            .position(|byte| matches!(byte, b'/' | b'?'))
-            .unwrap_or(rest.len());
-        let (authority, path) = rest.split_at(end);
-        if !is_authority(authority) {
-            return Err(RequestError::bad_request("malformed request target"));
-        }
+    if target == b"*" && head.method != Method::Options {
+        return Err(RequestError::bad_request(
+            "the request target * is valid for OPTIONS only",
+        ));
+    }
+    let is_absolute_form = target[0] != b'/' && target != b"*";
+    if is_absolute_form {
+        return parse_absolute_target(target, over_tls, head);
+    }
 
-        head.authority.extend_from_slice(authority);
-        // OPTIONS without a path applies to the whole server (RFC 9112 section 3.2.4).
-        let is_of_server = path.is_empty() && head.method == Method::Options;
-        if is_of_server {
-            head.target.push(b'*');
-        } else if !path.starts_with(b"/") {
-            head.target.push(b'/');
-        }
-        head.target.extend_from_slice(path);
-    } else if strip_scheme(target, b"https://").is_some() {
-        return Err(RequestError::new(
-            421,
-            "an https URL was requested over a connection without TLS",
-        ));
-    } else if strip_scheme(target, b"http://").is_some() {
-        return Err(RequestError::new(
-            421,
-            "an http URL was requested over a TLS connection",
-        ));
-    } else {
+    head.target.extend_from_slice(target);
+    head.authority.extend_from_slice(host.unwrap_or_default());
+    Ok(())
+}
+
+/// Splits a target such as `http://example.com/a?b` into `head.authority` and `head.target`, which must be empty.
+fn parse_absolute_target(target: &[u8], over_tls: bool, head: &mut RequestHead) -> Result<(), RequestError> {
+    let Some(rest) = strip_scheme(target, if over_tls { b"https://" } else { b"http://" }) else {
+        let error = if strip_scheme(target, b"https://").is_some() {
+            RequestError::new(421, "an https URL was requested over a connection without TLS")
+        } else if strip_scheme(target, b"http://").is_some() {
+            RequestError::new(421, "an http URL was requested over a TLS connection")
+        } else {
+            RequestError::bad_request("malformed request target")
+        };
+        return Err(error);
+    };
+
+    // The target takes precedence over `Host` (RFC 9112 section 3.2.2). The node gets the host of the target.
+    let end = rest
+        .iter()
+        .position(|byte| matches!(byte, b'/' | b'?'))
+        .unwrap_or(rest.len());
+    let (authority, path) = rest.split_at(end);
+    if !is_authority(authority) {
         return Err(RequestError::bad_request("malformed request target"));
     }
+
+    head.authority.extend_from_slice(authority);
+    // OPTIONS without a path applies to the whole server (RFC 9112 section 3.2.4).
+    let is_for_whole_server = path.is_empty() && head.method == Method::Options;
+    if is_for_whole_server {
+        head.target.push(b'*');
+    } else if !path.starts_with(b"/") {
+        head.target.push(b'/');
+    }
+    head.target.extend_from_slice(path);
     Ok(())
 }
 

@@ -57,7 +57,8 @@ impl ResponseReader {
         }
 
         const START: &[u8] = b"HTTP/1.";
-        if !input.starts_with(&START[..input.len().min(START.len())]) {
+        let may_be_http1 = input.starts_with(START) || START.starts_with(input);
+        if !may_be_http1 {
             match input {
                 [b'H', b'T', b'T', b'P', b'/', b'2'..=b'9', ..] if self.tolerance == Tolerance::Lenient => {}
                 [b'H', b'T', b'T', b'P', b'/', b'2'..=b'9', ..] => return Err(ProtocolError::Version),
@@ -75,7 +76,7 @@ impl ResponseReader {
 
         self.tolerated = self.tolerated.or(tolerated).or(self.scan.tolerated_error());
         self.scan = HeadScanner::for_response(self.tolerance);
-        // The node may see the end of this response elsewhere, so no further response is read from this connection.
+        // A tolerated error leaves doubt about where the response ends, so the connection is not reused.
         head.persistent &= self.tolerated.is_none();
         Ok(Some(length))
     }
@@ -188,6 +189,7 @@ fn parse_lines_and_version(bytes: &[u8], head: &mut ResponseHead) -> Result<u8, 
         Err(httparse::Error::HeaderName) => return Err(ProtocolError::FieldName),
         Err(httparse::Error::HeaderValue) => return Err(ProtocolError::FieldValue),
         Err(_) => {
+            // httparse rejects HTTP/1.2 to 1.9, which must be read like HTTP/1.1.
             return match downgrade_to_http11(bytes, 0) {
                 Some(bytes) => parse_lines_and_version(&bytes, head),
                 None if bytes.starts_with(b"HTTP/1.") => Err(ProtocolError::StatusLine),
@@ -217,7 +219,9 @@ fn parse_lines_and_version(bytes: &[u8], head: &mut ResponseHead) -> Result<u8, 
 /// any later version, more than one space before the status, and a code of two parts, such as `404.7` of IIS. A reason
 /// phrase with control characters is left out.
 fn repair_status_line(bytes: &[u8]) -> Option<Vec<u8>> {
-    let (line, fields) = bytes.split_at(memchr::memchr(b'\n', bytes)?);
+    let line_feed = memchr::memchr(b'\n', bytes)?;
+    let line = &bytes[..line_feed];
+    let fields = &bytes[line_feed + 1..];
     let line = line.strip_suffix(b"\r").unwrap_or(line);
     let (protocol, after_protocol) = line.split_at(memchr::memchr(b' ', line)?);
 
@@ -237,7 +241,7 @@ fn repair_status_line(bytes: &[u8]) -> Option<Vec<u8>> {
     let reason = memchr::memchr(b' ', after_code).map_or(&[][..], |space| &after_code[space + 1..]);
     let reason = if is_field_value(reason) { reason } else { &[] };
     let new_protocol: &[u8] = if version == "1.0" { b"HTTP/1.0 " } else { b"HTTP/1.1 " };
-    Some([new_protocol, code, b" ", reason, b"\r", fields].concat())
+    Some([new_protocol, code, b" ", reason, b"\r\n", fields].concat())
 }
 
 /// Copies a response head without its malformed lines. Returns `None` if one of them may change the meaning of the

@@ -14,32 +14,13 @@ use crate::http::h1::{framing, head as h1};
 use crate::http::message::{HttpVersion, Length, Method, RequestError, RequestHead, ResponseHead};
 use crate::http::status_reply::reason_phrase;
 
-/// Parses the head of a request into `head`, which gets the memory of its fields.
+/// Parses the head of a request into `head`, and moves the fields of `block` there.
 pub(super) fn parse_request(
     block: &mut HeaderBlock,
     rng: &mut Rng,
     head: &mut RequestHead,
 ) -> Result<(), RequestError> {
-    // The memory may come from another request.
-    let RequestHead {
-        mut target,
-        mut authority,
-        mut fields,
-        ..
-    } = std::mem::take(head);
-    target.clear();
-    authority.clear();
-    std::mem::swap(&mut fields, &mut block.fields);
-    let method = Method::from_token(block.get(Pseudo::Method).unwrap_or(b"GET"));
-    *head = RequestHead {
-        client_version: HttpVersion::Http2,
-        method,
-        target,
-        authority,
-        fields,
-        ..RequestHead::default()
-    };
-
+    reset_head(block, head);
     if block.is_too_large() {
         return Err(RequestError::new(431, "request head is too large"));
     }
@@ -64,6 +45,7 @@ pub(super) fn parse_request(
     }
 
     parse_target(block, head)?;
+    parse_host(block, head)?;
     complete_fields(head)?;
     set_body_length(block.ends_stream, is_websocket, head)?;
     if is_websocket {
@@ -73,7 +55,30 @@ pub(super) fn parse_request(
     h1::parse_expect(head)
 }
 
-/// Parses the target and the host of an HTTP/2 request (RFC 9113 section 8.3.1).
+/// Resets `head`, which may hold an earlier request, to the method and the fields of `block`. All buffers are reused:
+/// `block` gets the old fields in exchange.
+fn reset_head(block: &mut HeaderBlock, head: &mut RequestHead) {
+    let RequestHead {
+        mut target,
+        mut authority,
+        mut fields,
+        ..
+    } = std::mem::take(head);
+    target.clear();
+    authority.clear();
+    std::mem::swap(&mut fields, &mut block.fields);
+    let method = Method::from_token(block.get(Pseudo::Method).unwrap_or(b"GET"));
+    *head = RequestHead {
+        client_version: HttpVersion::Http2,
+        method,
+        target,
+        authority,
+        fields,
+        ..RequestHead::default()
+    };
+}
+
+/// Checks the scheme and parses the target of an HTTP/2 request (RFC 9113 section 8.3.1).
 fn parse_target(block: &HeaderBlock, head: &mut RequestHead) -> Result<(), RequestError> {
     // Some proxies that terminate TLS before this peer send the scheme of their client, others their own. So
     // `RequestOrigin` determines the scheme.
@@ -85,12 +90,16 @@ fn parse_target(block: &HeaderBlock, head: &mut RequestHead) -> Result<(), Reque
     if target.len() > TARGET_BYTES_MAX {
         return Err(RequestError::new(414, "request target is too long"));
     }
-    let is_of_server = target == b"*" && head.method == Method::Options;
-    if !h1::is_request_target(target) || (!target.starts_with(b"/") && !is_of_server) {
+    let has_valid_form = target.starts_with(b"/") || (target == b"*" && head.method == Method::Options);
+    if !h1::is_request_target(target) || !has_valid_form {
         return Err(RequestError::bad_request("malformed request target"));
     }
     head.target.extend_from_slice(target);
+    Ok(())
+}
 
+/// Sets `head.authority` from `:authority` or `Host`. If a request has both, they must name the same host.
+fn parse_host(block: &HeaderBlock, head: &mut RequestHead) -> Result<(), RequestError> {
     let mut hosts = head.fields.values(KnownField::Host);
     let host = hosts.next();
     if hosts.next().is_some() {
@@ -121,11 +130,12 @@ fn parse_target(block: &HeaderBlock, head: &mut RequestHead) -> Result<(), Reque
     Ok(())
 }
 
-/// Gives a request the fields that it would have in HTTP/1.1: a `Host` with its authority, and a single `Cookie`, of
-/// which several are parts (RFC 9113 section 8.2.3).
+/// Gives a request the fields that it would have in HTTP/1.1: replaces `Host` with the authority, and joins all
+/// `Cookie` fields into one (RFC 9113 section 8.2.3).
 fn complete_fields(head: &mut RequestHead) -> Result<(), RequestError> {
     let is_cookie = |field: &Field<'_>| field.name == b"cookie";
-    if head.fields.iter().filter(is_cookie).count() > 1 || head.fields.values(KnownField::Host).next().is_some() {
+    let has_split_cookies = head.fields.iter().filter(is_cookie).count() > 1;
+    if has_split_cookies || head.fields.values(KnownField::Host).next().is_some() {
         let received = std::mem::take(&mut head.fields);
         for field in received.iter() {
             if !is_cookie(&field) && field.known != KnownField::Host {
@@ -146,24 +156,26 @@ fn complete_fields(head: &mut RequestHead) -> Result<(), RequestError> {
     Ok(())
 }
 
-fn set_body_length(has_ended: bool, is_tunnel: bool, head: &mut RequestHead) -> Result<(), RequestError> {
+/// Sets how the body of a request is framed. `ends_stream` is true if the stream ends with the head.
+fn set_body_length(ends_stream: bool, is_websocket: bool, head: &mut RequestHead) -> Result<(), RequestError> {
     let declared = framing::request_body_length(head)?;
-    let is_declared = head.fields.values(KnownField::ContentLength).next().is_some();
+    let has_content_length = head.fields.values(KnownField::ContentLength).next().is_some();
 
-    head.length = match (has_ended, declared) {
-        (_, Length::Counted(_)) if is_tunnel => {
+    head.length = match declared {
+        Length::Counted(_) if is_websocket => {
             return Err(RequestError::bad_request(
                 "a WebSocket request must not have a Content-Length",
             ));
         }
-        (true, Length::Counted(_)) => {
+        Length::Counted(_) if ends_stream => {
             return Err(RequestError::bad_request(
                 "the request has a Content-Length, but no body",
             ));
         }
-        (true, _) => Length::None,
-        (false, Length::None) if !is_declared && !is_tunnel => Length::Chunked,
-        (false, declared) => declared,
+        _ if ends_stream => Length::None,
+        // The stream stays open, so a body of unknown length follows.
+        Length::None if !has_content_length && !is_websocket => Length::Chunked,
+        _ => declared,
     };
     Ok(())
 }

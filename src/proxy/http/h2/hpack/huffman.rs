@@ -81,15 +81,17 @@ pub(super) fn decode(mut input: &[u8], out: &mut Vec<u8>) -> Option<()> {
             input = rest;
         }
 
-        // The first 8 bits identify a short code. A longer one needs a search.
+        // The first 8 bits identify a short code. A longer code is the last one in the sorted `CODES` that is
+        // not greater than the input.
         let next_32_bits = (bits >> 32) as u32;
         let mut code = BY_FIRST_BITS[(next_32_bits >> 24) as usize];
         if code.length > 8 {
             code = CODES[CODES.partition_point(|code| code.bits <= next_32_bits) - 1];
         }
 
-        // Only the code for the end of a string matches no byte, and it must not occur.
-        let is_match = code.length <= bit_count && (code.bits ^ next_32_bits) >> (32 - code.length) == 0;
+        // The code does not match if the input has run out, or at the forbidden EOS symbol, which is not in `CODES`.
+        let unused_bits = 32 - code.length;
+        let is_match = code.length <= bit_count && code.bits >> unused_bits == next_32_bits >> unused_bits;
         if !is_match {
             // A string ends with up to 7 bits that are all set (RFC 7541 section 5.2).
             let is_padding = bit_count < 8 && bits.leading_ones() == u32::from(bit_count);

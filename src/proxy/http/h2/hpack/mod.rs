@@ -193,8 +193,8 @@ impl Decoder {
         }
     }
 
-    /// Calls the function `field` with each name and value, as long as it returns `Some`. Returns `None` if it does
-    /// not, or if the block is invalid. The decoder is of no further use then.
+    /// Decodes a header block, and calls `field` with each name and value. Returns `None` if the block is invalid or
+    /// `field` returns `None`. The decoder must not be used after that.
     pub(super) fn decode(&mut self, mut block: &[u8], mut field: impl FnMut(&[u8], &[u8]) -> Option<()>) -> Option<()> {
         // Changes of the size of the table can only begin a block (RFC 7541 section 4.2).
         while let [0x20..0x40, ..] = block {
@@ -203,6 +203,8 @@ impl Decoder {
         }
 
         while let Some(&first) = block.first() {
+            // The high bits of the first byte select the representation, and its other bits begin a table index (RFC
+            // 7541 section 6).
             let name_index = match first {
                 // The whole field is in a table.
                 0x80.. => {
@@ -212,7 +214,7 @@ impl Decoder {
                 }
                 // A literal value, which is added to the table.
                 0x40.. => decode_integer(&mut block, 0x3f)?,
-                // A change of the size of the table.
+                // A change of the size of the table, which is invalid after a field.
                 0x20.. => return None,
                 // A literal value, which is not added.
                 _ => decode_integer(&mut block, 0x0f)?,
@@ -230,11 +232,7 @@ impl Decoder {
 
             let is_added_to_table = first >= 0x40;
             if is_added_to_table {
-                self.table.size += self.text.len() + ENTRY_OVERHEAD;
-                self.table
-                    .entries
-                    .push_front((self.text.as_slice().into(), name_length));
-                self.table.evict();
+                self.table.insert(&self.text, name_length);
             }
         }
 
@@ -255,6 +253,13 @@ impl DynamicTable {
                 .get(index.checked_sub(1)?)
                 .map(|(name, value)| (name.as_bytes(), value.as_bytes())),
         }
+    }
+
+    /// Adds an entry, and evicts those that no longer fit. `text` is the name followed by the value.
+    fn insert(&mut self, text: &[u8], name_length: usize) {
+        self.size += text.len() + ENTRY_OVERHEAD;
+        self.entries.push_front((text.into(), name_length));
+        self.evict();
     }
 
     /// Removes the oldest entries until the table has its permitted size.

@@ -11,21 +11,22 @@ use crate::http::h2::floods::WAITED_AFTER;
 use crate::http::h2::frame::{ErrorCode, Frame, PAYLOAD_BYTES_MAX, U31_MAX, flag, kind, setting};
 
 impl Session {
+    /// Raises the send window of a stream, or of the connection if the stream id is 0, and wakes blocked senders.
     pub(super) fn receive_window_update(&mut self, frame: Frame<'_>) -> Result<Effect, ErrorCode> {
-        let more = i64::from(u32::from_be_bytes(frame.fixed_payload()?) & U31_MAX);
-        if more == 0 {
+        let increment = i64::from(u32::from_be_bytes(frame.fixed_payload()?) & U31_MAX);
+        if increment == 0 {
             return Err(ErrorCode::Protocol);
         }
 
         if frame.id == 0 {
             let was_empty = self.send_window <= 0;
-            self.send_window = checked_window(self.send_window + more)?;
+            self.send_window = checked_window(self.send_window + increment)?;
             if was_empty {
                 self.wake_blocked_streams();
             }
         } else if let Some(slot) = self.find_stream(frame.id) {
             let stream = &mut self.slots[slot];
-            let Ok(window) = checked_window(stream.send_window + more) else {
+            let Ok(window) = checked_window(stream.send_window + increment) else {
                 return Ok(self.reject_stream(slot, ErrorCode::FlowControl, ProtocolError::Frames));
             };
             stream.send_window = window;
@@ -53,10 +54,16 @@ impl Session {
         Ok(if has_waited { Effect::Useful } else { Effect::Idle })
     }
 
+    /// Applies and acknowledges the settings of the other side.
     pub(super) fn receive_settings(&mut self, frame: Frame<'_>) -> Result<(), ErrorCode> {
+        const DEFAULT_TABLE_BYTES: u32 = 4_096;
+        const VALID_FRAME_SIZES: std::ops::Range<usize> = PAYLOAD_BYTES_MAX..1 << 24;
+
         if frame.has(flag::ACK) {
+            // An acknowledgment must have no payload.
             return frame.fixed_payload::<0>().map(drop);
         }
+        // Each setting is an id of 2 bytes and a value of 4 bytes.
         let (settings, []) = frame.payload.as_chunks::<6>() else {
             return Err(ErrorCode::FrameSize);
         };
@@ -64,12 +71,12 @@ impl Session {
         let mut initial_window = self.initial_window;
         for &[high, low, value @ ..] in settings {
             match (u16::from_be_bytes([high, low]), u32::from_be_bytes(value)) {
-                (setting::HEADER_TABLE_SIZE, size) => self.must_clear_table |= size < 4_096,
+                (setting::HEADER_TABLE_SIZE, size) => self.must_clear_table |= size < DEFAULT_TABLE_BYTES,
                 (setting::MAX_CONCURRENT_STREAMS, streams) => self.streams_max = streams.min(H2_STREAMS_MAX),
                 (setting::INITIAL_WINDOW_SIZE, bytes) => initial_window = checked_window(bytes.into())?,
                 (setting::ENABLE_PUSH, 2..) => return Err(ErrorCode::Protocol),
                 (setting::ENABLE_PUSH, 1) if self.role == Role::Client => return Err(ErrorCode::Protocol),
-                (setting::MAX_FRAME_SIZE, bytes) if !(PAYLOAD_BYTES_MAX..1 << 24).contains(&(bytes as usize)) => {
+                (setting::MAX_FRAME_SIZE, bytes) if !VALID_FRAME_SIZES.contains(&(bytes as usize)) => {
                     return Err(ErrorCode::Protocol);
                 }
                 _ => {}

@@ -252,6 +252,7 @@ impl Session {
         self.phase = Phase::Closed;
 
         for slot in 0..self.slots.len() {
+            // A request whose head is in the current batch is still in `self.output`, so the node has not seen it.
             let is_sent = self.slots[slot].first_batch.is_some_and(|batch| batch != self.batch);
             let error = if self.role == Role::Client && !is_sent {
                 StreamError::Unprocessed
@@ -262,7 +263,7 @@ impl Session {
         }
 
         if self.role == Role::Client {
-            // These requests go to another node now, so this one must not get them.
+            // The unsent requests are retried elsewhere, so this node must not get them too.
             self.output.clear();
         }
         self.write_goaway(self.last_accepted_id, code);
@@ -322,13 +323,15 @@ impl Session {
     /// Ends the request of a stream. An open stream is reset, so that nobody takes a part of a message for all of it.
     pub(super) fn finish(&mut self, slot: usize) {
         let stream = &mut self.slots[slot];
-        if !std::mem::take(&mut stream.has_request) {
+        if !stream.has_request {
             return;
         }
+        stream.has_request = false;
         stream.discard_input();
         self.requests -= 1;
 
-        // The node has sent nothing at all since this request, so the connection may be stuck.
+        // Batches of output are numbered in order. If no frame has arrived since the batch with the head of this
+        // request was sent, the connection may be stuck, and must get no further requests.
         let may_be_stuck = stream.first_batch.is_some_and(|batch| batch >= self.batch_at_input);
         let code = match self.role {
             Role::Client => ErrorCode::Cancel,

@@ -114,16 +114,11 @@ impl Session {
         Effect::Idle
     }
 
+    /// Handles DATA: checks the frame against the state and the limits of its stream, and buffers its content.
     fn receive_data(&mut self, frame: Frame<'_>) -> Result<Effect, ErrorCode> {
         let data = frame.content()?;
         let padded_length = u32::try_from(frame.payload.len()).unwrap_or(u32::MAX);
-
-        // The windows of the streams limit the memory, so a slow stream need not hold up the others.
-        self.unacknowledged += padded_length;
-        if self.unacknowledged >= H2_CONNECTION_WINDOW_BYTES / 8 {
-            let more = std::mem::take(&mut self.unacknowledged);
-            self.write_frame(kind::WINDOW_UPDATE, 0, 0, &more.to_be_bytes());
-        }
+        self.replenish_connection_window(padded_length);
 
         let effect = if data.is_empty() { Effect::Idle } else { Effect::Useful };
         let Some(slot) = self.find_stream(frame.id) else {
@@ -145,7 +140,8 @@ impl Session {
         if padded_length > stream.receive_window {
             return Ok(self.reject_stream(slot, ErrorCode::FlowControl, ProtocolError::Frames));
         }
-        if stream.missing.is_some_and(|missing| missing < data.len() as u64) {
+        let exceeds_content_length = stream.missing.is_some_and(|missing| missing < data.len() as u64);
+        if exceeds_content_length {
             return Ok(self.reject_stream(slot, ErrorCode::Protocol, ProtocolError::Length));
         }
 
@@ -157,9 +153,19 @@ impl Session {
             return Ok(self.receive_end(slot));
         }
 
-        // Padding takes a part of the window too, and nobody reads it.
+        // Reading data raises the window, but padding is never read, so its share is returned here.
         self.raise_receive_window(slot);
         Ok(effect)
+    }
+
+    /// Counts received data, and sends WINDOW_UPDATE for the connection once enough has accumulated. This does not wait
+    /// until the data is read: the windows of the streams limit the memory, and a slow stream must not block others.
+    fn replenish_connection_window(&mut self, padded_length: u32) {
+        self.unacknowledged += padded_length;
+        if self.unacknowledged >= H2_CONNECTION_WINDOW_BYTES / 8 {
+            let more = std::mem::take(&mut self.unacknowledged);
+            self.write_frame(kind::WINDOW_UPDATE, 0, 0, &more.to_be_bytes());
+        }
     }
 
     fn receive_end(&mut self, slot: usize) -> Effect {
@@ -207,7 +213,8 @@ impl Session {
         Ok(Effect::Idle)
     }
 
-    /// Handles a complete header block. It is decoded even if its stream is closed, because it may change the table.
+    /// Handles a complete header block. It is decoded even if its stream is closed, because it may change the
+    /// HPACK table.
     fn receive_block(&mut self, id: u32, encoded: &[u8], ends_stream: bool, now: Instant) -> Result<Effect, ErrorCode> {
         let mut block = self.spare_blocks.pop().unwrap_or_default();
         block.ends_stream = ends_stream;
@@ -221,7 +228,8 @@ impl Session {
             self.find_stream(id)
         };
         let Some(slot) = slot else {
-            // The ids of new streams must grow (RFC 9113 section 5.1.1).
+            // The stream is closed or was just refused. If this side may have reset it, the block is ignored. Otherwise
+            // the client has used an old id again, which RFC 9113 section 5.1.1 forbids.
             let is_reused = self.role == Role::Server && id > self.last_reset_id;
             return if is_reused {
                 Err(ErrorCode::Protocol)
@@ -275,7 +283,7 @@ impl Session {
             return Ok(());
         }
 
-        stream.has_final_head = match (self.role, block.status()) {
+        let is_final_head = match (self.role, block.status()) {
             (Role::Server, _) if block.is_request() => true,
             (Role::Client, _) if block.is_too_large() => return Err(ProtocolError::HeadTooLong),
             (Role::Client, _) if stream.heads.len() > INTERIM_ANSWERS_MAX => {
@@ -287,8 +295,9 @@ impl Session {
             (Role::Client, Some(_)) if !block.ends_stream => false,
             _ => return Err(ProtocolError::Head),
         };
+        stream.has_final_head = is_final_head;
 
-        // The reader of the head rejects a malformed length.
+        // A malformed length is ignored here, and rejected later when the head is parsed.
         stream.missing = framing::content_length(&block.fields).ok().flatten();
         stream.heads.push_back(block);
         Ok(())

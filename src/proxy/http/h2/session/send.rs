@@ -36,15 +36,19 @@ impl Session {
 
     /// Sends an encoded head or trailer section.
     pub(crate) fn send_block(&mut self, slot: usize, block: &[u8]) -> Result<(), StreamError> {
-        if self.sending_id(slot)? == 0 {
-            // A new request gets the next odd id.
+        let has_id = self.sending_id(slot)? != 0;
+        if !has_id {
+            // The block is the head of a new request, which gets the next odd id.
             self.last_id = (self.last_id + 1) | 1;
             self.ids[slot] = self.last_id;
             self.slots[slot].first_batch = Some(self.batch);
         }
         let id = self.ids[slot];
-        if std::mem::take(&mut self.must_clear_table) {
-            return self.send_block(slot, &[&[hpack::CLEAR_TABLE], block].concat());
+        if self.must_clear_table {
+            // The other side has reduced the size of the HPACK table. The next block must begin by confirming that.
+            self.must_clear_table = false;
+            let prefixed_block = [&[hpack::CLEAR_TABLE], block].concat();
+            return self.send_block(slot, &prefixed_block);
         }
 
         self.note_next_frame(slot, 0);
