@@ -157,23 +157,23 @@ impl MeasurementRequest {
         // The numbers have the order of `--write-out`. The times are seconds since the start.
         let mut numbers = line
             .split_ascii_whitespace()
-            .map_while(|number| number.replace(',', ".").parse::<f64>().ok());
-        let mut number = || {
+            .map_while(|word| word.replace(',', ".").parse::<f64>().ok());
+        let mut next_number = || {
             numbers
                 .next()
                 .ok_or_else(|| format!("unexpected output of curl: {line:?}"))
         };
-        let resolved = number()?;
-        let connected = number()?;
-        let ready = number()?;
-        let first_byte = number()?;
-        let end = number()?;
-        let bytes = number()?;
-        let status = number()?;
+        let resolved_at = next_number()?;
+        let connected_at = next_number()?;
+        let ready_to_send_at = next_number()?;
+        let first_byte_at = next_number()?;
+        let ended_at = next_number()?;
+        let bytes = next_number()?;
+        let status = next_number()?;
 
-        let is_cut = command_output.contains(TIMED_OUT);
-        if connected <= 0.0 {
-            if is_cut || command_output.contains(NOT_CONNECTED) {
+        let has_timed_out = command_output.contains(TIMED_OUT);
+        if connected_at <= 0.0 {
+            if has_timed_out || command_output.contains(NOT_CONNECTED) {
                 return Err(NO_CONNECTION.to_owned());
             }
             let message = last_message(command_output).unwrap_or("curl did not connect");
@@ -181,9 +181,9 @@ impl MeasurementRequest {
         }
 
         let transfer_start = if self.what == MeasurementKind::Upload {
-            ready
+            ready_to_send_at
         } else {
-            first_byte
+            first_byte_at
         };
         #[expect(
             clippy::cast_possible_truncation,
@@ -191,16 +191,17 @@ impl MeasurementRequest {
             reason = "it saturates, and nothing is below 0"
         )]
         let (bytes, status) = (bytes as u64, status as u16);
-        let is_complete = self.what == MeasurementKind::Download && command_output.contains(READ_NO_MORE);
-        let bytes = if is_complete { bytes.max(self.bytes) } else { bytes };
+        // The output pipe is closed once all requested bytes have arrived, and curl does not count the last ones.
+        let has_received_all = self.what == MeasurementKind::Download && command_output.contains(READ_NO_MORE);
+        let bytes = if has_received_all { bytes.max(self.bytes) } else { bytes };
 
         let ms = |seconds: f64| (seconds * 1e3).max(0.0);
         Ok(MeasurementResult {
-            connect_ms: ms(connected - resolved),
+            connect_ms: ms(connected_at - resolved_at),
             bytes,
-            moved_ms: ms(end - transfer_start),
+            moved_ms: ms(ended_at - transfer_start),
             status,
-            is_cut,
+            is_cut: has_timed_out,
         })
     }
 }

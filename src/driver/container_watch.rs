@@ -24,31 +24,31 @@ impl Executor {
         let mut drivers = self.0.drivers.subscribe();
         loop {
             let current_drivers = Arc::clone(&drivers.borrow_and_update());
-            let locations = Arc::new(Mutex::new(BTreeMap::<DriverName, Vec<ContainerLocation>>::new()));
-            // Containers of removed drivers are forgotten.
+            let by_driver = Arc::new(Mutex::new(BTreeMap::<DriverName, Vec<ContainerLocation>>::new()));
+            // Start empty after each change of the drivers, so that the containers of removed drivers disappear.
             containers.send_replace(Arc::default());
 
-            let mut following = JoinSet::new();
+            let mut watchers = JoinSet::new();
             for (name, driver) in &*current_drivers {
                 let name = name.clone();
                 let driver = Arc::clone(driver);
-                let locations = Arc::clone(&locations);
+                let by_driver = Arc::clone(&by_driver);
                 let containers = containers.clone();
-                following.spawn(async move {
-                    let publish = |placed: Vec<ContainerLocation>| {
-                        let mut locations = sys::lock(&locations);
-                        locations.insert(name.clone(), placed);
-                        containers.send_replace(Arc::new(locations.values().flatten().cloned().collect()));
+                watchers.spawn(async move {
+                    let publish = |driver_locations: Vec<ContainerLocation>| {
+                        let mut by_driver = sys::lock(&by_driver);
+                        by_driver.insert(name.clone(), driver_locations);
+                        containers.send_replace(Arc::new(by_driver.values().flatten().cloned().collect()));
                     };
                     driver.watch_locations(&publish).await;
                 });
             }
 
             if drivers.changed().await.is_err() {
-                // The peer is shutting down.
+                // The peer is shutting down. The watchers keep running until this future is dropped.
                 std::future::pending::<()>().await;
             }
-            following.shutdown().await;
+            watchers.shutdown().await;
         }
     }
 }

@@ -37,7 +37,7 @@ struct DriverQuery {
     /// Time until which callers wait for the result.
     until: Instant,
     /// Error of the query before this one.
-    failed_before: Option<EffectError>,
+    previous_error: Option<EffectError>,
 }
 
 #[derive(Clone, Debug)]
@@ -81,20 +81,20 @@ impl DriverQueries {
         let now = sys::now();
         let mut queries = sys::lock(&self.0);
 
-        let mut failed_before = None;
+        let mut previous_error = None;
         if let Some(query) = queries.get(name)
             && Arc::ptr_eq(&query.driver, driver)
         {
             let report = query.report.borrow();
-            let is_current = match &*report {
+            let is_reusable = match &*report {
                 Some(report) => now.saturating_duration_since(report.at) < DESCRIBED_FOR,
-                // The channel is closed if the driver panicked, and no result will follow.
+                // The query is still running, unless a panic of the driver has closed the channel.
                 None => query.report.has_changed().is_ok(),
             };
-            if is_current {
+            if is_reusable {
                 return query.clone();
             }
-            failed_before = report.as_ref().and_then(|report| report.nodes.as_ref().err().cloned());
+            previous_error = report.as_ref().and_then(|report| report.nodes.as_ref().err().cloned());
         }
 
         let (sender, report) = watch::channel(None);
@@ -106,7 +106,8 @@ impl DriverQueries {
             sender.send_replace(Some(DriverReport { at: sys::now(), nodes }));
         });
 
-        let max_wait = if failed_before.is_some() {
+        // A driver that failed last time must not delay the results of the other drivers for long.
+        let max_wait = if previous_error.is_some() {
             FAILING_WAITED_FOR
         } else {
             DESCRIBE_TIMEOUT
@@ -115,7 +116,7 @@ impl DriverQueries {
             driver: Arc::clone(driver),
             report,
             until: now + max_wait,
-            failed_before,
+            previous_error,
         };
         queries.insert(name.clone(), query.clone());
         query
@@ -123,18 +124,19 @@ impl DriverQueries {
 }
 
 impl DriverQuery {
+    /// Waits for the query until its deadline, and returns the status of the driver, with its nodes or with an error.
     async fn wait_for_result(mut self, name: &DriverName) -> DriverStatus {
-        let nodes = match timeout_at(self.until.into(), self.report.wait_for(Option::is_some)).await {
+        let result = match timeout_at(self.until.into(), self.report.wait_for(Option::is_some)).await {
             Ok(Ok(report)) => report
                 .as_ref()
                 .map_or_else(|| Err(timeout_error()), |report| report.nodes.clone()),
-            Ok(Err(_)) => Err(EffectError::new(
+            Ok(Err(_channel_closed)) => Err(EffectError::new(
                 "the driver failed unexpectedly (panic); see the log of the peer",
             )),
-            Err(_) => Err(self.failed_before.unwrap_or_else(timeout_error)),
+            Err(_deadline_passed) => Err(self.previous_error.unwrap_or_else(timeout_error)),
         };
 
-        let (nodes, failing) = match nodes {
+        let (nodes, failing) = match result {
             Ok(nodes) => (nodes, None),
             Err(EffectError { why }) => (Vec::new(), Some(sanitize_line(&why))),
         };

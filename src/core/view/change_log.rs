@@ -28,23 +28,28 @@ pub(super) fn log_changes_and_wake_queues(old: &View, new: &View, events: &Event
         log_instance_changes(old, new);
     }
 
-    for (old_pool, pool) in common_pools(old, new).filter(|(old, new)| !Arc::ptr_eq(old, new)) {
-        for (before, after) in common_nodes(old_pool, pool) {
+    let changed_pools = common_pools(old, new).filter(|(old_pool, new_pool)| !Arc::ptr_eq(old_pool, new_pool));
+    for (old_pool, new_pool) in changed_pools {
+        for (before, after) in common_nodes(old_pool, new_pool) {
             if before.state.verdict == after.state.verdict || after.has_left() {
                 continue;
             }
-            log_verdict_change(new, pool, before, after, events);
-            if before.usable_since.is_none() && after.usable_since.is_some() {
+            log_verdict_change(new, new_pool, before, after, events);
+
+            let became_usable = before.usable_since.is_none() && after.usable_since.is_some();
+            if became_usable {
+                // Response times from before an outage say nothing about the node now.
                 after.live.forget_response_time();
             }
         }
 
-        if !pool.picks_like(old_pool) {
-            pool.live.wake_all();
+        if !new_pool.picks_like(old_pool) {
+            new_pool.live.wake_all();
         }
     }
 }
 
+/// Logs the new verdict on a node or on one of its instances. For a node, also records an event.
 fn log_verdict_change(view: &View, pool_view: &PoolView, before: &NodeView, after: &NodeView, events: &EventLog) {
     let id = &after.settings().id;
     let pool = &pool_view.settings().name;
@@ -61,18 +66,20 @@ fn log_verdict_change(view: &View, pool_view: &PoolView, before: &NodeView, afte
     }
 
     // A peer that has just started finds most nodes up, which is worth no event.
-    if address.is_none() && (before.was_judged || verdict != Verdict::Up) {
+    let is_initially_up = !before.was_judged && verdict == Verdict::Up;
+    let is_instance = address.is_some();
+    if !is_instance && !is_initially_up {
         events.keep(verdict_event(view, pool_view, after, was));
     }
 }
 
 /// Creates the event for a changed verdict, with the votes of all peers.
 fn verdict_event(view: &View, pool: &PoolView, node: &NodeView, was: Verdict) -> Event {
-    let id = &node.settings().id;
-    let own = &view.members().own().id;
+    let node_id = &node.settings().id;
+    let own_id = &view.members().own().id;
     let at_ms = sys::wall_now_ms();
 
-    let votes = view.opinions(id).into_iter().flatten().filter_map(|opinion| {
+    let votes = view.opinions(node_id).into_iter().flatten().filter_map(|opinion| {
         let counts = opinion.counts();
         Some(PeerVote {
             by: opinion.peer,
@@ -81,8 +88,8 @@ fn verdict_event(view: &View, pool: &PoolView, node: &NodeView, was: Verdict) ->
         })
     });
 
-    let judged = VerdictChange {
-        node: id.clone(),
+    let change = VerdictChange {
+        node: node_id.clone(),
         pool: pool.settings().name.clone(),
         region: view.region_of(node.settings()).clone(),
         was,
@@ -91,12 +98,11 @@ fn verdict_event(view: &View, pool: &PoolView, node: &NodeView, was: Verdict) ->
         votes: votes.take(VOTES_TOLD_MAX).collect(),
     };
 
-    let id = format!("{own}-{id}-{}-{at_ms}", judged.verdict.name());
     Event {
-        id,
+        id: format!("{own_id}-{node_id}-{}-{at_ms}", change.verdict.name()),
         at_ms,
-        peer: own.clone(),
-        happened: EventKind::VerdictChanged(judged),
+        peer: own_id.clone(),
+        happened: EventKind::VerdictChanged(change),
     }
 }
 

@@ -69,8 +69,10 @@ impl View {
             .map(|picked| picked.node().settings().id.clone())
     }
 
-    /// Returns the result of [`Self::rehearse`], and that of the pick for a retry which would follow it now.
-    /// `is_suitable` returns whether the request may be sent to this node then.
+    /// Simulates the picks for a request and for its first retry, without side effects, like [`Self::rehearse`].
+    ///
+    /// Returns the node of the first attempt and the result of the pick for the retry. The outer error means that even
+    /// the first attempt gets no node. `is_suitable` returns whether the retry may be sent to a node.
     pub fn rehearse_with_retry(
         &self,
         request: &PickRequest<'_>,
@@ -85,14 +87,14 @@ impl View {
 
         let mut attempted = AttemptedNodes::default();
         attempted.add(&first);
-        let next = rehearsal.pick_node(request, &attempted, rng).and_then(|next| {
-            if is_suitable(next.node()) {
-                Ok(next.node().settings().id.clone())
+        let retry = rehearsal.pick_node(request, &attempted, rng).and_then(|second| {
+            if is_suitable(second.node()) {
+                Ok(second.node().settings().id.clone())
             } else {
                 Err(UnavailableError::NoNode)
             }
         });
-        Ok((first.node().settings().id.clone(), next))
+        Ok((first.node().settings().id.clone(), retry))
     }
 
     /// Returns every node of a pool with its rank in picks for the clients of a listener with this role.
@@ -171,10 +173,11 @@ impl View {
         order
     }
 
+    /// Returns the reasons why a node is not among those that are picked first, each with the peers that observed it.
     fn rank_reasons(&self, node: &NodeView) -> Vec<RankReason> {
-        let mut against = Vec::new();
-        let mut add = |reason, by| against.push(RankReason { reason, by });
-        let own = || vec![self.members().own().id.clone()];
+        let mut reasons = Vec::new();
+        let mut add = |reason, by| reasons.push(RankReason { reason, by });
+        let this_peer = || vec![self.members().own().id.clone()];
 
         match node.state.admin {
             AdminState::Enabled => {}
@@ -192,53 +195,54 @@ impl View {
                 Some(_) if node.live.is_address_unconfirmed() => "container_unconfirmed",
                 Some(_) => "container_gone",
             };
-            add(reason, own());
+            add(reason, this_peer());
         }
 
-        let voters = |vote: Health| {
-            let opinions = self.opinions_on(node.key).unwrap_or_default();
-            let counted = opinions
-                .into_iter()
-                .filter(|opinion| opinion.fresh && !opinion.doubtful);
-            counted
-                .filter(|opinion| opinion.heard.vote == Some(vote))
-                .map(|opinion| opinion.peer)
-                .collect::<Vec<_>>()
-        };
         match node.state.verdict {
             Verdict::Up => {}
-            Verdict::Degraded => add("degraded", voters(Health::Degraded)),
-            Verdict::Down => add("down", voters(Health::Down)),
+            Verdict::Degraded => add("degraded", self.peers_voting(node, Health::Degraded)),
+            Verdict::Down => add("down", self.peers_voting(node, Health::Down)),
             Verdict::Unknown => add("unknown", Vec::new()),
         }
 
         if node.is_usable() && node.is_out_of_reach() {
-            add("out_of_reach", own());
+            add("out_of_reach", this_peer());
         }
         if node.live.lacks_trunk() {
-            add("no_path", own());
+            add("no_path", this_peer());
         }
         if node.live.is_silent() || node.live.is_hanging() {
-            add("not_responding", own());
+            add("not_responding", this_peer());
         } else if node.live.is_suspect() {
-            add("connection_failed", own());
+            add("connection_failed", this_peer());
         }
         if node.live.is_excluded() {
-            add("requests_failed", own());
+            add("requests_failed", this_peer());
         }
 
         let Some((pool, _)) = self.node_by_key(node.key) else {
-            return against;
+            return reasons;
         };
         let is_avoided = |instance: &NodeView| {
             instance.state.verdict == Verdict::Down || instance.is_out_of_reach() || instance.live.is_avoided()
         };
         if pool.instances.behind(node).any(is_avoided) {
-            add("some_addresses_avoided", own());
+            add("some_addresses_avoided", this_peer());
         }
         if pool.instances.of(node).all(NodeView::is_full) {
-            add("full", own());
+            add("full", this_peer());
         }
-        against
+        reasons
+    }
+
+    /// Returns the peers that have this vote on the node, without those whose reports are stale or doubtful.
+    fn peers_voting(&self, node: &NodeView, vote: Health) -> Vec<PeerId> {
+        let opinions = self.opinions_on(node.key).unwrap_or_default();
+        opinions
+            .into_iter()
+            .filter(|opinion| opinion.fresh && !opinion.doubtful)
+            .filter(|opinion| opinion.heard.vote == Some(vote))
+            .map(|opinion| opinion.peer)
+            .collect()
     }
 }

@@ -50,31 +50,36 @@ impl ObservedNode {
     /// Ravishankar 1998): when one dies, one other replaces it, and the observers of all other nodes stay the same.
     /// Every peer observes its own Unix socket.
     ///
-    /// Guarded candidates observe the node in addition, and take no place of another peer.
+    /// A guarded peer may refuse to check a node, so other peers never rely on it. Guarded candidates always observe
+    /// the node, in addition to the chosen ones.
     pub fn observers<'m>(&self, members: &'m Members) -> Vec<&'m Member> {
         if self.is_local || self.observe == ObserverPolicy::Everywhere {
             return self.peers_in_scope(members).collect();
         }
 
         let region = self.region.as_ref().unwrap_or(&members.own().region);
-        let mut near: Vec<&Member> = self
+        let mut candidates: Vec<&Member> = self
             .peers_in_scope(members)
             .filter(|member| member.region == *region)
             .collect();
-        if near.iter().all(|member| members.is_guarded(&member.id)) {
-            near = self.peers_in_scope(members).collect();
+        let has_unguarded_in_region = candidates.iter().any(|member| !members.is_guarded(&member.id));
+        if !has_unguarded_in_region {
+            candidates = self.peers_in_scope(members).collect();
         }
 
-        let guarded: Vec<&Member> = near.extract_if(.., |member| members.is_guarded(&member.id)).collect();
-        if near.len() > ALL_MAX {
-            let rank = |member: &&Member| (Reverse(observer_rank(self.key, &member.id)), member.id.clone());
-            near.select_nth_unstable_by_key(CHOSEN - 1, rank);
-            near.truncate(CHOSEN);
+        let guarded: Vec<&Member> = candidates
+            .extract_if(.., |member| members.is_guarded(&member.id))
+            .collect();
+        if candidates.len() > ALL_MAX {
+            let highest_hash_first =
+                |member: &&Member| (Reverse(observer_rank(self.key, &member.id)), member.id.clone());
+            candidates.select_nth_unstable_by_key(CHOSEN - 1, highest_hash_first);
+            candidates.truncate(CHOSEN);
         }
 
-        near.extend(guarded);
-        near.sort_unstable_by(|a, b| a.id.cmp(&b.id));
-        near
+        candidates.extend(guarded);
+        candidates.sort_unstable_by(|a, b| a.id.cmp(&b.id));
+        candidates
     }
 
     /// Returns the one peer that performs tasks for this node that must be done only once: the highest-ranked peer in

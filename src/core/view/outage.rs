@@ -22,27 +22,20 @@ impl View {
     pub fn outage_handling(&self, pool: &PoolView) -> OutageHandling {
         let tries_nodes =
             pool.settings().panic == PanicMode::Open && pool.nodes.iter().any(|node| node.is_enabled_with_address());
-        let keeps_sessions = pool
-            .nodes
-            .iter()
-            .any(|node| match (pool.settings().sticky_by(), node.state.admin) {
-                (Some(Sticky::Cookie(_)), AdminState::Draining { .. })
-                | (Some(Sticky::Key(_)), AdminState::Draining { timeout: Some(_), .. }) => node.keeps_sessions(),
-                _ => false,
-            });
+        let keeps_sessions = has_draining_node_with_sessions(pool);
 
-        // The responses of a peer that cannot connect to a node, and of one that has no node for the request.
-        let statuses: &[u16] = if tries_nodes { &[502, 504] } else { &[503] };
-        let leads_here = |forward: &Forward| match &forward.to {
+        // Requests fail with 502 or 504 if nodes are tried in vain, and with 503 if no node is tried.
+        let failure_statuses: &[u16] = if tries_nodes { &[502, 504] } else { &[503] };
+        let targets_pool = |forward: &Forward| match &forward.to {
             ForwardTarget::Pool(name) => *name == pool.settings().name,
-            ForwardTarget::Node { node, .. } => pool.nodes.iter().any(|other| other.settings().id == *node),
+            ForwardTarget::Node { node, .. } => pool.nodes.iter().any(|member| member.settings().id == *node),
         };
         let mut fallbacks = BTreeSet::new();
         for entry in self.routes().entries() {
             if let Some(FinalAction::Forward(forward)) = &entry.route.then.end
-                && leads_here(forward)
+                && targets_pool(forward)
                 && let Some(fallback) = &forward.fallback
-                && statuses.iter().any(|status| fallback.is_for(*status))
+                && failure_statuses.iter().any(|status| fallback.is_for(*status))
                 && let Some(fallback_pool) = self.pool(&fallback.pool)
                 && has_usable_node(fallback_pool)
             {
@@ -60,6 +53,18 @@ impl View {
 
 fn has_usable_node(pool: &PoolView) -> bool {
     pool.nodes.iter().any(|node| node.is_usable())
+}
+
+/// Returns whether a draining node of the pool still serves sticky sessions. Sessions by key stay at a draining node
+/// only if the drain has a timeout.
+fn has_draining_node_with_sessions(pool: &PoolView) -> bool {
+    pool.nodes
+        .iter()
+        .any(|node| match (pool.settings().sticky_by(), node.state.admin) {
+            (Some(Sticky::Cookie(_)), AdminState::Draining { .. })
+            | (Some(Sticky::Key(_)), AdminState::Draining { timeout: Some(_), .. }) => node.keeps_sessions(),
+            _ => false,
+        })
 }
 
 impl fmt::Display for OutageHandling {

@@ -92,19 +92,20 @@ pub(super) struct RegionQuota {
     pub(super) guests: f64,
 }
 
-/// Returns the requests that this peer, one of `peer_count` peers, may send to each region. `guest_rates`: measured
-/// rate at which each peer wanted to send requests to another region than their first choice, for whatever reason; the
-/// local peer first.
+/// Returns the requests per second that this peer, one of `peer_count` peers, may send to each region.
 ///
-/// The spare capacity of a region is divided among the peers by how many guests they want to send. That rate is
-/// measured with a delay, so the overflow that follows from the current demand counts as if it were measured.
+/// A guest is a request that goes to another region than its first choice. `guest_rates` has the measured rate of
+/// guests at each peer, the local peer first. The peers divide an overloaded region in proportion to their demand for
+/// it, and the spare capacity of a region in proportion to their guests.
 pub(super) fn region_quotas(regions: &[RegionDemand], guest_rates: &[f64], peer_count: usize) -> Vec<RegionQuota> {
+    // Every peer counts with a little extra demand, so that an idle peer also gets a share.
     let added_for_all_peers = LEAST_PER_SECOND * peer_count.max(guest_rates.len()) as f64;
     let local_share = |local: f64, total: f64| ((local + LEAST_PER_SECOND) / (total + added_for_all_peers)).min(1.0);
 
     let mut local_guests = 0.0;
     let mut all_guests = 0.0;
     for (peer, &measured) in guest_rates.iter().enumerate() {
+        // The measurement lags behind, so the overflow predicted from the current demand counts if it is higher.
         let guests = expected_overflow(regions, peer).max(measured);
         all_guests += guests;
         if peer == 0 {
@@ -115,19 +116,22 @@ pub(super) fn region_quotas(regions: &[RegionDemand], guest_rates: &[f64], peer_
     let quota = |demand: &RegionDemand| {
         let total = demand.total_demand();
         let local = demand.by_peer.first().copied().unwrap_or_default();
-        let own = if total > demand.capacity {
+        let first_choice_quota = if total > demand.capacity {
             demand.capacity * local_share(local, total)
         } else {
             f64::INFINITY
         };
 
         let spare_capacity = (GUESTS_UP_TO * demand.capacity - total.min(demand.capacity)).max(0.0);
-        let guests = if spare_capacity.is_finite() {
+        let guest_quota = if spare_capacity.is_finite() {
             spare_capacity * local_share(local_guests, all_guests)
         } else {
             f64::INFINITY
         };
-        RegionQuota { own, guests }
+        RegionQuota {
+            own: first_choice_quota,
+            guests: guest_quota,
+        }
     };
     regions.iter().map(quota).collect()
 }
@@ -312,7 +316,8 @@ impl Allowance {
             return;
         }
 
-        // The next request stays the same number of intervals ahead.
+        // Each admitted request moves `due_ns` one interval into the future. Keep that number of intervals: 30 ms ahead
+        // at an interval of 10 ms becomes 60 ms ahead at an interval of 20 ms.
         let now_ns = nanoseconds(elapsed);
         let convert_to_new_rate = |due_ns: u64| {
             let ahead_ns = due_ns.checked_sub(now_ns)?;
@@ -320,8 +325,9 @@ impl Allowance {
                 UNLIMITED | BLOCKED => ahead_ns,
                 _ => (ahead_ns as f64 / old_interval_ns as f64 * interval_ns as f64) as u64,
             };
-            // A smaller burst can leave a debt, but a debt from a higher rate must not block requests for long.
-            Some(now_ns + scaled_ns.min(max_burst_ns(interval_ns) + nanoseconds(BURST_MAX)))
+            // After a sharp drop of the rate, the scaled time would block requests for long, so it is capped.
+            let max_ahead_ns = max_burst_ns(interval_ns) + nanoseconds(BURST_MAX);
+            Some(now_ns + scaled_ns.min(max_ahead_ns))
         };
 
         // If the next request is not due in the future, there is nothing to convert.

@@ -19,7 +19,7 @@ impl View {
     /// no hash table has to be built again, and a pick reads the value from a cache line that it reads anyway.
     pub(super) fn update_peer_load(&self, now: Instant) -> bool {
         let alive = self.observers.alive(&self.members);
-        let mut sums: Vec<Vec<f64>> = self
+        let mut sums_by_pool: Vec<Vec<f64>> = self
             .pools
             .iter()
             .map(|pool| vec![0.0; pool.instances.with_nodes().len()])
@@ -27,21 +27,24 @@ impl View {
         let mut has_reports = false;
         for (load, share) in self.peer_loads(alive, now) {
             has_reports = true;
-            // The load of a node includes that at its address.
+            // Skip entries for the address behind a node's host name: the node's own entry includes those requests.
             for &(place, count) in load.in_flight.iter().filter(|(place, _)| !place.is_address) {
-                if let Some(sum) = sums.get_mut(place.pool).and_then(|pool| pool.get_mut(place.node)) {
+                if let Some(sum) = sums_by_pool
+                    .get_mut(place.pool)
+                    .and_then(|pool| pool.get_mut(place.node))
+                {
                     *sum += f64::from(count) * share;
                 }
             }
         }
 
-        for (pool, sums) in self.pools.iter().zip(sums) {
-            for (node, sum) in pool.instances.with_nodes().iter().zip(&sums) {
+        for (pool, node_sums) in self.pools.iter().zip(sums_by_pool) {
+            for (node, sum) in pool.instances.with_nodes().iter().zip(&node_sums) {
                 node.live.set_in_flight_at_other_peers(rounded(*sum));
             }
-            // The load of a node includes that of its instances.
-            pool.live
-                .set_in_flight_at_other_peers(rounded(sums[..pool.nodes.len()].iter().sum()));
+            // The configured nodes come first. Their sums include the instances, which must not be counted twice.
+            let pool_sum: f64 = node_sums[..pool.nodes.len()].iter().sum();
+            pool.live.set_in_flight_at_other_peers(rounded(pool_sum));
         }
         has_reports
     }

@@ -79,10 +79,12 @@ impl ViewChanges {
             }
             Event::DrainKnown { node, begun, since } if view.index.keys.contains_key(&node) => {
                 let drain = &mut self.nodes.entry(node).or_default().drain;
-                let replaces_known = drain.is_none_or(|(known_begun, known_since)| {
-                    begun > known_begun || (begun == known_begun && since < known_since)
+                // `begun` is the catalog revision that started the drain. The newest drain wins, and of two reports on
+                // the same drain, the report with the earlier start.
+                let replaces_pending = drain.is_none_or(|(pending_begun, pending_since)| {
+                    begun > pending_begun || (begun == pending_begun && since < pending_since)
                 });
-                if replaces_known {
+                if replaces_pending {
                     *drain = Some((begun, since));
                 }
             }
@@ -92,6 +94,7 @@ impl ViewChanges {
             Event::LatencyThrough { node, latency } if view.index.keys.contains_key(&node) => {
                 self.nodes.entry(node).or_default().latency_through = Some(latency);
             }
+            // The view does not have the node.
             Event::Observed { .. }
             | Event::Resolved { .. }
             | Event::Instances { .. }
@@ -204,7 +207,8 @@ impl View {
             Event::Catalog(_) | Event::Distances(_) | Event::ClientLists(_) => true,
             Event::Observed { node, observation } => find_node(node).is_some_and(|current| {
                 let before = &current.observation;
-                // Requests that the node has lost wait for its first failed check before they are retried.
+                // A negative streak counts failed checks. Requests that the node has lost are retried only after the
+                // first failed check.
                 let begins_to_fail = observation.streak < 0 && before.streak >= 0;
                 observation.vote != before.vote
                     || begins_to_fail
@@ -219,21 +223,7 @@ impl View {
             }
             Event::Instances { node, instances } => find_node(node)
                 .is_some_and(|current| !instance_addresses(instances).eq(current.addresses.iter().copied())),
-            Event::Heard { observer, page, nodes } => {
-                let Some(slot) = self.observers.find(observer) else {
-                    return true;
-                };
-
-                let is_new = |(key, report): &(NodeKey, NodeHealthReport)| {
-                    let Some(node) = find_node(key) else { return false };
-                    let reports = node.stored_reports(node.key != *key);
-                    let previous = reports.iter().find(|previous| previous.slot == slot);
-                    let before = previous.map(|previous| previous.report).unwrap_or_default();
-                    before.vote != report.vote
-                        || role_and_timeline(before.replication) != role_and_timeline(report.replication)
-                };
-                nodes.len() < self.observers.page_nodes(slot, *page).len() || nodes.iter().any(is_new)
-            }
+            Event::Heard { observer, page, nodes } => self.page_affects_picks(observer, *page, nodes),
             Event::OwnSwept { at } => self.renews_reports(OWN, *at),
             Event::Swept { observer, at } => self
                 .observers
@@ -243,6 +233,29 @@ impl View {
             Event::Forgotten { observer } => self.observers.find(observer).is_some(),
             Event::Share { .. } | Event::LatencyThrough { .. } | Event::Load { .. } | Event::Demand { .. } => false,
         }
+    }
+
+    /// Returns whether a page of another peer's health reports changes a vote or a database role, has fewer reports
+    /// than the page that it replaces, or comes from a new observer.
+    fn page_affects_picks(&self, observer: &PeerId, page: u16, reports: &[(NodeKey, NodeHealthReport)]) -> bool {
+        let Some(slot) = self.observers.find(observer) else {
+            return true;
+        };
+
+        let changes_vote_or_role = |(key, report): &(NodeKey, NodeHealthReport)| {
+            let Some((_, node)) = self.node_by_key(*key) else {
+                return false;
+            };
+            // A node is also found by the key of the only address behind its host name.
+            let is_on_address = node.key != *key;
+            let stored_reports = node.stored_reports(is_on_address);
+            let stored = stored_reports.iter().find(|stored| stored.slot == slot);
+            let previous = stored.map(|stored| stored.report).unwrap_or_default();
+            previous.vote != report.vote
+                || role_and_timeline(previous.replication) != role_and_timeline(report.replication)
+        };
+        let withdraws_reports = reports.len() < self.observers.page_nodes(slot, page).len();
+        withdraws_reports || reports.iter().any(changes_vote_or_role)
     }
 
     /// Returns whether this sweep, in which an observer ran its checks, makes its reports valid again that may have

@@ -206,16 +206,16 @@ impl PickedNode {
         &self.pool
     }
 
-    /// Picks a node of the same pool that hangs, and that is due for a copy of this request: see
-    /// [`NodeActivity::claim_probe`].
+    /// Picks a hanging node of the same pool that is due for a probe: a copy of this request, which shows whether the
+    /// node responds again (see [`NodeActivity::claim_probe`]). Returns `None` if no node is due, or if it is full.
     pub fn pick_hanging_node(&self, request: &PickRequest<'_>, now: Instant) -> Option<Self> {
         if request.node.is_some() {
             return None;
         }
 
-        let strict = request.regions.filter(|choice| choice.strict);
+        let strict_choice = request.regions.filter(|choice| choice.strict);
         let is_allowed_region = |region: Option<&RegionName>| {
-            let Some(choice) = strict else { return true };
+            let Some(choice) = strict_choice else { return true };
             region == self.node().settings().region.as_ref()
                 || region.is_some_and(|region| choice.prefer.contains(region))
         };
@@ -223,13 +223,18 @@ impl PickedNode {
             node.live.is_hanging() && node.is_usable() && is_allowed_region(node.settings().region.as_ref())
         };
 
-        let mut instances = self.pool.instances.with_positions();
-        let (index, node) = instances.find(|(_, node)| may_get_copy(node) && node.live.claim_probe(now))?;
-        let has_place = self
-            .pool
-            .live
-            .try_take_slot(&node.live, node.settings().max_connections.get());
-        has_place.then(|| Self::new(&self.pool, index))
+        for (index, node) in self.pool.instances.with_positions() {
+            if !may_get_copy(node) {
+                continue;
+            }
+            let has_claimed_probe = node.live.claim_probe(now);
+            if has_claimed_probe {
+                let max_connections = node.settings().max_connections.get();
+                let took_slot = self.pool.live.try_take_slot(&node.live, max_connections);
+                return took_slot.then(|| Self::new(&self.pool, index));
+            }
+        }
+        None
     }
 
     /// Counts a request or connection that is sent to the picked node.
@@ -292,16 +297,16 @@ impl View {
         attempted: &AttemptedNodes,
         rng: &mut Rng,
     ) -> Result<PickedNode, UnavailableError> {
-        let whole = self.pool(request.pool).ok_or(UnavailableError::NoNode)?;
+        let whole_pool = self.pool(request.pool).ok_or(UnavailableError::NoNode)?;
         if request.role == Some(ListenerRole::Writer) {
-            return self.pick_primary(whole, request, attempted);
+            return self.pick_primary(whole_pool, request, attempted);
         }
 
-        let pool = whole.for_role(request.role);
+        let pool = whole_pool.for_role(request.role);
         let is_in_pool = |place: &NodePosition| {
             self.pools
                 .get(place.pool)
-                .is_some_and(|its_pool| Arc::ptr_eq(its_pool, whole))
+                .is_some_and(|its_pool| Arc::ptr_eq(its_pool, whole_pool))
         };
         if let Some(PreferredNode { id, strict }) = request.node {
             let picked = match self.index.nodes.get(id) {
@@ -317,13 +322,15 @@ impl View {
         }
 
         let picked = match self.pick_session_node(pool, request, attempted) {
-            Some(settled) => settled,
+            Some(result) => result,
             None => pool.pick_by_region(&self.regions, request, attempted, rng),
         };
+
+        // While traffic is shifted away from some regions, `away` is the pool without the nodes of those regions.
         match (picked, &pool.away) {
-            (Ok(picked), Some(away)) => Ok(self.redirect_if_shifted(picked, away, request, attempted, rng)),
-            (Err(UnavailableError::Full), Some(away)) => {
-                let elsewhere = self.redirect_from_full_node(pool, away, request, attempted, rng);
+            (Ok(picked), Some(unshifted)) => Ok(self.redirect_if_shifted(picked, unshifted, request, attempted, rng)),
+            (Err(UnavailableError::Full), Some(unshifted)) => {
+                let elsewhere = self.redirect_from_full_node(pool, unshifted, request, attempted, rng);
                 elsewhere.ok_or(UnavailableError::Full)
             }
             (picked, _) => picked,
@@ -332,7 +339,8 @@ impl View {
 }
 
 impl PoolView {
-    /// Acquires a connection permit at one specific node, or at one of the instances behind its host name.
+    /// Acquires a connection permit at one specific node, or at one of the instances behind its host name. `strict` is
+    /// true if no other node may serve the request.
     fn pick_specific_node(
         self: &Arc<Self>,
         index: usize,
@@ -341,7 +349,7 @@ impl PoolView {
         rng: &mut Rng,
     ) -> Result<PickedNode, UnavailableError> {
         if let Some(order) = self.instances.least_loaded_first(index, rng) {
-            // The first pass is never strict, so that an instance that is up wins over one that is tried anyway.
+            // The first pass is never strict, so that a healthy instance wins over an avoided or down instance.
             return match self.pick_first_instance(&order, false, attempted, rng) {
                 Err(UnavailableError::NoNode) if strict => self.pick_first_instance(&order, true, attempted, rng),
                 picked => picked,
@@ -351,8 +359,7 @@ impl PoolView {
         let node = &self.instances[index];
         let is_reachable = node.is_usable() && !node.is_out_of_reach();
         let is_acceptable = if strict {
-            // A failed connection triggers a check and is no verdict: a request that requires this node has no better
-            // one.
+            // The request has no alternative, so it also tries a node that is avoided after a failed connection.
             is_reachable || self.settings().panic == PanicMode::Open
         } else {
             is_reachable && !node.live.is_avoided()
@@ -361,10 +368,10 @@ impl PoolView {
             return Err(UnavailableError::NoNode);
         }
 
-        let has_place = self
+        let took_slot = self
             .live
             .try_take_slot(&node.live, node.settings().max_connections.get());
-        if has_place {
+        if took_slot {
             Ok(PickedNode::new(self, index))
         } else {
             Err(UnavailableError::Full)
@@ -414,7 +421,8 @@ impl PoolView {
         attempted: &AttemptedNodes,
         rng: &mut Rng,
     ) -> Result<PickedNode, UnavailableError> {
-        if !regions.counters().is_empty() && self.settings().region_strategy != RegionStrategy::Any {
+        let has_capacity_limits = !regions.counters().is_empty();
+        if has_capacity_limits && self.settings().region_strategy != RegionStrategy::Any {
             return self.pick_within_capacity(regions, request, attempted, rng);
         }
 
@@ -426,10 +434,11 @@ impl PoolView {
 
         // All nodes are in one region, or regions make no difference.
         let only_region = self.tiers.only_region.as_ref();
-        if let Some(choice) = request.regions
-            && choice.strict
-            && !only_region.is_some_and(|only| choice.prefer.contains(only))
-        {
+        let names_only_region = |choice: &RegionChoice| only_region.is_some_and(|only| choice.prefer.contains(only));
+        let needs_other_region = request
+            .regions
+            .is_some_and(|choice| choice.strict && !names_only_region(choice));
+        if needs_other_region {
             return Err(UnavailableError::NoNode);
         }
         self.pick_node(&request.ask, attempted, rng)
@@ -446,26 +455,23 @@ impl PoolView {
     ) -> Result<PickedNode, UnavailableError> {
         let hash = self.strategy_hash(&request.ask);
         let is_allowed = |key: u64, live: &NodeActivity| !live.is_avoided() && !attempted.contains(key);
-        let mut is_full = false;
-        let mut pick_in = |name: &RegionName, rng: &mut Rng| {
-            let tier = by_region.tiers.get(name)?;
-            match self.pick_in_tier(tier, hash, rng, is_allowed)? {
-                Ok(picked) => Some(picked),
-                Err(_) => {
-                    is_full = true;
-                    None
-                }
-            }
+        let pick_in = |name: &RegionName, rng: &mut Rng| {
+            let tier = by_region.tiers.get(name).ok_or(UnavailableError::NoNode)?;
+            self.pick_in_tier(tier, hash, rng, is_allowed)
+                .unwrap_or(Err(UnavailableError::NoNode))
         };
 
         if let Some(choice) = request.regions {
+            let mut is_any_region_full = false;
             for name in &choice.prefer {
-                if let Some(picked) = pick_in(name, rng) {
-                    return Ok(picked);
+                match pick_in(name, rng) {
+                    Ok(picked) => return Ok(picked),
+                    Err(UnavailableError::Full) => is_any_region_full = true,
+                    Err(_) => {}
                 }
             }
             if choice.strict {
-                return if is_full {
+                return if is_any_region_full {
                     Err(UnavailableError::Full)
                 } else {
                     self.pick_fallback_in_regions(choice, hash, attempted, rng)
@@ -473,19 +479,21 @@ impl PoolView {
             }
         }
 
-        let chosen = match self.settings().region_strategy {
+        let chosen_region = match self.settings().region_strategy {
             RegionStrategy::Nearest | RegionStrategy::Any => None,
             RegionStrategy::RoundRobin | RegionStrategy::LeastLatency | RegionStrategy::Weighted => {
                 by_region.choose(rng)
             }
         };
-        if let Some(picked) = chosen.and_then(|name| pick_in(name, rng)) {
+        if let Some(name) = chosen_region
+            && let Ok(picked) = pick_in(name, rng)
+        {
             return Ok(picked);
         }
 
         if self.settings().region_strategy == RegionStrategy::Nearest {
             for name in by_region.nearest_first(regions, request.client_region) {
-                if let Some(picked) = pick_in(name, rng) {
+                if let Ok(picked) = pick_in(name, rng) {
                     return Ok(picked);
                 }
             }
@@ -525,28 +533,28 @@ impl PoolView {
                 .get(&key)
                 .is_some_and(|name| choice.prefer.contains(name))
         };
-        let unsuspected =
+        let is_untried_and_not_avoided =
             |key: u64, live: &NodeActivity| !live.is_avoided() && !attempted.contains(key) && is_in_regions(key);
-        let untried = |key: u64, _: &NodeActivity| !attempted.contains(key) && is_in_regions(key);
+        let is_untried = |key: u64, _: &NodeActivity| !attempted.contains(key) && is_in_regions(key);
 
         let Tiers {
             usable,
             backup,
             out_of_reach,
-            rest,
+            rest: down_or_unknown,
             ..
         } = &self.tiers;
-        if let Some(settled) = self.pick_in_tier(backup, hash, rng, unsuspected) {
-            return settled;
+        if let Some(picked_or_full) = self.pick_in_tier(backup, hash, rng, is_untried_and_not_avoided) {
+            return picked_or_full;
         }
 
         let last_resorts: &[_] = match self.settings().panic {
-            PanicMode::Open => &[usable, backup, out_of_reach, rest],
+            PanicMode::Open => &[usable, backup, out_of_reach, down_or_unknown],
             PanicMode::Closed => &[usable, backup],
         };
         last_resorts
             .iter()
-            .find_map(|tier| self.pick_in_tier(tier, hash, rng, untried))
+            .find_map(|tier| self.pick_in_tier(tier, hash, rng, is_untried))
             .unwrap_or(Err(UnavailableError::NoNode))
     }
 
@@ -563,10 +571,11 @@ impl PoolView {
     /// Picks a node in any region and acquires a connection permit at it. Takes at most 1 µs and does not allocate,
     /// with 10,000 nodes.
     ///
-    /// A full node is not a down one: if a usable node is full and none has a free permit, the request waits, and
-    /// backup nodes stay idle. Avoided nodes (a connection to one failed and no check has succeeded since, it fails far
-    /// more requests than the others, or it responds to none) come after the backup nodes. A node that is up for the
-    /// cluster but fails this peer's own checks is not down, but is hardly more useful from here.
+    /// The order is: usable nodes, backup nodes, avoided nodes and, if the pool's `panic` setting allows it, nodes that
+    /// this peer cannot reach and nodes that are down. A node is avoided if a connection to it failed and no check has
+    /// succeeded since, if it fails far more requests than the other nodes, or if it responds to none.
+    ///
+    /// If the usable nodes are all full, this returns `Full`: the request waits, and backup nodes stay idle.
     ///
     /// A new request that finds `live.queue` not empty must join the queue before it calls this, or it would overtake
     /// the requests that wait.
@@ -577,31 +586,31 @@ impl PoolView {
         rng: &mut Rng,
     ) -> Result<PickedNode, UnavailableError> {
         let hash = self.strategy_hash(ask);
-        let untried = |key: u64, _: &NodeActivity| !attempted.contains(key);
-        let unsuspected = |key: u64, live: &NodeActivity| !live.is_avoided() && !attempted.contains(key);
+        let is_untried = |key: u64, _: &NodeActivity| !attempted.contains(key);
+        let is_untried_and_not_avoided = |key: u64, live: &NodeActivity| !live.is_avoided() && !attempted.contains(key);
 
         let Tiers {
             usable,
             backup,
             out_of_reach,
-            rest,
+            rest: down_or_unknown,
             ..
         } = &self.tiers;
         for tier in [usable, backup] {
-            if let Some(settled) = self.pick_in_tier(tier, hash, rng, unsuspected) {
-                return settled;
+            if let Some(picked_or_full) = self.pick_in_tier(tier, hash, rng, is_untried_and_not_avoided) {
+                return picked_or_full;
             }
         }
 
-        // A failed connection triggers a check and is no verdict: until the check has failed, such a node is better
-        // than none.
+        // The second pass accepts avoided nodes too: a failed connection does not prove that a node is down, so such a
+        // node is better than none.
         let last_resorts: &[_] = match self.settings().panic {
-            PanicMode::Open => &[usable, backup, out_of_reach, rest],
+            PanicMode::Open => &[usable, backup, out_of_reach, down_or_unknown],
             PanicMode::Closed => &[usable, backup],
         };
         for tier in last_resorts {
-            if let Some(settled) = self.pick_in_tier(tier, hash, rng, untried) {
-                return settled;
+            if let Some(picked_or_full) = self.pick_in_tier(tier, hash, rng, is_untried) {
+                return picked_or_full;
             }
         }
         Err(UnavailableError::NoNode)

@@ -30,6 +30,7 @@ pub(super) enum RegionChooser {
 }
 
 impl RegionChooser {
+    /// Prepares the choice that `strategy` makes among the regions in `names`.
     pub(super) fn new(
         strategy: RegionStrategy,
         names: &[RegionName],
@@ -44,11 +45,12 @@ impl RegionChooser {
             RegionStrategy::RoundRobin => Self::Turns(names.len()),
             RegionStrategy::Weighted => {
                 let mut sum = 0.0;
-                let sums = names.iter().map(|name| {
+                let mut cumulative_weights = Vec::with_capacity(names.len());
+                for name in names {
                     sum += stats(name).weight;
-                    sum
-                });
-                Self::Weights(sums.collect())
+                    cumulative_weights.push(sum);
+                }
+                Self::Weights(cumulative_weights)
             }
             RegionStrategy::LeastLatency => {
                 // A region without a measurement may be far away, so it comes last.

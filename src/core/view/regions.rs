@@ -65,6 +65,15 @@ impl Regions {
         }
     }
 
+    /// Uses up the capacity for one request in a region. Returns false if there is none left. `is_guest` is true if the
+    /// region is not the first choice of the request. A region without counters admits every request.
+    pub(super) fn try_admit(&self, name: &RegionName, is_guest: bool, now: Instant) -> bool {
+        let Some(counters) = self.counters().get(name) else {
+            return true;
+        };
+        counters.try_admit(is_guest, now)
+    }
+
     /// Adds counters for the regions in which `pools` have nodes. The counters and distances of `previous` are kept.
     pub(super) fn with_counters(mut self, pools: &[Pool], previous: &Self, now: Instant) -> Self {
         let live = |name: RegionName| {

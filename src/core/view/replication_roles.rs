@@ -36,40 +36,36 @@ impl ReplicationRoles {
         now: Instant,
     ) -> Option<Self> {
         let check = pool.checks.postgres()?;
-        let with_roles = || {
-            let enabled = nodes
-                .iter()
-                .enumerate()
-                .filter(|(_, node)| node.state.admin != AdminState::Disabled);
-            enabled.filter_map(|(position, node)| Some((position, node, node.replication?)))
-        };
-        let newest = with_roles()
-            .map(|(_, _, replication)| replication.timeline)
+        let is_in_service = |node: &NodeView| node.state.admin != AdminState::Disabled;
+        let newest = nodes
+            .iter()
+            .filter(|node| is_in_service(node))
+            .filter_map(|node| node.replication)
+            .map(|replication| replication.timeline)
             .max()
             .unwrap_or_default();
 
-        let healthy_primaries =
-            || with_roles().filter(|(_, node, replication)| replication.is_primary() && is_healthy(node));
-        // An instance to which its host name no longer leads is not checked any more, so its last role may be outdated.
-        let current = healthy_primaries().filter(|(_, node, _)| !node.has_left());
-        let of_newest = current.filter(|(_, _, replication)| replication.timeline == newest);
-        let rivals: Vec<usize> = of_newest.map(|(position, ..)| position).collect();
+        let mut primaries = Vec::new();
+        let mut is_split = false;
+        for (position, node) in nodes.iter().enumerate() {
+            let Some(replication) = node.replication else { continue };
+            let is_healthy_primary = is_in_service(node) && replication.is_primary() && is_healthy(node);
+            if !is_healthy_primary {
+                continue;
+            }
 
-        // An operator resolves a conflict of primaries by draining all but one.
-        let enabled_rivals: Vec<usize> = rivals
-            .iter()
-            .copied()
-            .filter(|position| nodes[*position].state.admin == AdminState::Enabled)
-            .collect();
+            if replication.timeline < newest {
+                is_split = true;
+            } else if !node.has_left() {
+                // An instance that has left DNS is not checked any more, so its last role may be outdated.
+                primaries.push(position);
+            }
+        }
 
         let mut roles = Self {
             newest,
-            primaries: if enabled_rivals.len() == 1 {
-                enabled_rivals
-            } else {
-                rivals
-            },
-            is_split: healthy_primaries().any(|(_, _, replication)| replication.timeline < newest),
+            primaries: Self::resolve_primary_conflict(primaries, nodes),
+            is_split,
             headless_since: None,
             lag_max: check.lag_max,
             behind: BTreeMap::new(),
@@ -80,13 +76,25 @@ impl ReplicationRoles {
             .is_some_and(|position| nodes[position].is_enabled_with_address());
         if !has_primary && let Some(previous) = previous {
             let had_primary = !previous.primaries.is_empty();
-            roles.headless_since = previous.headless_since.or(had_primary.then_some(now));
+            roles.headless_since = match previous.headless_since {
+                Some(since) => Some(since),
+                None if had_primary => Some(now),
+                None => None,
+            };
         }
 
         if pool.cut_lagging_after.is_some() {
             roles.behind = roles.lagging_replicas(nodes, previous, now);
         }
         Some(roles)
+    }
+
+    /// Returns the position of the only enabled primary if there is exactly one, and otherwise all `primaries`. An
+    /// operator resolves a conflict of primaries by draining all but one.
+    fn resolve_primary_conflict(primaries: Vec<usize>, nodes: &[Arc<NodeView>]) -> Vec<usize> {
+        let is_enabled = |position: &usize| nodes[*position].state.admin == AdminState::Enabled;
+        let enabled: Vec<usize> = primaries.iter().copied().filter(is_enabled).collect();
+        if enabled.len() == 1 { enabled } else { primaries }
     }
 
     /// Returns the replicas whose connections are closed because of their lag, with the time since which they lag.

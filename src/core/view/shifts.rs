@@ -28,10 +28,11 @@ impl View {
             return picked;
         };
 
-        // The request was already counted for its first choice. As a retry it is not counted again.
-        let mut around = attempted.clone();
-        around.add(&picked);
-        let elsewhere = self.pick_elsewhere(shift, unshifted, request, &around, rng);
+        // The request already counts as demand for its first region. With an attempted node, the second pick looks like
+        // a retry, which is not counted again.
+        let mut attempted_with_picked = attempted.clone();
+        attempted_with_picked.add(&picked);
+        let elsewhere = self.pick_elsewhere(shift, unshifted, request, &attempted_with_picked, rng);
         elsewhere
             .filter(|elsewhere| is_worth_leaving_for(elsewhere.node(), attempted))
             .unwrap_or(picked)

@@ -134,14 +134,15 @@ impl View {
         self.opinions_on(self.node(id)?.1.key)
     }
 
-    /// Returns the same for the node, or the instance behind the host name of a node, with this key.
+    /// Returns what each live peer, this peer included, reports about the node or instance with this key, sorted by
+    /// peer id. Returns `None` if the key is unknown.
     pub(super) fn opinions_on(&self, key: NodeKey) -> Option<Vec<PeerObservation>> {
         let place = *self.index.keys.get(&key)?;
         let (pool, node) = self.node_by_key(key)?;
         let near =
             NearbyObservers::new(&self.observers, &self.members).observers_of(node.settings(), pool.settings().observe);
 
-        let opinion = |slot: usize, report: NodeHealthReport, in_flight: u32| {
+        let to_opinion = |slot: usize, report: NodeHealthReport, in_flight: u32| {
             let peer = self.observers.get(slot).map(|observer| &observer.id);
             Some(PeerObservation {
                 peer: peer.filter(|id| self.members.contains(id))?.clone(),
@@ -153,19 +154,21 @@ impl View {
             })
         };
 
-        let has_votes = node.has_votes_on_address(pool.observers.counting.intersection(near));
-        let others = node.reports.iter().filter_map(|stored| {
-            let at_address = node.address_reports.iter().find(|other| other.slot == stored.slot);
-            let mut report = at_address.unwrap_or(stored).report;
-            if has_votes && at_address.is_none() {
-                // The peer does not know the address of the node.
+        // A host name may resolve differently at each peer. Reports on the address that this peer uses take precedence
+        // over reports on the node as a whole.
+        let has_votes_on_address = node.has_votes_on_address(pool.observers.counting.intersection(near));
+        let peer_opinions = node.reports.iter().filter_map(|stored| {
+            let address_report = node.address_reports.iter().find(|other| other.slot == stored.slot);
+            let mut report = address_report.unwrap_or(stored).report;
+            if has_votes_on_address && address_report.is_none() {
+                // That peer may have checked another machine, so its vote is left out.
                 report.vote = None;
             }
-            opinion(stored.slot, report, self.observers.in_flight(stored.slot, place))
+            to_opinion(stored.slot, report, self.observers.in_flight(stored.slot, place))
         });
 
-        let own = opinion(OWN, node.own_report(), node.live.in_flight());
-        let mut opinions: Vec<PeerObservation> = own.into_iter().chain(others).collect();
+        let own_opinion = to_opinion(OWN, node.own_report(), node.live.in_flight());
+        let mut opinions: Vec<PeerObservation> = own_opinion.into_iter().chain(peer_opinions).collect();
         opinions.sort_unstable_by(|a, b| a.peer.cmp(&b.peer));
         Some(opinions)
     }

@@ -139,17 +139,22 @@ impl Tiers {
             rules,
         };
 
-        let first = nodes.iter().next().map(|node| builder.region_of(node));
-        let are_together = nodes.iter().all(|node| Some(builder.region_of(node)) == first);
-        let only_region = if are_together { first.cloned() } else { None };
+        let first_region = nodes.iter().next().map(|node| builder.region_of(node));
+        let has_several_regions = nodes.iter().any(|node| Some(builder.region_of(node)) != first_region);
+        let only_region = if has_several_regions {
+            None
+        } else {
+            first_region.cloned()
+        };
 
         let has_hashed_sessions =
             matches!(pool.sticky_by(), Some(Sticky::Key(_))) || !pool.sticky_fallback().is_empty();
-        let previous_homes = previous.and_then(|tiers| tiers.homes.as_ref());
-        let homes = has_hashed_sessions.then(|| builder.build_session_tables(!are_together, previous_homes));
+        let previous_tables = previous.and_then(|tiers| tiers.homes.as_ref());
+        let session_tables =
+            has_hashed_sessions.then(|| builder.build_session_tables(has_several_regions, previous_tables));
 
         let previous_regions = previous.and_then(|tiers| tiers.regions.as_ref());
-        let region_tiers = (!are_together).then(|| builder.build_region_tiers(previous_regions));
+        let region_tiers = has_several_regions.then(|| builder.build_region_tiers(previous_regions));
 
         let strategy = only_region
             .as_ref()
@@ -158,7 +163,7 @@ impl Tiers {
             builder.build_tier(strategy, &|node| (rules.rank)(node) == rank, previous)
         };
         Self {
-            homes,
+            homes: session_tables,
             regions: region_tiers,
             usable: tier(NodeRank::Usable, previous.map(|tiers| &tiers.usable)),
             backup: tier(NodeRank::Backup, previous.map(|tiers| &tiers.backup)),
@@ -231,67 +236,70 @@ impl TierBuilder<'_> {
         Arc::new(Tier { picker, positions })
     }
 
-    /// Returns the usable nodes by region; `previous` itself if nothing has changed.
+    /// Groups the usable nodes by region, and prepares the choice among the regions. Returns `previous` itself if
+    /// nothing has changed.
     fn build_region_tiers(&self, previous: Option<&Arc<RegionTiers>>) -> Arc<RegionTiers> {
-        let Self {
-            pool,
-            nodes,
-            regions,
-            rules,
-            ..
-        } = self;
-
-        let of_node: HashMap<u64, RegionName> = nodes
+        let region_of_node: HashMap<u64, RegionName> = self
+            .nodes
             .iter()
             .map(|node| (node.instance_hash(), self.region_of(node).clone()))
             .collect();
+        let sorted_regions: BTreeSet<&RegionName> = region_of_node.values().collect();
 
-        let names: BTreeSet<&RegionName> = of_node.values().collect();
-        let in_region = |name: &RegionName| {
-            let belongs = |node: &NodeView| (rules.rank)(node) == NodeRank::Usable && self.region_of(node) == name;
-            let previous = previous.and_then(|by_region| by_region.tiers.get(name));
-            self.build_tier(pool.strategy_in(name), &belongs, previous)
-        };
-        let tiers: HashMap<RegionName, Arc<Tier>> = names.iter().map(|&name| (name.clone(), in_region(name))).collect();
-
-        let usable: Vec<RegionName> = names
-            .iter()
-            .filter(|&&name| !tiers[name].positions.is_empty())
-            .map(|&name| name.clone())
-            .collect();
+        let mut tiers: HashMap<RegionName, Arc<Tier>> = HashMap::with_capacity(sorted_regions.len());
+        let mut usable_regions: Vec<RegionName> = Vec::new();
+        for name in sorted_regions {
+            let tier = self.build_tier_of_region(name, previous);
+            if !tier.positions.is_empty() {
+                usable_regions.push(name.clone());
+            }
+            tiers.insert(name.clone(), tier);
+        }
 
         let latency = |name: &RegionName| self.region_latency(name, &tiers[name]);
         let stats = |name: &RegionName| RegionStats {
-            weight: regions.weight(name),
+            weight: self.regions.weight(name),
             latency: latency(name),
         };
-        let chooser = RegionChooser::new(pool.region_strategy, &usable, stats);
-        let nearer = nearer_regions(&usable, |name| {
-            regions.distances.get(name).copied().or_else(|| latency(name))
+        let chooser = RegionChooser::new(self.pool.region_strategy, &usable_regions, stats);
+        let nearest_first = nearer_regions(&usable_regions, |name| {
+            self.regions.distances.get(name).copied().or_else(|| latency(name))
         });
 
-        let residents = nodes
-            .iter()
-            .filter(|node| !node.settings().backup)
-            .map(|node| self.region_of(node));
-        let all: Vec<RegionName> = residents.collect::<BTreeSet<_>>().into_iter().cloned().collect();
-        let intended = self.chooser_if_all_usable(&all, &usable, &chooser, previous.map(Arc::as_ref));
+        // Capacity limits need to know the first choice of a request even while that region is down.
+        let all_regions = self.regions_with_regular_nodes();
+        let chooser_if_all_usable =
+            self.chooser_if_all_usable(&all_regions, &usable_regions, &chooser, previous.map(Arc::as_ref));
 
-        let turns = previous.map_or_else(Arc::default, |previous| Arc::clone(&previous.turns));
         let built = RegionTiers {
             tiers,
-            names: usable,
-            nearer,
+            names: usable_regions,
+            nearer: nearest_first,
             chooser,
-            all,
-            intended,
-            of_node,
-            turns,
+            all: all_regions,
+            intended: chooser_if_all_usable,
+            of_node: region_of_node,
+            // Round robin continues where it was.
+            turns: previous.map_or_else(Arc::default, |previous| Arc::clone(&previous.turns)),
         };
         match previous {
             Some(previous) if built.is_same_as(previous) => Arc::clone(previous),
             _ => Arc::new(built),
         }
+    }
+
+    /// Returns the tier of the usable nodes in one region.
+    fn build_tier_of_region(&self, name: &RegionName, previous: Option<&Arc<RegionTiers>>) -> Arc<Tier> {
+        let belongs = |node: &NodeView| (self.rules.rank)(node) == NodeRank::Usable && self.region_of(node) == name;
+        let previous_tier = previous.and_then(|by_region| by_region.tiers.get(name));
+        self.build_tier(self.pool.strategy_in(name), &belongs, previous_tier)
+    }
+
+    /// Returns the regions that have a node other than a backup, usable or not, sorted by name.
+    fn regions_with_regular_nodes(&self) -> Vec<RegionName> {
+        let regular_nodes = self.nodes.iter().filter(|node| !node.settings().backup);
+        let names: BTreeSet<&RegionName> = regular_nodes.map(|node| self.region_of(node)).collect();
+        names.into_iter().cloned().collect()
     }
 
     /// Returns the median latency from this peer to the nodes in the tier of a region.
@@ -306,8 +314,8 @@ impl TierBuilder<'_> {
         median(latencies.collect())
     }
 
-    /// Returns how the region strategy would choose among `all` regions if the nodes of all were usable. `usable`: the
-    /// regions with usable nodes. `chooser`: how the strategy chooses among them.
+    /// Returns how the region strategy would choose among `all` regions if every node were usable. `chooser` is its
+    /// actual choice, among the `usable` regions.
     fn chooser_if_all_usable(
         &self,
         all: &[RegionName],
@@ -316,7 +324,6 @@ impl TierBuilder<'_> {
         previous: Option<&RegionTiers>,
     ) -> RegionChooser {
         match self.pool.region_strategy {
-            // The latency of a region cannot be measured while it is down, so the previously nearest region is kept.
             RegionStrategy::LeastLatency => {
                 let previous_nearest = previous.and_then(|previous| match previous.intended {
                     RegionChooser::One(index) => previous.all.get(index),
@@ -328,8 +335,12 @@ impl TierBuilder<'_> {
                     None
                 };
 
-                let is_down = |name: &&RegionName| !usable.contains(name) && all.contains(name);
-                let nearest = previous_nearest.filter(is_down).or(nearest_usable);
+                let is_down = |name: &RegionName| !usable.contains(name) && all.contains(name);
+                let nearest = match previous_nearest {
+                    // The latency of a region cannot be measured while it is down, so it still counts as the nearest.
+                    Some(name) if is_down(name) => Some(name),
+                    _ => nearest_usable,
+                };
                 let position = nearest.and_then(|nearest| all.iter().position(|name| name == nearest));
                 position.map_or(RegionChooser::Nobody, RegionChooser::One)
             }
@@ -342,24 +353,25 @@ impl TierBuilder<'_> {
 
     /// Returns the tables that map session hashes to nodes; `previous` itself if nothing has changed.
     fn build_session_tables(&self, has_regions: bool, previous: Option<&Arc<SessionTables>>) -> Arc<SessionTables> {
-        let stays = |node: &NodeView| match node.state.admin {
+        let state_allows_sessions = |node: &NodeView| match node.state.admin {
             AdminState::Enabled => true,
-            // A hash does not tell an old session from a new one, so without a deadline such a node would never become
-            // empty.
+            // A hash does not tell an old session from a new one, so a draining node keeps getting new sessions.
+            // Without a timeout, the drain would never end.
             AdminState::Draining { timeout, .. } => timeout.is_some() && !node.drain_is_over,
             AdminState::Disabled => false,
         };
-        let is_resident =
-            |node: &NodeView| stays(node) && !node.settings().backup && !node.has_left() && (self.rules.may)(node);
+        let gets_sessions = |node: &NodeView| {
+            state_allows_sessions(node) && !node.settings().backup && !node.has_left() && (self.rules.may)(node)
+        };
 
-        let residents = self.nodes.with_positions().filter(|(_, node)| is_resident(node));
-        let residents = residents.map(|(at, node)| HashCandidate {
+        let nodes = self.nodes.with_positions().filter(|(_, node)| gets_sessions(node));
+        let candidates = nodes.map(|(at, node)| HashCandidate {
             at: u32::try_from(at).unwrap_or(u32::MAX),
             key: node.instance_hash(),
             weight: node.settings().weight.get(),
             region: has_regions.then(|| self.region_of(node).clone()),
         });
-        SessionTables::from_candidates(residents.collect(), previous)
+        SessionTables::from_candidates(candidates.collect(), previous)
     }
 }
 

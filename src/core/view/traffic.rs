@@ -38,37 +38,45 @@ impl TrafficCounter {
         self.update_totals(view).regions.clone()
     }
 
-    /// Adds the traffic since the last call to the totals.
+    /// Adds the traffic since the last call to the totals, and returns the totals, still locked.
     fn update_totals(&self, view: &View) -> MutexGuard<'_, TrafficCounts> {
         let mut counted = sys::lock(&self.0);
-        let TrafficCounts { nodes, sums, regions } = &mut *counted;
+        let TrafficCounts {
+            nodes: last_by_node,
+            sums: pool_totals,
+            regions: region_totals,
+        } = &mut *counted;
 
         let mut node_count = 0;
         for pool in view.pools() {
             for node in &pool.nodes {
                 node_count += 1;
                 let current = node.traffic();
-                // Most of many nodes are idle.
-                if nodes.get(&node.settings().id) == Some(&current) {
+                // Skip idle nodes, which are the majority in a large catalog.
+                if last_by_node.get(&node.settings().id) == Some(&current) {
                     continue;
                 }
 
-                let last_counts = nodes.insert(node.settings().id.clone(), current).unwrap_or_default();
+                let last_counts = last_by_node
+                    .insert(node.settings().id.clone(), current)
+                    .unwrap_or_default();
                 let region = view.region_of(node.settings());
-                sums.entry((pool.settings().name.clone(), region.clone()))
+                pool_totals
+                    .entry((pool.settings().name.clone(), region.clone()))
                     .or_default()
                     .add_increase(&last_counts, &current);
-                regions
+                region_totals
                     .entry(region.clone())
                     .or_default()
                     .add_increase(&last_counts, &current);
             }
         }
 
-        if nodes.len() > node_count {
-            nodes.retain(|id, _| view.node(id).is_some());
+        let has_removed_nodes = last_by_node.len() > node_count;
+        if has_removed_nodes {
+            last_by_node.retain(|id, _| view.node(id).is_some());
         }
-        sums.retain(|(pool, _), _| view.pool(pool).is_some());
+        pool_totals.retain(|(pool, _), _| view.pool(pool).is_some());
         counted
     }
 }

@@ -113,7 +113,8 @@ impl ViewWriter {
             .map(|due| due.max(self.not_before))
     }
 
-    /// Returns true if the new view has another catalog, other instances or deadlines, or other roles of databases.
+    /// Builds a view with the collected changes, publishes it, and schedules the next updates. Returns true if the
+    /// catalog, the instances, their deadlines or the roles of databases have changed.
     fn publish_next_view(&mut self, now: Instant) -> bool {
         let old = self.cell.load();
         let changes = std::mem::take(&mut self.changes);
@@ -122,7 +123,7 @@ impl ViewWriter {
         let has_new_structure = self.cell.store(Arc::clone(&new));
 
         if new.limits_regions() {
-            // Without delay, because all nodes of a region may have failed.
+            // Update the quotas at once, because all nodes of a region may have failed.
             new.update_region_quotas(now);
             self.demand_at = self.demand_at.or(Some(now));
         }
@@ -131,6 +132,7 @@ impl ViewWriter {
         }
         log_changes_and_wake_queues(&old, &new, &self.events);
 
+        // The longer a build takes, the longer the next one waits, so that builds use only a part of the thread's time.
         let build_time = sys::now().saturating_duration_since(now);
         self.not_before = now + PACE_MIN.max(build_time * BUILD_SHARE);
         self.detail_delay = (build_time * DETAIL_SHARE).clamp(DETAIL_DELAY_MIN, DETAIL_DELAY_MAX);

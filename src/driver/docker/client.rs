@@ -268,8 +268,10 @@ impl DockerClient<'_> {
     /// Pulls an image from its registry, with this login.
     pub(super) async fn pull(&self, image: &str, login: Option<&str>) -> Result<(), DockerError> {
         // Without a tag, the engine would pull all tags of the image.
-        let last = image.rsplit('/').next().unwrap_or(image);
-        let tag = if last.contains([':', '@']) { "" } else { "&tag=latest" };
+        // Only the last segment can have a tag or digest: in `registry:5000/app`, the colon precedes a port.
+        let last_segment = image.rsplit('/').next().unwrap_or(image);
+        let has_tag_or_digest = last_segment.contains([':', '@']);
+        let tag = if has_tag_or_digest { "" } else { "&tag=latest" };
         let path = format!("/images/create?fromImage={}{tag}", percent_encode(image));
 
         let fetching = async {

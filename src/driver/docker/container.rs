@@ -383,14 +383,18 @@ pub(super) enum StartProgress {
 
 impl ContainerDetails {
     /// Reads the response of the engine. Returns `None` if it does not describe a container.
-    pub(super) fn from_response(response: ContainerInspectResponse, port: u16, owner: &ContainerOwner) -> Option<Self> {
+    pub(super) fn from_response(
+        response: ContainerInspectResponse,
+        container_port: u16,
+        owner: &ContainerOwner,
+    ) -> Option<Self> {
         let labels = relevant_labels(response.config.and_then(|config| config.labels), owner);
 
         let network = response.network_settings.unwrap_or_default();
         let bindings = network
             .ports
             .unwrap_or_default()
-            .remove(&format!("{port}/tcp"))
+            .remove(&format!("{container_port}/tcp"))
             .flatten()
             .unwrap_or_default();
         let published = bindings.iter().filter_map(|binding| {
@@ -400,8 +404,8 @@ impl ContainerDetails {
                 .as_deref()
                 .filter(|ip| !ip.is_empty())
                 .unwrap_or("0.0.0.0");
-            let port = binding.host_port.as_deref()?.parse().ok().filter(|&port| port != 0)?;
-            Some((ip.parse().ok()?, port))
+            let host_port = binding.host_port.as_deref()?.parse().ok().filter(|&port| port != 0)?;
+            Some((ip.parse().ok()?, host_port))
         });
 
         Some(Self {

@@ -4,12 +4,12 @@
 //! noticed at once.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::time::{Duration, Instant};
 
 use evenkeel_core::model::NodeId;
 use evenkeel_core::sys;
-use futures_util::StreamExt;
+use futures_util::{Stream, StreamExt};
 use tokio::time::{sleep, sleep_until};
 
 use super::Docker;
@@ -93,9 +93,10 @@ impl TrackedContainer {
 }
 
 impl TrackedContainers {
-    /// Applies a complete list.
+    /// Updates the tracked containers from the engine's list, and treats containers that have disappeared as stopped.
     fn apply_list(&mut self, containers: Vec<Container>, now: Instant) {
-        // If the list is full, containers that are missing may still be running.
+        // A list of the maximum length may be truncated. Then a missing container is gone only if an event has reported
+        // its removal.
         let is_complete = containers.len() < CONTAINERS_MAX;
         let is_gone_unless_listed = |tracked: &TrackedContainer| is_complete || tracked.is_removed;
         let mut gone: BTreeSet<String> = self
@@ -130,9 +131,33 @@ impl TrackedContainers {
             let is_listed = !gone.contains(id);
             tracked.expire_locations(now, is_listed);
         }
-        // A container that is gone is kept until its former locations have expired.
-        self.0
-            .retain(|id, tracked| !gone.contains(id) || !tracked.left.is_empty());
+        self.0.retain(|id, tracked| {
+            let has_former_locations = !tracked.left.is_empty();
+            !gone.contains(id) || has_former_locations
+        });
+    }
+
+    /// Applies events until `request` completes. Returns its output and the events that arrived meanwhile, or the error
+    /// of the event stream.
+    async fn apply_events_during<T>(
+        &mut self,
+        request: impl Future<Output = T>,
+        mut events: Pin<&mut impl Stream<Item = Result<Option<ContainerEvent>, DockerError>>>,
+        publish: &(dyn Fn(Vec<ContainerLocation>) + Send + Sync),
+    ) -> Result<(T, Vec<Option<ContainerEvent>>), DockerError> {
+        let mut request = pin!(request);
+        let mut arrived = Vec::new();
+        loop {
+            tokio::select! {
+                biased;
+                Some(event) = events.next() => {
+                    let event = event?;
+                    self.try_apply_event(event.as_ref(), publish);
+                    arrived.push(event);
+                }
+                output = &mut request => return Ok((output, arrived)),
+            }
+        }
     }
 
     /// Applies an event. Returns false if a new list is needed to see the change.
@@ -183,16 +208,16 @@ impl Docker {
             let Err(error) = self.watch_engine(&mut tracked, publish).await;
             tracing::debug!(%error, "Cannot follow the containers of the Docker engine; trying again");
 
-            // A proxy of the engine may reject the request for events, or close idle connections.
-            let is_changed = match self.list_once().await {
-                Ok(containers) => {
-                    tracked.apply_list(containers, sys::now());
-                    true
-                }
-                Err(_) => tracked.mark_outdated(),
-            };
-            if is_changed {
+            // A list may work although events do not: a proxy of the engine may reject the request for events, or close
+            // idle connections.
+            if let Ok(containers) = self.list_once().await {
+                tracked.apply_list(containers, sys::now());
                 publish(tracked.list_locations());
+            } else {
+                let was_any_current = tracked.mark_outdated();
+                if was_any_current {
+                    publish(tracked.list_locations());
+                }
             }
             sleep(RECONNECT_DELAY).await;
         }
@@ -202,7 +227,10 @@ impl Docker {
         self.connect().await?.list_all().await
     }
 
-    /// Publishes the locations of containers until the engine fails.
+    /// Publishes the locations of containers until the connection or the event stream of the engine fails.
+    ///
+    /// Events show at once that a container has stopped. Only a list has the addresses, so the containers are listed
+    /// periodically, and after every other kind of event.
     async fn watch_engine(
         &self,
         tracked: &mut TrackedContainers,
@@ -218,7 +246,8 @@ impl Docker {
                 biased;
                 Some(event) = events.next() => {
                     let event = event?;
-                    if !tracked.try_apply_event(event.as_ref(), publish) {
+                    let is_applied = tracked.try_apply_event(event.as_ref(), publish);
+                    if !is_applied {
                         next_list_at = sys::now();
                     }
                     continue;
@@ -227,22 +256,12 @@ impl Docker {
             }
 
             // A busy engine needs time for a list, and the end of a container must be noticed meanwhile.
-            let mut listing = pin!(client.list_all());
-            let mut events_during_list = Vec::new();
-            let listed = loop {
-                tokio::select! {
-                    biased;
-                    Some(event) = events.next() => {
-                        let event = event?;
-                        tracked.try_apply_event(event.as_ref(), publish);
-                        events_during_list.push(event);
-                    }
-                    listed = &mut listing => break listed,
-                }
-            };
+            let (listed, events_during_list) = tracked
+                .apply_events_during(client.list_all(), events.as_mut(), publish)
+                .await?;
             let containers = match listed {
                 Ok(containers) => containers,
-                // The events continue, and are better than no information.
+                // Keep the connection, because its events still show which containers stop.
                 Err(error) => {
                     tracing::debug!(%error, "Cannot list the containers of the Docker engine; trying again");
                     next_list_at = sys::now() + RECONNECT_DELAY;
@@ -251,13 +270,13 @@ impl Docker {
             };
 
             tracked.apply_list(containers, sys::now());
-            // The list may be older than these events.
+            // The list may still show a container as running that stopped while the engine made the list.
             for event in events_during_list.iter().flatten().filter(|event| event.has_ended) {
                 tracked.mark_stopped(&event.id, sys::now());
             }
             publish(tracked.list_locations());
 
-            // The list may also lack what the other events have changed, so the next one follows at once.
+            // The list may also miss a container that started meanwhile, so after any event, list again at once.
             let wait = if events_during_list.is_empty() {
                 interval
             } else {

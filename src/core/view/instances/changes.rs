@@ -162,36 +162,36 @@ impl ViewDraft<'_> {
     }
 }
 
-/// Gives the counters of the instance that has one of these addresses to its node, which is this instance alone from
-/// now on. `instances`: the positions of the instances.
+/// Handles a host name that led to several instances and now leads only to the instance at `addresses`: the node takes
+/// over the counters and the health reports of that instance. Does nothing if no instance has one of the addresses.
 fn merge_instance_into_node(
     nodes: &mut [Arc<NodeView>],
     node_position: usize,
-    instances: &[usize],
+    instance_positions: &[usize],
     addresses: &[SocketAddr],
 ) {
-    let has_address = |position: &&usize| {
-        nodes[**position]
+    let has_address = |position: &usize| {
+        nodes[*position]
             .addresses
             .iter()
             .any(|address| addresses.contains(address))
     };
-    let Some(&single) = instances.iter().find(has_address) else {
+    let Some(survivor) = instance_positions.iter().copied().find(has_address) else {
         return;
     };
 
-    let live = Arc::clone(&nodes[single].live);
-    if let Expansion::Instance(state) = &mut Arc::make_mut(&mut nodes[single]).expansion {
-        state.collected.add_other_totals_to(&live);
+    let counters = Arc::clone(&nodes[survivor].live);
+    if let Expansion::Instance(state) = &mut Arc::make_mut(&mut nodes[survivor]).expansion {
+        state.collected.add_other_totals_to(&counters);
         state.is_merged = true;
     }
 
-    let key = nodes[single].key;
-    let reports = nodes[single].reports.clone();
+    let key = nodes[survivor].key;
+    let reports = nodes[survivor].reports.clone();
     let node = Arc::make_mut(&mut nodes[node_position]);
     node.address_key = Some(key);
     node.address_reports = reports;
-    replace_node_counters(nodes, node_position, live);
+    replace_node_counters(nodes, node_position, counters);
 }
 
 /// Replaces the counters of the node at `node_position`, to which those of its instances are added.
@@ -214,8 +214,10 @@ fn replace_node_counters(nodes: &mut [Arc<NodeView>], node_position: usize, live
     Arc::make_mut(&mut nodes[node_position]).live = live;
 }
 
-/// Creates the node of the view for an instance. `was_single`: the node was this instance alone before, which keeps its
-/// state and its counters.
+/// Creates the [`NodeView`] for an instance behind the host name of `node`.
+///
+/// `was_single` is true if the host name led only to this instance until now. Then the instance inherits the health
+/// state, the sessions and the counters of the node. Otherwise it starts like a new node.
 fn new_instance(
     node: &NodeView,
     node_position: usize,
@@ -225,7 +227,7 @@ fn new_instance(
     now: Instant,
 ) -> NodeView {
     let settings = instance.settings(node.settings());
-    let new = new_node(&settings, pool, now);
+    let fresh = new_node(&settings, pool, now);
     let state = InstanceState {
         of: node_position,
         rank: instance.rank,
@@ -242,8 +244,9 @@ fn new_instance(
         }
     } else {
         NodeView {
+            // Only instances from the first DNS response can have sessions from before this peer started.
             is_from_start: node.is_from_start && node.addresses.is_empty(),
-            ..new
+            ..fresh
         }
     };
 

@@ -31,25 +31,28 @@ impl CollectedCounts {
         }))
     }
 
-    /// Adds to the counters of the node what `instance` has counted since the last call. Both may be in use.
+    /// Adds to the counters of the node what `instance` has counted since the last call. Workers may update the
+    /// counters of both meanwhile.
     pub(super) fn collect_from(&self, instance: &NodeActivity) {
         let mut collected = self.lock();
         let node = Arc::clone(&collected.node);
 
         let in_flight = instance.slots_in_use();
-        // A connection that a drain closes is counted before its slot is released. Read in this order, it is not
-        // missing in both.
+        // When a drain closes a connection, it first adds to the totals and then releases the slot. Reading in the
+        // opposite order ensures that the connection appears in `in_flight`, in `totals`, or in both.
         fence(Acquire);
         let totals = instance.counts.totals().map(|total| total.load(Relaxed));
 
-        for ((sum, now), before) in node.counts.totals().into_iter().zip(totals).zip(collected.totals) {
-            // A strategy may reset its counter.
-            let new = now.checked_sub(before).unwrap_or(now);
-            if new > 0 {
-                sum.fetch_add(new, Relaxed);
+        let readings = totals.into_iter().zip(collected.totals);
+        for (node_total, (current, previous)) in node.counts.totals().into_iter().zip(readings) {
+            // A counter that has decreased was reset by a balancing strategy, so its whole value is new.
+            let increase = current.checked_sub(previous).unwrap_or(current);
+            if increase > 0 {
+                node_total.fetch_add(increase, Relaxed);
             }
         }
         if in_flight != collected.in_flight {
+            // If the number has fallen, the difference wraps around, and adding it subtracts.
             node.add_in_flight_without_slot(in_flight.wrapping_sub(collected.in_flight));
         }
 

@@ -108,10 +108,12 @@ pub(super) struct NearbyObservers {
 }
 
 impl NearbyObservers {
+    /// Indexes the slots that the members have in `observers`, by region and by peer.
     pub(super) fn new(observers: &Observers, members: &Members) -> Self {
-        let own = members.own().region.clone();
+        let own_region = members.own().region.clone();
         let mut by_region: HashMap<RegionName, ObserverSet> = HashMap::new();
-        if members.iter().any(|member| member.region != own) {
+        let has_several_regions = members.iter().any(|member| member.region != own_region);
+        if has_several_regions {
             for member in members.iter() {
                 let slots = by_region.entry(member.region.clone()).or_default();
                 if let Some(slot) = observers.find(&member.id) {
@@ -120,9 +122,11 @@ impl NearbyObservers {
             }
         }
 
+        // A guarded peer may refuse to check a node. A region is guarded unless it has a peer that checks reliably.
         let mut guarded_regions: Vec<RegionName> = by_region.keys().cloned().collect();
         for member in members.iter() {
-            if members.is_on_duty(&member.id) && !members.is_guarded(&member.id) {
+            let checks_reliably = members.is_on_duty(&member.id) && !members.is_guarded(&member.id);
+            if checks_reliably {
                 guarded_regions.retain(|region| *region != member.region);
             }
         }
@@ -134,7 +138,7 @@ impl NearbyObservers {
             by_region,
             by_peer: by_peer.collect(),
             guarded_regions,
-            own,
+            own: own_region,
         }
     }
 
@@ -400,9 +404,12 @@ impl Observer {
         }
     }
 
+    /// Returns a copy of this observer whose reports refer to the new positions of their nodes. Drops the entries of
+    /// removed nodes.
     fn with_positions(&self, moves: &PositionMap) -> Self {
         let mut pages: BTreeMap<u16, Arc<[NodePosition]>> = BTreeMap::new();
         for (&page, places) in &self.pages {
+            // `apply` moves pairs of a position and a value, and a page has only positions.
             let moved = moves.apply(places.iter().map(|place| (*place, ())));
             if !moved.is_empty() {
                 pages.insert(page, moved.into_iter().map(|(place, ())| place).collect());

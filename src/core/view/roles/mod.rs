@@ -182,10 +182,9 @@ impl View {
         if !node.is_enabled_with_address() || node.live.is_suspect() {
             return Err(UnavailableError::NoPrimary);
         }
-        if !pool
-            .live
-            .try_take_slot(&node.live, node.settings().max_connections.get())
-        {
+        let max_connections = node.settings().max_connections.get();
+        let took_slot = pool.live.try_take_slot(&node.live, max_connections);
+        if !took_slot {
             return Err(UnavailableError::Full);
         }
 

@@ -86,9 +86,11 @@ struct SessionNode<'v> {
 }
 
 impl PoolView {
-    /// Returns the exit for a session of a proxy listener, which is the same at every peer: of the nodes that can take
-    /// it now, the one with the highest hash (rendezvous hashing). Unlike the tables of `sticky`, this needs no setting
-    /// of the pool, and a new node takes no more than its part of the sessions.
+    /// Chooses the node through which a session of a proxy listener exits; every peer chooses the same node. Returns
+    /// `Affinity::Free` if no node can take the session now.
+    ///
+    /// The most preferred region wins, then a regular node over a backup, then the highest hash of session and node
+    /// (rendezvous hashing). This needs no `sticky` setting, and a new node takes only its share of the sessions.
     pub fn exit_for_session(
         &self,
         session: u64,
@@ -106,9 +108,11 @@ impl PoolView {
 
         let rank = |node: &&Arc<NodeView>| {
             let region = node.settings().region.as_ref().unwrap_or(regions.own());
+            // Higher is better: with `prefer = [a, b]`, region a gets `Some(1)`, b `Some(0)`, and the rest `None`.
             let preference = choice.and_then(|choice| choice.prefer.iter().rev().position(|name| name == region));
             let hash = hash_bytes(&[session, node.instance_hash()].map(u64::to_be_bytes).concat());
-            (preference, !node.settings().backup, hash)
+            let is_regular = !node.settings().backup;
+            (preference, is_regular, hash)
         };
 
         let usable = self.instances.with_positions().filter(is_usable).map(|(_, node)| node);
@@ -117,11 +121,12 @@ impl PoolView {
             .map_or(Affinity::Free, |node| Affinity::Node(node.key))
     }
 
-    /// Acquires a connection permit at the node that a session by hash belongs to, within the capacity of its region.
+    /// Acquires a connection permit at the node that a session by hash belongs to. Returns `None` if no node can hold
+    /// the session, so that the caller picks as usual, and an error if the node is full or no region has capacity left.
     ///
-    /// A session that is in its regular region stays there whatever the capacity is. A session that is elsewhere
-    /// because its own region has no node for it counts as a guest. `shifted_from`: its own region, if traffic is
-    /// shifted away from there.
+    /// The regular region of a session is where it would be if every node were usable, or `shifted_from` if a traffic
+    /// shift has moved it. There, the session is admitted whatever the capacity is. Any other region admits it only as
+    /// a guest, within its spare capacity.
     pub(super) fn pick_by_session_hash(
         self: &Arc<Self>,
         hash: u64,
@@ -136,12 +141,10 @@ impl PoolView {
         let mut regular_region = None;
 
         while let Some(home) = self.find_node_by_session_hash(hash, regions, request, attempted, &regions_at_capacity) {
-            let Some(settled) = self.pick_session_node_at(home.position, request.regions, regions, attempted) else {
-                break;
-            };
-            let picked = match settled {
-                Ok(picked) => picked,
-                Err(error) => return Some(Err(error)),
+            let picked = match self.pick_session_node_at(home.position, request.regions, regions, attempted) {
+                Some(Ok(picked)) => picked,
+                Some(Err(full)) => return Some(Err(full)),
+                None => break,
             };
             if !capacity_applies {
                 return Some(Ok(picked));
@@ -156,12 +159,13 @@ impl PoolView {
                 return Some(Ok(picked));
             }
 
-            let counters = regions.counters().get(region);
-            let accepts_guest = counters.is_none_or(|counters| counters.try_admit(is_guest, request.ask.now));
+            let accepts_guest = regions.try_admit(region, is_guest, request.ask.now);
             if accepts_guest {
                 Self::count_guest_request(regular_region, regions, is_retry);
                 return Some(Ok(picked));
             }
+
+            // Search again without this region.
             picked.release_unused();
             regions_at_capacity.push(region);
         }
@@ -169,6 +173,7 @@ impl PoolView {
         if regions_at_capacity.is_empty() {
             return None;
         }
+        // A rejected request still counts as demand.
         Self::count_guest_request(regular_region, regions, is_retry);
         Some(Err(UnavailableError::OverCapacity))
     }
@@ -234,7 +239,7 @@ impl PoolView {
                 .as_ref()
                 .unwrap_or(regions.own())
         };
-        let is_allowed = |position: usize| {
+        let can_take_session = |position: usize| {
             let node = &self.instances[position];
             node.keeps_sessions_by_hash()
                 && self.may_hold_session(node)
@@ -243,7 +248,7 @@ impl PoolView {
                 && !regions_at_capacity.contains(&region_at(position))
         };
         if !self.has_regions_for(request) {
-            let position = tables.global_table().find_node(hash, is_allowed)?;
+            let position = tables.global_table().find_node(hash, can_take_session)?;
             return Some(SessionNode {
                 position,
                 regular_region: None,
@@ -251,12 +256,12 @@ impl PoolView {
         }
 
         let preferred = request.regions.map(|choice| &choice.prefer[..]).unwrap_or_default();
-        let client = match self.settings().region_strategy {
+        let client_region = match self.settings().region_strategy {
             RegionStrategy::Nearest => request.client_region,
             _ => None,
         };
         let region_order = || {
-            let near_client = client.into_iter().flat_map(|client| regions.session_order(client));
+            let near_client = client_region.into_iter().flat_map(|name| regions.session_order(name));
             preferred.iter().chain(near_client)
         };
 
@@ -264,9 +269,10 @@ impl PoolView {
         let regular_region = region_order()
             .find(|name| tables.region_table(name).is_some())
             .or_else(|| tables.global_table().find_node(hash, |_| true).map(region_at));
+        // Where the session goes now: to the first region with a node for it, or else to any node of the pool.
         let position = region_order()
-            .find_map(|name| tables.region_table(name)?.find_node(hash, is_allowed))
-            .or_else(|| tables.global_table().find_node(hash, is_allowed))?;
+            .find_map(|name| tables.region_table(name)?.find_node(hash, can_take_session))
+            .or_else(|| tables.global_table().find_node(hash, can_take_session))?;
         Some(SessionNode {
             position,
             regular_region,

@@ -20,7 +20,7 @@ use crate::sys::Rng;
 /// Result of a pick within the capacity of regions.
 struct RegionPick<'a> {
     /// Region that the request tried first.
-    home: Option<&'a RegionName>,
+    first_choice: Option<&'a RegionName>,
     /// True if the request also tried another region, as a guest.
     was_guest: bool,
     /// Picked node, or the reason why there is none.
@@ -59,7 +59,7 @@ impl PoolView {
         rng: &mut Rng,
     ) -> Result<PickedNode, UnavailableError> {
         let RegionPick {
-            home,
+            first_choice,
             was_guest,
             picked,
         } = match &self.tiers.regions {
@@ -67,17 +67,20 @@ impl PoolView {
             None => self.pick_in_only_region(regions, request, attempted, rng),
         };
 
-        // Counts the request once, when the pick is final, and not each time that it leaves the queue to try again.
-        if !matches!(picked, Err(UnavailableError::Full)) {
+        // After `Full`, the request waits in the queue and picks again. Only its final pick counts as demand.
+        let is_final = !matches!(picked, Err(UnavailableError::Full));
+        if is_final {
+            let is_retry = !attempted.is_empty();
             if was_guest {
-                Self::count_guest_request(home, regions, !attempted.is_empty());
+                Self::count_guest_request(first_choice, regions, is_retry);
             } else {
-                count_region_request(home, regions, !attempted.is_empty());
+                count_region_request(first_choice, regions, is_retry);
             }
         }
         picked
     }
 
+    /// Picks a node of a pool whose nodes are all in one region, within the capacity of that region.
     fn pick_in_only_region<'a>(
         self: &'a Arc<Self>,
         regions: &Regions,
@@ -86,27 +89,27 @@ impl PoolView {
         rng: &mut Rng,
     ) -> RegionPick<'a> {
         let no_node = RegionPick {
-            home: None,
+            first_choice: None,
             was_guest: false,
             picked: Err(UnavailableError::NoNode),
         };
-        let Some(home) = &self.tiers.only_region else {
+        let Some(region) = &self.tiers.only_region else {
             return no_node;
         };
-        if request
+        let needs_other_region = request
             .regions
-            .is_some_and(|choice| choice.strict && !choice.prefer.contains(home))
-        {
+            .is_some_and(|choice| choice.strict && !choice.prefer.contains(region));
+        if needs_other_region {
             return no_node;
         }
 
         let picked = match self.pick_node(&request.ask, attempted, rng) {
-            // Capacity does not apply to backup nodes and other replacements: without usable nodes it would be zero.
+            // A region without usable nodes has a capacity of zero, so backups and last resorts are exempt from it.
             Ok(picked) if node_rank(picked.node()) != NodeRank::Usable => Ok(picked),
             Ok(picked) => {
                 let is_guest = false;
-                let counters = regions.counters().get(home);
-                if counters.is_none_or(|counters| counters.try_admit(is_guest, request.ask.now)) {
+                let is_admitted = regions.try_admit(region, is_guest, request.ask.now);
+                if is_admitted {
                     Ok(picked)
                 } else {
                     picked.release_unused();
@@ -117,7 +120,7 @@ impl PoolView {
         };
 
         RegionPick {
-            home: Some(home),
+            first_choice: Some(region),
             was_guest: false,
             picked,
         }
@@ -133,27 +136,29 @@ impl PoolView {
         rng: &mut Rng,
     ) -> impl Iterator<Item = &'a RegionName> + use<'a> {
         let preferred = request.regions.map(|choice| &choice.prefer[..]).unwrap_or_default();
-        let may_leave = request.regions.is_none_or(|choice| !choice.strict);
+        let may_use_other_regions = request.regions.is_none_or(|choice| !choice.strict);
 
         let is_nearest = self.settings().region_strategy == RegionStrategy::Nearest;
-        let near = is_nearest.then(|| by_region.nearest_first(regions, request.client_region));
-        // A region without a usable node is chosen all the same: the region that replaces it gets the request as a
-        // guest.
-        let chosen = if is_nearest {
+        let nearest_first = is_nearest.then(|| by_region.nearest_first(regions, request.client_region));
+        // The other strategies choose one region, even if it is down. In that case a substitute follows, which admits
+        // the request only within its spare capacity.
+        let chosen_and_substitute = if is_nearest {
             [None; 2]
         } else {
             by_region.choose_region_and_substitute(rng)
         };
 
-        let other_regions = near
-            .into_iter()
-            .flatten()
-            .chain(chosen.into_iter().flatten())
-            .chain(&by_region.names);
-        let allowed_others = may_leave.then_some(other_regions);
+        let by_distance = nearest_first.into_iter().flatten();
+        let by_choice = chosen_and_substitute.into_iter().flatten();
+        let all_usable = &by_region.names;
+        let other_regions = by_distance.chain(by_choice).chain(all_usable);
+
+        let allowed_others = may_use_other_regions.then_some(other_regions);
         preferred.iter().chain(allowed_others.into_iter().flatten())
     }
 
+    /// Picks a node in the first region that has both a free node and capacity left. In every region after its first
+    /// choice, the request is a guest, which may use only spare capacity.
     fn pick_in_region_order<'a>(
         self: &'a Arc<Self>,
         by_region: &'a RegionTiers,
@@ -165,39 +170,44 @@ impl PoolView {
         let hash = self.strategy_hash(&request.ask);
         let is_allowed = |key: u64, live: &NodeActivity| !live.is_avoided() && !attempted.contains(key);
 
-        let mut home = None;
+        let mut first_choice = None;
         let mut was_guest = false;
-        let mut is_full = false;
-        let mut is_over_capacity = false;
+        let mut is_any_full = false;
+        let mut is_any_over_capacity = false;
         for name in self.regions_to_try(by_region, regions, request, rng) {
             let Some(tier) = by_region.tiers.get(name) else {
                 continue;
             };
-            let first_region = *home.get_or_insert(name);
-            let is_guest = name != first_region;
-
-            match self.pick_in_tier(tier, hash, rng, is_allowed) {
-                None => {}
-                Some(Ok(picked)) => {
-                    was_guest |= is_guest;
-                    let counters = regions.counters().get(name);
-                    if counters.is_none_or(|counters| counters.try_admit(is_guest, request.ask.now)) {
-                        return RegionPick {
-                            home,
-                            was_guest,
-                            picked: Ok(picked),
-                        };
-                    }
-                    picked.release_unused();
-                    is_over_capacity = true;
-                }
-                Some(Err(_)) => is_full = true,
+            if first_choice.is_none() {
+                first_choice = Some(name);
             }
+            let is_guest = first_choice != Some(name);
+
+            let Some(picked_or_full) = self.pick_in_tier(tier, hash, rng, is_allowed) else {
+                continue;
+            };
+            let Ok(picked) = picked_or_full else {
+                is_any_full = true;
+                continue;
+            };
+
+            was_guest |= is_guest;
+            let is_admitted = regions.try_admit(name, is_guest, request.ask.now);
+            if is_admitted {
+                return RegionPick {
+                    first_choice,
+                    was_guest,
+                    picked: Ok(picked),
+                };
+            }
+            picked.release_unused();
+            is_any_over_capacity = true;
         }
 
-        let picked = if is_full {
+        // Backup nodes and last resorts are tried only if no region has a usable node for this request.
+        let picked = if is_any_full {
             Err(UnavailableError::Full)
-        } else if is_over_capacity {
+        } else if is_any_over_capacity {
             Err(UnavailableError::OverCapacity)
         } else if let Some(choice) = request.regions.filter(|choice| choice.strict) {
             self.pick_fallback_in_regions(choice, hash, attempted, rng)
@@ -205,7 +215,7 @@ impl PoolView {
             self.pick_node(&request.ask, attempted, rng)
         };
         RegionPick {
-            home,
+            first_choice,
             was_guest,
             picked,
         }
