@@ -91,7 +91,8 @@ pub(super) fn list_instances(own: &PeerId, leases: &[Lease<'_>]) -> Vec<Instance
 }
 
 /// Decides which of the running instances become nodes, and fills in the owners of hosts. Returns the status of each
-/// instance, which has a `refusal` unless it becomes a node, and its place if its labels are valid.
+/// instance, which has a `refusal` unless it becomes a node, and its place if its labels are valid. An instance whose
+/// place has no address is left out.
 fn decide<'a>(
     own: &PeerId,
     leases: &'a [Lease<'a>],

@@ -65,7 +65,7 @@ pub(super) fn record_local_reply(
 ) -> Option<String> {
     let status = match reply {
         LocalReply::Grpc(..) => 504,
-        // A fixed response without a route comes from the health endpoint, whose 503 is not a failed request.
+        // A fixed response without a route answers an ACME challenge or a health check, whose 503 is no failure.
         LocalReply::Fixed(_) if exchange.routed.decision.end.is_none() => return None,
         _ => reply.status(),
     };

@@ -247,15 +247,9 @@ fn parse_target(target: &[u8], over_tls: bool, head: &mut RequestHead) -> Result
         _ => {}
     }
 
-    let mut hosts = head.fields.values(KnownField::Host);
-    let host = hosts.next();
-    if hosts.next().is_some() {
-        return Err(RequestError::bad_request("more than one Host header"));
-    }
-    match host {
-        Some(host) if !is_authority(host) => return Err(RequestError::bad_request("malformed Host header")),
-        None if !head.is_http10 => return Err(RequestError::bad_request("the Host header is missing")),
-        _ => {}
+    let host = single_host(head.fields.values(KnownField::Host))?;
+    if host.is_none() && !head.is_http10 {
+        return Err(RequestError::bad_request("the Host header is missing"));
     }
 
     head.target.clear();
@@ -273,6 +267,18 @@ fn parse_target(target: &[u8], over_tls: bool, head: &mut RequestHead) -> Result
     head.target.extend_from_slice(target);
     head.authority.extend_from_slice(host.unwrap_or_default());
     Ok(())
+}
+
+/// Returns the value of the `Host` header, if there is one. Fails if there are several, or if it is malformed.
+fn single_host<'a>(mut values: impl Iterator<Item = &'a [u8]>) -> Result<Option<&'a [u8]>, RequestError> {
+    let host = values.next();
+    if values.next().is_some() {
+        return Err(RequestError::bad_request("more than one Host header"));
+    }
+    if host.is_some_and(|host| !is_authority(host)) {
+        return Err(RequestError::bad_request("malformed Host header"));
+    }
+    Ok(host)
 }
 
 /// Splits a target such as `http://example.com/a?b` into `head.authority` and `head.target`, which must be empty.
