@@ -57,7 +57,7 @@ impl ContainerAddresses {
     }
 
     /// Returns the new address of a node whose container has left `address`, or `None` if the node keeps `address`.
-    /// `is_from_driver` is true if a driver reported `address`, and false if it comes from the settings.
+    /// `is_from_driver` is true if the node must follow its container anywhere, as when a driver reported `address`.
     pub fn find_new_address(&self, address: SocketAddr, is_from_driver: bool) -> Option<SocketAddr> {
         if self.is_reachable_at(address) {
             return None;

@@ -205,8 +205,8 @@ pub(super) fn select_executor(driver: &DriverName, request: &PlanRequest<'_>, fa
         let is_owner = owner.as_ref() == Some(*peer);
         let is_outside = executor.is_outside(request.region);
         let is_in_region = executor.region == *request.region;
-        // The smallest key wins, and `false` is less than `true`. A peer without a configured region is neither in the
-        // region nor outside it.
+        // The smallest key wins, and `false` is less than `true`. A peer without a configured region never counts as
+        // outside.
         (
             !is_owner,
             is_outside,
