@@ -99,7 +99,7 @@ impl DriverQueries {
 
         let (sender, report) = watch::channel(None);
         let queried = Arc::clone(driver);
-        tokio::spawn(async move {
+        sys::spawn(async move {
             let nodes = timeout(DESCRIBE_TIMEOUT, queried.usage())
                 .await
                 .unwrap_or_else(|_| Err(timeout_error()));

@@ -103,7 +103,7 @@ impl RestartWatch {
 
         // To spread the first connections, the last byte of the key selects one of 256 slots in the interval.
         let [.., slot] = node.to_bytes();
-        let task = tokio::spawn(async move {
+        let task = sys::spawn(async move {
             sleep(connection_interval(node_count.load(Relaxed)) * u32::from(slot) / 256).await;
             watch_container(address, &task_history, &node_count, &broken).await;
         });

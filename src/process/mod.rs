@@ -52,7 +52,7 @@ pub(crate) fn run(sources: SettingsSources) -> Result<(), CliError> {
         .build()
         .map_err(|error| CliError::new(error, "The system may be out of memory or file descriptors."))?;
     let result = signal_runtime.block_on(async {
-        tokio::spawn(sys::reap_adopted_processes());
+        sys::spawn(sys::reap_adopted_processes());
         let predecessor = Predecessor::find(&sources.environment).map_err(|error| handover_error(&error))?;
         let started = start(sources, stored, predecessor.as_ref()).await;
         match started {

@@ -176,7 +176,7 @@ pub(crate) async fn start(
             subject,
             form,
         };
-        let running = tokio::spawn(async move {
+        let running = sys::spawn(async move {
             let outcome = (action.perform)(&input).await.unwrap_or_else(failed_outcome);
             input.dashboard.runs.set_outcome(&input.id, outcome);
         });

@@ -103,7 +103,7 @@ impl<V: Send + Sync + 'static> QueryCache<V> {
         if !was_loading {
             let guard = LoadingGuard(Arc::clone(&entry));
             let loading = load(previous.clone());
-            tokio::spawn(async move { guard.publish(loading.await) });
+            sys::spawn(async move { guard.publish(loading.await) });
         }
 
         let refreshed_in_time = timeout(wait, results.changed())

@@ -51,7 +51,7 @@ impl EventBroadcaster {
         let live = self.clone();
         let handles = handles.clone();
         let now_ms = sys::wall_now_ms();
-        tokio::spawn(async move { live.poll_peers(&handles, &sender, now_ms).await });
+        sys::spawn(async move { live.poll_peers(&handles, &sender, now_ms).await });
         receiver
     }
 

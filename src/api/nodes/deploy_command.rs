@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 use evenkeel_cluster::catalog::WriteReceipt;
-use evenkeel_core::model::{Health, NodeAddress, NodeId, PeerId, RunState, Verdict};
+use evenkeel_core::model::{Health, NodeAddress, NodeId, PeerId, RunState, StableSort, Verdict};
 use evenkeel_core::settings::parse_duration;
 use evenkeel_core::sys;
 use serde::Serialize;
@@ -191,7 +191,7 @@ impl DeployArgs {
         // Begin where a broken version does no harm: with the nodes at which an earlier deployment has failed, then
         // the unusable nodes. (`false` sorts first.)
         let failed = self.find_failed_nodes(&nodes, deployment).await?;
-        nodes.sort_by_key(|node| (!failed.contains(&node.id), is_usable(node)));
+        nodes.stable_sort_by_key(|node| (!failed.contains(&node.id), is_usable(node)));
 
         let has_checks = warn_about_checks(&pool);
         if let Some(node) = nodes.iter().find(|node| is_usable(node)) {

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use evenkeel_core::model::{NodeAddress, NodeId, PeerId, PoolName, RegionName};
+use evenkeel_core::model::{NodeAddress, NodeId, PeerId, PoolName, RegionName, StableSort};
 use evenkeel_core::view::PoolView;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -96,7 +96,7 @@ impl Operation for ListEndpoints {
         }
 
         // The best region comes first, and within a region the highest health score.
-        candidates.sort_by(|(rank_a, _, _, node_a), (rank_b, _, _, node_b)| {
+        candidates.stable_sort_by(|(rank_a, _, _, node_a), (rank_b, _, _, node_b)| {
             rank_a
                 .cmp(rank_b)
                 .then_with(|| node_b.health_score().total_cmp(&node_a.health_score()))

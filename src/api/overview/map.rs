@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use evenkeel_core::model::{PeerState, RegionName};
+use evenkeel_core::model::{PeerState, RegionName, StableSort};
 use maud::{Markup, html};
 
 use super::groups::{NodeGroup, usable_nodes};
@@ -140,7 +140,7 @@ fn peer_chips(list: &PeerList<'_>, region: &str, traffic: Option<&LiveTraffic>) 
         peer.state == PeerState::Alive && !list.is_leader(peer) && held_addresses(peer).is_empty()
     };
     // Plain peers come last. Comparing the lengths of names puts `lb-9` before `lb-10`.
-    peers.sort_by_key(|peer| (is_plain(peer), peer.page_key().len(), &peer.id));
+    peers.stable_sort_by_key(|peer| (is_plain(peer), peer.page_key().len(), &peer.id));
 
     html! {
         ul.peers {
@@ -165,7 +165,7 @@ fn peer_chips(list: &PeerList<'_>, region: &str, traffic: Option<&LiveTraffic>) 
 /// Says where the peers of a card send their requests.
 fn flow_lines(flows: &[Flow], card: usize, names: &[&str]) -> Markup {
     let mut own = Vec::from_iter(flows.iter().filter(|flow| flow.from == card));
-    own.sort_by_key(|flow| flow.to != card);
+    own.stable_sort_by_key(|flow| flow.to != card);
     html! {
         p.quiet {
             @for (number, flow) in own.iter().enumerate() {

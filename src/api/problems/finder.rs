@@ -6,7 +6,7 @@ use std::time::Duration;
 use evenkeel_cluster::catalog::ManagedState;
 use evenkeel_control::alert::ActiveAlert;
 use evenkeel_control::problems::{self, Now, Problem, ProblemCode, StartTimes};
-use evenkeel_core::model::{AlertCondition, NodeId};
+use evenkeel_core::model::{AlertCondition, NodeId, StableSort};
 use evenkeel_core::sys;
 use evenkeel_core::view::{PoolView, View};
 use tokio::time::sleep;
@@ -56,7 +56,7 @@ impl Problems {
 
         let mut problems = find_problems(&self.handles, &alerts, now);
         times.update(&mut problems, now.ms);
-        problems.sort_by_key(|problem| problem.severity);
+        problems.stable_sort_by_key(|problem| problem.severity);
         (problems, alerts)
     }
 

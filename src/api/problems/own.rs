@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use evenkeel_cluster::catalog::ManagedState;
 use evenkeel_cluster::supervise::{ChildState, ChildStatus};
 use evenkeel_control::problems::{self, HealthStatus, Now, Problem, ProblemCode};
-use evenkeel_core::model::{Actions, ListenerRole};
+use evenkeel_core::model::{Actions, ListenerRole, StableSort};
 use evenkeel_core::sys;
 use evenkeel_core::view::{PoolView, View};
 
@@ -75,7 +75,7 @@ pub(crate) fn is_serving(pool: &PoolView) -> bool {
 /// Describes the pools that need nodes and have no usable one. The peer is unhealthy if its clients can use no pool.
 pub(crate) fn pool_outages(handles: &Handles, view: &View, managed: &ManagedState) -> Vec<Problem> {
     let mut empty: Vec<_> = view.pools().filter(|pool| !is_serving(pool)).collect();
-    empty.sort_by_key(|pool| &pool.settings().name);
+    empty.stable_sort_by_key(|pool| &pool.settings().name);
     let serves_any = !empty.is_empty()
         && view
             .pools()

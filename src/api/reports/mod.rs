@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use evenkeel_control::history::{HistoryFilter, HistoryKind, HistoryPage, HistoryQuery, Resolution};
 use evenkeel_core::model::bounds::HISTORY_ITEMS_MAX;
-use evenkeel_core::model::{Event, NodeSample, PeerId, SpeedTestResult};
+use evenkeel_core::model::{Event, NodeSample, PeerId, SpeedTestResult, StableSort};
 use evenkeel_core::report::{Report, ReportInputs, ReportedNode, create_report, nodes_lacking_values};
 use evenkeel_core::sys::{self, spawn_blocking};
 use schemars::JsonSchema;
@@ -140,7 +140,7 @@ pub(crate) async fn build_report(handles: &Handles, hours: Option<u16>) -> Resul
     let recent_ids: HashSet<String> = speed_tests.iter().map(|test| test.id.clone()).collect();
     speed_tests.extend(stored_tests.into_iter().filter(|test| !recent_ids.contains(&test.id)));
     speed_tests.retain(|test| test.at_ms >= from_ms);
-    speed_tests.sort_by_key(|test| test.at_ms);
+    speed_tests.stable_sort_by_key(|test| test.at_ms);
 
     let nodes = reported_nodes(handles);
     let report = spawn_blocking(move || {

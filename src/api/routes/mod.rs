@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::response::Response;
 use evenkeel_cluster::catalog::{JsonObject, ResourceKind, list_resources};
-use evenkeel_core::model::Route;
+use evenkeel_core::model::{Route, StableSort};
 use maud::{Markup, html};
 use serde_json::Value;
 
@@ -22,7 +22,7 @@ pub(crate) async fn show(page: PageContext) -> Response {
     let written = list_resources(applied.desired(), ResourceKind::Route).into_iter();
     let written: BTreeMap<&str, &JsonObject> = written.map(|(name, _, route)| (name, route)).collect();
     let mut routes: Vec<&Route> = applied.catalog.routes().iter().collect();
-    routes.sort_by_key(|route| route.priority);
+    routes.stable_sort_by_key(|route| route.priority);
 
     let content = html! {
         h1 #routes { "Routes" }

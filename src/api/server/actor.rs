@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_core::sys;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::runtime;
 use tokio::sync::watch;
@@ -82,7 +83,7 @@ impl Actor for ApiActor {
         let (stop, stopped) = watch::channel(());
         let serving = runtime.spawn(serve(listener, router, limiter, stopped));
         let accept_loop = serving.abort_handle();
-        let watcher = tokio::spawn(async move {
+        let watcher = sys::spawn(async move {
             let _ = serving.await;
             // Sending fails only if the actor has ended. In that case the actor itself stopped the loop.
             let _ = myself.send_message(AcceptLoopEnded);

@@ -3,6 +3,7 @@
 use axum::extract::Path;
 use axum::response::Response;
 use evenkeel_control::history::HistoryFilter;
+use evenkeel_core::model::StableSort;
 use maud::{Markup, html};
 
 use super::{SiteResponse, all_sites};
@@ -26,7 +27,7 @@ const PLOTTED_POOLS_MAX: usize = 4;
 
 /// Shows the sites. Those with missing nodes come first.
 pub(crate) fn site_table(mut sites: Vec<SiteResponse>, traffic: Option<&LiveTraffic>) -> Markup {
-    sites.sort_by_key(|site| site.nodes.usable == site.nodes.total);
+    sites.stable_sort_by_key(|site| site.nodes.usable == site.nodes.total);
     let columns = [
         ("Site", None),
         ("Usable nodes", None),

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use evenkeel_core::model::{ClusterName, NodeId};
+use evenkeel_core::model::{ClusterName, NodeId, StableSort};
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Modifier, Style};
@@ -305,10 +305,12 @@ impl Screen {
         match self.sort {
             // The API returns the nodes sorted by name.
             SortOrder::Name => {}
-            SortOrder::Connections => nodes.sort_by_key(|node| Reverse(node.connections)),
-            SortOrder::Requests => nodes.sort_by(|a, b| rate(b).unwrap_or(0.0).total_cmp(&rate(a).unwrap_or(0.0))),
+            SortOrder::Connections => nodes.stable_sort_by_key(|node| Reverse(node.connections)),
+            SortOrder::Requests => {
+                nodes.stable_sort_by(|a, b| rate(b).unwrap_or(0.0).total_cmp(&rate(a).unwrap_or(0.0)));
+            }
             // The lowest scores come first.
-            SortOrder::Score => nodes.sort_by(|a, b| a.health_score.total_cmp(&b.health_score)),
+            SortOrder::Score => nodes.stable_sort_by(|a, b| a.health_score.total_cmp(&b.health_score)),
         }
 
         let shown = nodes.iter().skip(self.first).take(area.height.into());

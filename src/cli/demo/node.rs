@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use evenkeel_core::sys;
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -67,7 +68,7 @@ impl SampleNode {
     pub(super) async fn start(&mut self) -> io::Result<()> {
         let listener = TcpListener::bind(self.address).await?;
         self.address = listener.local_addr()?;
-        self.serving = Some(ServerTask(tokio::spawn(serve(
+        self.serving = Some(ServerTask(sys::spawn(serve(
             listener,
             self.name,
             Arc::clone(&self.requests),

@@ -14,7 +14,7 @@ use std::time::Instant;
 
 use chitchat::{ChitchatId, NodeState};
 use evenkeel_core::model::bounds::PEERS_MAX;
-use evenkeel_core::model::{ClusterId, NodeKey, NodeSpeed, PeerId};
+use evenkeel_core::model::{ClusterId, NodeKey, NodeSpeed, PeerId, StableSort};
 use evenkeel_core::view::Event;
 
 use super::description::PeerDescription;
@@ -177,7 +177,7 @@ impl GossipReader {
 
         // If there are too many peers, keep living before dead peers, and then known before new peers (`false` sorts
         // first), so that invented names cannot displace known peers. This peer itself counts toward the limit.
-        chosen.sort_by_key(|(peer, id)| (!live.contains(id), !self.peers.contains_key(peer)));
+        chosen.stable_sort_by_key(|(peer, id)| (!live.contains(id), !self.peers.contains_key(peer)));
         chosen.truncate(PEERS_MAX - 1);
 
         let mut update = GossipUpdate {

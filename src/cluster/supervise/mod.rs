@@ -391,7 +391,7 @@ impl State {
 fn spawn_start(myself: &ActorRef<Message>, index: usize, spec: &ChildSpec) -> AbortHandle {
     let start = tokio::time::timeout(START_TIMEOUT, (spec.start)(myself.get_cell()));
     let myself = myself.clone();
-    let task = tokio::spawn(async move {
+    let task = sys::spawn(async move {
         let outcome = match start.await {
             Ok(Ok(cell)) => Ok(cell),
             Ok(Err(SpawnErr::StartupFailed(error))) => Err(error.to_string()),

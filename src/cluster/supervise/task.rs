@@ -114,9 +114,9 @@ impl Actor for TaskActor {
         myself: ActorRef<TaskEnd>,
         start: Self::Arguments,
     ) -> Result<RunningTask, ActorProcessingErr> {
-        let work = tokio::spawn(start.await?);
+        let work = sys::spawn(start.await?);
         let abort = work.abort_handle();
-        let watcher = tokio::spawn(async move {
+        let watcher = sys::spawn(async move {
             let reason = work.await.unwrap_or_else(|error| error.to_string());
             // If the actor is gone, it has aborted the task itself.
             let _ = myself.send_message(TaskEnd(reason));

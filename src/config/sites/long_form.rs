@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use evenkeel_core::model::{HostPattern, Route, SiteName};
+use evenkeel_core::model::{HostPattern, Route, SiteName, StableSort};
 use evenkeel_core::settings::{DocumentValue, ValueContent};
 
 use super::checks::complete_checks;
@@ -322,7 +322,7 @@ fn scopes_longest_first<'s>(site: &'s Site, hosts: &'s [SiteHost]) -> Vec<Scope<
     });
 
     let mut scopes: Vec<Scope<'s>> = paths.chain([whole]).collect();
-    scopes.sort_by_key(|scope| (Reverse(scope.path.len()), scope.path));
+    scopes.stable_sort_by_key(|scope| (Reverse(scope.path.len()), scope.path));
     scopes
 }
 

@@ -16,8 +16,8 @@ mod warnings;
 
 use std::collections::BTreeMap;
 
-use evenkeel_core::model::SiteName;
 use evenkeel_core::model::bounds::{ORDERED_CERTIFICATES_MAX, POOLS_MAX, ROUTES_MAX};
+use evenkeel_core::model::{SiteName, StableSort};
 use evenkeel_core::settings::SectionReader;
 use evenkeel_core::settings::{DocumentError, DocumentReader, DocumentTable, DocumentValue, ValueContent, ValueOrigin};
 
@@ -85,7 +85,7 @@ fn read_sorted(
 
     let mut sites = sites.map(|sites| sites.list).unwrap_or_default();
     // Another order in the file is no change of the catalog.
-    sites.sort_by(|one, other| one.hosts.cmp(&other.hosts));
+    sites.stable_sort_by(|one, other| one.hosts.cmp(&other.hosts));
     sites
 }
 

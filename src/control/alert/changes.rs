@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use evenkeel_cluster::catalog::{AlertChange, ManagedAlert, ManagedAlerts};
 use evenkeel_core::model::bounds::{ALERT_NAMES_MAX, ALERTS_MAX};
-use evenkeel_core::model::{Alert, AlertLevel, AlertSubject, Remedy};
+use evenkeel_core::model::{Alert, AlertLevel, AlertSubject, Remedy, StableSort};
 
 use super::conditions::{AlertInputs, ObservedCondition, build_alert, evaluate_conditions};
 use super::current::refresh_active_alerts;
@@ -59,7 +59,7 @@ fn limit_new_alerts(transitions: Vec<AlertTransition>, alerts: &ManagedAlerts) -
         .partition(|transition| raised_subject(transition).is_some());
     let is_critical = |subject: &AlertSubject| subject.condition.level() == AlertLevel::Critical;
     // Critical alerts come first.
-    raises.sort_by_key(|raise| !raised_subject(raise).is_some_and(is_critical));
+    raises.stable_sort_by_key(|raise| !raised_subject(raise).is_some_and(is_critical));
 
     let mut accepted = other_transitions;
     let mut free_slots = ALERTS_MAX.saturating_sub(alerts.len());

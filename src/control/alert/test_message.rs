@@ -38,7 +38,7 @@ impl Notifier {
         let notifier = self.clone();
         let to = receiver.clone();
         let notice = notice.clone();
-        let testing = tokio::spawn(async move { notifier.send_test_without_timeout(&to, &notice).await });
+        let testing = sys::spawn(async move { notifier.send_test_without_timeout(&to, &notice).await });
         match timeout(RECEIVER_TIMEOUT, testing).await {
             Ok(Ok(reply)) => reply,
             Ok(Err(error)) => ReceiverReply::failed(format!("the test failed unexpectedly: {error}")),

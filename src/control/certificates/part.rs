@@ -7,7 +7,7 @@ use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::gossip::leader_known_elsewhere;
 use evenkeel_cluster::part::{Part, Step, follow};
 use evenkeel_cluster::shared_entries::EntryTable;
-use evenkeel_core::model::{AcmeAuthority, Catalog, WantedCertificate};
+use evenkeel_core::model::{AcmeAuthority, Catalog, StableSort, WantedCertificate};
 use evenkeel_core::sys;
 
 use super::handle::CertificateHandle;
@@ -164,7 +164,7 @@ impl Orders {
             }
         }
 
-        due.sort_by_key(|(at_ms, _)| *at_ms);
+        due.stable_sort_by_key(|(at_ms, _)| *at_ms);
 
         for (_, wanted) in due {
             if let Some(slot) = self.slots.acquire(wanted, acme) {

@@ -211,7 +211,7 @@ impl ContainerEngines {
             RESPONSE_TIMEOUT,
         );
         let (sender, receiver) = watch::channel(RemoteDrivers::default());
-        tokio::spawn(async move {
+        sys::spawn(async move {
             while let Some(called) = calls.join_next().await {
                 let Ok((peer, Some(report))) = called else { continue };
                 sender.send_modify(|state| {

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use evenkeel_cluster::catalog::Discovered;
 use evenkeel_core::model::{
-    AdminState, Node, NodeAddress, NodeId, NodeOrigin, NodeScope, PeerId, PoolName, Revision, Weight,
+    AdminState, Node, NodeAddress, NodeId, NodeOrigin, NodeScope, PeerId, PoolName, Revision, StableSort, Weight,
 };
 use evenkeel_core::model::{Check, PanicMode, Pool};
 use serde_json::json;
@@ -143,7 +143,7 @@ fn distinct_instances<'a>(own: &PeerId, leases: &'a [Lease<'a>]) -> Vec<(&'a Lea
         .flat_map(|lease| lease.listing.instances.iter().map(move |instance| (lease, instance)))
         .collect();
 
-    all.sort_by_key(|(lease, instance)| {
+    all.stable_sort_by_key(|(lease, instance)| {
         let place = instance.place.as_ref().ok();
         let is_unreachable = place.is_none_or(|place| place.is_local && !place.through_peer && lease.peer != own);
         let created_s = place

@@ -7,7 +7,7 @@ use evenkeel_cluster::catalog::{PlanAttempt, ServerFailures};
 use evenkeel_core::model::bounds::CANDIDATES_TOLD_MAX;
 use evenkeel_core::model::{
     FailoverDriver, Node, NodeAddress, PlanKind, PlanOutcome, Pool, RegionName, Server, ServerAddress, ServerCandidate,
-    ServerId,
+    ServerId, StableSort,
 };
 
 use super::facts::Facts;
@@ -92,7 +92,7 @@ pub(super) fn rank_servers(
         }
     }
 
-    usable.sort_by_key(|(rank, _)| *rank);
+    usable.stable_sort_by_key(|(rank, _)| *rank);
     ranked.best = usable.into_iter().map(|(_, server)| server.clone()).collect();
     ranked
 }

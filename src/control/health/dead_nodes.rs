@@ -54,7 +54,7 @@ pub fn dead_nodes_child(view: ViewCell) -> ChildSpec {
                     }
                     let must_close_now = cut_when_down && is_down && (is_newly_down || can_move_clients);
                     if must_close_now {
-                        tokio::spawn(close_connections(view.clone(), Arc::clone(node)));
+                        sys::spawn(close_connections(view.clone(), Arc::clone(node)));
                     } else if !watched.contains(&node.key) {
                         // The watcher closes the connections only if the machine stops responding.
                         watched.insert(node.key);

@@ -96,7 +96,7 @@ impl<T: Send + Sync + 'static> CachedDocument<T> {
         let current = Arc::clone(&self.current);
         let failure = Arc::clone(&self.failure);
         let section = Arc::clone(&self.section);
-        Some(tokio::spawn(async move {
+        Some(sys::spawn(async move {
             let had_document = current.load().is_some();
             let result = reading.await;
 

@@ -21,9 +21,11 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
     reason = "the one place that hands work to a blocking thread"
 )]
 pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+    // With a box, tokio compiles its code for tasks once for each result type, and not for each closure.
+    let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
     match simulated() {
         None => tokio::task::spawn_blocking(work),
-        Some(machine) => tokio::spawn(run_inline(machine, Box::new(work))),
+        Some(machine) => tokio::spawn(run_inline(machine, work)),
     }
 }
 

@@ -32,6 +32,7 @@ mod shared_sockets;
 pub mod simulation;
 mod source_address;
 mod suspend;
+mod task;
 mod text_file;
 
 pub use adopted_processes::reap_adopted_processes;
@@ -64,4 +65,6 @@ pub use service_manager::ServiceManager;
 pub use shared_sockets::SharedSockets;
 pub use source_address::{outgoing_address, source_address};
 pub use suspend::suspended_time;
+#[doc(hidden)]
+pub use task::spawn;
 pub use text_file::{TextError, decode_by_byte_order_mark, decode_text};

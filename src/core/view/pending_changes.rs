@@ -14,7 +14,7 @@ use crate::model::bounds::{
     ADDRESSES_PER_NODE_MAX, HEARD_PAGES_MAX, NODES_MAX, OBSERVATIONS_PER_PAGE_MAX, PEERS_MAX, REGIONS_MAX,
 };
 use crate::model::{
-    Catalog, Instance, Members, NodeHealthReport, NodeKey, Observation, PeerId, ReplicationState, Revision,
+    Catalog, Instance, Members, NodeHealthReport, NodeKey, Observation, PeerId, ReplicationState, Revision, StableSort,
 };
 
 /// Events since the last view: the latest of each kind for each node, peer and page. Reports refer to nodes of the view
@@ -172,7 +172,7 @@ impl ViewChanges {
         let total = entries.len();
         let of_known = |(key, value): (NodeKey, T)| view.index.keys.get(&key).map(|place| (*place, value));
         let mut placed: Vec<(NodePosition, T)> = entries.into_iter().take(max).filter_map(of_known).collect();
-        placed.sort_by_key(|(place, _)| *place);
+        placed.stable_sort_by_key(|(place, _)| *place);
         placed.dedup_by_key(|(place, _)| *place);
         self.dropped += (total - placed.len()) as u64;
         placed

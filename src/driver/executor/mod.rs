@@ -183,7 +183,7 @@ impl Executor {
             is_settled: Arc::clone(&is_settled),
         };
         let inner = Arc::clone(&self.0);
-        tokio::spawn(async move {
+        sys::spawn(async move {
             let _permit = permit;
             inner.process_request(request, caller).await;
         });
@@ -487,7 +487,7 @@ impl ExecutorInner {
         secrets.retain(|secret| !effect.is_public_text(secret));
 
         let (report_called, driver_called) = oneshot::channel();
-        let driver_task = tokio::spawn(async move {
+        let driver_task = sys::spawn(async move {
             let _permit = permit;
             act_and_report_call(driver.as_ref(), &effect, report_called).await
         });
@@ -496,7 +496,7 @@ impl ExecutorInner {
         let executor = Arc::downgrade(self);
         let state_mutex = Arc::clone(state_mutex);
         let effect_to_finish = Arc::clone(&running_effect);
-        tokio::spawn(async move {
+        sys::spawn(async move {
             let outcome = match driver_task.await {
                 Ok(outcome) => sanitize_result(outcome, &secrets),
                 Err(error) if error.is_panic() => Err(EffectError::new(

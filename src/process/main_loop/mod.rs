@@ -201,7 +201,7 @@ impl PeerProcess {
             // The old process got the signals until now.
             running.peer().reopen_logs();
             let requests = EarlierRequests::new(running.handles().view.clone());
-            let ended = tokio::spawn(predecessor.track_active_requests(requests));
+            let ended = sys::spawn(predecessor.track_active_requests(requests));
             if self.manager.is_some() {
                 self.earlier.set_predecessor(ended);
             }

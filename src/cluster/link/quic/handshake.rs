@@ -190,7 +190,7 @@ pub(super) async fn accept_connections(shared: Arc<QuicState>) {
         }
 
         let shared = Arc::clone(&shared);
-        tokio::spawn(async move {
+        sys::spawn(async move {
             let remote = canonical(incoming.remote_address());
             let accepted = timeout(shared.handshake_timeout(), accept_and_read_hello(&shared, incoming)).await;
             drop(permit);

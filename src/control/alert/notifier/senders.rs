@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_core::model::{Member, Members, PeerId, ReceiverName};
+use evenkeel_core::model::{Member, Members, PeerId, ReceiverName, StableSort};
 use evenkeel_core::sys::command::TIMEOUT_MAX;
 
 use crate::alert::handle::{AlertHandle, NoticeOutcome, NoticeRequest};
@@ -71,7 +71,7 @@ pub(super) async fn deliver_notice(
 fn list_senders(members: &Members, failed: Option<&PeerId>) -> Vec<PeerId> {
     let own = members.own();
     let mut senders: Vec<&Member> = members.iter().collect();
-    senders.sort_by_key(|member| (member.id != own.id, member.region == own.region));
+    senders.stable_sort_by_key(|member| (member.id != own.id, member.region == own.region));
     let next = senders
         .iter()
         .position(|member| Some(&member.id) == failed)

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use evenkeel_core::model::{Alert, AlertCondition, AlertSubject, PeerId, PlanStep, Pool, RegionName};
+use evenkeel_core::model::{Alert, AlertCondition, AlertSubject, PeerId, PlanStep, Pool, RegionName, StableSort};
 use evenkeel_core::report::format_count;
 use evenkeel_core::view::{NodeView, PoolView};
 
@@ -395,7 +395,7 @@ fn explain_rejections(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> Strin
         (rejections.no_primary, no_primary_text.to_owned()),
     ];
     let mut causes: Vec<(u64, String)> = explanations.into_iter().filter(|(count, _)| *count > 0).collect();
-    causes.sort_by_key(|(count, _)| std::cmp::Reverse(*count));
+    causes.stable_sort_by_key(|(count, _)| std::cmp::Reverse(*count));
     match &causes[..] {
         [(_, cause)] => format!("Cause: {cause}"),
         [(_, cause), ..] => format!("Main cause: {cause}"),
