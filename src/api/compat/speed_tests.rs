@@ -22,24 +22,24 @@ impl Operation for GetSpeedSummary {
     type Response = CompatObject;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let (found, missing) = call.handles.speed_tests.all_results(None).await;
+        let (results, missing) = call.handles.speed_tests.all_results(None).await;
         let view = call.handles.view.load();
-        let mut found = select_latest_results(found, &view);
-        found.retain(|found| found.of.node().is_some());
+        let mut latest = select_latest_results(results, &view);
+        latest.retain(|result| result.of.node().is_some());
 
-        let measured: BTreeSet<&NodeId> = found.iter().filter_map(|found| found.of.node()).collect();
+        let measured: BTreeSet<&NodeId> = latest.iter().filter_map(|result| result.of.node()).collect();
         let nodes = view
             .pools()
             .flat_map(|pool| &pool.nodes)
             .map(|node| &node.settings().id);
-        let shown = json!({
-            "nodes": found.iter().cloned().map(SpeedTestSummary::from).collect::<Vec<_>>(),
-            "failed": found.iter().filter(|found| found.failure.is_some()).count(),
+        let summary = json!({
+            "nodes": latest.iter().cloned().map(SpeedTestSummary::from).collect::<Vec<_>>(),
+            "failed": latest.iter().filter(|result| result.failure.is_some()).count(),
             "never_measured": nodes.filter(|node| !measured.contains(node)).collect::<Vec<_>>(),
             "as_of": now_rfc3339(),
             "missing_peers": missing,
         });
-        Ok(CompatObject(shown))
+        Ok(CompatObject(summary))
     }
 }
 

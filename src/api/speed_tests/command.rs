@@ -59,16 +59,18 @@ pub(crate) async fn speed_test(command: &SpeedTestCommand, color: bool) -> Resul
     }
 }
 
+/// Runs `evenkeel speed-test run`: shows progress bars while the peer runs the tests, then prints the results. Fails if
+/// any test did not run, or if the connection ends early.
 async fn run(args: &OperationArgs<SpeedTestTargets>, color: bool) -> Result<(), CliError> {
     let targets = &args.operation;
     let request = &args.request;
 
     let mut bars = ProgressBars::new(request);
-    let mut all = SpeedTestsResponse::default();
+    let mut response = SpeedTestsResponse::default();
     let mut is_complete = false;
     // `--json` prints the results as the peer has sent them.
-    let mut results = Vec::new();
-    let mut not_done = Vec::new();
+    let mut results_json = Vec::new();
+    let mut not_done_json = Vec::new();
 
     let on_line = |line: &str| {
         // A line is incomplete if the connection breaks.
@@ -80,11 +82,11 @@ async fn run(args: &OperationArgs<SpeedTestTargets>, color: bool) -> Result<(), 
             fields.remove("event");
         }
 
-        all.add(&line);
+        response.add(&line);
         bars.update(&line);
         match line {
-            SpeedTestLine::Result(_) => results.push(reply.json),
-            SpeedTestLine::NotDone(_) => not_done.push(reply.json),
+            SpeedTestLine::Result(_) => results_json.push(reply.json),
+            SpeedTestLine::NotDone(_) => not_done_json.push(reply.json),
             SpeedTestLine::End { .. } => is_complete = true,
             SpeedTestLine::Progress { .. } | SpeedTestLine::Unknown => {}
         }
@@ -95,23 +97,12 @@ async fn run(args: &OperationArgs<SpeedTestTargets>, color: bool) -> Result<(), 
         follow: true,
         body: targets.clone(),
     };
-    let ended = request.api.follow(&ApiRequest::of(&operation), on_line).await;
+    let outcome = request.api.follow(&ApiRequest::of(&operation), on_line).await;
     bars.clear();
-    ended?.map_err(|error| error.into_cli_error(&request.api, RunSpeedTests::ROUTE.path))?;
+    outcome?.map_err(|error| error.into_cli_error(&request.api, RunSpeedTests::ROUTE.path))?;
 
-    let mut text = if !results.is_empty() {
-        format_table(&RESULT_COLUMNS, &all.results, color)
-    } else if !is_complete || !not_done.is_empty() {
-        String::new()
-    } else if targets.peers {
-        "Nothing to test: the cluster has no other peer\n".to_owned()
-    } else {
-        "Nothing to test: there are no nodes\n".to_owned()
-    };
-    for skipped in &all.not_done {
-        text += &format!("{} was not tested: {}\n", subject_text(&skipped.test), skipped.failure);
-    }
-    request.print(&json!({ "items": results, "not_done": not_done }), &text)?;
+    let text = run_summary_text(&response, targets, is_complete, color);
+    request.print(&json!({ "items": results_json, "not_done": not_done_json }), &text)?;
 
     if !is_complete {
         return Err(CliError::new(
@@ -119,11 +110,40 @@ async fn run(args: &OperationArgs<SpeedTestTargets>, color: bool) -> Result<(), 
             "Run the command again, or use another peer with --api.",
         ));
     }
-    if not_done.is_empty() {
+    if not_done_json.is_empty() {
         Ok(())
     } else {
         Err(CliError::Reported(1))
     }
+}
+
+/// Formats a table of the results, and a line for each test that did not run. `is_complete` is true if the peer has
+/// reported the end of the job.
+fn run_summary_text(
+    response: &SpeedTestsResponse,
+    targets: &SpeedTestTargets,
+    is_complete: bool,
+    color: bool,
+) -> String {
+    let had_no_targets = is_complete && response.results.is_empty() && response.not_done.is_empty();
+    if had_no_targets {
+        let reason = if targets.peers {
+            "the cluster has no other peer"
+        } else {
+            "there are no nodes"
+        };
+        return format!("Nothing to test: {reason}\n");
+    }
+
+    let mut text = if response.results.is_empty() {
+        String::new()
+    } else {
+        format_table(&RESULT_COLUMNS, &response.results, color)
+    };
+    for skipped in &response.not_done {
+        text += &format!("{} was not tested: {}\n", subject_text(&skipped.test), skipped.failure);
+    }
+    text
 }
 
 /// Returns the name of the node or the link that a speed test measures.

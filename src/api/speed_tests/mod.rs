@@ -59,23 +59,23 @@ impl Operation for ListSpeedTests {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let node = parse_node_filter(&call.handles, self.node.as_deref())?;
-        let in_pool = parse_pool_filter(&call.handles, self.pool.as_deref())?;
+        let pool = parse_pool_filter(&call.handles, self.pool.as_deref())?;
         let region = parse_name::<RegionName>("region", self.region.as_deref())?;
 
-        let (found, missing) = call.handles.speed_tests.all_results(None).await;
-        let fits = |found: &SpeedTestResult| {
-            let pool = match &found.of {
+        let (results, missing) = call.handles.speed_tests.all_results(None).await;
+        let matches_filters = |result: &SpeedTestResult| {
+            let tested_pool = match &result.of {
                 SpeedTestSubject::Node { pool, .. } => Some(pool),
                 SpeedTestSubject::Peer(_) => None,
             };
-            (node.is_none() || found.of.node() == node.as_ref())
-                && (in_pool.is_none() || pool == in_pool.as_ref())
-                && region.as_ref().is_none_or(|region| found.region == *region)
+            node.as_ref().is_none_or(|node| result.of.node() == Some(node))
+                && pool.as_ref().is_none_or(|pool| tested_pool == Some(pool))
+                && region.as_ref().is_none_or(|region| result.region == *region)
         };
 
-        let latest = select_latest_results(found, &call.handles.view.load())
+        let latest = select_latest_results(results, &call.handles.view.load())
             .into_iter()
-            .filter(fits);
+            .filter(matches_filters);
         Ok(call.page.select(latest, sort_key, SpeedTestSummary::from, missing))
     }
 }

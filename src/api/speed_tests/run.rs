@@ -108,16 +108,16 @@ impl SpeedTestTargets {
                 .map(|node| node.settings().id.clone())
                 .collect::<Vec<_>>()
         };
-        let named = self
+        let named_nodes: Vec<NodeId> = self
             .nodes
             .iter()
-            .map(|id| find_node(&view, id).map(|(_, node)| node.settings().id.clone()));
-        let named: Vec<NodeId> = named.collect::<Result<_, _>>()?;
+            .map(|id| find_node(&view, id).map(|(_, node)| node.settings().id.clone()))
+            .collect::<Result<_, _>>()?;
 
-        let has_named = !named.is_empty();
-        let job = match (self.all, has_named, self.peers) {
+        let has_named_nodes = !named_nodes.is_empty();
+        let job = match (self.all, has_named_nodes, self.peers) {
             (true, false, false) => SpeedTestJob::of_nodes(&view, &all_nodes(), &testers, self.size),
-            (false, true, false) => SpeedTestJob::of_nodes(&view, &named, &testers, self.size),
+            (false, true, false) => SpeedTestJob::of_nodes(&view, &named_nodes, &testers, self.size),
             (false, false, true) => SpeedTestJob::of_peers(&view, self.size),
             _ => {
                 return Err(ApiError::bad_body(
@@ -126,7 +126,8 @@ impl SpeedTestTargets {
             }
         };
 
-        let Some(place) = handles.speed_tests.place() else {
+        // The job holds the permit until it ends, which limits the number of concurrent jobs.
+        let Some(permit) = handles.speed_tests.place() else {
             return Err(ApiError::unavailable(
                 ServerErrorCode::TooManyJobs,
                 "This peer already runs too many speed tests",
@@ -135,7 +136,7 @@ impl SpeedTestTargets {
         };
         let handles = handles.clone();
         Ok(async move {
-            let _place = place;
+            let _permit = permit;
             run_job(&handles, job, lines).await
         })
     }

@@ -99,20 +99,21 @@ impl AllowedTargets {
     pub(super) fn check_address(
         &self,
         address: SocketAddr,
-        purpose: AddressOrigin,
+        origin: AddressOrigin,
         is_own: impl Fn(SocketAddr) -> bool,
     ) -> Result<(), ForbiddenAddressError> {
         let ip = unwrap_embedded_ipv4(address.ip());
-        let reached = SocketAddr::new(ip, address.port());
+        let destination = SocketAddr::new(ip, address.port());
         // No setting allows a test of the peer itself.
-        if is_own(reached) {
-            return Err(ForbiddenAddressError::Own(reached));
+        if is_own(destination) {
+            return Err(ForbiddenAddressError::Own(destination));
         }
-        if self.networks.iter().any(|network| network.contains(ip)) {
+        let is_allowed_by_settings = self.networks.iter().any(|network| network.contains(ip));
+        if is_allowed_by_settings {
             return Ok(());
         }
 
-        match (AddressKind::from_ip(ip), purpose) {
+        match (AddressKind::from_ip(ip), origin) {
             (AddressKind::Public, _) | (AddressKind::Private | AddressKind::Loopback, AddressOrigin::Node) => Ok(()),
             (AddressKind::Private, AddressOrigin::Literal | AddressOrigin::PrivateName) => Ok(()),
             (AddressKind::Private, AddressOrigin::PublicName) => Err(ForbiddenAddressError::PrivateOfPublicName(ip)),

@@ -98,7 +98,7 @@ pub(super) fn select_link_peers<'v>(view: &'v View, from: &PeerId) -> Vec<&'v Pe
 pub(super) fn plan_node_test(
     view: &View,
     id: &NodeId,
-    test: String,
+    test_id: String,
     size: Option<SpeedTestSize>,
     own: &Member,
 ) -> Result<(NodeTestPlan, NodeKey), String> {
@@ -114,11 +114,11 @@ pub(super) fn plan_node_test(
 
     // `max_connections` applies to each peer separately.
     let in_flight = u64::from(view.highest_in_flight_at_one_peer(node));
-    let most = u64::from(node.settings().max_connections.get());
-    if in_flight * 100 > BUSY_PERCENT * most {
+    let max_connections = u64::from(node.settings().max_connections.get());
+    if in_flight * 100 > BUSY_PERCENT * max_connections {
         return Err(format!(
             "node {id} is busy with {in_flight} of {}; nodes are not tested above {BUSY_PERCENT} %",
-            format_count(most, "connection")
+            format_count(max_connections, "connection")
         ));
     }
 
@@ -130,14 +130,21 @@ pub(super) fn plan_node_test(
             transport: pool.settings().transport(node.settings()),
         })
     };
-    let is_through = matches!(testing.way, SpeedTestPath::HttpProxy | SpeedTestPath::Socks5);
-    let other_nodes = pool
-        .nodes
-        .iter()
-        .filter(|other| is_through && other.settings().id != *id && other.is_usable() && !other.settings().is_carried);
+    // If no endpoint is reachable through a proxy node, the test tries other proxies to tell if this node is at fault.
+    let is_proxy_pool = matches!(testing.way, SpeedTestPath::HttpProxy | SpeedTestPath::Socks5);
+    let other_nodes = if is_proxy_pool {
+        pool.nodes
+            .iter()
+            .filter(|other| other.settings().id != *id && other.is_usable() && !other.settings().is_carried)
+            .filter_map(|other| endpoint_of(other))
+            .take(OTHERS_MAX)
+            .collect()
+    } else {
+        Vec::new()
+    };
 
     let plan = NodeTestPlan {
-        id: test,
+        id: test_id,
         own: own.clone(),
         of: SpeedTestSubject::Node {
             node: id.clone(),
@@ -148,10 +155,7 @@ pub(super) fn plan_node_test(
         node: endpoint_of(node).ok_or_else(|| format!("the host name of node {id} has no IP address"))?,
         size: size.unwrap_or(testing.size),
         testing,
-        other_nodes: other_nodes
-            .filter_map(|other| endpoint_of(other))
-            .take(OTHERS_MAX)
-            .collect(),
+        other_nodes,
     };
     Ok((plan, placement_key(node)))
 }

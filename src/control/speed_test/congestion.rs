@@ -28,15 +28,15 @@ const PAUSE_MIN: Duration = Duration::from_micros(1_310);
 /// The congestion control of one transfer over the link to another peer.
 #[derive(Clone, Debug)]
 pub(super) struct CongestionController {
-    left: u32,
+    unsent_parts: u32,
     next: u32,
     window: f64,
     /// True until the first late response. Until then, the congestion window doubles every round trip.
-    is_new: bool,
+    is_slow_start: bool,
     /// Time at which the congestion window last shrank. It shrinks at most once per round trip.
     shrank: Option<Instant>,
     in_flight: BTreeMap<u32, Instant>,
-    soonest: Option<Duration>,
+    shortest_round_trip: Option<Duration>,
     not_before: Instant,
     meter: SpeedMeter,
     lost: u32,
@@ -46,60 +46,73 @@ impl CongestionController {
     /// Starts the congestion control for a transfer of so many bytes. The number of the first part is `first`.
     pub(super) fn new(bytes: u64, first: u32, now: Instant) -> Self {
         Self {
-            left: u32::try_from(bytes.div_ceil(PART_BYTES)).unwrap_or(u32::MAX),
+            unsent_parts: u32::try_from(bytes.div_ceil(PART_BYTES)).unwrap_or(u32::MAX),
             next: first,
             window: WINDOW_FIRST,
-            is_new: true,
+            is_slow_start: true,
             shrank: None,
             in_flight: BTreeMap::new(),
-            soonest: None,
+            shortest_round_trip: None,
             not_before: now,
             meter: SpeedMeter::new(now),
             lost: 0,
         }
     }
 
-    /// Returns the number of the part of the transfer to send now, if any.
+    /// Returns the number of the part of the transfer to send now, if any, and records that part as in flight.
     pub(super) fn next_part_to_send(&mut self, now: Instant) -> Option<u32> {
-        let before = self.in_flight.len();
-        self.in_flight
-            .retain(|_, sent| now.saturating_duration_since(*sent) < LOST_AFTER);
-        if self.in_flight.len() < before {
-            self.lost += u32::try_from(before - self.in_flight.len()).unwrap_or(u32::MAX);
-            self.window = 1.0;
-        }
-        if self.left == 0 || now < self.not_before || self.is_window_full() {
+        self.expire_lost_parts(now);
+        if self.unsent_parts == 0 || now < self.not_before || self.is_window_full() {
             return None;
         }
 
         // Timers are a millisecond or two late, so a few parts may be sent at once to catch up.
-        self.not_before = (self.not_before + PAUSE_MIN).max(now.checked_sub(3 * PAUSE_MIN).unwrap_or(now));
-        self.left -= 1;
+        let catch_up_limit = now.checked_sub(3 * PAUSE_MIN).unwrap_or(now);
+        self.not_before = (self.not_before + PAUSE_MIN).max(catch_up_limit);
+
+        self.unsent_parts -= 1;
         let number = self.next;
         self.next += 1;
         self.in_flight.insert(number, now);
         Some(number)
     }
 
-    /// Handles the other peer's receipt for a part of the transfer.
+    /// Counts the parts without a receipt after `LOST_AFTER` as lost. Any loss shrinks the window to one part.
+    fn expire_lost_parts(&mut self, now: Instant) {
+        let in_flight_before = self.in_flight.len();
+        self.in_flight
+            .retain(|_, sent_at| now.saturating_duration_since(*sent_at) < LOST_AFTER);
+        let newly_lost = in_flight_before - self.in_flight.len();
+        if newly_lost > 0 {
+            self.lost += u32::try_from(newly_lost).unwrap_or(u32::MAX);
+            self.window = 1.0;
+        }
+    }
+
+    /// Handles the other peer's receipt for a part of the transfer. The window grows if the receipt came quickly, and
+    /// shrinks if its delay shows that parts wait in a queue on the path.
     pub(super) fn handle_receipt(&mut self, number: u32, now: Instant) {
         let Some(sent_at) = self.in_flight.remove(&number) else {
             return;
         };
         let round_trip = now.saturating_duration_since(sent_at);
-        let shortest = self.soonest.map_or(round_trip, |shortest| shortest.min(round_trip));
-        self.soonest = Some(shortest);
+        let shortest = self
+            .shortest_round_trip
+            .map_or(round_trip, |shortest| shortest.min(round_trip));
+        self.shortest_round_trip = Some(shortest);
 
-        // While the window doubles, the parts that are already in flight make the queue twice as long.
-        let queue_max = if self.is_new { QUEUE_MAX / 2 } else { QUEUE_MAX };
+        // In slow start, the window doubles every round trip. The queue has doubled again by the time that a receipt
+        // shows the delay, so the limit is halved.
+        let queue_delay_max = if self.is_slow_start { QUEUE_MAX / 2 } else { QUEUE_MAX };
         let may_shrink = self
             .shrank
             .is_none_or(|shrank_at| now.saturating_duration_since(shrank_at) > round_trip);
-        if round_trip <= shortest + queue_max {
-            let growth = if self.is_new { 1.0 } else { 1.0 / self.window };
+        if round_trip <= shortest + queue_delay_max {
+            // After slow start, the window grows by one part per round trip.
+            let growth = if self.is_slow_start { 1.0 } else { 1.0 / self.window };
             self.window = (self.window + growth).min(WINDOW_MAX);
         } else if may_shrink {
-            self.is_new = false;
+            self.is_slow_start = false;
             self.shrank = Some(now);
             self.window = (self.window * 0.85).max(1.0);
         }
@@ -110,7 +123,7 @@ impl CongestionController {
     /// Returns the next time at which there may be a part of the transfer to send, unless a receipt comes before.
     pub(super) fn next_wakeup(&self, now: Instant) -> Instant {
         let lost_at = self.in_flight.values().min().map_or(now, |sent| *sent + LOST_AFTER);
-        if self.left == 0 || self.is_window_full() {
+        if self.unsent_parts == 0 || self.is_window_full() {
             lost_at
         } else {
             self.not_before.max(now)
@@ -123,7 +136,7 @@ impl CongestionController {
 
     /// Returns true if all parts of the transfer have been sent, and each was received or lost.
     pub(super) fn is_over(&self) -> bool {
-        self.left == 0 && self.in_flight.is_empty()
+        self.unsent_parts == 0 && self.in_flight.is_empty()
     }
 
     /// Returns the number of bytes that the other peer has received.

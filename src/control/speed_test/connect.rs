@@ -99,33 +99,7 @@ impl ConnectionPath {
                     refused: None,
                 })
             }
-            Self::HttpProxy(proxy) => {
-                let mut stream = proxy.connect(deadline).await?;
-                let tunnel = time_http_tunnel(&mut stream, target, proxy.login.as_ref());
-                let opened = with_deadline(deadline, TestConnectError::Target, tunnel).await?;
-
-                match opened {
-                    Ok(latency) => Ok(TestConnection {
-                        stream,
-                        latency,
-                        refused: None,
-                    }),
-                    Err(TunnelRefusal { status: 407, .. }) => Err(TestConnectError::Node(
-                        "the proxy rejects the user or the password (407)".to_owned(),
-                    )),
-                    Err(refusal) if refusal.may_forward_requests() && target.port() != 443 => {
-                        let stream = proxy.connect(deadline).await?;
-                        Ok(TestConnection {
-                            stream,
-                            latency: Duration::ZERO,
-                            refused: Some(refusal),
-                        })
-                    }
-                    Err(TunnelRefusal { status, .. }) => {
-                        Err(TestConnectError::Target(format!("the proxy responds with {status}")))
-                    }
-                }
-            }
+            Self::HttpProxy(proxy) => proxy.open_http_connection(target, deadline).await,
             Self::Socks5(proxy) => {
                 let mut stream = proxy.connect(deadline).await?;
                 let login = authenticate_socks5(&mut stream, proxy.login.as_ref());
@@ -152,6 +126,41 @@ impl ConnectionPath {
 }
 
 impl Proxy {
+    /// Opens a tunnel to the target through this HTTP proxy. If the proxy refuses the tunnel but may forward requests,
+    /// returns a new connection to the proxy itself, with the refusal and a latency of zero.
+    async fn open_http_connection(
+        &self,
+        target: SocketAddr,
+        deadline: Instant,
+    ) -> Result<TestConnection, TestConnectError> {
+        let mut stream = self.connect(deadline).await?;
+        let tunnel = time_http_tunnel(&mut stream, target, self.login.as_ref());
+        let proxy_response = with_deadline(deadline, TestConnectError::Target, tunnel).await?;
+
+        match proxy_response {
+            Ok(latency) => Ok(TestConnection {
+                stream,
+                latency,
+                refused: None,
+            }),
+            Err(TunnelRefusal { status: 407, .. }) => Err(TestConnectError::Node(
+                "the proxy rejects the user or the password (407)".to_owned(),
+            )),
+            // Port 443 means TLS, which needs a tunnel. Plain HTTP requests can be forwarded instead.
+            Err(refusal) if refusal.may_forward_requests() && target.port() != 443 => {
+                let stream = self.connect(deadline).await?;
+                Ok(TestConnection {
+                    stream,
+                    latency: Duration::ZERO,
+                    refused: Some(refusal),
+                })
+            }
+            Err(TunnelRefusal { status, .. }) => {
+                Err(TestConnectError::Target(format!("the proxy responds with {status}")))
+            }
+        }
+    }
+
     async fn connect(&self, deadline: Instant) -> Result<BoxedStream, TestConnectError> {
         let stream = with_deadline(deadline, TestConnectError::Node, TcpStream::connect(self.address)).await?;
         let _ = stream.set_nodelay(true);

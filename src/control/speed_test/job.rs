@@ -129,21 +129,21 @@ impl SpeedHandle {
     /// Runs a speed test job and sends its events to the channel `events`, until the job is over or the channel is
     /// closed.
     pub async fn run(&self, job: SpeedTestJob, events: mpsc::Sender<SpeedTestEvent>) {
-        let mut of_peers: BTreeMap<PeerId, Vec<TestTarget>> = BTreeMap::new();
+        let mut subjects_by_peer: BTreeMap<PeerId, Vec<TestTarget>> = BTreeMap::new();
         for (peer, subject) in job.parts {
-            of_peers.entry(peer).or_default().push(subject);
+            subjects_by_peer.entry(peer).or_default().push(subject);
         }
 
-        // Dropping this future also cancels these tasks.
+        // Peers work concurrently, each on one test at a time. Dropping this future also cancels these tasks.
         let mut running = JoinSet::new();
-        for (peer, subjects) in of_peers {
+        for (peer, subjects) in subjects_by_peer {
             let handle = self.clone();
             let events = events.clone();
             let size = job.size;
             running.spawn(async move {
                 for subject in subjects {
                     let outcome = handle.run_test_on_peer(&peer, &subject, size, &events).await;
-                    let last = match outcome {
+                    let final_event = match outcome {
                         Ok(result) => SpeedTestEvent::Over(result),
                         Err(why) => SpeedTestEvent::NotDone {
                             peer: peer.clone(),
@@ -151,7 +151,7 @@ impl SpeedHandle {
                             why,
                         },
                     };
-                    if events.send(last).await.is_err() {
+                    if events.send(final_event).await.is_err() {
                         return;
                     }
                 }

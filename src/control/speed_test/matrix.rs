@@ -26,17 +26,18 @@ pub struct RegionLink {
 
 /// Computes the matrix of regions from the newest result of each link between two peers.
 pub fn compute_region_links(newest: &[SpeedTestResult]) -> Vec<RegionLink> {
-    let mut regions: BTreeMap<(&RegionName, &RegionName), Vec<&SpeedTestResult>> = BTreeMap::new();
+    let mut results_by_region_pair: BTreeMap<(&RegionName, &RegionName), Vec<&SpeedTestResult>> = BTreeMap::new();
     for result in newest.iter().filter(|result| result.way == SpeedTestPath::Link) {
-        regions
+        results_by_region_pair
             .entry((&result.peer_region, &result.region))
             .or_default()
             .push(result);
     }
 
-    let between = regions.into_iter().map(|((from, to), results)| {
-        let mean_of = |number: fn(&SpeedTestResult) -> Option<f64>| {
-            mean(&results.iter().filter_map(|result| number(result)).collect::<Vec<_>>())
+    let links = results_by_region_pair.into_iter().map(|((from, to), results)| {
+        let mean_of = |measurement: fn(&SpeedTestResult) -> Option<f64>| {
+            let values: Vec<f64> = results.iter().filter_map(|result| measurement(result)).collect();
+            mean(&values)
         };
         RegionLink {
             from: from.clone(),
@@ -47,5 +48,5 @@ pub fn compute_region_links(newest: &[SpeedTestResult]) -> Vec<RegionLink> {
             at_ms: results.iter().map(|result| result.at_ms).min().unwrap_or_default(),
         }
     });
-    between.collect()
+    links.collect()
 }

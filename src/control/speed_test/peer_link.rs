@@ -18,6 +18,7 @@ use tokio::time::{sleep_until, timeout_at};
 use super::congestion::{CongestionController, PART_BYTES};
 use super::progress::{ProgressSender, SpeedTestStage};
 use super::statistics::to_ms;
+use super::transfer::TransferStats;
 
 /// Number of round trips to the other peer that are measured one after the other. The shortest counts.
 const TRIES: u32 = 5;
@@ -25,6 +26,9 @@ const TRIES: u32 = 5;
 const TRY_LIMIT: Duration = Duration::from_millis(600);
 /// Maximum time for the whole speed test of a link.
 const LIMIT: Duration = Duration::from_secs(15);
+/// The failure of a test in which no round trip succeeded.
+const NO_RESPONSE: &str =
+    "the peer does not respond to speed tests; check the connection to it, and whether it runs an older version";
 
 /// The receipt of another peer for a part of a speed test.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -78,25 +82,13 @@ pub(super) async fn run_link_test(
 
     progress.send_progress(SpeedTestStage::Latency, 0, 0);
     let round_trip = link_test.measure_round_trip().await;
-    let mut failure = None;
-    let mut bytes = 0;
-    let mut mbps = None;
-    if round_trip.is_some() {
-        let congestion = link_test.send_parts(plan.size.bytes(), deadline, progress).await;
-        bytes = congestion.received_bytes();
-        mbps = congestion.mbps();
-        if congestion.lost_parts() > 0 || !congestion.is_over() {
-            failure = Some(incomplete_upload_reason(congestion.lost_parts()));
-        }
+    let (upload, failure) = if round_trip.is_some() {
+        link_test.measure_upload(plan.size.bytes(), deadline, progress).await
     } else {
-        failure = Some(
-            "the peer does not respond to speed tests; check the connection to it, and whether it runs an older \
-                version"
-                .to_owned(),
-        );
-    }
+        (TransferStats::default(), Some(NO_RESPONSE.to_owned()))
+    };
 
-    let found = match round_trip {
+    let latency = match round_trip {
         Some(round_trip) => LatencyResult::LatencyMs(to_ms(round_trip)),
         None => LatencyResult::Failed("no response".to_owned()),
     };
@@ -112,13 +104,13 @@ pub(super) async fn run_link_test(
         size: plan.size,
         endpoints: vec![EndpointResult {
             endpoint: plan.to.to_string(),
-            found,
+            found: latency,
         }],
         latency_ms: round_trip.map(to_ms),
         download_mbps: None,
-        upload_mbps: mbps,
+        upload_mbps: upload.mbps,
         reaches_endpoints: None,
-        bytes,
+        bytes: upload.bytes,
         took_ms: u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
         failure,
     };
@@ -176,6 +168,23 @@ impl LinkTest<'_> {
             }
         }
         least
+    }
+
+    /// Returns the size and speed of an upload to the other peer, with the reason if the upload is incomplete.
+    async fn measure_upload(
+        &mut self,
+        bytes: u64,
+        deadline: Instant,
+        progress: &ProgressSender,
+    ) -> (TransferStats, Option<String>) {
+        let congestion = self.send_parts(bytes, deadline, progress).await;
+        let stats = TransferStats {
+            bytes: congestion.received_bytes(),
+            mbps: congestion.mbps(),
+        };
+        let is_incomplete = congestion.lost_parts() > 0 || !congestion.is_over();
+        let failure = is_incomplete.then(|| incomplete_upload_reason(congestion.lost_parts()));
+        (stats, failure)
     }
 
     async fn send_parts(&mut self, bytes: u64, deadline: Instant, progress: &ProgressSender) -> CongestionController {

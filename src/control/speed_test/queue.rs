@@ -81,6 +81,11 @@ pub(super) struct TestQueue {
 }
 
 impl QueuedTest {
+    /// Returns true if the test comes from the schedule, so that no client follows it.
+    fn is_scheduled(&self) -> bool {
+        self.followed.is_none()
+    }
+
     fn is_abandoned(&self, now: Instant) -> bool {
         self.followed
             .is_some_and(|followed| now.saturating_duration_since(followed) > FOLLOWED_WITHIN)
@@ -91,8 +96,10 @@ impl TestQueue {
     /// Adds a speed test to the queue. `is_followed` is true if a client requests it. Returns false if the queue is
     /// full or already has this test.
     pub(super) fn enqueue_test(&mut self, request: TestRequest, is_followed: bool, now: Instant) -> bool {
+        // A scheduled test is also redundant if any other test has the same target.
+        let is_scheduled = !is_followed;
         let is_duplicate = |entry: &QueuedTest| {
-            entry.request.id == request.id || (!is_followed && entry.request.subject == request.subject)
+            entry.request.id == request.id || (is_scheduled && entry.request.subject == request.subject)
         };
         let running = self.current.iter().map(|(entry, _)| entry);
         if self.waiting.len() >= LINE_MAX || self.waiting.iter().chain(running).any(is_duplicate) {
@@ -110,7 +117,7 @@ impl TestQueue {
         let position = if is_followed {
             self.waiting
                 .iter()
-                .position(|entry| entry.followed.is_none())
+                .position(QueuedTest::is_scheduled)
                 .unwrap_or(self.waiting.len())
         } else {
             self.waiting.len()
@@ -155,7 +162,7 @@ impl TestQueue {
                 }
                 None => "there is no leader to coordinate speed tests; `evenkeel leader` shows the reason".to_owned(),
             };
-            if entry.followed.is_none() {
+            if entry.is_scheduled() {
                 self.missed.push(entry.request.subject.clone());
             }
             self.keep_result(entry, Err(why), now);
@@ -199,7 +206,7 @@ impl TestQueue {
     }
 
     fn keep_result(&mut self, entry: QueuedTest, result: Result<SpeedTestResult, String>, now: Instant) {
-        if entry.followed.is_none() {
+        if entry.is_scheduled() {
             return;
         }
         if self.over.len() >= LINE_MAX {
@@ -212,10 +219,14 @@ impl TestQueue {
     /// of the running test.
     pub(super) fn follow_test(&mut self, id: &str, progress: SpeedTestProgress, now: Instant) -> TestStatus {
         // The result is kept for a while, because a response may get lost.
-        if let Some((_, _, result)) = self.over.iter().find(|(over, ..)| over == id) {
+        if let Some((_, _, result)) = self.over.iter().find(|(finished_id, ..)| finished_id == id) {
             return TestStatus::Over(Box::new(result.clone()));
         }
 
+        let waiting = SpeedTestProgress {
+            stage: SpeedTestStage::Waiting,
+            ..SpeedTestProgress::default()
+        };
         if let Some((entry, status)) = &mut self.current
             && entry.request.id == id
         {
@@ -223,10 +234,6 @@ impl TestQueue {
             if *status == SlotStatus::Running {
                 return TestStatus::Goes(progress, None);
             }
-            let waiting = SpeedTestProgress {
-                stage: SpeedTestStage::Waiting,
-                ..SpeedTestProgress::default()
-            };
             return TestStatus::Goes(waiting, entry.behind.clone());
         }
 
@@ -234,7 +241,7 @@ impl TestQueue {
             return TestStatus::Unknown;
         };
         entry.followed = Some(now);
-        TestStatus::Goes(SpeedTestProgress::default(), entry.behind.clone())
+        TestStatus::Goes(waiting, entry.behind.clone())
     }
 }
 

@@ -66,13 +66,15 @@ impl Results {
         }
     }
 
-    /// Returns the speed test results that are sent to other peers, sorted from oldest to newest: all of this node, or
-    /// the newest of each node and link. The oldest are left out if the response would exceed its maximum size.
+    /// Returns the speed test results that are sent to other peers, sorted from oldest to newest: all results of
+    /// `node` if it is given, or else the newest result of each node and link. The oldest are left out if the response
+    /// would exceed its maximum size.
     pub(super) fn results_for_peers(&self, node: Option<&NodeId>) -> Vec<SpeedTestResult> {
         let results = sys::lock(&self.0);
         let mut selected: Vec<&SpeedTestResult> = match node {
             Some(node) => results.iter().filter(|result| result.of.node() == Some(node)).collect(),
             None => {
+                // The results are stored oldest first, so a newer result replaces an older one in the map.
                 let newest: BTreeMap<TestTarget, &SpeedTestResult> =
                     results.iter().map(|result| (result_target(result), result)).collect();
                 newest.into_values().collect()
@@ -110,23 +112,24 @@ pub fn select_latest_results(results: Vec<SpeedTestResult>, view: &View) -> Vec<
     latest.into_values().collect()
 }
 
-/// Tells the view the latency through nodes, as far as speed tests measure it.
+/// Sends the view an event for each node whose latency to the endpoints behind it has changed, according to the newest
+/// speed test. Direct tests measure only the node itself, so they yield no such latency.
 pub(super) fn report_latencies_through(context: &PeerContext, state: &State) {
     for pool in context.view.load().pools() {
-        let is_through = pool
+        let tests_through_nodes = pool
             .settings()
             .speed_test
             .as_ref()
             .is_some_and(|test| test.way != SpeedTestPath::Direct);
 
         for node in &pool.nodes {
-            let speed = if is_through {
+            let speed = if tests_through_nodes {
                 state.speed_of(node.settings())
             } else {
                 None
             };
-            // A test that failed says nothing new about the latency.
-            let latency = speed.and_then(|(_, speed)| match speed.latency_ms {
+            // A test that failed says nothing new about the latency, so the node keeps its current value.
+            let latency = speed.and_then(|(_peer, speed)| match speed.latency_ms {
                 Some(ms) => Duration::try_from_secs_f64(ms / 1e3).ok(),
                 None => node.latency_through,
             });

@@ -44,15 +44,20 @@ impl TestSchedule {
     /// Replaces the list of regular speed tests. Known tests keep their time, and new ones start at a random time
     /// within their interval.
     pub(super) fn replace_tests(&mut self, tests: Vec<RegularTest>, now: Instant, rng: &mut Rng) {
-        let before = std::mem::take(&mut self.0);
+        let previous_entries = std::mem::take(&mut self.0);
         for RegularTest {
             subject,
             placement,
             every,
         } in tests
         {
-            let (at, retry_delay) = match before.get(&subject).filter(|previous| previous.every == every) {
+            // A test whose interval has changed counts as new.
+            let previous = previous_entries
+                .get(&subject)
+                .filter(|previous| previous.every == every);
+            let (at, retry_delay) = match previous {
                 None => (now + every.mul_f64(rng.fraction()), RETRY_DELAY_MIN),
+                // The node has moved to another server or address, so it is tested soon.
                 Some(previous) if previous.placement != placement => {
                     (previous.at.min(now + MOVED_AFTER), RETRY_DELAY_MIN)
                 }

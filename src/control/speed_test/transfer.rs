@@ -33,7 +33,7 @@ use super::statistics::{SpeedMeter, compute_mbps};
 const BLOCK_BYTES: usize = 256 * 1024;
 /// Divisor for the first part of an upload, a quarter. The speed test does not count it, because TCP still adapts to
 /// the path.
-const AHEAD_PART: u64 = 4;
+const WARM_UP_DIVISOR: u64 = 4;
 
 /// The HTTP request for a download or upload.
 #[derive(Clone, Debug)]
@@ -153,17 +153,19 @@ pub(super) async fn measure_request(
     let is_forwarded_by_proxy = true;
     let request = build_request(transfer, Method::HEAD, is_forwarded_by_proxy, Empty::<Bytes>::new())?;
     let began = sys::now();
-    let answer = send_request(&mut client, request, deadline).await?;
+    let response = send_request(&mut client, request, deadline).await?;
     let took = sys::now().saturating_duration_since(began);
 
-    let status = answer.status();
-    let server = answer.headers().get(SERVER).map(|server| server.as_bytes().to_vec());
-    let as_refusal = TunnelRefusal {
-        status: status.as_u16(),
-        server,
-    };
-    // The same status and `Server` header as for the tunnel show that the proxy has responded, not the target.
-    if tunnel_refusal == Some(as_refusal) {
+    let status = response.status();
+    let server = response.headers().get(SERVER).map(|server| server.as_bytes().to_vec());
+    // If the status and the `Server` header equal those with which the proxy refused the tunnel, this response also
+    // comes from the proxy, and the request never reached the target.
+    let is_refused_again = tunnel_refusal
+        == Some(TunnelRefusal {
+            status: status.as_u16(),
+            server,
+        });
+    if is_refused_again {
         return Err(TestConnectError::Target(format!(
             "the proxy responds with {}",
             status.as_u16()
@@ -181,7 +183,7 @@ pub(super) async fn measure_request(
     }
 }
 
-/// Downloads up to `bytes_max` bytes before the deadline, and at most one read of the connection more.
+/// Sends a GET request and measures the download of its body, or returns the location if the server redirects.
 pub(super) async fn download(
     opened: TestConnection,
     transfer: &TransferRequest,
@@ -192,22 +194,21 @@ pub(super) async fn download(
     let is_forwarded_by_proxy = opened.proxy_refused_tunnel();
     let mut client = open_client(opened, transfer.tls.as_ref(), deadline).await?;
     let request = build_request(transfer, Method::GET, is_forwarded_by_proxy, Empty::<Bytes>::new())?;
-    let answer = send_request(&mut client, request, deadline).await?;
+    let response = send_request(&mut client, request, deadline).await?;
 
-    let status = answer.status();
+    let status = response.status();
     if status.is_redirection() {
-        let elsewhere = answer
+        let location = response
             .headers()
             .get(LOCATION)
             .and_then(|location| location.to_str().ok());
-        return elsewhere
-            .map(|elsewhere| TransferOutcome::Elsewhere(elsewhere.to_owned()))
-            .ok_or_else(|| {
-                TestConnectError::Target(format!(
-                    "the server responds with redirect {} without a Location header",
-                    status.as_u16()
-                ))
-            });
+        let Some(location) = location else {
+            return Err(TestConnectError::Target(format!(
+                "the server responds with redirect {} without a Location header",
+                status.as_u16()
+            )));
+        };
+        return Ok(TransferOutcome::Elsewhere(location.to_owned()));
     }
     if !status.is_success() {
         return Err(TestConnectError::Target(format!(
@@ -216,39 +217,45 @@ pub(super) async fn download(
         )));
     }
 
-    let mut body = answer.into_body();
+    Ok(measure_body(response.into_body(), bytes_max, deadline, progress).await)
+}
+
+/// Reads and discards a body until it ends, `bytes_max` bytes have arrived, or the deadline passes. The last read may
+/// exceed `bytes_max`. Returns the size and speed, with the reason if the download was interrupted.
+async fn measure_body(
+    mut body: Incoming,
+    bytes_max: u64,
+    deadline: Instant,
+    progress: &ProgressSender,
+) -> TransferOutcome {
     let mut meter = SpeedMeter::new(sys::now());
-    let why = loop {
+    let interruption = loop {
         if meter.bytes() >= bytes_max {
             break None;
         }
-        match timeout_at(deadline.into(), body.frame()).await {
-            Err(_) => break Some("stopped at the timeout, before the download was complete".to_owned()),
-            Ok(None) => break None,
-            Ok(Some(Err(error))) => break Some(format!("the download was interrupted: {error}")),
-            Ok(Some(Ok(frame))) => {
-                let length = frame.data_ref().map_or(0, Bytes::len) as u64;
-                meter.add(length, sys::now());
-                progress.send_progress(SpeedTestStage::Download, meter.bytes(), bytes_max);
-            }
-        }
+        let Ok(next_frame) = timeout_at(deadline.into(), body.frame()).await else {
+            break Some("stopped at the timeout, before the download was complete".to_owned());
+        };
+        let frame = match next_frame {
+            Some(Ok(frame)) => frame,
+            Some(Err(error)) => break Some(format!("the download was interrupted: {error}")),
+            None => break None,
+        };
+
+        let length = frame.data_ref().map_or(0, Bytes::len) as u64;
+        meter.add(length, sys::now());
+        progress.send_progress(SpeedTestStage::Download, meter.bytes(), bytes_max);
     };
-    Ok(TransferOutcome::Bytes(
-        TransferStats {
-            bytes: meter.bytes(),
-            mbps: meter.mbps(),
-        },
-        why,
-    ))
+
+    let stats = TransferStats {
+        bytes: meter.bytes(),
+        mbps: meter.mbps(),
+    };
+    TransferOutcome::Bytes(stats, interruption)
 }
 
-/// Uploads `bytes` before the deadline. The first part has a request of its own, so that TCP has adapted to the path
-/// when the rest is measured.
-///
-/// Written bytes have not arrived yet: the kernel buffers much more than the path has room for. Only a response
-/// confirms that all bytes have arrived, and it takes one latency to come back. Some servers respond before they have
-/// read the whole body. But responses come in the order of the requests (RFC 9112 section 9.3.2), so the response to a
-/// second request proves that the first one was read completely.
+/// Uploads `bytes` before the deadline, and returns the size and speed. A first request lets TCP adapt to the path, and
+/// a second request with the rest is measured. Without a successful second request, the speed of the first counts.
 pub(super) async fn upload(
     opened: TestConnection,
     transfer: &TransferRequest,
@@ -271,14 +278,14 @@ pub(super) async fn upload(
         progress,
     };
 
-    // An HTTP proxy that forwards requests closes the connection after each.
+    // An HTTP proxy that forwards requests closes the connection after each, so the first request carries everything.
     let first_bytes = if is_forwarded_by_proxy {
         bytes
     } else {
-        bytes / AHEAD_PART
+        bytes / WARM_UP_DIVISOR
     };
-    // The response takes one round trip, which is subtracted. If the whole request took hardly longer than that, only
-    // half of its time is subtracted, and the speed is a rough estimate.
+    // The time of a request includes one round trip for the response, which is subtracted. At most half of the time is
+    // subtracted, so the speed of a very short request is a rough estimate.
     let transfer_time = |took: Duration| took.saturating_sub(latency.min(took / 2));
     let took = uploading.upload_part(first_bytes).await?;
     let first_part = TransferStats {
@@ -296,7 +303,7 @@ pub(super) async fn upload(
             let mbps = compute_mbps(rest_bytes, transfer_time(took));
             Ok(TransferOutcome::Bytes(TransferStats { bytes, mbps }, None))
         }
-        Err(broken) => Ok(TransferOutcome::Bytes(first_part, Some(broken.to_string()))),
+        Err(error) => Ok(TransferOutcome::Bytes(first_part, Some(error.to_string()))),
     }
 }
 
@@ -314,48 +321,52 @@ struct UploadSession<'a> {
 
 impl UploadSession<'_> {
     /// Uploads so many random bytes in one request, and returns the time until the server has confirmed them.
+    ///
+    /// Written bytes may still be in the kernel's buffer, so only a response shows that they have arrived. But some
+    /// servers respond before they have read the whole body. A HEAD request therefore follows: responses come in the
+    /// order of the requests (RFC 9112 section 9.3.2), so its response proves that the upload was read completely.
     async fn upload_part(&mut self, bytes: u64) -> Result<Duration, TestConnectError> {
         let body = self.random_body(bytes);
-        let left = Arc::clone(&body.left);
+        let unsent_bytes = Arc::clone(&body.left);
         let mut request = build_request(self.transfer, Method::POST, self.is_forwarded_by_proxy, body)?;
         request
             .headers_mut()
             .insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
 
         let began = sys::now();
-        let answered = send_request(&mut self.client, request, self.deadline).await?;
-        let took = sys::now().saturating_duration_since(began);
+        let response = send_request(&mut self.client, request, self.deadline).await?;
+        let response_time = sys::now().saturating_duration_since(began);
         self.sent += bytes;
-        if !answered.status().is_success() {
+        if !response.status().is_success() {
             return Err(TestConnectError::Target(format!(
                 "the server responds to the upload with {}",
-                answered.status().as_u16()
+                response.status().as_u16()
             )));
         }
 
-        let is_sent = left.load(Relaxed) == 0;
+        let was_sent_before_response = unsent_bytes.load(Relaxed) == 0;
         // The connection accepts another request only after the response was read completely.
-        let mut body = answered.into_body();
-        let mut read = 0;
-        while read <= HEAD_BYTES_MAX
-            && let Ok(Some(Ok(frame))) = timeout_at(self.deadline.into(), body.frame()).await
-        {
-            read += frame.data_ref().map_or(0, Bytes::len);
-        }
-        drop(body);
+        discard_body(response.into_body(), self.deadline).await;
 
         let confirming_since = sys::now();
-        match self.confirm_upload().await {
-            // The first response came before the server had read the whole body.
-            Ok(()) if sys::now().saturating_duration_since(confirming_since) > took => {
-                Ok(sys::now().saturating_duration_since(began))
-            }
-            Ok(()) => Ok(took),
-            // The server closes the connection after one response.
-            Err(_) if is_sent => Ok(took),
-            Err(_) => Err(TestConnectError::Target(
-                "the server responds before it has read the whole upload".to_owned(),
-            )),
+        let confirmation = self.confirm_upload().await;
+        if confirmation.is_err() {
+            // Some servers close the connection after one response. That response then has to serve as confirmation.
+            return if was_sent_before_response {
+                Ok(response_time)
+            } else {
+                Err(TestConnectError::Target(
+                    "the server responds before it has read the whole upload".to_owned(),
+                ))
+            };
+        }
+
+        // If an empty request takes longer than the upload, the server responded early and was still reading the body.
+        let confirmation_time = sys::now().saturating_duration_since(confirming_since);
+        if confirmation_time > response_time {
+            Ok(sys::now().saturating_duration_since(began))
+        } else {
+            Ok(response_time)
         }
     }
 
@@ -387,6 +398,16 @@ impl UploadSession<'_> {
             of: self.of,
             progress: self.progress.clone(),
         }
+    }
+}
+
+/// Reads and discards a body until it ends, fails or exceeds `HEAD_BYTES_MAX`, or until the deadline passes.
+async fn discard_body(mut body: Incoming, deadline: Instant) {
+    let mut read = 0;
+    while read <= HEAD_BYTES_MAX
+        && let Ok(Some(Ok(frame))) = timeout_at(deadline.into(), body.frame()).await
+    {
+        read += frame.data_ref().map_or(0, Bytes::len);
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use super::context::{MeasurementFuture, NodeTestContext};
 use super::latency::ENDPOINT_LIMIT;
 use super::targets::ResolvedTargets;
-use super::{NodeTestPlan, NodeTestResults};
+use super::{NodeTestPlan, NodeTestResults, transfer_deadline};
 use crate::speed_test::connect::ConnectionPath;
 use crate::speed_test::progress::{ProgressSender, SpeedTestStage};
 use crate::speed_test::statistics::{compute_mbps, to_ms};
@@ -43,7 +43,8 @@ impl NodeTestResults {
         Ok(())
     }
 
-    /// Measures the latency of all endpoints concurrently. Fails if it reaches none of those that it may try.
+    /// Measures the latency of all endpoints concurrently. Fails if endpoints were tried and none was reached.
+    /// Endpoints without an allowed address are recorded as failed, but not tried.
     async fn measure_latencies_inside(
         &mut self,
         plan: &NodeTestPlan,
@@ -52,12 +53,13 @@ impl NodeTestResults {
         deadline: Instant,
     ) -> Result<(), String> {
         let mut measuring = JoinSet::new();
-        let mut tried = Vec::new();
+        let mut tried_addresses = Vec::new();
         for endpoint in &plan.testing.endpoints {
-            let place = self.endpoints.len();
+            let index = self.endpoints.len();
             let until = deadline.min(sys::now() + ENDPOINT_LIMIT);
             let measurement = start_measurement(MeasurementKind::Latency, endpoint, 0, until);
-            // The endpoint counts as failed until its result arrives.
+            // Reserve an entry, so that the results keep the order of the settings. If the endpoint cannot be tried,
+            // the entry has the reason. Otherwise, the loop below overwrites the entry.
             let why = measurement.as_ref().err().cloned().unwrap_or_default();
             self.endpoints.push(EndpointResult {
                 endpoint: endpoint.to_string(),
@@ -67,17 +69,17 @@ impl NodeTestResults {
             if let Some(address) = &endpoint.address
                 && let Ok(allowed) = targets.allowed_address(address)
             {
-                tried.push(allowed);
+                tried_addresses.push(allowed);
             }
-            measuring.spawn(async move { (place, measurement.await) });
+            measuring.spawn(async move { (index, measurement.await) });
         }
 
-        let mut is_reached = false;
+        let mut is_any_reached = false;
         let mut failures = Vec::new();
-        while let Some(measured) = measuring.join_next().await {
-            let Ok((place, found)) = measured else { continue };
-            is_reached |= found.is_ok();
-            self.endpoints[place].found = match found {
+        while let Some(joined) = measuring.join_next().await {
+            let Ok((index, outcome)) = joined else { continue };
+            is_any_reached |= outcome.is_ok();
+            self.endpoints[index].found = match outcome {
                 Ok(measured) => LatencyResult::LatencyMs(to_ms(duration_from_ms(measured.connect_ms))),
                 Err(why) => {
                     failures.push(why.clone());
@@ -86,18 +88,19 @@ impl NodeTestResults {
             };
         }
 
-        if is_reached {
+        if is_any_reached {
             self.reaches = Some(true);
             return Ok(());
         }
-        if tried.is_empty() {
+        if tried_addresses.is_empty() {
             return Ok(());
         }
-        // Any other error means that the measurement itself failed, for example because the container has no curl.
+        // `NO_CONNECTION` means that an endpoint is unreachable. Any other error means that the measurement itself
+        // failed, for example because the container has no curl.
         if let Some(why) = failures.into_iter().find(|why| why != NO_CONNECTION) {
             return Err(why);
         }
-        self.explain_unreachable_endpoints(vec![ConnectionPath::Straight], &tried, deadline)
+        self.explain_unreachable_endpoints(vec![ConnectionPath::Straight], &tried_addresses, deadline)
             .await
     }
 
@@ -117,20 +120,12 @@ impl NodeTestResults {
             let Some(target) = target else { continue };
             let planned_bytes = plan.size.bytes();
             progress.send_progress(stage, 0, planned_bytes);
-            let is_halved = stage == SpeedTestStage::Download && upload.is_some();
-            let left = deadline.saturating_duration_since(sys::now());
-            let until = sys::now() + if is_halved { left / 2 } else { left };
+            let until = transfer_deadline(&plan.testing, stage, deadline);
 
             let outcome = match start_measurement(kind, target, planned_bytes, until) {
-                Ok(measurement) => measurement.await,
+                Ok(measurement) => measurement.await.and_then(check_transfer_status),
                 Err(why) => Err(why),
             };
-            let outcome = outcome.and_then(|measured| match measured.status {
-                200..=299 => Ok(measured),
-                // A server responds only after it has received everything, so an upload that was cut off has no status.
-                0 if measured.is_cut && measured.bytes > 0 => Ok(measured),
-                status => Err(format!("the server responds with {status}")),
-            });
             match outcome {
                 Ok(MeasurementResult {
                     bytes,
@@ -170,6 +165,16 @@ fn measurement_request(
         bytes,
         within_s: u32::try_from(left.as_secs()).unwrap_or(u32::MAX).max(1),
     })
+}
+
+/// Returns the measurement of a transfer, or an error if its HTTP status shows that the transfer failed.
+fn check_transfer_status(measured: MeasurementResult) -> Result<MeasurementResult, String> {
+    match measured.status {
+        200..=299 => Ok(measured),
+        // A server responds only after it has received everything, so an upload that was cut off has no status.
+        0 if measured.is_cut && measured.bytes > 0 => Ok(measured),
+        status => Err(format!("the server responds with {status}")),
+    }
 }
 
 /// Converts milliseconds that another machine reported. An invalid number becomes zero.

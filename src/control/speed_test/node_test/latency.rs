@@ -40,7 +40,8 @@ impl NodeTestResults {
         found.map(drop).map_err(|broken| broken.to_string())
     }
 
-    /// Measures the latency of all endpoints through the node, concurrently.
+    /// Measures the latency of all endpoints through the node, concurrently. Fails if endpoints were tried and none was
+    /// reached. Endpoints without an allowed address are recorded as failed, but not tried.
     pub(super) async fn measure_endpoint_latencies(
         &mut self,
         plan: &NodeTestPlan,
@@ -51,11 +52,12 @@ impl NodeTestResults {
     ) -> Result<(), String> {
         let until = deadline.min(sys::now() + ENDPOINT_LIMIT);
         let mut timing = JoinSet::new();
-        let mut tried = Vec::new();
+        let mut tried_addresses = Vec::new();
         for endpoint in &plan.testing.endpoints {
             let Some(address) = &endpoint.address else { continue };
             let allowed = targets.allowed_address(address);
-            // The endpoint counts as failed until its result arrives.
+            // Reserve an entry, so that the results keep the order of the settings. If the endpoint cannot be tried,
+            // the entry has the reason. Otherwise, the loop below overwrites the entry.
             let placeholder = LatencyResult::Failed(allowed.as_ref().err().cloned().unwrap_or_default());
             self.endpoints.push(EndpointResult {
                 endpoint: endpoint.to_string(),
@@ -63,7 +65,7 @@ impl NodeTestResults {
             });
             let Ok(target) = allowed else { continue };
 
-            tried.push(target);
+            tried_addresses.push(target);
             let path = path.clone();
             let index = self.endpoints.len() - 1;
             let transfer = TransferRequest::new(endpoint.path(0), address, target, &path, None);
@@ -71,24 +73,24 @@ impl NodeTestResults {
         }
 
         let mut node_failure = None;
-        let mut is_reached = false;
-        while let Some(timed) = timing.join_next().await {
-            let Ok((index, latency)) = timed else { continue };
-            is_reached |= latency.is_ok();
+        let mut is_any_reached = false;
+        while let Some(joined) = timing.join_next().await {
+            let Ok((index, latency)) = joined else { continue };
+            is_any_reached |= latency.is_ok();
             self.endpoints[index].found = endpoint_result(&latency);
             if let Err(error @ TestConnectError::Node(_)) = latency {
                 node_failure = Some(error.to_string());
             }
         }
 
-        if is_reached {
+        if is_any_reached {
             self.reaches = Some(true);
             return Ok(());
         }
         if let Some(why) = node_failure {
             return Err(why);
         }
-        if tried.is_empty() {
+        if tried_addresses.is_empty() {
             return Ok(());
         }
 
@@ -98,7 +100,7 @@ impl NodeTestResults {
             .filter_map(|node| connection_path(plan, node, context).ok());
         self.explain_unreachable_endpoints(
             other_paths.chain([ConnectionPath::Straight]).collect(),
-            &tried,
+            &tried_addresses,
             deadline,
         )
         .await
@@ -146,32 +148,32 @@ fn endpoint_result(found: &Result<Duration, TestConnectError>) -> LatencyResult 
     }
 }
 
-/// Returns the shortest time that it takes to connect to the target.
+/// Returns the shortest time that it takes to connect to the target in up to `TRIES` attempts, or the last error if all
+/// attempts fail. If a proxy refuses the tunnel, the time of `fallback_request` through that proxy counts instead.
 async fn measure_latency(
     path: &ConnectionPath,
     target: SocketAddr,
-    transfer: Option<&TransferRequest>,
+    fallback_request: Option<&TransferRequest>,
     deadline: Instant,
 ) -> Result<Duration, TestConnectError> {
-    let mut least: Result<Duration, TestConnectError> =
-        Err(TestConnectError::Target("not tested before the timeout".to_owned()));
+    let mut latencies = Vec::new();
+    let mut last_error = TestConnectError::Target("not tested before the timeout".to_owned());
     for _ in 0..TRIES {
-        let took = match path.open_connection(target, deadline).await {
-            Ok(opened) if opened.proxy_refused_tunnel() => match transfer {
-                Some(transfer) => measure_request(opened, transfer, deadline).await,
+        let attempt = match path.open_connection(target, deadline).await {
+            Ok(opened) if opened.proxy_refused_tunnel() => match fallback_request {
+                Some(request) => measure_request(opened, request, deadline).await,
                 None => Ok(opened.latency),
             },
             Ok(opened) => Ok(opened.latency),
-            Err(broken) => Err(broken),
+            Err(error) => Err(error),
         };
-        least = match (least, took) {
-            (Ok(least), Ok(took)) => Ok(least.min(took)),
-            (Ok(least), Err(_)) => Ok(least),
-            (Err(_), took) => took,
-        };
+        match attempt {
+            Ok(latency) => latencies.push(latency),
+            Err(error) => last_error = error,
+        }
         if sys::now() >= deadline {
             break;
         }
     }
-    least
+    latencies.into_iter().min().ok_or(last_error)
 }

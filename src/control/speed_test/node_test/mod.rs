@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use evenkeel_core::http_client::complete_url;
 use evenkeel_core::model::{
-    EndpointResult, LatencyResult, Member, NodeAddress, RegionName, SpeedTarget, SpeedTestPath, SpeedTestResult,
+    EndpointResult, Host, LatencyResult, Member, NodeAddress, RegionName, SpeedTarget, SpeedTestPath, SpeedTestResult,
     SpeedTestSettings, SpeedTestSize, SpeedTestSubject, Transport,
 };
 use evenkeel_core::sys::{self, NameResolver};
@@ -77,15 +77,15 @@ pub(super) async fn run_node_test(
     let began = sys::now();
     let at_ms = sys::wall_now_ms();
     let deadline = began + plan.testing.timeout.min(SpeedTestSettings::TIMEOUT_MAX);
-    let mut found = NodeTestResults::default();
-    if let Err(why) = found.run_stages(plan, context, progress, deadline).await {
-        found.failures.push(why);
+    let mut measured = NodeTestResults::default();
+    if let Err(why) = measured.run_stages(plan, context, progress, deadline).await {
+        measured.failures.push(why);
     }
 
-    let latencies: Vec<f64> = found
+    let latencies: Vec<f64> = measured
         .endpoints
         .iter()
-        .filter_map(|seen| match seen.found {
+        .filter_map(|endpoint| match endpoint.found {
             LatencyResult::LatencyMs(ms) => Some(ms),
             LatencyResult::Failed(_) => None,
         })
@@ -100,19 +100,21 @@ pub(super) async fn run_node_test(
         region: plan.region.clone(),
         way: plan.testing.way,
         size: plan.size,
-        endpoints: found.endpoints,
+        endpoints: measured.endpoints,
         latency_ms: mean(&latencies),
-        download_mbps: found.down.mbps,
-        upload_mbps: found.up.mbps,
-        reaches_endpoints: found.reaches,
-        bytes: found.down.bytes + found.up.bytes,
+        download_mbps: measured.down.mbps,
+        upload_mbps: measured.up.mbps,
+        reaches_endpoints: measured.reaches,
+        bytes: measured.down.bytes + measured.up.bytes,
         took_ms: u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
-        failure: (!found.failures.is_empty()).then(|| found.failures.join("; ")),
+        failure: (!measured.failures.is_empty()).then(|| measured.failures.join("; ")),
     };
     result.truncated()
 }
 
 impl NodeTestResults {
+    /// Measures and records the latency, the download and the upload. Returns an error if the test cannot proceed to
+    /// the transfers. A failed transfer is only recorded.
     async fn run_stages(
         &mut self,
         plan: &NodeTestPlan,
@@ -120,12 +122,6 @@ impl NodeTestResults {
         progress: &ProgressSender,
         deadline: Instant,
     ) -> Result<(), String> {
-        let SpeedTestSettings {
-            endpoints,
-            download,
-            upload,
-            ..
-        } = &plan.testing;
         context.check_address(plan.node.at, AddressOrigin::Node)?;
         let path = connection_path(plan, &plan.node, context)?;
         let mut targets = ResolvedTargets {
@@ -133,12 +129,7 @@ impl NodeTestResults {
             names: NameResolver::from_system_files(),
             addresses: HashMap::new(),
         };
-        let hosts = endpoints
-            .iter()
-            .chain(download)
-            .chain(upload)
-            .filter_map(SpeedTarget::host);
-        targets.resolve_hosts(hosts.cloned()).await;
+        targets.resolve_hosts(configured_hosts(&plan.testing).cloned()).await;
 
         progress.send_progress(SpeedTestStage::Latency, 0, 0);
         if plan.testing.way == SpeedTestPath::Container {
@@ -153,12 +144,10 @@ impl NodeTestResults {
                 .await?;
         }
 
+        let SpeedTestSettings { download, upload, .. } = &plan.testing;
         for (target, stage) in [(download, SpeedTestStage::Download), (upload, SpeedTestStage::Upload)] {
             let Some(target) = target else { continue };
-            // Download and upload share the remaining time.
-            let left = deadline.saturating_duration_since(sys::now());
-            let is_halved = stage == SpeedTestStage::Download && upload.is_some();
-            let until = sys::now() + if is_halved { left / 2 } else { left };
+            let until = transfer_deadline(&plan.testing, stage, deadline);
             match run_transfer(plan, &path, &mut targets, target, stage, until, progress).await {
                 Ok((stats, interruption)) => self.record_transfer(stage, stats, interruption),
                 Err(why) => self.record_transfer(stage, TransferStats::default(), Some(why)),
@@ -181,6 +170,25 @@ impl NodeTestResults {
             self.up = moved;
         }
     }
+}
+
+/// Returns the hosts of the endpoints, the download and the upload in these settings.
+fn configured_hosts(settings: &SpeedTestSettings) -> impl Iterator<Item = &Host> {
+    settings
+        .endpoints
+        .iter()
+        .chain(&settings.download)
+        .chain(&settings.upload)
+        .filter_map(SpeedTarget::host)
+}
+
+/// Returns the deadline for a transfer that starts now. A download leaves half of the remaining time to the upload, if
+/// the test has an upload.
+fn transfer_deadline(settings: &SpeedTestSettings, stage: SpeedTestStage, test_deadline: Instant) -> Instant {
+    let time_left = test_deadline.saturating_duration_since(sys::now());
+    let upload_follows = stage == SpeedTestStage::Download && settings.upload.is_some();
+    let time_limit = if upload_follows { time_left / 2 } else { time_left };
+    sys::now() + time_limit
 }
 
 fn stage_name(stage: SpeedTestStage) -> &'static str {
@@ -216,7 +224,8 @@ fn connection_path(
 /// Maximum number of redirects that the transfer of a speed test follows.
 const REDIRECTS_MAX: usize = 3;
 
-/// Runs the download or the upload of a speed test, and follows redirects.
+/// Runs the download or the upload of a speed test, and follows redirects. Returns the size and speed of the transfer,
+/// with the reason if it was interrupted. Returns an error if nothing was measured.
 async fn run_transfer(
     plan: &NodeTestPlan,
     path: &ConnectionPath,
@@ -230,6 +239,7 @@ async fn run_transfer(
     let mut target = target.clone();
     for _ in 0..=REDIRECTS_MAX {
         let transfer = match &target.address {
+            // A target that is only a path refers to the node itself.
             None => {
                 let tls = targets
                     .context
@@ -244,16 +254,16 @@ async fn run_transfer(
             }
         };
 
-        let opened = path
+        let connection = path
             .open_connection(transfer.at, deadline)
             .await
-            .map_err(|broken| broken.to_string())?;
-        let got = match stage {
-            SpeedTestStage::Upload => upload(opened, &transfer, bytes, deadline, progress).await,
-            _ => download(opened, &transfer, bytes, deadline, progress).await,
+            .map_err(|error| error.to_string())?;
+        let outcome = match stage {
+            SpeedTestStage::Upload => upload(connection, &transfer, bytes, deadline, progress).await,
+            _ => download(connection, &transfer, bytes, deadline, progress).await,
         };
-        match got.map_err(|broken| broken.to_string())? {
-            TransferOutcome::Bytes(moved, why) => return Ok((moved, why)),
+        match outcome.map_err(|error| error.to_string())? {
+            TransferOutcome::Bytes(stats, interruption) => return Ok((stats, interruption)),
             TransferOutcome::Elsewhere(location) => {
                 target = resolve_redirect(plan, &target, &location, &targets.context.allowed)?;
                 targets.resolve_hosts(target.host().cloned().into_iter()).await;
@@ -271,34 +281,26 @@ fn resolve_redirect(
     allowed: &AllowedTargets,
 ) -> Result<SpeedTarget, String> {
     let error_for = |why: &str| format!("cannot follow the redirect to {location:?}: {why}");
-    let server = from.address.as_ref().unwrap_or(&plan.node.address);
-    let mut path_only = from.clone();
-    path_only.address = None;
-    let url = complete_url(&path_only.to_string(), server.tls, location);
+    let current_server = from.address.as_ref().unwrap_or(&plan.node.address);
+
+    // Without its address, a target prints as its path, which is the base for a relative location.
+    let mut from_path = from.clone();
+    from_path.address = None;
+    let url = complete_url(&from_path.to_string(), current_server.tls, location);
     let mut to: SpeedTarget = url.parse().map_err(|error| error_for(&format!("{error}")))?;
 
-    let Some(address) = to.address.as_ref().filter(|address| *address != server) else {
+    let different_server = to.address.as_ref().filter(|address| *address != current_server);
+    let Some(new_server) = different_server else {
         // The redirect stays on the same server.
         to.address.clone_from(&from.address);
         return Ok(to);
     };
 
-    if server.tls && !address.tls {
+    if current_server.tls && !new_server.tls {
         return Err(error_for("it leads from https to http"));
     }
-    let SpeedTestSettings {
-        endpoints,
-        download,
-        upload,
-        ..
-    } = &plan.testing;
-    let mut configured_hosts = endpoints
-        .iter()
-        .chain(download)
-        .chain(upload)
-        .filter_map(SpeedTarget::host);
-    let is_configured = configured_hosts.any(|host| *host == address.host);
-    if is_configured || allowed.allows_redirect_to(&address.host) {
+    let is_configured = configured_hosts(&plan.testing).any(|host| *host == new_server.host);
+    if is_configured || allowed.allows_redirect_to(&new_server.host) {
         Ok(to)
     } else {
         Err(error_for(

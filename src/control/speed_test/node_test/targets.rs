@@ -20,26 +20,28 @@ pub(super) struct ResolvedTargets<'m> {
 }
 
 impl ResolvedTargets<'_> {
-    /// Resolves the names of all hosts concurrently.
+    /// Resolves the names of all hosts concurrently, and stores the addresses or the error of each host.
     pub(super) async fn resolve_hosts(&mut self, hosts: impl Iterator<Item = Host>) {
         let mut resolving = JoinSet::new();
         for host in hosts {
+            if self.addresses.contains_key(&host) {
+                continue;
+            }
+
+            // A name keeps this error until the result of its lookup replaces it below.
             let addresses = match &host {
                 Host::Ip(ip) => Ok(vec![*ip]),
                 Host::Name(_) => Err("its host name was not resolved".to_owned()),
             };
-            if self.addresses.contains_key(&host) {
-                continue;
-            }
             self.addresses.insert(host.clone(), addresses);
             if let Host::Name(name) = host {
                 let names = self.names.clone();
                 resolving.spawn(async move {
                     let resolved = names.resolve(&name).await;
-                    (
-                        Host::Name(name),
-                        resolved.map(|found| found.addresses).map_err(|error| error.to_string()),
-                    )
+                    let addresses = resolved
+                        .map(|answer| answer.addresses)
+                        .map_err(|error| error.to_string());
+                    (Host::Name(name), addresses)
                 });
             }
         }

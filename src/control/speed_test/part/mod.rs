@@ -15,6 +15,7 @@ use evenkeel_cluster::state::State;
 use evenkeel_core::model::{Electors, NodeKey, PeerId, PeerState, SpeedTestResult, Term};
 use evenkeel_core::sys::{self, Rng};
 use evenkeel_core::view::View;
+use tokio::sync::oneshot;
 
 use self::running_test::{RunningTest, running_test_time_left};
 use super::assignment::list_regular_tests;
@@ -41,11 +42,11 @@ pub(super) struct SpeedTests {
     queue: TestQueue,
     schedule: TestSchedule,
     /// Source of the current schedule: the view, and the interval for speed tests of links between peers.
-    followed: Option<(Arc<View>, Option<Duration>)>,
+    schedule_source: Option<(Arc<View>, Option<Duration>)>,
     fence: SlotFence,
     /// Slots for speed tests that this peer grants as the leader; `None` if it is not the leader.
     slots: Option<SpeedTestSlots>,
-    request_slot_at: Instant,
+    request_reports_at: Instant,
     running: Option<RunningTest>,
     schedule_at: Instant,
     /// Start time of this part, in milliseconds since 1970. With the number of tests since then, it makes the ids of
@@ -63,7 +64,7 @@ pub(super) enum SpeedEvent {
     Slot(SlotResponse, Instant),
     Measured(Box<Result<SpeedTestResult, String>>),
     /// Running speed tests of another peer with their remaining milliseconds, requested as the leader of this term.
-    Measures(Term, PeerId, Vec<(TestTarget, u64)>),
+    RunningTestsReported(Term, PeerId, Vec<(TestTarget, u64)>),
 }
 
 type SpeedStep = Step<SpeedEvent>;
@@ -80,10 +81,10 @@ impl Part for SpeedTests {
             setup,
             queue: TestQueue::default(),
             schedule: TestSchedule::default(),
-            followed: None,
+            schedule_source: None,
             fence: SlotFence::default(),
             slots: None,
-            request_slot_at: sys::now(),
+            request_reports_at: sys::now(),
             running: None,
             schedule_at: sys::now(),
             began_ms: sys::wall_now_ms(),
@@ -93,7 +94,7 @@ impl Part for SpeedTests {
     }
 
     fn on_wake(&mut self, step: &mut SpeedStep) {
-        if self.followed.is_none() {
+        if self.schedule_source.is_none() {
             step.perform(
                 self.handle
                     .results
@@ -109,30 +110,15 @@ impl Part for SpeedTests {
         match event {
             SpeedEvent::Request(request) => self.handle_request(request, step),
             SpeedEvent::Message(message) => self.handle_link_message(message),
-            SpeedEvent::Measures(term, peer, measures) => {
+            SpeedEvent::RunningTestsReported(term, peer, running_tests) => {
                 if let Some(slots) = self.slots.as_mut().filter(|slots| slots.term() == term) {
-                    let measures = measures
+                    let times_left = running_tests
                         .into_iter()
                         .map(|(subject, ms)| (subject, Duration::from_millis(ms)));
-                    slots.add_report(&peer, measures.collect(), now);
+                    slots.add_report(&peer, times_left.collect(), now);
                 }
             }
-            SpeedEvent::Slot(slot, requested_at) => {
-                // A late slot, or one of an earlier leader, may belong to another peer by now.
-                let is_late = now.saturating_duration_since(requested_at) > ANSWER_LIMIT * 2;
-                let slot = match slot {
-                    SlotResponse::Given { term, .. } if is_late || !self.fence.accepts_term(term) => {
-                        SlotResponse::Unsettled
-                    }
-                    slot => slot,
-                };
-                let request = self.queue.handle_slot_response(&slot, now);
-                if let Some(request) = request
-                    && let SlotResponse::Given { term, number } = slot
-                {
-                    self.start_test(request, term, number, requested_at + SLOT_LASTS, step);
-                }
-            }
+            SpeedEvent::Slot(response, requested_at) => self.handle_slot_response(response, requested_at, step),
             SpeedEvent::Measured(result) => self.finish_test(*result, step),
         }
     }
@@ -169,16 +155,18 @@ impl SpeedTests {
     /// As a new leader, asks the peers for their running speed tests until all have responded.
     fn request_missing_reports(&mut self, step: &mut SpeedStep) {
         let now = step.now;
-        if self.request_slot_at <= now
+        if self.request_reports_at <= now
             && let Some(slots) = &mut self.slots
         {
-            self.request_slot_at = now + REQUEST_INTERVAL;
+            self.request_reports_at = now + REQUEST_INTERVAL;
             let term = slots.term();
             for peer in slots.unreported_peers(now).cloned() {
                 let handle = self.handle.clone();
                 step.spawn(async move {
                     match handle.send_request(&peer, SpeedTestRequest::Measures { term }).await? {
-                        SpeedTestResponse::Measures(measures) => Some(SpeedEvent::Measures(term, peer, measures)),
+                        SpeedTestResponse::Measures(measures) => {
+                            Some(SpeedEvent::RunningTestsReported(term, peer, measures))
+                        }
                         _ => None,
                     }
                 });
@@ -209,6 +197,25 @@ impl SpeedTests {
         }
     }
 
+    /// Passes the leader's response to the queue, and starts the test if the leader has granted a valid slot.
+    fn handle_slot_response(&mut self, mut response: SlotResponse, requested_at: Instant, step: &mut SpeedStep) {
+        let now = step.now;
+        // A late slot, or one of an earlier leader, may belong to another peer by now. The queue then asks again.
+        let is_late = now.saturating_duration_since(requested_at) > ANSWER_LIMIT * 2;
+        if let SlotResponse::Given { term, .. } = response
+            && (is_late || !self.fence.accepts_term(term))
+        {
+            response = SlotResponse::Unsettled;
+        }
+
+        let test_to_start = self.queue.handle_slot_response(&response, now);
+        if let Some(request) = test_to_start
+            && let SlotResponse::Given { term, number } = response
+        {
+            self.start_test(request, term, number, requested_at + SLOT_LASTS, step);
+        }
+    }
+
     fn next_test_id(&mut self) -> String {
         self.tests += 1;
         format!("{}-{}-{}", self.context.own.id, self.began_ms, self.tests)
@@ -225,57 +232,44 @@ impl SpeedTests {
     /// when it no longer is.
     fn update_leader_slots(&mut self, state: &State, now: Instant) {
         let status = &state.election;
-        let term = match status.leadership {
+        let leading_term = match status.leadership {
             Leadership::Own { term, .. } => Some(term),
             Leadership::Nobody | Leadership::Other { .. } => None,
         };
-        if self.slots.as_ref().map(SpeedTestSlots::term) == term {
+        let slots_term = self.slots.as_ref().map(SpeedTestSlots::term);
+        if slots_term == leading_term {
             return;
         }
 
-        self.request_slot_at = now;
-        let Some(term) = term else {
+        self.request_reports_at = now;
+        let Some(term) = leading_term else {
             self.slots = None;
             return;
         };
 
-        let own = &self.context.own.id;
+        let own_id = &self.context.own.id;
         // Any known peer may hold a slot of an earlier leader, even if it is unreachable now. Peers that left the
-        // cluster do not.
-        let listed = state
+        // cluster hold none. New slots are granted only after waiting for the reports of all possible holders.
+        let known_peers = state
             .peers
             .iter()
             .filter(|row| row.state != PeerState::Refused && !row.leaving)
             .map(|row| &row.id);
         let electors = status.electors.iter().flat_map(Electors::iter);
-        let all: BTreeSet<PeerId> = listed.chain(electors).chain([own]).cloned().collect();
+        let possible_holders: BTreeSet<PeerId> = known_peers.chain(electors).chain([own_id]).cloned().collect();
 
-        let mut slots = SpeedTestSlots::new(term, all.into_iter(), now);
+        let mut slots = SpeedTestSlots::new(term, possible_holders.into_iter(), now);
         self.fence.raise_term(term);
-        slots.add_report(own, running_test_time_left(self.running.as_ref(), now), now);
+        slots.add_report(own_id, running_test_time_left(self.running.as_ref(), now), now);
         self.slots = Some(slots);
     }
 
+    /// Responds to a request from a peer, which may be this peer.
     fn handle_request(&mut self, SpeedPartRequest { request, from, reply }: SpeedPartRequest, step: &mut SpeedStep) {
         let now = step.now;
-        let answer = match request {
+        let response = match request {
             SpeedTestRequest::Take(subject) => {
-                let slot = self
-                    .slots
-                    .as_mut()
-                    .map_or(SlotResponse::NoLeader, |slots| slots.grant_slot(&subject, &from, now));
-                let SlotResponse::Given { term, .. } = slot else {
-                    let _ = reply.send(SpeedTestResponse::Slot(slot));
-                    return;
-                };
-
-                // The slot is valid only if this peer is still the leader after granting it.
-                let catalog = self.handle.catalog.clone();
-                step.perform(async move {
-                    let is_leader = catalog.confirm_leadership(term, ANSWER_LIMIT).await;
-                    let slot = if is_leader { slot } else { SlotResponse::NoLeader };
-                    let _ = reply.send(SpeedTestResponse::Slot(slot));
-                });
+                self.handle_slot_request(&subject, &from, reply, step);
                 return;
             }
             SpeedTestRequest::Free { term, number } => {
@@ -285,42 +279,74 @@ impl SpeedTests {
                 SpeedTestResponse::Noted
             }
             SpeedTestRequest::Measures { term } => {
+                // A new leader asks which test this peer runs. From now on, slots of earlier leaders are rejected.
                 self.fence.raise_term(term);
-                let measures = running_test_time_left(self.running.as_ref(), now);
+                let times_left = running_test_time_left(self.running.as_ref(), now);
                 SpeedTestResponse::Measures(
-                    measures
+                    times_left
                         .into_iter()
                         .map(|(subject, left)| (subject, round_up_to_ms(left)))
                         .collect(),
                 )
             }
             SpeedTestRequest::Run { id, subject, size } => {
-                let is_taken = self.queue.enqueue_test(TestRequest { id, subject, size }, true, now);
-                if is_taken {
+                let is_followed = true;
+                let is_queued = self
+                    .queue
+                    .enqueue_test(TestRequest { id, subject, size }, is_followed, now);
+                if is_queued {
                     SpeedTestResponse::Noted
                 } else {
                     SpeedTestResponse::Full
                 }
             }
-            SpeedTestRequest::Follow { id } => {
-                let progress = self
-                    .running
-                    .as_ref()
-                    .map(|running| *running.progress.borrow())
-                    .unwrap_or_default();
-                match self.queue.follow_test(&id, progress, now) {
-                    TestStatus::Goes(progress, behind) => SpeedTestResponse::Goes { progress, behind },
-                    TestStatus::Over(result) => match *result {
-                        Ok(result) => SpeedTestResponse::Over(Box::new(result)),
-                        Err(why) => SpeedTestResponse::NotDone { why },
-                    },
-                    TestStatus::Unknown => SpeedTestResponse::Unknown,
-                }
-            }
+            SpeedTestRequest::Follow { id } => self.follow_test(&id, now),
             SpeedTestRequest::Results { .. } => SpeedTestResponse::Unknown,
         };
         // The client may be gone.
-        let _ = reply.send(answer);
+        let _ = reply.send(response);
+    }
+
+    /// Grants or denies a slot. A denial is sent at once, and a grant only after this peer has confirmed that it leads.
+    fn handle_slot_request(
+        &mut self,
+        subject: &TestTarget,
+        from: &PeerId,
+        reply: oneshot::Sender<SpeedTestResponse>,
+        step: &mut SpeedStep,
+    ) {
+        let slot = self.slots.as_mut().map_or(SlotResponse::NoLeader, |slots| {
+            slots.grant_slot(subject, from, step.now)
+        });
+        let SlotResponse::Given { term, .. } = slot else {
+            let _ = reply.send(SpeedTestResponse::Slot(slot));
+            return;
+        };
+
+        // The slot is valid only if this peer is still the leader after granting it.
+        let catalog = self.handle.catalog.clone();
+        step.perform(async move {
+            let is_leader = catalog.confirm_leadership(term, ANSWER_LIMIT).await;
+            let slot = if is_leader { slot } else { SlotResponse::NoLeader };
+            let _ = reply.send(SpeedTestResponse::Slot(slot));
+        });
+    }
+
+    /// Returns the progress or the result of a test, and notes that its client still waits for it.
+    fn follow_test(&mut self, id: &str, now: Instant) -> SpeedTestResponse {
+        let progress = self
+            .running
+            .as_ref()
+            .map(|running| *running.progress.borrow())
+            .unwrap_or_default();
+        match self.queue.follow_test(id, progress, now) {
+            TestStatus::Goes(progress, behind) => SpeedTestResponse::Goes { progress, behind },
+            TestStatus::Over(result) => match *result {
+                Ok(result) => SpeedTestResponse::Over(Box::new(result)),
+                Err(why) => SpeedTestResponse::NotDone { why },
+            },
+            TestStatus::Unknown => SpeedTestResponse::Unknown,
+        }
     }
 }
 
@@ -329,27 +355,28 @@ impl SpeedTests {
     /// results of nodes that moved to another server or address, or no longer exist.
     fn update_schedule(&mut self, state: &State, now: Instant) {
         let view = self.context.view.load();
-        let every = self.setup.settings.borrow().peers_every;
+        let peers_every = self.setup.settings.borrow().peers_every;
         // Replaced every time, because an old view keeps the old state of every node in memory.
-        if let Some((old_view, old_every)) = self.followed.replace((Arc::clone(&view), every))
+        let previous_source = self.schedule_source.replace((Arc::clone(&view), peers_every));
+        if let Some((old_view, old_peers_every)) = previous_source
             && view.has_same_catalog_and_instances_as(&old_view)
             && Arc::ptr_eq(view.members(), old_view.members())
-            && old_every == every
+            && old_peers_every == peers_every
         {
             return;
         }
 
         self.schedule
-            .replace_tests(list_regular_tests(&view, every), now, &mut self.rng);
+            .replace_tests(list_regular_tests(&view, peers_every), now, &mut self.rng);
 
         let nodes = view.pools().flat_map(|pool| &pool.nodes).map(|node| node.settings());
-        let stay: BTreeSet<NodeKey> = nodes
+        let current_placements: BTreeSet<NodeKey> = nodes
             .map(|node| NodeKey::of_placement(&node.id, &node.address, node.server.as_ref()))
             .collect();
-        if state.report.speeds.keys().any(|key| !stay.contains(key)) {
-            self.context
-                .state
-                .update(|state| Arc::make_mut(&mut state.report.speeds).retain(|key, _| stay.contains(key)));
+        if state.report.speeds.keys().any(|key| !current_placements.contains(key)) {
+            self.context.state.update(|state| {
+                Arc::make_mut(&mut state.report.speeds).retain(|key, _| current_placements.contains(key));
+            });
         }
     }
 }

@@ -56,7 +56,8 @@ fn permitted_plan(mut plan: NodeTestPlan, guard: &ConnectionGuard) -> Result<Nod
 }
 
 impl SpeedTests {
-    /// Starts a speed test for which the leader has granted a slot.
+    /// Starts a speed test for which the leader has granted a slot. The slot expires at `until`. The test runs in a
+    /// task, which reports the result as an event, also if the test cannot begin.
     pub(super) fn start_test(
         &mut self,
         request: TestRequest,
@@ -68,31 +69,32 @@ impl SpeedTests {
         let TestRequest { id, subject, size } = request;
         let (progress_sender, progress) = ProgressSender::new();
         let (canceler, stop) = oneshot::channel();
-        let (receipts, mut received) = mpsc::channel(RECEIPTS_MAX);
+        let (receipts, mut receipt_receiver) = mpsc::channel(RECEIPTS_MAX);
         let own = self.context.own.clone();
 
-        let mut placement = None;
-        match &subject {
+        let placement = match &subject {
             TestTarget::Node(node) => {
                 let planned = plan_node_test(&self.context.view.load(), node, id, size, &own);
-                placement = planned.as_ref().ok().map(|(_, placement)| *placement);
+                let placement = planned.as_ref().ok().map(|(_, placement)| *placement);
                 let context = self.node_test_context();
-                step.spawn(measure(async move {
-                    let plan = permitted_plan(planned?.0, &context.guard)?;
+                step.spawn(run_catching_panic(async move {
+                    let (plan, _) = planned?;
+                    let plan = permitted_plan(plan, &context.guard)?;
                     measure_node(plan, context, progress_sender, stop).await
                 }));
+                placement
             }
             TestTarget::Peer(to) => {
                 let member = step.state.members.others().find(|member| member.id == *to);
-                let path = self
+                let link_and_region = self
                     .context
                     .link
                     .clone()
                     .zip(member.map(|member| member.region.clone()));
                 let to = to.clone();
                 let size = size.unwrap_or_default();
-                step.spawn(measure(async move {
-                    let (link, region) = path.ok_or_else(|| format!("peer {to} is not reachable"))?;
+                step.spawn(run_catching_panic(async move {
+                    let (link, region) = link_and_region.ok_or_else(|| format!("peer {to} is not reachable"))?;
                     let plan = LinkTestPlan {
                         id,
                         own,
@@ -103,11 +105,12 @@ impl SpeedTests {
                     tokio::select! {
                         biased;
                         _ = stop => Err(NOBODY_WAITS.to_owned()),
-                        result = run_link_test(&plan, &link, &mut received, &progress_sender) => Ok(result),
+                        result = run_link_test(&plan, &link, &mut receipt_receiver, &progress_sender) => Ok(result),
                     }
                 }));
+                None
             }
-        }
+        };
 
         self.running = Some(RunningTest {
             subject,
@@ -195,13 +198,14 @@ impl SpeedTests {
 }
 
 /// Runs a test. Its panic ends only the test.
-async fn measure(test: impl Future<Output = Result<SpeedTestResult, String>>) -> SpeedEvent {
+async fn run_catching_panic(test: impl Future<Output = Result<SpeedTestResult, String>>) -> SpeedEvent {
     let result = catch_panic(test)
         .await
         .unwrap_or_else(|panic| Err(format!("the test failed unexpectedly: {panic}")));
     SpeedEvent::Measured(Box::new(result))
 }
 
+/// Runs the speed test of a node on a thread of its own. Dropping the sender of `stop` cancels the test.
 async fn measure_node(
     plan: NodeTestPlan,
     context: NodeTestContext,
@@ -209,8 +213,8 @@ async fn measure_node(
     stop: oneshot::Receiver<()>,
 ) -> Result<SpeedTestResult, String> {
     // A measurement inside a container cannot be canceled. So the test always runs to its end, and the node keeps its
-    // slot until then.
-    let (_keeps_running, never_canceled) = oneshot::channel();
+    // slot until then. Such a test gets a stop signal that never fires, because its sender stays alive here.
+    let (_idle_sender, never_canceled) = oneshot::channel();
     let stop = if plan.testing.way == SpeedTestPath::Container {
         never_canceled
     } else {
@@ -222,9 +226,11 @@ async fn measure_node(
         stop,
     )
     .await;
-    measured
-        .map_err(|error| format!("cannot start a thread: {error}"))?
-        .ok_or_else(|| NOBODY_WAITS.to_owned())
+    match measured {
+        Ok(Some(result)) => Ok(result),
+        Ok(None) => Err(NOBODY_WAITS.to_owned()),
+        Err(error) => Err(format!("cannot start a thread: {error}")),
+    }
 }
 
 /// Returns the target of the running speed test, with the maximum time that the test still takes.
