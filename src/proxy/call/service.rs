@@ -256,11 +256,11 @@ impl PendingCall<'_> {
 
         let exchange = match received {
             Ok(exchange) => exchange,
-            Err(timeout) => {
+            Err(failure) => {
                 // A firewall may have dropped the connection, while health checks pass on new ones.
                 caller.connections.discard(node, &connection.setup);
-                self.end_failed_attempt(picked, &connection, timeout, sent_at);
-                return Err((timeout, CallError::Timeout(node.settings().id.clone())));
+                self.end_failed_attempt(picked, &connection, failure, sent_at);
+                return Err((failure, CallError::Timeout(node.settings().id.clone())));
             }
         };
         match exchange {

@@ -141,7 +141,7 @@ pub(super) struct CheckState {
     checks_failed: u64,
     /// Number of equal results in a row: positive for passed checks, negative for failed ones.
     streak: i32,
-    /// Grade of the last check, up or degraded; `None` unless that check passed.
+    /// Grade of the last passed check, up or degraded; `None` before the first one, and after the node fails a check.
     last_grade: Option<Health>,
     /// Number of good results in a row with `last_grade`.
     grade_streak: u32,
