@@ -169,19 +169,19 @@ pub(crate) async fn start_on(
     allowed: impl Future<Output = ()> + Send + 'static,
 ) -> Result<Peer, StartError> {
     let BoundSockets {
-        api: bound,
-        peer: sockets,
+        api: bound_api,
+        peer: peer_sockets,
     } = sockets;
-    let service = ServiceRuntime::start(&bound).map_err(StartError::Thread)?;
+    let service = ServiceRuntime::start(&bound_api).map_err(StartError::Thread)?;
 
     let certificates = settings.certificates();
-    let peer = peer::Peer::start_on(settings.peer.clone(), bound.url(), sockets).await?;
+    let peer = peer::Peer::start_on(settings.peer.clone(), bound_api.url(), peer_sockets).await?;
     peer.handles()
         .set_settings(&settings.peer, Vec::new(), find_catalog_warnings);
     peer.set_certificate_validity(certificates);
 
-    if let Some(handle) = service.0.as_ref().map(|runtime| runtime.handle().clone()) {
-        peer.add(api::child(peer.handles().clone(), bound.clone(), handle))
+    if let Some(api_runtime) = service.0.as_ref().map(|runtime| runtime.handle().clone()) {
+        peer.add(api::child(peer.handles().clone(), bound_api.clone(), api_runtime))
             .await?;
     }
     peer.open(allowed);
@@ -190,7 +190,7 @@ pub(crate) async fn start_on(
     Ok(Peer {
         _goodbye: Goodbye::for_peer(&peer),
         peer,
-        api: bound,
+        api: bound_api,
         service,
         caller,
         registrations: Registrations::default(),

@@ -88,18 +88,19 @@ pub(crate) async fn pick_or_queue(
     attempted: &AttemptedNodes,
     is_browser: impl FnOnce() -> bool,
 ) -> Result<PickedNode, NoNodeError> {
-    let mut picked = pick_now(source, pick_request, attempted);
-    if matches!(picked, Err(UnavailableError::NoNode))
-        && let Some(pool) = source
-            .current_pool(pick_request.pool)
-            .filter(|pool| pool.settings().is_asleep())
+    let mut pick_result = pick_now(source, pick_request, attempted);
+
+    // A pool that is asleep has no running node. Setting `is_wanted` asks the control plane to start one.
+    if matches!(pick_result, Err(UnavailableError::NoNode))
+        && let Some(pool) = source.current_pool(pick_request.pool)
+        && pool.settings().is_asleep()
         && let Some(scaling) = &pool.settings().scaling
     {
         pool.live.is_wanted.store(true, Relaxed);
         if scaling.wake_page && is_browser() {
             return Err(NoNodeError::Waking);
         }
-        picked = Box::pin(wait_for_first_node(
+        pick_result = Box::pin(wait_for_first_node(
             source,
             &pool,
             scaling.wake_timeout,
@@ -109,7 +110,7 @@ pub(crate) async fn pick_or_queue(
         .await;
     }
 
-    match picked {
+    match pick_result {
         Ok(picked) => Ok(picked),
         Err(UnavailableError::NoNode) => Err(NoNodeError::Unusable),
         Err(UnavailableError::OverCapacity) => {
@@ -182,8 +183,8 @@ pub(crate) fn pick_next_now(
 
 /// Picks a node and takes a slot there, unless the function `check` returns an error for the view.
 ///
-/// A node that is removed or drained is stopped once nothing is in flight there, and that may have been checked just
-/// before this slot was taken. So a newer view is checked too.
+/// A removed or drained node is stopped once it has no requests in flight, which may be found just before this function
+/// takes its slot. So if the view changed during the pick and no longer allows the node, the pick is repeated.
 fn try_pick(
     source: &impl PickSource,
     pick_request: &PickRequest<'_>,
@@ -213,8 +214,8 @@ fn try_pick(
     }
 }
 
-/// Waits in the queue until a node has a free slot, or until the pool has a primary. If the other one is missing
-/// afterwards, waits in the queue for that.
+/// Queues a request for what it is `lacking`, a free slot or a primary, and then picks a node. Each has its own queue,
+/// and a request may move between them: a new primary may be full, for example. `queue_timeout` limits the total wait.
 async fn wait_for_node(
     source: &impl PickSource,
     pick_request: &PickRequest<'_>,
@@ -237,19 +238,19 @@ async fn wait_for_node(
             Err(NoNodeError::QueueFull)
         };
 
-        let (position, may_stay) = match queue.wait(pool.settings().queue) {
-            Ok(position) => (position, true),
-            // The queued requests may all wait for the same node, because their sessions belong to it. So this one gets
-            // a single turn, in which it may find another node.
-            Err(QueueFullError) if has_free_slot(&pool) => match queue.wait(pool.settings().queue.saturating_mul(2)) {
-                Ok(position) => (position, false),
-                Err(QueueFullError) => return reject_as_queue_full(),
-            },
-            Err(QueueFullError) => return reject_as_queue_full(),
+        let length_max = pool.settings().queue;
+        let (joined, turns) = match queue.wait(length_max) {
+            // The queued requests may all wait for one full node, because their sessions belong to it. So the new
+            // request may exceed the length of the queue for a single turn, in which it can find the free slot.
+            Err(QueueFullError) if has_free_slot(&pool) => (queue.wait(length_max.saturating_mul(2)), Turns::Single),
+            joined => (joined, Turns::Unlimited),
+        };
+        let Ok(position) = joined else {
+            return reject_as_queue_full();
         };
 
-        let picking = pick_in_turn(source, pick_request, attempted, position, lacking, may_stay);
-        let Ok(picked) = timeout_at(deadline.into(), picking).await else {
+        let picking = pick_in_turn(source, pick_request, attempted, position, lacking, turns);
+        let Ok(pick_result) = timeout_at(deadline.into(), picking).await else {
             if lacking == UnavailableError::NoPrimary {
                 return Err(NoNodeError::NoPrimary);
             }
@@ -257,7 +258,7 @@ async fn wait_for_node(
             return Err(NoNodeError::QueueTimeout);
         };
 
-        match picked {
+        match pick_result {
             Ok(picked) => return Ok(picked),
             // The request has had its single turn.
             Err(error) if error == lacking => return reject_as_queue_full(),
@@ -266,30 +267,40 @@ async fn wait_for_node(
                 count_rejection(&pool.live, &pool.live.turned_away_over_capacity);
                 return Err(NoNodeError::OverCapacity);
             }
-            Err(other @ (UnavailableError::Full | UnavailableError::NoPrimary)) => lacking = other,
+            Err(now_lacking @ (UnavailableError::Full | UnavailableError::NoPrimary)) => lacking = now_lacking,
         }
     }
 }
 
-/// Tries to pick a node when a queued request has its turn. With `may_stay`, the request waits for further turns as
-/// long as the pick fails with `lacking`.
+/// The number of times that a queued request may try to pick a node.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Turns {
+    Single,
+    Unlimited,
+}
+
+/// Waits for the turn of a queued request, and tries to pick a node. With [`Turns::Unlimited`], the request waits for
+/// further turns as long as the pick fails with `lacking`.
 async fn pick_in_turn(
     source: &impl PickSource,
     pick_request: &PickRequest<'_>,
     attempted: &AttemptedNodes,
     mut position: QueuePosition,
     lacking: UnavailableError,
-    may_stay: bool,
+    turns: Turns,
 ) -> Result<PickedNode, UnavailableError> {
     let full_session_node = || source.with_view(|view| view.full_session_node(pick_request, attempted).map(Arc::clone));
+    // The key of the full node to which the request's session was bound in its last turn.
     let mut awaited_node = None;
 
     loop {
-        if awaited_node.is_some() || source.with_view(View::limits_regions) {
-            // Nothing notifies the queue when a session moves, or when a region has capacity again.
+        // Awaiting `position` waits for the turn. But nothing notifies the queue when a session moves to another node,
+        // or when a region has capacity again.
+        let needs_periodic_check = awaited_node.is_some() || source.with_view(View::limits_regions);
+        if needs_periodic_check {
             while timeout(CHECK_INTERVAL, &mut position).await.is_err() {
                 let has_session_moved =
-                    awaited_node.is_some() && full_session_node().map(|node| node.key) != awaited_node;
+                    awaited_node.is_some_and(|key| full_session_node().is_none_or(|node| node.key != key));
                 if has_session_moved || source.with_view(View::limits_regions) {
                     position.request_another_turn();
                 }
@@ -304,7 +315,7 @@ async fn pick_in_turn(
                 position.finish();
                 return Ok(picked);
             }
-            Err(error) if error == lacking && may_stay => {
+            Err(error) if error == lacking && turns == Turns::Unlimited => {
                 let node = full_session_node();
                 awaited_node = node.as_ref().map(|node| node.key);
                 match node {

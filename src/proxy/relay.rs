@@ -119,12 +119,12 @@ impl<'a> RelayedBytes<'a> {
 struct RelayedPair<'a> {
     client: &'a mut BufferedStream<Stream>,
     node: &'a mut BufferedStream<Stream>,
-    are_done: bool,
+    resets_on_drop: bool,
 }
 
 impl Drop for RelayedPair<'_> {
     fn drop(&mut self) {
-        if !self.are_done {
+        if self.resets_on_drop {
             self.client.io.abort_on_close();
             self.node.io.abort_on_close();
         }
@@ -196,20 +196,32 @@ impl RelayDirection {
         }
 
         if self.state == DirectionState::ShuttingDown && *opposite != DirectionState::Rejected {
-            if *opposite == DirectionState::Closed && matches!(to.io, Stream::Plain(_)) {
-                // The relay ends, and closing the socket has the same effect.
+            self.poll_close(cx, &mut to.io, opposite)?;
+        }
+        Ok(())
+    }
+
+    /// Tells the receiver that no more data follows. The state becomes `Closed` once that is done.
+    fn poll_close(
+        &mut self,
+        cx: &mut Context<'_>,
+        to: &mut Stream,
+        opposite: &DirectionState,
+    ) -> Result<(), PumpError> {
+        if *opposite == DirectionState::Closed && matches!(to, Stream::Plain(_)) {
+            // The relay ends now and the socket is closed, so a shutdown is not needed.
+            self.state = DirectionState::Closed;
+            return Ok(());
+        }
+
+        match Pin::new(to).poll_shutdown(cx) {
+            Poll::Ready(Ok(())) => self.state = DirectionState::Closed,
+            // The receiver has disconnected already. Nothing is lost, because everything was written to it.
+            Poll::Ready(Err(error)) if error.kind() == std::io::ErrorKind::NotConnected => {
                 self.state = DirectionState::Closed;
-                return Ok(());
             }
-            match Pin::new(&mut to.io).poll_shutdown(cx) {
-                Poll::Ready(Ok(())) => self.state = DirectionState::Closed,
-                // The other side has disconnected already. Nothing is lost, because everything was written to it.
-                Poll::Ready(Err(error)) if error.kind() == std::io::ErrorKind::NotConnected => {
-                    self.state = DirectionState::Closed;
-                }
-                Poll::Ready(Err(error)) => return Err(PumpError::Write(error)),
-                Poll::Pending => {}
-            }
+            Poll::Ready(Err(error)) => return Err(PumpError::Write(error)),
+            Poll::Pending => {}
         }
         Ok(())
     }
@@ -225,7 +237,7 @@ pub(crate) async fn relay(
     RelayLimits {
         idle,
         over: closing_reason,
-        mut withholds,
+        withholds: mut first_bytes_check,
     }: RelayLimits<'_>,
     buffers: &BufferPool,
     count_from_client: &dyn Fn(u64),
@@ -234,73 +246,105 @@ pub(crate) async fn relay(
     let mut pair = RelayedPair {
         client,
         node,
-        are_done: false,
+        resets_on_drop: true,
     };
-    let mut up = RelayDirection::new();
-    let mut down = RelayDirection::new();
+    let mut to_node = RelayDirection::new();
+    let mut to_client = RelayDirection::new();
     let mut is_first_poll = true;
-
-    let tick = idle / IDLE_TICKS;
-    let mut last_progress = 0;
-    let mut quiet_ticks = 0;
-    timer.set_deadline(sys::now() + tick);
+    let mut idle_detector = IdleDetector::start(timer, idle);
 
     poll_fn(|cx| {
         if let Some(end) = closing_reason() {
             return Poll::Ready(end);
         }
-        let RelayedPair { client, node, are_done } = &mut pair;
+        let RelayedPair {
+            client,
+            node,
+            resets_on_drop,
+        } = &mut pair;
 
-        if let Some(must_withhold) = withholds
+        if let Some(must_withhold) = first_bytes_check
             && let Poll::Ready(read) = poll_first_bytes(cx, client, buffers)
         {
             if read.is_err() {
                 return Poll::Ready(RelayEnd::Broken);
             }
             if must_withhold(client.input.filled()) {
-                *are_done = true;
+                *resets_on_drop = false;
                 return Poll::Ready(RelayEnd::Withheld);
             }
-            withholds = None;
+            first_bytes_check = None;
         }
 
-        let up_result = up.poll(cx, client, node, buffers, count_from_client, &down.state);
-        if is_first_poll && up.pump.bytes_written() == 0 {
+        let to_node_result = to_node.poll(cx, client, node, buffers, count_from_client, &to_client.state);
+        if is_first_poll && to_node.pump.bytes_written() == 0 {
+            // No client data has carried the last ACK of the TCP handshake, and the node may have to send first.
             node.io.send_delayed_ack();
         }
         is_first_poll = false;
-        if up_result.is_err() {
+        if to_node_result.is_err() {
             return Poll::Ready(RelayEnd::Broken);
         }
 
-        let down_result = down.poll(cx, node, client, buffers, count_to_client, &up.state);
-        if down_result.is_err() {
+        let to_client_result = to_client.poll(cx, node, client, buffers, count_to_client, &to_node.state);
+        if to_client_result.is_err() {
             return Poll::Ready(RelayEnd::Broken);
         }
 
-        // A side may send data and then reset its connection, for example a node that rejects a long request. That data
-        // still belongs to the other side. It has arrived already, so the relay does not wait for a blocked receiver.
-        let is_reset = (up.is_rejected() && !down.awaits_data()) || (down.is_rejected() && !up.awaits_data());
+        // A side may send data and then reset its connection, for example a node that rejects a long request. So after
+        // a reset, the opposite direction continues, but only while its receiver takes the data without blocking.
+        let is_reset =
+            (to_node.is_rejected() && !to_client.awaits_data()) || (to_client.is_rejected() && !to_node.awaits_data());
         if is_reset {
             return Poll::Ready(RelayEnd::Broken);
         }
-        if up.state == DirectionState::Closed && down.state == DirectionState::Closed {
-            *are_done = true;
+        if to_node.state == DirectionState::Closed && to_client.state == DirectionState::Closed {
+            *resets_on_drop = false;
             return Poll::Ready(RelayEnd::Closed);
         }
 
-        while timer.poll(cx).is_ready() {
-            let progress = up.pump.progress() + down.pump.progress();
-            quiet_ticks = if progress == last_progress { quiet_ticks + 1 } else { 0 };
-            last_progress = progress;
-            if quiet_ticks == IDLE_TICKS {
-                return Poll::Ready(RelayEnd::Idle);
-            }
-            timer.set_deadline(sys::now() + tick);
-        }
-        Poll::Pending
+        ready!(idle_detector.poll_idle(cx, to_node.pump.progress() + to_client.pump.progress()));
+        Poll::Ready(RelayEnd::Idle)
     })
     .await
+}
+
+/// Detects the idle timeout of a relay by checking its progress at regular ticks.
+struct IdleDetector<'a> {
+    timer: &'a mut DeadlineTimer,
+    tick: Duration,
+    last_progress: u64,
+    quiet_ticks: u32,
+}
+
+impl<'a> IdleDetector<'a> {
+    fn start(timer: &'a mut DeadlineTimer, idle_timeout: Duration) -> Self {
+        let tick = idle_timeout / IDLE_TICKS;
+        timer.set_deadline(sys::now() + tick);
+        Self {
+            timer,
+            tick,
+            last_progress: 0,
+            quiet_ticks: 0,
+        }
+    }
+
+    /// Completes once `progress` has stayed the same for [`IDLE_TICKS`] ticks in a row.
+    fn poll_idle(&mut self, cx: &mut Context<'_>, progress: u64) -> Poll<()> {
+        while self.timer.poll(cx).is_ready() {
+            self.quiet_ticks = if progress == self.last_progress {
+                self.quiet_ticks + 1
+            } else {
+                0
+            };
+            self.last_progress = progress;
+            if self.quiet_ticks == IDLE_TICKS {
+                return Poll::Ready(());
+            }
+            self.timer.set_deadline(sys::now() + self.tick);
+        }
+        Poll::Pending
+    }
 }
 
 /// Waits until the input buffer of a client has bytes, or its connection has ended.

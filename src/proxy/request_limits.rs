@@ -149,25 +149,26 @@ fn find_offense(
     }))
 }
 
-/// Takes back what a connection has counted against the rate limits of its routes. `rejection` is that of the limit at
-/// which the check ended.
+/// Takes back what a connection has counted against the rate limits of its routes. If [`try_limits`] returned a
+/// `rejection`, only the limits before the rejecting one have counted the connection, so the refund stops there.
 pub(crate) fn refund_rate_limits(
     limiter: &Limiter,
     decision: &RouteDecision,
     client: IpAddr,
     rejection: Option<&UncountedRejection<'_>>,
 ) {
-    let has_rejected =
+    // Each limit has its own counter of rejections, so the address of the counter identifies the limit.
+    let is_rejecting_limit =
         |counter: &AtomicU64| rejection.is_some_and(|rejection| std::ptr::eq(rejection.rejections, counter));
 
     for entry in decision.entries() {
-        if has_rejected(&entry.limited.by_rate) {
+        if is_rejecting_limit(&entry.limited.by_rate) {
             return;
         }
         if let Some(limit) = &entry.route.then.rate_limit {
             limiter.take_back(counter_scope(entry), limit, LimitKey::of(limit.per(), client, |_| None));
         }
-        if has_rejected(&entry.limited.by_connections) {
+        if is_rejecting_limit(&entry.limited.by_connections) {
             return;
         }
     }

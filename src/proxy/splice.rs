@@ -17,8 +17,10 @@ use super::buffer::{BufferPool, BufferSize, InputBuffer};
 #[derive(Default)]
 pub(crate) struct SplicePipe(Cell<Option<(PipeReader, PipeWriter)>>);
 
-/// Moves up to `bytes_max` bytes that have arrived at `from`, whose `input` is empty, and returns the number that `to`
-/// has accepted. An error is one of reading. The caller finds all other conditions with its next read or write.
+/// Moves up to `bytes_max` bytes from `from` through a pipe to `to`, and returns the number that `to` has accepted.
+/// Bytes that `to` does not accept go into `input`, the input buffer of `from`, which must be empty.
+///
+/// Returns only read errors. The caller notices a write error or the end of the input with its next read or write.
 pub(crate) fn splice_bytes(
     from: &TcpStream,
     input: &mut InputBuffer,
@@ -45,9 +47,10 @@ pub(crate) fn splice_bytes(
         splice(&reader, None, to, None, taken, SpliceFlags::NONBLOCK).unwrap_or(0)
     };
     if written < taken {
+        let left_in_pipe = taken - written;
         input.resize_if_empty(BufferSize::Bulk, buffers);
-        reader.read_exact(&mut input.free_space(buffers)[..taken - written])?;
-        input.mark_filled(taken - written);
+        reader.read_exact(&mut input.free_space(buffers)[..left_in_pipe])?;
+        input.mark_filled(left_in_pipe);
     }
 
     buffers.pipe.0.set(Some((reader, writer)));

@@ -30,6 +30,13 @@ impl Default for ScratchBuffer {
     }
 }
 
+/// The outcome of reading encrypted input.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Received {
+    Data,
+    Eof,
+}
+
 /// A TLS connection, from its handshake to its end.
 #[derive(Debug)]
 pub(crate) struct TlsStream {
@@ -37,24 +44,25 @@ pub(crate) struct TlsStream {
     transport: Stream,
     session: Connection,
     scratch: ScratchBuffer,
-    /// Encrypted input that rustls did not get yet, because the reader accepted no more data. Starts at `fed`.
-    rest: Vec<u8>,
-    fed: usize,
+    /// Encrypted input that rustls did not get yet, because the reader accepted no more data.
+    leftover: Vec<u8>,
+    /// Number of bytes at the start of `leftover` that rustls has got since.
+    leftover_used: usize,
     /// True if the kernel did not accept all encrypted output.
     is_blocked: bool,
     close_sent: bool,
 }
 
 impl TlsStream {
-    /// Creates a TLS connection. `rest`: bytes that were read before and that `session` did not get yet.
-    pub(crate) fn new(transport: Stream, mut session: Connection, scratch: ScratchBuffer, rest: Vec<u8>) -> Self {
+    /// Creates a TLS connection. `leftover`: bytes that were read before and that `session` did not get yet.
+    pub(crate) fn new(transport: Stream, mut session: Connection, scratch: ScratchBuffer, leftover: Vec<u8>) -> Self {
         session.set_buffer_limit(Some(OUTPUT_BYTES_MAX));
         Self {
             transport,
             session,
             scratch,
-            rest,
-            fed: 0,
+            leftover,
+            leftover_used: 0,
             is_blocked: false,
             close_sent: false,
         }
@@ -80,15 +88,16 @@ impl TlsStream {
             if !self.session.is_handshaking() {
                 break;
             }
-            if ready!(self.poll_receive(cx, Self::process_input))? == 0 {
+            let received = ready!(self.poll_receive(cx, Self::process_input))?;
+            if received == Received::Eof {
                 return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
             }
         }
 
         // A TLS 1.3 server only has session tickets left to send. They are sent with its first data.
-        let is_left_for_data = matches!(&self.session, Connection::Server(_))
+        let is_tls13_server = matches!(&self.session, Connection::Server(_))
             && self.session.protocol_version() == Some(rustls::ProtocolVersion::TLSv1_3);
-        if is_left_for_data {
+        if is_tls13_server {
             Poll::Ready(Ok(()))
         } else {
             self.poll_send(cx)
@@ -160,32 +169,32 @@ impl TlsStream {
         Poll::Ready(Ok(()))
     }
 
-    /// Reads the available bytes. `take` consumes a part of them, and the rest is kept for later. Returns 0 at the end
-    /// of the connection.
+    /// Passes encrypted input to `consume`: the leftover of an earlier call, or else new bytes from the transport.
+    /// `consume` returns the number of bytes that it has used, and the others are kept for the next call.
     fn poll_receive(
         &mut self,
         cx: &mut Context<'_>,
-        take: impl FnOnce(&mut Self, &mut Context<'_>, &[u8]) -> io::Result<usize>,
-    ) -> Poll<io::Result<usize>> {
-        if !self.rest.is_empty() {
-            let rest = std::mem::take(&mut self.rest);
-            self.fed += take(self, cx, &rest[self.fed..])?;
-            if self.fed < rest.len() {
-                self.rest = rest;
+        consume: impl FnOnce(&mut Self, &mut Context<'_>, &[u8]) -> io::Result<usize>,
+    ) -> Poll<io::Result<Received>> {
+        if !self.leftover.is_empty() {
+            let leftover = std::mem::take(&mut self.leftover);
+            self.leftover_used += consume(self, cx, &leftover[self.leftover_used..])?;
+            if self.leftover_used < leftover.len() {
+                self.leftover = leftover;
             } else {
-                self.fed = 0;
+                self.leftover_used = 0;
             }
-            // Any number above 0 says that the connection has not ended.
-            return Poll::Ready(Ok(1));
+            return Poll::Ready(Ok(Received::Data));
         }
 
         let scratch = self.scratch.clone();
         let mut scratch = scratch.0.borrow_mut();
         let mut read = ReadBuf::new(&mut scratch);
         ready!(Pin::new(&mut self.transport).poll_read(cx, &mut read))?;
-        let used = take(self, cx, read.filled())?;
-        self.rest.extend_from_slice(&read.filled()[used..]);
-        Poll::Ready(Ok(read.filled().len()))
+        let used = consume(self, cx, read.filled())?;
+        self.leftover.extend_from_slice(&read.filled()[used..]);
+        let is_eof = read.filled().is_empty();
+        Poll::Ready(Ok(if is_eof { Received::Eof } else { Received::Data }))
     }
 
     /// Passes a portion of these bytes to rustls, and returns its length. An empty slice is the end of the connection.
@@ -234,19 +243,20 @@ impl AsyncRead for TlsStream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.is_blocked {
-            // A task that only reads must not leave output half written, because the other side waits for it. If the
-            // other side has reset the connection, it may have sent data before. The next write returns the error.
+            // A task that only reads must not leave output half written, because the other side waits for it. A write
+            // error is left to the next write, because data that arrived before a reset must still be read.
             let _ = this.poll_send(cx);
         }
 
-        let before = buf.filled().len();
+        let filled_at_start = buf.filled().len();
         let error = loop {
             let has_ended = match this.read_decrypted(buf) {
                 Ok(has_ended) => has_ended,
                 Err(error) => break error,
             };
-            let has_data = buf.filled().len() > before;
-            if has_ended || buf.remaining() == 0 || (has_data && this.rest.is_empty()) {
+            let has_data = buf.filled().len() > filled_at_start;
+            let has_all_received_data = has_data && this.leftover.is_empty();
+            if has_ended || buf.remaining() == 0 || has_all_received_data {
                 return Poll::Ready(Ok(()));
             }
 
@@ -257,7 +267,7 @@ impl AsyncRead for TlsStream {
         };
 
         // Data that was decrypted before the error goes to the reader first. The next read returns the error.
-        if buf.filled().len() > before {
+        if buf.filled().len() > filled_at_start {
             Poll::Ready(Ok(()))
         } else {
             Poll::Ready(Err(error))
@@ -280,16 +290,17 @@ impl AsyncWrite for TlsStream {
             ready!(this.poll_send(cx))?;
         }
 
-        let mut count = this.encrypt(bufs)?;
-        if count == 0 && bufs.iter().any(|buf| !buf.is_empty()) {
+        let mut bytes_accepted = this.encrypt(bufs)?;
+        let is_output_full = bytes_accepted == 0 && bufs.iter().any(|buf| !buf.is_empty());
+        if is_output_full {
             ready!(this.poll_send(cx))?;
-            count = this.encrypt(bufs)?;
+            bytes_accepted = this.encrypt(bufs)?;
         }
 
         match this.poll_send(cx) {
             Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
             // The next write, flush or read sends the output that the kernel does not accept now.
-            Poll::Ready(Ok(())) | Poll::Pending => Poll::Ready(Ok(count)),
+            Poll::Ready(Ok(())) | Poll::Pending => Poll::Ready(Ok(bytes_accepted)),
         }
     }
 

@@ -132,6 +132,10 @@ impl NodeConnections {
 
 impl ConnectionPool {
     /// Returns the connection to this node that was used last and can still be reused, and how long it was idle.
+    /// Closes the unusable connections that it finds on the way.
+    ///
+    /// A request that cannot be sent twice (`!is_replayable`) fails if the node is just closing the connection. So it
+    /// gets only a recently used connection, and none to a node that closes connections soon after a response.
     pub(crate) fn take_reusable(
         &mut self,
         node: &NodeView,
@@ -141,17 +145,16 @@ impl ConnectionPool {
         is_replayable: bool,
         settings: &ConnectionPoolSettings,
     ) -> Option<(NodeConnection, Duration)> {
-        let shelf = self.nodes.get_mut(&Arc::as_ptr(&node.live))?;
-        if shelf.closes_early && !is_replayable {
-            shelf.update_closes_early(now);
+        let pooled = self.nodes.get_mut(&Arc::as_ptr(&node.live))?;
+        if pooled.closes_early && !is_replayable {
+            pooled.update_closes_early(now);
         }
 
-        // A request that cannot be sent twice reuses no connection to a node that closes them early. The loop itself
-        // may find that out. Each `continue` closes the connection that was taken.
-        while is_replayable || !shelf.closes_early {
+        // The loop may set `closes_early`. Each `continue` drops the removed connection, which closes it.
+        while is_replayable || !pooled.closes_early {
             let has_same_header = |idle: &IdleConnection| idle.connection.setup.proxy_header.as_deref() == proxy_header;
-            let position = shelf.connections.iter().rposition(has_same_header)?;
-            let mut idle_connection = shelf.connections.remove(position)?;
+            let position = pooled.connections.iter().rposition(has_same_header)?;
+            let mut idle_connection = pooled.connections.remove(position)?;
             let IdleConnection {
                 connection,
                 since,
@@ -163,10 +166,12 @@ impl ConnectionPool {
                 continue;
             }
 
-            let asks_kernel = !is_replayable || *may_receive_more;
-            if connection.stream.is_stale() || (asks_kernel && connection.stream.kernel_reports_stale()) {
+            let needs_kernel_check = !is_replayable || *may_receive_more;
+            let is_stale =
+                connection.stream.is_stale() || (needs_kernel_check && connection.stream.kernel_reports_stale());
+            if is_stale {
                 if idle_time < FRESH {
-                    shelf.closes_early = true;
+                    pooled.closes_early = true;
                 }
                 continue;
             }
@@ -182,8 +187,8 @@ impl ConnectionPool {
                 return Some((idle_connection.connection, idle_time));
             }
 
-            // Another request may still use it.
-            shelf.connections.insert(position, idle_connection);
+            // The connection is still open, so a later or replayable request may use it.
+            pooled.connections.insert(position, idle_connection);
             return None;
         }
         None
@@ -217,12 +222,12 @@ impl ConnectionPool {
     /// Notes that a request opens an HTTP/2 connection to this node until it drops the returned value. If another one
     /// does that already, the error is a channel that closes when it is done.
     pub(crate) fn begin_opening(&mut self, live: &Arc<NodeActivity>) -> Result<watch::Sender<()>, watch::Receiver<()>> {
-        let shelf = self.node_connections(live);
-        if let Some(opening) = shelf.opening.clone().filter(|opening| opening.has_changed().is_ok()) {
+        let pooled = self.node_connections(live);
+        if let Some(opening) = pooled.opening.clone().filter(|opening| opening.has_changed().is_ok()) {
             return Err(opening);
         }
         let sender = watch::Sender::new(());
-        shelf.opening = Some(sender.subscribe());
+        pooled.opening = Some(sender.subscribe());
         Ok(sender)
     }
 
@@ -240,15 +245,15 @@ impl ConnectionPool {
     }
 
     fn node_connections(&mut self, live: &Arc<NodeActivity>) -> &mut NodeConnections {
-        let shelf = self.nodes.entry(Arc::as_ptr(live)).or_insert_with(|| NodeConnections {
+        let pooled = self.nodes.entry(Arc::as_ptr(live)).or_insert_with(|| NodeConnections {
             live: Arc::clone(live),
             connections: VecDeque::new(),
             closes_early: false,
             shared: Vec::new(),
             opening: None,
         });
-        debug_assert!(Arc::ptr_eq(&shelf.live, live));
-        shelf
+        debug_assert!(Arc::ptr_eq(&pooled.live, live));
+        pooled
     }
 
     /// Keeps a connection that is idle from `since` on. If there are too many, those that were idle for the longest
@@ -261,14 +266,15 @@ impl ConnectionPool {
         may_receive_more: bool,
         count_max: usize,
     ) {
-        let shelf = self.node_connections(live);
-        if shelf.connections.len() >= count_max {
-            if shelf.closes_early {
+        let pooled = self.node_connections(live);
+        if pooled.connections.len() >= count_max {
+            if pooled.closes_early {
                 // The new connection is dropped instead: the oldest one shows whether the node still closes early.
                 return;
             }
-            let excess = shelf.connections.len() - count_max.saturating_sub(1);
-            shelf.connections.drain(..excess);
+            let old_connections_max = count_max.saturating_sub(1);
+            let excess = pooled.connections.len() - old_connections_max;
+            pooled.connections.drain(..excess);
         }
 
         if count_max > 0 {
@@ -278,10 +284,10 @@ impl ConnectionPool {
                 may_receive_more,
             };
             if may_receive_more {
-                // Others are used first.
-                shelf.connections.push_front(idle_connection);
+                // Connections are taken from the back, so this one is used last.
+                pooled.connections.push_front(idle_connection);
             } else {
-                shelf.connections.push_back(idle_connection);
+                pooled.connections.push_back(idle_connection);
             }
         }
     }
@@ -289,18 +295,18 @@ impl ConnectionPool {
     /// Closes the idle connections to nodes that do not respond. A server that serves few connections at a time may be
     /// waiting for their end, while the request of another worker waits for the server.
     pub(crate) fn close_to_silent_nodes(&mut self) {
-        for shelf in self.nodes.values_mut() {
-            if shelf.live.is_silent() && !shelf.connections.is_empty() {
-                shelf.connections.clear();
-                shelf.live.record_blocked_by_idle();
+        for pooled in self.nodes.values_mut() {
+            if pooled.live.is_silent() && !pooled.connections.is_empty() {
+                pooled.connections.clear();
+                pooled.live.record_blocked_by_idle();
             }
         }
     }
 
     /// Closes the idle connections to a node that began with this PROXY header.
     pub(crate) fn close_with_header(&mut self, live: &Arc<NodeActivity>, header: &[u8]) {
-        if let Some(shelf) = self.nodes.get_mut(&Arc::as_ptr(live)) {
-            shelf
+        if let Some(pooled) = self.nodes.get_mut(&Arc::as_ptr(live)) {
+            pooled
                 .connections
                 .retain(|idle| idle.connection.setup.proxy_header.as_deref() != Some(header));
         }
@@ -322,26 +328,27 @@ impl ConnectionPool {
         let nodes = view
             .pools()
             .flat_map(|pool| pool.instances.iter().map(move |node| (pool, node)));
-        let serving: HashMap<*const NodeActivity, usize> = nodes
+        let idle_max_by_enabled_node: HashMap<*const NodeActivity, usize> = nodes
             .filter(|(_, node)| node.state.admin == AdminState::Enabled)
             .map(|(pool, node)| (Arc::as_ptr(&node.live), idle_max(pool, node)))
             .collect();
-        self.nodes.retain(|live, _| serving.contains_key(live));
+        self.nodes.retain(|live, _| idle_max_by_enabled_node.contains_key(live));
 
-        for (live, shelf) in &mut self.nodes {
-            let excess = shelf.connections.len().saturating_sub(serving[live]);
-            shelf.connections.drain(..excess);
-            shelf
+        for (live, pooled) in &mut self.nodes {
+            let excess = pooled.connections.len().saturating_sub(idle_max_by_enabled_node[live]);
+            pooled.connections.drain(..excess);
+            pooled
                 .connections
                 .retain_mut(|IdleConnection { connection, since, .. }| {
                     connection.is_in_time(*since, now, settings) && !connection.stream.kernel_reports_stale()
                 });
-            shelf.shared.retain(|(connection, since)| {
+            pooled.shared.retain(|(connection, since)| {
                 connection.is_in_time(*since, now, settings) && connection.stream.is_open()
             });
         }
 
+        // An entry without connections stays only to remember that its node closes connections early.
         self.nodes
-            .retain(|_, shelf| !shelf.connections.is_empty() || !shelf.shared.is_empty() || shelf.closes_early);
+            .retain(|_, pooled| !pooled.connections.is_empty() || !pooled.shared.is_empty() || pooled.closes_early);
     }
 }

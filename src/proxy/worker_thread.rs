@@ -14,19 +14,18 @@ use super::worker::context::{TrafficPhase, WorkerContext};
 /// the worker.
 pub fn start_worker(index: usize, shared: WorkerContext) -> io::Result<impl Future<Output = String>> {
     let phase = shared.phase.clone();
-    let (alive, is_alive) = oneshot::channel();
-    let (ended, has_ended) = oneshot::channel();
+    let (stop_on_drop, stop_signal) = oneshot::channel();
+    let (result_sender, result_receiver) = oneshot::channel();
 
     sys::spawn_thread(&format!("worker-{index}"), move || {
         let running = RunningWorkerGuard::new(&shared);
-        let result = match catch_unwind(AssertUnwindSafe(|| worker::run(index, shared.clone(), is_alive))) {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(error.to_string()),
+        let result = match catch_unwind(AssertUnwindSafe(|| worker::run(index, shared.clone(), stop_signal))) {
+            Ok(returned) => returned.map_err(|error| error.to_string()),
             Err(_) => Err("the worker panicked".to_owned()),
         };
 
-        // The kernel then gives its connections to the other workers. When the peer stops, all sockets are closed
-        // anyway.
+        // Closing this worker's sockets makes the kernel give new connections to the other workers. Sockets that are
+        // shared with another process for a handover stay open.
         if !shared.phase.borrow().shares_sockets() {
             for listener in shared.listeners.borrow().iter() {
                 listener.close_worker_sockets(index);
@@ -34,23 +33,25 @@ pub fn start_worker(index: usize, shared: WorkerContext) -> io::Result<impl Futu
         }
 
         drop(running);
-        // Nothing may wait for the result any more.
-        let _ = ended.send(result);
+        // Sending fails if the returned future was dropped.
+        let _ = result_sender.send(result);
     })?;
 
     Ok(async move {
-        let _alive = alive;
-        match has_ended.await {
-            Ok(Ok(())) => {
-                let is_expected = matches!(*phase.borrow(), TrafficPhase::Draining | TrafficPhase::Ending);
-                if is_expected {
-                    std::future::pending::<()>().await;
-                }
-                "the worker stopped unexpectedly".to_owned()
-            }
-            Ok(Err(reason)) => reason,
-            Err(_) => "the worker thread ended without a result".to_owned(),
+        let _stop_on_drop = stop_on_drop;
+        let Ok(result) = result_receiver.await else {
+            return "the worker thread ended without a result".to_owned();
+        };
+        if let Err(reason) = result {
+            return reason;
         }
+
+        let is_shutting_down = matches!(*phase.borrow(), TrafficPhase::Draining | TrafficPhase::Ending);
+        if is_shutting_down {
+            // The worker was meant to stop, so there is no failure to report.
+            std::future::pending::<()>().await;
+        }
+        "the worker stopped unexpectedly".to_owned()
     })
 }
 

@@ -43,7 +43,8 @@ impl UpstreamConnection {
         }
     }
 
-    /// Reads the head of the next response, interim or final, into `response`. If there is none, logs the reason.
+    /// Reads the head of the next response, interim or final, into `response`. Logs and returns an error if the
+    /// connection ends first, or if the head is invalid.
     pub(super) fn poll_head(
         &mut self,
         cx: &mut Context<'_>,
@@ -58,7 +59,7 @@ impl UpstreamConnection {
             return Poll::Ready(polled.map_err(|error| self.report_stream_error(picked, error)));
         }
 
-        // One read then takes the head and the body of most responses, and one write passes them on.
+        // A large buffer holds the head and the body of most responses, so they need only one read and one write.
         self.stream.input.resize_if_empty(BufferSize::Large, buffers);
         loop {
             match self.heads.read_head(self.stream.input.filled(), request, response) {

@@ -25,7 +25,7 @@ use super::settings::ListenerSettings;
 /// Maximum number of established connections that wait in the kernel to be accepted.
 const BACKLOG: i32 = 4_096;
 /// Maximum number of earlier pools of a listener that are remembered while the catalog does not contain its newest one.
-const POOLS_BEFORE_MAX: usize = 8;
+const PREVIOUS_POOLS_MAX: usize = 8;
 
 /// The reason why a listener cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -80,9 +80,9 @@ pub struct OpenListener {
     sockets: Arc<Mutex<ListenerSockets>>,
     /// The pools in earlier settings of the listener, the newest first. One of them is used until the catalog contains
     /// the new pool.
-    pools_before: Vec<PoolName>,
+    previous_pools: Vec<PoolName>,
     /// True once the catalog has contained the newest pool of the listener. Earlier pools need not be remembered then.
-    has_pool: AtomicBool,
+    was_pool_in_catalog: AtomicBool,
     /// True if the listener was removed, or if settings that matter to open connections have changed.
     is_retired: AtomicBool,
     /// The same listener with newer settings, if a reload has changed them.
@@ -111,19 +111,7 @@ impl OpenListener {
             (Arc::clone(&self.counts), Arc::clone(&self.failures))
         };
 
-        // `current_pool_name` uses these pools until the catalog contains the new one.
-        let mut pools_before = if self.has_pool.load(Relaxed) {
-            Vec::new()
-        } else {
-            self.pools_before.clone()
-        };
-        pools_before.insert(0, self.listener.pool.clone());
-        if listener.pool.is_none() {
-            pools_before.clear();
-        } else {
-            pools_before.retain(|before| *before != listener.pool);
-        }
-        pools_before.truncate(POOLS_BEFORE_MAX);
+        let previous_pools = self.previous_pools_for(&listener.pool);
 
         Self {
             address: self.address,
@@ -131,12 +119,28 @@ impl OpenListener {
             failures,
             log,
             sockets: Arc::clone(&self.sockets),
-            pools_before,
-            has_pool: AtomicBool::new(false),
+            previous_pools,
+            was_pool_in_catalog: AtomicBool::new(false),
             is_retired: AtomicBool::new(false),
             successor: OnceLock::new(),
             listener,
         }
+    }
+
+    /// Returns the pools that may take the listener's traffic until the catalog contains `new_pool`, the newest first.
+    fn previous_pools_for(&self, new_pool: &PoolName) -> Vec<PoolName> {
+        if new_pool.is_none() {
+            return Vec::new();
+        }
+
+        let mut pools = vec![self.listener.pool.clone()];
+        if !self.was_pool_in_catalog.load(Relaxed) {
+            // An even older pool may still be in use.
+            pools.extend_from_slice(&self.previous_pools);
+        }
+        pools.retain(|pool| pool != new_pool);
+        pools.truncate(PREVIOUS_POOLS_MAX);
+        pools
     }
 
     /// Returns the settings of the listener.
@@ -157,27 +161,24 @@ impl OpenListener {
     /// earlier. While the catalog does not contain that pool yet, the previous one is used: a file that renames a pool
     /// changes both, and the catalog follows a moment later.
     pub(crate) fn current_pool_name(&self, view: &View) -> &PoolName {
-        let newest = self.with_latest_settings();
-        // With another name it is another listener, to which other routes apply.
-        let newest = if newest.listener.name == self.listener.name {
-            newest
-        } else {
-            self
-        };
+        let latest = self.with_latest_settings();
+        // Other routes apply to a renamed listener, so earlier connections do not follow its settings.
+        let is_renamed = latest.listener.name != self.listener.name;
+        let effective = if is_renamed { self } else { latest };
 
-        let pool = &newest.listener.pool;
-        if newest.pools_before.is_empty() {
+        let pool = &effective.listener.pool;
+        if effective.previous_pools.is_empty() {
             return pool;
         }
         if view.pool(pool).is_some() {
-            newest.has_pool.store(true, Relaxed);
+            effective.was_pool_in_catalog.store(true, Relaxed);
             return pool;
         }
 
-        newest
-            .pools_before
+        effective
+            .previous_pools
             .iter()
-            .find(|before| view.pool(before).is_some())
+            .find(|previous| view.pool(previous).is_some())
             .unwrap_or(pool)
     }
 
@@ -313,6 +314,7 @@ pub fn bind_inherited(
     bind_with_existing(listeners, workers, &[], inherited)
 }
 
+/// Opens all `listeners`, with open or inherited sockets where possible. Fails with the errors of all that fail.
 fn bind_with_existing(
     listeners: &[ListenerSettings],
     workers: usize,
@@ -329,37 +331,44 @@ fn bind_with_existing(
     };
     let logs = access_log::open_logs(listeners, open_listeners);
 
-    let mut reuse_or_bind = |listener: &ListenerSettings, log| -> Result<Arc<OpenListener>, BindError> {
-        if let Some(same) = open_listeners.iter().find(|open| open.listener == *listener) {
-            return Ok(Arc::clone(same));
-        }
-        let bound = match open_listeners
-            .iter()
-            .find(|open| has_same_address(&open.listener, listener))
-        {
-            Some(changed) => changed.with_settings(listener.clone(), log),
-            None => {
-                let inherited = inherited.take_tcp(&socket_purpose(&listener.name), listener.address);
-                bind_listener(listener, workers, &ports, log, inherited)?
-            }
-        };
-        Ok(Arc::new(bound))
-    };
-
-    let mut all = Vec::new();
+    let mut bound_listeners = Vec::new();
     let mut errors = Vec::new();
     for (listener, log) in listeners.iter().zip(logs) {
-        match log.and_then(|log| reuse_or_bind(listener, log)) {
-            Ok(bound) => all.push(bound),
+        match log.and_then(|log| reuse_or_bind(listener, workers, &ports, log, open_listeners, inherited)) {
+            Ok(bound) => bound_listeners.push(bound),
             Err(error) => errors.push(error),
         }
     }
 
     if errors.is_empty() {
-        Ok(all.into())
+        Ok(bound_listeners.into())
     } else {
         Err(ListenersError(errors))
     }
+}
+
+/// Opens one listener. Reuses the sockets of an open listener with the same address, if there is one.
+fn reuse_or_bind(
+    listener: &ListenerSettings,
+    workers: usize,
+    ports: &UsedPorts,
+    log: Option<Arc<AccessLog>>,
+    open_listeners: &[Arc<OpenListener>],
+    inherited: &mut SharedSockets,
+) -> Result<Arc<OpenListener>, BindError> {
+    if let Some(unchanged) = open_listeners.iter().find(|open| open.listener == *listener) {
+        return Ok(Arc::clone(unchanged));
+    }
+
+    let at_same_address = open_listeners
+        .iter()
+        .find(|open| has_same_address(&open.listener, listener));
+    if let Some(changed) = at_same_address {
+        return Ok(Arc::new(changed.with_settings(listener.clone(), log)));
+    }
+
+    let inherited_sockets = inherited.take_tcp(&socket_purpose(&listener.name), listener.address);
+    bind_listener(listener, workers, ports, log, inherited_sockets).map(Arc::new)
 }
 
 /// Returns true if both settings mean the same sockets. With port 0, only the name tells listeners apart.
@@ -435,8 +444,8 @@ fn bind_listener(
         failures: Arc::default(),
         log,
         sockets: Arc::new(Mutex::new(ListenerSockets::Open(sockets))),
-        pools_before: Vec::new(),
-        has_pool: AtomicBool::new(false),
+        previous_pools: Vec::new(),
+        was_pool_in_catalog: AtomicBool::new(false),
         is_retired: AtomicBool::new(false),
         successor: OnceLock::new(),
     })
@@ -471,14 +480,14 @@ fn bind_sockets(
     ports: &UsedPorts,
 ) -> io::Result<(SocketAddr, Vec<Vec<TcpListener>>)> {
     if ports.served.contains(&address.port()) {
-        // This only checks whether the address can be bound. The kernel gives connections to the socket with the most
-        // specific address, so the clients of the old peer would wait here until this one accepts connections.
+        // The peer that is being replaced still serves this port. A socket with a more specific address would take its
+        // clients before the new workers accept any. So only test the address now; each worker binds its socket later.
         sys::bind_socket(address, Type::STREAM, |socket| socket.set_reuse_port(true))?;
         return Ok((address, (0..workers).map(|_| Vec::new()).collect()));
     }
 
-    // With SO_REUSEPORT a second process could bind the same port unnoticed. Without it the kernel reports that, but it
-    // would also report a port that this peer itself uses at another address.
+    // The workers' sockets use SO_REUSEPORT, so they could share the port with another process unnoticed. A test bind
+    // without that option detects the conflict. It is skipped for ports that this peer itself uses at another address.
     if address.port() != 0 && !ports.own.contains(&address.port()) {
         sys::bind_socket(address, Type::STREAM, |_| Ok(()))?;
     }

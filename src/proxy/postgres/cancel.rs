@@ -6,7 +6,7 @@ use std::time::Duration;
 use evenkeel_core::model::{ConnectionInfo, ListenerRole, PoolName, Verdict};
 use evenkeel_core::view::NodeView;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::task::JoinSet;
+use tokio::task::{JoinError, JoinSet};
 use tokio::time::timeout;
 
 use super::session_servers::find_session_servers;
@@ -38,13 +38,15 @@ pub(crate) async fn cancel_query(
     request: &[u8],
 ) -> ExchangeEnd {
     let request: Arc<[u8]> = request.into();
-    let mut sending = JoinSet::new();
-    let mut is_delivered = false;
+    let mut tasks = JoinSet::new();
+    let mut has_reached_any_server = false;
 
     for pool in pools.iter().filter_map(|name| worker.current_pool(name)) {
         for node in find_session_servers(&pool) {
-            if sending.len() == SERVERS_AT_ONCE {
-                is_delivered |= matches!(sending.join_next().await, Some(Ok(true)));
+            if tasks.len() == SERVERS_AT_ONCE {
+                // Waits for one server, to make room for the next.
+                let finished = tasks.join_next().await;
+                has_reached_any_server |= finished.as_ref().is_some_and(has_reached_server);
             }
 
             let tls = UpstreamTls::for_relay(worker, pool.settings(), node.settings(), role);
@@ -54,18 +56,18 @@ pub(crate) async fn cancel_query(
 
             // Many clients may cancel at once. The semaphore is never closed, so a permit always comes.
             let permit = Arc::clone(&worker.cancels).acquire_owned().await;
-            let sent = send_cancel_request(node, connect_timeout, tls, proxy_header, scratch, Arc::clone(&request));
-            sending.spawn_local(async move {
+            let sending = send_cancel_request(node, connect_timeout, tls, proxy_header, scratch, Arc::clone(&request));
+            tasks.spawn_local(async move {
                 let _permit = permit;
-                sent.await
+                sending.await
             });
         }
     }
 
-    while let Some(sent) = sending.join_next().await {
-        is_delivered |= matches!(sent, Ok(true));
+    while let Some(finished) = tasks.join_next().await {
+        has_reached_any_server |= has_reached_server(&finished);
     }
-    if is_delivered {
+    if has_reached_any_server {
         ExchangeEnd::Whole
     } else {
         increment(&listener.failures.no_node);
@@ -105,4 +107,9 @@ async fn send_cancel_request(
         Err(_) => tracing::debug!(node = %id, ?limit, "a server did not handle a cancel request in time"),
     }
     false
+}
+
+/// Returns true if a task that ran [`send_cancel_request`] has delivered its request.
+fn has_reached_server(finished: &Result<bool, JoinError>) -> bool {
+    matches!(finished, Ok(true))
 }

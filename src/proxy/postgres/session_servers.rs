@@ -44,8 +44,8 @@ impl Drop for ServerConnection {
 /// Returns all servers of a pool that may have a session: the current ones, and earlier ones to which this peer still
 /// has connections.
 pub(super) fn find_session_servers(pool: &PoolView) -> Vec<Arc<NodeView>> {
-    let is_current = |server: &SocketAddr| pool.instances.iter().any(|machine| machine.addresses.contains(server));
-    let mut found: Vec<Arc<NodeView>> = pool
+    let is_current = |address: &SocketAddr| pool.instances.iter().any(|machine| machine.addresses.contains(address));
+    let mut servers: Vec<Arc<NodeView>> = pool
         .instances
         .iter()
         .filter(|machine| !machine.addresses.is_empty())
@@ -54,15 +54,15 @@ pub(super) fn find_session_servers(pool: &PoolView) -> Vec<Arc<NodeView>> {
 
     for node in pool.instances.with_nodes() {
         let connected: Vec<SocketAddr> = node.live.connected_servers().keys().copied().collect();
-        for server in connected.into_iter().filter(|server| !is_current(server)) {
-            let mut earlier = NodeView::clone(node);
-            earlier.addresses = vec![server];
+        for address in connected.into_iter().filter(|address| !is_current(address)) {
+            let mut former_server = NodeView::clone(node);
+            former_server.addresses = vec![address];
             // Health checks of this server have ended.
-            earlier.state.verdict = Verdict::Unknown;
-            found.push(Arc::new(earlier));
+            former_server.state.verdict = Verdict::Unknown;
+            servers.push(Arc::new(former_server));
         }
     }
-    found
+    servers
 }
 
 #[cfg(test)]

@@ -68,10 +68,12 @@ impl ListenerSettings {
             );
         }
 
+        // With the PROXY protocol, a load balancer can bring remote clients even to a loopback address.
+        let is_reachable_remotely = self.proxy_protocol || !self.address.ip().to_canonical().is_loopback();
         if let Protocol::Proxy(proxy) = &self.protocol
             && proxy.users.is_empty()
             && proxy.clients.is_empty()
-            && (self.proxy_protocol || !self.address.ip().to_canonical().is_loopback())
+            && is_reachable_remotely
         {
             let hint = "add users = \"*\" or clients = [\"10.0.0.0/8\"], or listen on 127.0.0.1";
             s.error("listen", "everybody who reaches this address could use the proxy", hint);

@@ -104,11 +104,10 @@ impl Drop for ConnectionLogGuard<'_> {
         let fields = &Fields::default();
 
         // Whatever the protocol of the client, its tunnel is logged as a CONNECT request.
-        let request = destination.as_deref().map(str::as_bytes);
-        let request = request.map(|to| LoggedRequest {
+        let request = destination.as_deref().map(|destination| LoggedRequest {
             method: b"CONNECT",
-            authority: to,
-            target: to,
+            authority: destination.as_bytes(),
+            target: destination.as_bytes(),
             fields,
             protocol: "proxy",
         });
@@ -127,7 +126,7 @@ impl Drop for ConnectionLogGuard<'_> {
             note,
         };
 
-        // It is borrowed only if this is the end of a task that panicked.
+        // The generator is already borrowed only if this guard is dropped during a panic.
         if let Ok(mut rng) = worker.rng.try_borrow_mut() {
             log.log_if_sampled(&record, &mut rng);
         }

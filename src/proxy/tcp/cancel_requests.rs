@@ -15,7 +15,8 @@ use crate::settings::TcpSettings;
 use crate::stream::{BufferedStream, Stream};
 use crate::worker::Worker;
 
-/// Serves a client that gets no session, because of its routes or their limits: it may still cancel a query.
+/// Rejects a client that its routes or their limits do not admit, unless it sends a PostgreSQL cancel request. Such a
+/// request is forwarded, and does not count against rate limits. Returns how the connection ended.
 pub(super) async fn reject_unless_cancel_request(
     worker: &Worker,
     listener: &OpenListener,
@@ -27,9 +28,12 @@ pub(super) async fn reject_unless_cancel_request(
 ) -> ExchangeEnd {
     let ip = info.client.ip();
     let pools = worker.with_view(|view| find_possible_pools(view, listener, ip, &worker.shared.geo));
-    if !pools.is_empty()
-        && let Some(length) = postgres::refuse_encryption_and_read_cancel_request(client, timer, &worker.buffers).await
-    {
+    let cancel_request_length = if pools.is_empty() {
+        None
+    } else {
+        postgres::refuse_encryption_and_read_cancel_request(client, timer, &worker.buffers).await
+    };
+    if let Some(length) = cancel_request_length {
         refund_rate_limits(&worker.shared.limiter, decision, ip, rejection.as_ref());
         let request = &client.input.filled()[..length];
         return cancel_query(worker, listener, &pools, info, listener.settings().role(), request).await;

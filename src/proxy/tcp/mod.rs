@@ -45,6 +45,8 @@ pub(crate) async fn serve(
     let mut timer = DeadlineTimer::new(began + settings.idle_timeout);
     let relayed = RelayedBytes::new(listener);
 
+    // Some first bytes must not go straight to the node: PostgreSQL messages that may lead to a cancel request, which
+    // every server needs, and bytes that may begin a forbidden ClientHello or PROXY header.
     let withholds = |bytes: &[u8]| concerns_every_server(bytes) || forbidden.may_begin_with(bytes);
     let waiting = WaitingClient {
         stream: &mut client,
@@ -52,17 +54,17 @@ pub(crate) async fn serve(
         withholds: &withholds,
     };
     // Boxed, so that the connection does not need this memory for the rest of its life.
-    let found = Box::pin(route_and_connect(worker, listener, settings, &info, waiting, &relayed)).await;
+    let setup_result = Box::pin(route_and_connect(worker, listener, settings, &info, waiting, &relayed)).await;
     let ConnectedNode {
         picked,
         stream: mut node_stream,
         carrier,
-        has_begun,
+        has_sent_first_bytes,
         decision,
         permits,
         server,
-    } = match found {
-        Ok(found) => found,
+    } = match setup_result {
+        Ok(connected) => connected,
         Err(end) => {
             log_guard.record_end(&relayed, end);
             close_unrelayed(&mut client, end);
@@ -85,27 +87,27 @@ pub(crate) async fn serve(
     };
     let buffers = &worker.buffers;
 
-    let first_limits = RelayLimits {
-        withholds: (!has_begun).then_some(&withholds),
+    let limits_with_first_bytes_check = RelayLimits {
+        withholds: (!has_sent_first_bytes).then_some(&withholds),
         ..limits
     };
     let mut ended = relay(
         &mut client,
         &mut node_stream,
         &mut timer,
-        first_limits,
+        limits_with_first_bytes_check,
         buffers,
         &count_up,
         &count_down,
     )
     .await;
 
-    // The relay stops before first bytes that may be forbidden, or that other PostgreSQL servers need too.
+    // Withheld bytes are still in the client's input buffer. They are forbidden, or a cancel request, or harmless.
     if matches!(ended, RelayEnd::Withheld) {
-        if forbidden
+        let is_rejected = forbidden
             .reject(worker, listener, info.client, &mut client, &mut timer)
-            .await
-        {
+            .await;
+        if is_rejected {
             log_guard.record_end(&relayed, ExchangeEnd::Refused);
             close_unrelayed(&mut client, ExchangeEnd::Refused);
             return;
@@ -124,6 +126,7 @@ pub(crate) async fn serve(
             .await;
         }
         if let Some(FirstMessage::CancelRequest { .. }) = first_message {
+            // A cancel request opens its own connections, and needs neither a slot nor permits.
             drop((picked, node_stream, permits, server));
             let end = handle_cancel_request(worker, listener, settings, &info, &decision, client.input.filled()).await;
             log_guard.record_end(&relayed, end);
@@ -131,6 +134,7 @@ pub(crate) async fn serve(
             return;
         }
 
+        // The bytes were harmless, so the relay continues without the check.
         ended = relay(
             &mut client,
             &mut node_stream,

@@ -22,7 +22,7 @@ use crate::relay::RelayedBytes;
 use crate::request_limits::try_limits;
 use crate::settings::TcpSettings;
 use crate::stream::{BufferedStream, Stream};
-use crate::upstream_target::RouteAction;
+use crate::upstream_target::{RouteAction, UpstreamTarget};
 use crate::worker::Worker;
 
 /// The node of a client, and what its routes have counted.
@@ -32,7 +32,7 @@ pub(super) struct ConnectedNode {
     /// The peer through which the connection leads.
     pub(super) carrier: Option<Arc<Carrier>>,
     /// True if the node has got the first bytes of the client.
-    pub(super) has_begun: bool,
+    pub(super) has_sent_first_bytes: bool,
     pub(super) decision: RouteDecision,
     /// The connection counts against the limits of the routes until these are dropped.
     pub(super) permits: Vec<ConcurrencyPermit>,
@@ -40,8 +40,10 @@ pub(super) struct ConnectedNode {
     pub(super) server: Option<ServerConnection>,
 }
 
-/// Finds a node for a client and connects to it. Returns the reason if there is none. `ExchangeEnd::Whole`: the client
-/// only wanted to cancel a query of another connection, and that is done.
+/// Applies the routes and their limits to a client, and connects to a node.
+///
+/// `Err` means that there is nothing to relay, and says how the connection ended. This includes one success,
+/// `ExchangeEnd::Whole`: the client only sent a PostgreSQL cancel request, which has been delivered.
 pub(super) async fn route_and_connect(
     worker: &Worker,
     listener: &OpenListener,
@@ -62,8 +64,8 @@ pub(super) async fn route_and_connect(
         return Err(ExchangeEnd::Refused);
     }
 
-    // The loop repeats if the pool was replaced meanwhile, and the limits count the connection only once. Only a
-    // request to cancel a query breaks out of it, which releases its node and its permits.
+    // The loop repeats only if the pool is replaced while connecting. The permits are carried over, so that the limits
+    // count the connection once. A cancel request is handled after the loop, when its node and permits are released.
     let mut earlier_permits = None;
     let decision_for_cancel = loop {
         let decision = worker.with_view(|view| {
@@ -85,28 +87,24 @@ pub(super) async fn route_and_connect(
             }
         };
 
-        let final_action = decision.end.as_ref().and_then(|entry| entry.route.then.end.as_ref());
-        let action =
-            worker.with_view(|view| RouteAction::from_route_end(final_action, listener.current_pool_name(view), view));
-        // The routes may have changed since the peer decided whether to decrypt the connection.
-        let fits_decryption =
-            |is_passthrough: bool| listener.settings().tls.is_none() || is_passthrough != is_decrypted;
-        let target = match action.ok_or(ExchangeEnd::NoNode)? {
-            RouteAction::Forward(target) if fits_decryption(target.is_passthrough) => target,
-            // TCP has no message for a rejection.
+        let action = find_route_action(worker, listener, &decision).ok_or(ExchangeEnd::NoNode)?;
+        let target = match action {
+            RouteAction::Forward(target) if fits_decryption(listener, &target, is_decrypted) => target,
+            // TCP has no redirects or error responses, so every other action rejects the client.
             _ => {
                 return Err(reject_unless_cancel_request(worker, listener, info, client, timer, &decision, None).await);
             }
         };
 
         let is_postgres = settings.role.is_some() || worker.with_view(|view| target.leads_to_postgres(view));
-        let mut first_message = None;
-        if is_postgres {
+        let first_message = if is_postgres {
             let timeout = postgres::FIRST_MESSAGE_TIMEOUT;
-            first_message = read_ahead(client, timer, &worker.buffers, timeout, parse_first_message)
+            read_ahead(client, timer, &worker.buffers, timeout, parse_first_message)
                 .await
-                .ok();
-        }
+                .ok()
+        } else {
+            None
+        };
         if let Some(FirstMessage::CancelRequest { .. }) = first_message {
             break decision;
         }
@@ -147,18 +145,19 @@ pub(super) async fn route_and_connect(
             let live = &picked.node().live;
             let count_up = |bytes| relayed.count_from_client(live, bytes);
             let count_down = |bytes| relayed.count_to_client(live, bytes);
-            first_message =
+            // If the server refuses encryption, the client may continue with a cancel request in plain text.
+            let next_message =
                 relay_encryption_requests(client, &mut stream, timer, &worker.buffers, &count_up, &count_down).await;
-        }
-        if let Some(FirstMessage::CancelRequest { .. }) = first_message {
-            break decision;
+            if let Some(FirstMessage::CancelRequest { .. }) = next_message {
+                break decision;
+            }
         }
 
         return Ok(ConnectedNode {
             picked,
             stream,
             carrier: connection.setup.carrier,
-            has_begun: bytes_sent > 0,
+            has_sent_first_bytes: bytes_sent > 0,
             decision,
             permits,
             server,
@@ -167,4 +166,21 @@ pub(super) async fn route_and_connect(
 
     let request = client.input.filled();
     Err(handle_cancel_request(worker, listener, settings, info, &decision_for_cancel, request).await)
+}
+
+/// Returns what the matched routes do with a connection; `None`: they forward it to a node that no longer exists.
+fn find_route_action<'r>(
+    worker: &Worker,
+    listener: &'r OpenListener,
+    decision: &'r RouteDecision,
+) -> Option<RouteAction<'r>> {
+    let final_action = decision.end.as_ref().and_then(|entry| entry.route.then.end.as_ref());
+    worker.with_view(|view| RouteAction::from_route_end(final_action, listener.current_pool_name(view), view))
+}
+
+/// Returns true if the connection is encrypted or decrypted as `target` expects. The routes may have changed since the
+/// peer decided whether to decrypt it.
+fn fits_decryption(listener: &OpenListener, target: &UpstreamTarget<'_>, is_decrypted: bool) -> bool {
+    let needs_decryption = !target.is_passthrough;
+    listener.settings().tls.is_none() || is_decrypted == needs_decryption
 }

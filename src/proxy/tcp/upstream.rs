@@ -71,7 +71,7 @@ pub(super) async fn connect_with_fallback(
     mut client: WaitingClient<'_>,
 ) -> Result<ReachedNode, ExchangeEnd> {
     let region = worker.with_view(|view| client_region(view, &worker.shared.geo, inputs.client));
-    let ask = |pool: &PoolName| worker.with_view(|view| inputs.pick_context(pool, view));
+    let pick_context = |pool: &PoolName| worker.with_view(|view| inputs.pick_context(pool, view));
     let role = inputs.role;
     let mode = if target.is_passthrough {
         ConnectMode::Passthrough
@@ -81,19 +81,20 @@ pub(super) async fn connect_with_fallback(
 
     let pick_request = PickRequest {
         role,
-        ..target.pick_request(ask(&target.pool), region.as_ref())
+        ..target.pick_request(pick_context(&target.pool), region.as_ref())
     };
     match connect_to_pool(worker, listener, &pick_request, info, mode, &mut client).await {
+        // Only this case goes on to the fallback. If the pool was replaced, the caller matches the routes again.
         Err(ExchangeEnd::NoNode) if !worker.was_pool_replaced(listener, &target.pool) => {}
         reached => return reached,
     }
 
-    // The statuses of the fallback do not matter, because there was no response.
+    // The HTTP statuses that trigger a fallback do not apply to TCP.
     let fallback = target.fallback.ok_or(ExchangeEnd::NoNode)?;
     let pick_request = PickRequest {
         role,
         client_region: region.as_ref(),
-        ..PickRequest::one_of(&fallback.pool, ask(&fallback.pool))
+        ..PickRequest::one_of(&fallback.pool, pick_context(&fallback.pool))
     };
     connect_to_pool(worker, listener, &pick_request, info, mode, &mut client).await
 }
@@ -117,10 +118,11 @@ async fn connect_to_pool(
             .wait_for(worker, pin!(picking))
             .await?
             .map_err(|_| ExchangeEnd::NoNode)?;
-        if let Some(failure) = last_failure
-            && attempts.decide_and_count_retry(&picked, failure, pick_request, sys::now()) == RetryDecision::No
-        {
-            return Err(ExchangeEnd::NoNode);
+        if let Some(failure) = last_failure {
+            let retry = attempts.decide_and_count_retry(&picked, failure, pick_request, sys::now());
+            if retry == RetryDecision::No {
+                return Err(ExchangeEnd::NoNode);
+            }
         }
 
         picked.begin_relay();
@@ -133,28 +135,32 @@ async fn connect_to_pool(
                     return Ok((picked, connection, 0));
                 };
                 let sending = send_until_connected(client.stream, stream, &worker.buffers, client.withholds);
-                let error = match sending.await.ok_or(ExchangeEnd::ClientGone)? {
-                    (Ok(()), bytes_sent) => return Ok((picked, connection, bytes_sent)),
-                    // The node may have received these bytes, so no other one may get them.
-                    (Err(CarryError::Lost), 1..) => return Err(ExchangeEnd::Broken),
-                    (Err(error), _) => ConnectError::from_carrier(error, picked.pool().settings().connect_timeout),
+                let (confirmation, bytes_sent) = sending.await.ok_or(ExchangeEnd::ClientGone)?;
+                let error = match confirmation {
+                    Ok(()) => return Ok((picked, connection, bytes_sent)),
+                    // The node may have received these bytes, so they must not be sent to another node.
+                    Err(CarryError::Lost) if bytes_sent > 0 => return Err(ExchangeEnd::Broken),
+                    Err(error) => ConnectError::from_carrier(error, picked.pool().settings().connect_timeout),
                 };
                 report_connect_failure(worker, listener, &picked, &error);
                 error
             }
-            // `connect_to_node` has reported this one.
+            // `connect_to_node` has already reported this error.
             Err(error) => error,
         };
 
-        // A lost trunk does not count as an attempt. Each one is retired, so this ends.
-        if matches!(error, ConnectError::Trunk(CarryError::Lost)) && picked.node().live.best_trunk().is_some() {
+        // Losing a trunk (the connection to the peer in between) does not count as an attempt if another trunk leads to
+        // the node. Lost trunks are not used again, so this cannot repeat forever.
+        let is_trunk_lost = matches!(error, ConnectError::Trunk(CarryError::Lost));
+        if is_trunk_lost && picked.node().live.best_trunk().is_some() {
             last_failure = None;
             continue;
         }
 
         let failure = AttemptError::from(&error);
         last_failure = Some(failure);
-        if !attempts.record_failure_and_check_retry(&picked, failure, pick_request, sys::now()) {
+        let may_retry = attempts.record_failure_and_check_retry(&picked, failure, pick_request, sys::now());
+        if !may_retry {
             return Err(ExchangeEnd::NoNode);
         }
     }
@@ -199,8 +205,8 @@ pub(crate) async fn connect_to_node(
 
     let error = match connected {
         Ok(connection) => return Ok(connection),
-        // `Late` would report the node as silent. The check for that sends an HTTP request, which other servers may
-        // ignore. After `Timeout`, the health check of the pool decides instead.
+        // Reporting `Late` would have the node probed with an HTTP request, which a TCP server may ignore. Reporting
+        // `Timeout` leaves the verdict to the health check of the pool.
         Err(ConnectError::Late(after)) => ConnectError::Timeout(after),
         Err(error) => error,
     };

@@ -23,16 +23,18 @@ pub(crate) struct TraceContext {
 impl TraceContext {
     /// Parses a `traceparent` field; `None`: it is malformed, and treated as missing.
     pub(super) fn parse(value: &[u8]) -> Option<Self> {
-        let (fields, more) = value.split_at_checked(BYTES)?;
+        // The fields have 2, 32, 16 and 2 hex digits: 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01.
+        let (fields, appended) = value.split_at_checked(BYTES)?;
         let version = parse_hex(fields[..3].strip_suffix(b"-")?)?;
         let trace = fields[3..36].strip_suffix(b"-")?;
         let span = fields[36..53].strip_suffix(b"-")?;
         let flags = parse_hex(&fields[53..])?;
 
+        // Versions after 00 may append fields. Version ff is forbidden.
         let has_valid_end = if version == 0 {
-            more.is_empty()
+            appended.is_empty()
         } else {
-            more.first().is_none_or(|&byte| byte == b'-')
+            appended.first().is_none_or(|&byte| byte == b'-')
         };
         if version == 0xff || !has_valid_end {
             return None;

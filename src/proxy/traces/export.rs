@@ -112,6 +112,7 @@ fn build_client(to: &NodeAddress, own: &Member) -> io::Result<SpanExporter> {
     Ok(client)
 }
 
+/// Sends the queued spans to the collector in batches, until the queue is closed.
 async fn export_spans(
     mut queue: mpsc::Receiver<Message>,
     client: &SpanExporter,
@@ -120,24 +121,11 @@ async fn export_spans(
 ) {
     let log_throttle = LogThrottle::default();
     while let Some(first) = queue.recv().await {
-        let until = sys::now() + GATHERED_FOR;
-        let mut batch = Vec::new();
-        let mut flush_request = None;
-        let mut next = Some(first);
-        while let Some(message) = next {
-            match message {
-                Message::Spans(spans) => batch.extend(spans.into_iter().map(SpanData::from)),
-                Message::Flush(done) => flush_request = Some(done),
-            }
-            if batch.len() >= BATCH_MAX || flush_request.is_some() {
-                break;
-            }
-            next = timeout_at(until.into(), queue.recv()).await.ok().flatten();
-        }
+        let Batch { spans, flush_request } = collect_batch(first, &mut queue).await;
 
-        let count = batch.len() as u64;
+        let count = spans.len() as u64;
         if count > 0 {
-            match client.export(batch).await {
+            match client.export(spans).await {
                 Ok(()) => {
                     counts.sent.fetch_add(count, Relaxed);
                 }
@@ -157,6 +145,33 @@ async fn export_spans(
             let _ = done.send(());
         }
     }
+}
+
+/// The spans for one request to the collector.
+#[derive(Default)]
+struct Batch {
+    spans: Vec<SpanData>,
+    /// The channel to notify after the export, if a flush has ended the batch.
+    flush_request: Option<oneshot::Sender<()>>,
+}
+
+/// Collects messages until the batch is full, a flush is requested, [`GATHERED_FOR`] has passed or the queue is closed.
+async fn collect_batch(first: Message, queue: &mut mpsc::Receiver<Message>) -> Batch {
+    let deadline = sys::now() + GATHERED_FOR;
+    let mut batch = Batch::default();
+
+    let mut next = Some(first);
+    while let Some(message) = next {
+        match message {
+            Message::Spans(spans) => batch.spans.extend(spans.into_iter().map(SpanData::from)),
+            Message::Flush(done) => batch.flush_request = Some(done),
+        }
+        if batch.spans.len() >= BATCH_MAX || batch.flush_request.is_some() {
+            break;
+        }
+        next = timeout_at(deadline.into(), queue.recv()).await.ok().flatten();
+    }
+    batch
 }
 
 impl From<Span> for SpanData {

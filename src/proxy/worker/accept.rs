@@ -61,19 +61,7 @@ impl WorkerListeners {
     /// Opens and closes listeners so that they match `listeners`. Connections that wait at a remaining listener are
     /// kept.
     pub(super) fn update(&mut self, worker: &Rc<Worker>, listeners: &Listeners) -> io::Result<()> {
-        self.closed.retain(|task| !task.is_finished());
-        for (acceptor, task) in std::mem::take(&mut self.open) {
-            let stays = listeners
-                .iter()
-                .find(|listener| listener.shares_sockets_with(&acceptor.listener.borrow()));
-            if let Some(listener) = stays {
-                acceptor.listener.replace(Arc::clone(listener));
-                self.open.push((acceptor, task));
-            } else {
-                acceptor.closed.notify_one();
-                self.closed.push(task);
-            }
-        }
+        self.update_or_close_accept_loops(listeners);
 
         for listener in listeners.iter() {
             let is_open = self
@@ -95,6 +83,23 @@ impl WorkerListeners {
             }
         }
         Ok(())
+    }
+
+    /// Gives each accept loop the current settings of its listener, or closes the loop if the listener is gone.
+    fn update_or_close_accept_loops(&mut self, listeners: &Listeners) {
+        self.closed.retain(|task| !task.is_finished());
+        for (acceptor, task) in std::mem::take(&mut self.open) {
+            let current = listeners
+                .iter()
+                .find(|listener| listener.shares_sockets_with(&acceptor.listener.borrow()));
+            if let Some(listener) = current {
+                acceptor.listener.replace(Arc::clone(listener));
+                self.open.push((acceptor, task));
+            } else {
+                acceptor.closed.notify_one();
+                self.closed.push(task);
+            }
+        }
     }
 
     /// Waits until an accept loop ends, which is an error while the peer serves, and returns the reason.
@@ -177,8 +182,14 @@ fn concerns_one_connection(error: &io::Error) -> bool {
 struct ConnectionGuard {
     worker: Rc<Worker>,
     listener: Arc<OpenListener>,
-    /// The permits of the limits of the process and of the client.
-    permits: (Option<ProcessConnectionPermit>, Option<ConcurrencyPermit>),
+    permits: ConnectionPermits,
+}
+
+/// The permits of a connection for the limits of the process and of its client; `None`: no such limit applies.
+#[derive(Default)]
+struct ConnectionPermits {
+    _process: Option<ProcessConnectionPermit>,
+    client: Option<ConcurrencyPermit>,
 }
 
 impl Drop for ConnectionGuard {
@@ -190,6 +201,7 @@ impl Drop for ConnectionGuard {
     }
 }
 
+/// Counts an accepted connection and starts the task that serves it. Closes it instead if a limit is reached.
 fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: TcpStream, client: SocketAddr) {
     increment(&listener.counts.connections_total);
     let open_before = listener.counts.connections_open.fetch_add(1, Relaxed);
@@ -197,16 +209,12 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
     let mut guard = ConnectionGuard {
         worker: Rc::clone(worker),
         listener: Arc::clone(listener),
-        permits: (None, None),
+        permits: ConnectionPermits::default(),
     };
 
-    let acquire_permits = || {
-        let client_permit = acquire_client_permit(&worker.shared.limiter, listener.settings(), client.ip())?;
-        let process_permit = worker.shared.cap.try_acquire()?;
-        Ok::<_, ConcurrencyLimitError>((process_permit, client_permit))
-    };
-    match acquire_permits() {
-        Ok(permits) if open_before < u64::from(listener.settings().connections_max) => guard.permits = permits,
+    let listener_has_room = open_before < u64::from(listener.settings().connections_max);
+    match acquire_permits(worker, listener, client) {
+        Ok(permits) if listener_has_room => guard.permits = permits,
         _ => {
             increment(&listener.counts.connections_refused);
             return;
@@ -228,19 +236,20 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
         let ConnectionGuard {
             worker,
             listener,
-            permits: (_, client_permit),
+            permits,
         } = &mut guard;
         let _registration = worker.register_task().await;
 
         if needs_first_bytes(worker, listener.settings()) {
             // Boxed, so that the state of the handshake does not enlarge the task for the rest of the connection.
-            let Some(with_first_bytes) = Box::pin(arrival.read_first_bytes(worker, listener, client_permit)).await
-            else {
+            let reading = Box::pin(arrival.read_first_bytes(worker, listener, &mut permits.client));
+            let Some(with_first_bytes) = reading.await else {
                 return;
             };
             arrival = with_first_bytes;
         }
 
+        // TLS that the listener has not decrypted is relayed as TCP, even by an HTTP listener.
         let is_passed_through = listener.settings().tls.is_some() && matches!(arrival.client.io, Stream::Plain(_));
         match &listener.settings().protocol {
             Protocol::Http(settings) if is_passed_through => {
@@ -259,7 +268,22 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
         }
     }));
 
+    // The task is aborted if its local address moves to another peer.
     if has_floating_addresses && let Some(local) = local {
         worker.connection_tasks.add(local.ip(), task.abort_handle());
     }
+}
+
+/// Counts a connection against the limits of its client and of the process.
+fn acquire_permits(
+    worker: &Worker,
+    listener: &OpenListener,
+    client: SocketAddr,
+) -> Result<ConnectionPermits, ConcurrencyLimitError> {
+    let client_permit = acquire_client_permit(&worker.shared.limiter, listener.settings(), client.ip())?;
+    let process_permit = worker.shared.cap.try_acquire()?;
+    Ok(ConnectionPermits {
+        _process: process_permit,
+        client: client_permit,
+    })
 }

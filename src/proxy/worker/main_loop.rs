@@ -6,9 +6,10 @@
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use evenkeel_core::sys;
+use evenkeel_core::view::View;
 use tokio::runtime::LocalOptions;
 use tokio::sync::oneshot;
 use tokio::task::spawn_local;
@@ -25,17 +26,18 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval at which a worker that shuts down checks whether its old connections have ended.
 const RELIEF_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Runs worker number `index` until the peer ends. While the peer starts or serves, it also ends with its actor, which
-/// drops the sender of `is_alive`. Later it finishes its requests without the actor, because another process takes its
-/// place. It needs a thread of its own.
-pub(crate) fn run(index: usize, shared: WorkerContext, is_alive: oneshot::Receiver<()>) -> io::Result<()> {
+/// Runs worker number `index` until the peer ends. Blocks the calling thread.
+///
+/// `actor_ended` completes when the actor that supervises the worker is gone. That stops the worker while the peer
+/// starts or serves. During a handover or shutdown, the worker goes on without its actor to finish its requests.
+pub(crate) fn run(index: usize, shared: WorkerContext, actor_ended: oneshot::Receiver<()>) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build_local(LocalOptions::default())?;
 
     let phase = shared.phase.clone();
-    let abandoned = async {
-        let _ = is_alive.await;
+    let stopped_with_actor = async {
+        let _ = actor_ended.await;
         let ends_with_actor = matches!(
             *phase.borrow(),
             TrafficPhase::Starting | TrafficPhase::Serving | TrafficPhase::Vacating
@@ -44,24 +46,26 @@ pub(crate) fn run(index: usize, shared: WorkerContext, is_alive: oneshot::Receiv
             std::future::pending::<()>().await;
         }
     };
-    let ended = runtime.block_on(async {
+    let result = runtime.block_on(async {
         tokio::select! {
-            ended = serve(index, shared) => ended,
-            () = abandoned => Ok(()),
+            result = serve(index, shared) => result,
+            () = stopped_with_actor => Ok(()),
         }
     });
 
     // This closes the remaining connections. They are reset if the other side could mistake that for a normal end.
     runtime.shutdown_background();
-    ended
+    result
 }
 
+/// Opens and closes the worker's listeners as the traffic phase and the settings change. Returns when the worker has
+/// drained or the peer ends, and fails if a listener fails.
 async fn serve(index: usize, shared: WorkerContext) -> io::Result<()> {
     let mut phases = shared.phase.clone();
     let mut listeners = shared.listeners.clone();
     let worker = Rc::new(Worker::new(shared));
     let mut acceptors = WorkerListeners::new(index);
-    let mut announced = None;
+    let mut last_announcement = None;
     spawn_local(close_unusable_connections(Rc::clone(&worker)));
     spawn_local(end_moved_connections(Rc::clone(&worker)));
 
@@ -78,8 +82,9 @@ async fn serve(index: usize, shared: WorkerContext) -> io::Result<()> {
                 }
             }
             TrafficPhase::Finishing(_) => {
-                if announced != Some(phase) {
-                    announced = Some(phase);
+                // `Finishing` is announced several times with different numbers. Each announcement gets one report.
+                if last_announcement != Some(phase) {
+                    last_announcement = Some(phase);
                     worker.wake_tasks();
                     spawn_local(report_when_connections_end(Rc::clone(&worker)));
                 }
@@ -112,7 +117,8 @@ async fn serve(index: usize, shared: WorkerContext) -> io::Result<()> {
                     return Ok(());
                 }
             }
-            // If the peer is gone, `phases` reports that too. HTTP/2 connections notify their clients immediately.
+            // Woken HTTP/2 connections of retired listeners notify their clients. An error means that the peer is gone,
+            // which the branch above handles.
             Ok(()) = listeners.changed() => worker.wake_tasks(),
             failed = acceptors.wait_for_failure() => return Err(io::Error::other(failed)),
         }
@@ -149,35 +155,38 @@ async fn close_unusable_connections(worker: Rc<Worker>) {
 
         drains.update(&view);
         worker.set_expired_drains(drains.expired_nodes(now));
-        let closures = view.pools().flat_map(|pool| pool.connection_closures());
-        let (due, coming) = closures.partition::<Vec<_>, _>(|closure| closure.at.is_none_or(|time| time <= now));
-        worker.set_role_closures(due);
+        let next_role_deadline = apply_due_role_closures(&worker, &view, now);
 
         drop(view);
         // Refreshes the cached view. Otherwise a worker without requests would keep the memory of an old one.
         worker.with_view(|_| ());
 
-        let next_deadline = coming
-            .iter()
-            .filter_map(|closure| closure.at)
-            .chain(drains.next_deadline(now))
-            .min();
-        let sweep_at = now + SWEEP_INTERVAL;
-        let until = next_deadline.map_or(sweep_at, |deadline| deadline.min(sweep_at));
+        let deadlines = [next_role_deadline, drains.next_deadline(now)];
+        let wake_at = deadlines.into_iter().flatten().fold(now + SWEEP_INTERVAL, Instant::min);
         tokio::select! {
-            // The worker holds the cell, so the sender exists.
+            // `changed` cannot fail, because `worker.shared` holds the senders.
             Ok(()) = catalogs.changed() => {}
             Ok(()) = roles.changed() => {}
             Ok(()) = silences.changed() => worker.idle.borrow_mut().close_to_silent_nodes(),
             Ok(()) = relay_checks.changed() => {
-                worker.may_give_up.set(*relay_checks.borrow_and_update() > 0);
-                if worker.may_give_up.get() {
+                let is_rebalancing = *relay_checks.borrow_and_update() > 0;
+                worker.is_rebalancing.set(is_rebalancing);
+                if is_rebalancing {
                     worker.wake_tasks();
                 }
             }
-            () = sleep_until(until.into()) => {}
+            () = sleep_until(wake_at.into()) => {}
         }
     }
+}
+
+/// Tells the worker which connections have to close now, because their node has lost its PostgreSQL role. Returns the
+/// time at which further connections have to close, if any do.
+fn apply_due_role_closures(worker: &Worker, view: &View, now: Instant) -> Option<Instant> {
+    let closures = view.pools().flat_map(|pool| pool.connection_closures());
+    let (due, upcoming) = closures.partition::<Vec<_>, _>(|closure| closure.at.is_none_or(|time| time <= now));
+    worker.set_role_closures(due);
+    upcoming.iter().filter_map(|closure| closure.at).min()
 }
 
 /// Ends the connections to each address that moves, for as long as the worker runs.

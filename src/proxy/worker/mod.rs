@@ -74,9 +74,9 @@ pub(crate) struct Worker {
     /// True if the drain deadline of a node has passed. Every connection checks this flag.
     is_any_over: Cell<bool>,
     /// True if nodes have connections to close for a rebalance. Only then are their counters checked.
-    may_give_up: Cell<bool>,
+    is_rebalancing: Cell<bool>,
     /// Connections to close because the PostgreSQL role of their node has changed.
-    ended: RefCell<Vec<ConnectionClosure>>,
+    role_closures: RefCell<Vec<ConnectionClosure>>,
     /// The wakers of the tasks that serve client connections, by the number of the task.
     wakers: RefCell<BTreeMap<u64, Waker>>,
     next_task: Cell<u64>,
@@ -119,8 +119,8 @@ impl Worker {
             phase: Cell::new(phase),
             over: RefCell::default(),
             is_any_over: Cell::new(false),
-            may_give_up: Cell::new(false),
-            ended: RefCell::default(),
+            is_rebalancing: Cell::new(false),
+            role_closures: RefCell::default(),
             wakers: RefCell::default(),
             next_task: Cell::new(0),
             connections: Cell::new(0),
@@ -184,26 +184,26 @@ impl Worker {
         self.is_any_over.get() && self.over.borrow().iter().any(|over| Arc::ptr_eq(over, live))
     }
 
-    /// Returns the reason to close a connection to a node now, if there is one. The connection must then be closed,
-    /// because a rebalance counts it. `role`: the role of the listener that accepted the connection. The tasks of the
-    /// connections are woken when this changes.
+    /// Returns the reason to close a connection to a node now, if there is one. The caller must then close it,
+    /// because this call may count it as closed for a rebalance. `role` is the role of the connection's listener.
+    /// The worker wakes the tasks of connections when a new reason arises.
     pub(crate) fn take_closing_reason(&self, live: &Arc<NodeActivity>, role: Option<ListenerRole>) -> Option<RelayEnd> {
         if self.is_drain_expired(live) {
             return Some(RelayEnd::Drained);
         }
-        if self.may_give_up.get() && live.claim_connection_to_close() {
+        if self.is_rebalancing.get() && live.claim_connection_to_close() {
             return Some(RelayEnd::Moved);
         }
 
         let role = role?;
-        let is_ended = self
-            .ended
+        let has_lost_role = self
+            .role_closures
             .borrow()
             .iter()
-            .any(|ending| ending.of == role && Arc::ptr_eq(&ending.live, live));
-        // The node may have its role back since then, and this connection may have waited for that.
-        let ends = is_ended && self.with_view(|view| view.must_close_connections(live, role, sys::now()));
-        ends.then_some(match role {
+            .any(|closure| closure.of == role && Arc::ptr_eq(&closure.live, live));
+        // `role_closures` may be outdated: the node may have regained its role, so the current view decides.
+        let must_close = has_lost_role && self.with_view(|view| view.must_close_connections(live, role, sys::now()));
+        must_close.then_some(match role {
             ListenerRole::Writer => RelayEnd::Demoted,
             ListenerRole::Reader => RelayEnd::Behind,
         })
@@ -243,11 +243,11 @@ impl Worker {
     fn set_role_closures(&self, ended: Vec<ConnectionClosure>) {
         let is_new = |new: &ConnectionClosure| {
             let is_same = |old: &ConnectionClosure| old.of == new.of && Arc::ptr_eq(&old.live, &new.live);
-            !self.ended.borrow().iter().any(is_same)
+            !self.role_closures.borrow().iter().any(is_same)
         };
         let wakes = ended.iter().any(|ending| ending.live.in_flight() > 0 && is_new(ending));
 
-        *self.ended.borrow_mut() = ended;
+        *self.role_closures.borrow_mut() = ended;
         if wakes {
             self.wake_tasks();
         }
@@ -324,7 +324,7 @@ impl Worker {
             .map_or(settings.idle.connections_max, |count| count as usize);
 
         if node.settings().max_connections_total.is_some() {
-            // Idle connections occupy a server too. One place stays free for other workers and for health checks.
+            // Idle connections occupy a server too. One slot stays free for other workers and for health checks.
             return count_max.min((node.slots_max() as usize - 1) / settings.workers);
         }
         if count_max < IDLE_CONNECTIONS_DEFAULT {
@@ -332,7 +332,8 @@ impl Worker {
             return count_max;
         }
 
-        // Responses and new requests alternate in waves, and each wave would close and open most connections.
+        // Under load, many responses end at once, just before the next requests come. A fixed limit would close most of
+        // their connections only to reopen them, so the limit grows by this worker's share of the demand.
         let demand = node.live.in_flight() as usize + pool.live.queue.len();
         count_max + demand.min(node.slots_max() as usize) / settings.workers
     }

@@ -90,7 +90,8 @@ fn find_session(
         return None;
     }
 
-    // A cookie from the time when the node was a single machine is replaced.
+    // The id differs if, for example, the node was a single machine when the cookie was set and has several now. Such a
+    // cookie counts as expiring now, so that the response replaces it.
     let ends_s = if node.cookie_id() == cookie.node {
         cookie.ends_s
     } else {
@@ -102,8 +103,8 @@ fn find_session(
 /// Returns the response header fields that set the session cookie; `None`: the client has the right one already, or
 /// there is no session.
 ///
-/// A session keeps its node if that node could not take just this one request. A node that is used because there is no
-/// better one gets no sessions.
+/// `node` has served the request. If it only stood in for the session's own node this once, the session does not move.
+/// An unhealthy node that was used as a last resort gets no sessions.
 pub(crate) fn new_session_cookie(
     pool: &PoolView,
     node: &NodeView,
@@ -121,13 +122,14 @@ pub(crate) fn new_session_cookie(
     }
 
     if let Some(current) = current {
-        let is_still_right = if current.home == node.key {
+        let keeps_current_cookie = if current.home == node.key {
+            // New cookies last longer than `ttl`, and are renewed when only `ttl` is left.
             let remaining_s = current.ends_s.saturating_sub(now_s);
             remaining_s > cookie.ttl.as_secs()
         } else {
             view.keeps_session_at(&pool.settings().name, current.home)
         };
-        if is_still_right {
+        if keeps_current_cookie {
             return None;
         }
     }

@@ -177,9 +177,10 @@ fn server_attributes(
     attributes
 }
 
+/// Returns the span of one attempt to send the request to a node.
 fn client_span(
     trace: &RequestTrace,
-    number: usize,
+    earlier_attempts: usize,
     attempt: &TracedAttempt,
     request: &LoggedRequest<'_>,
     record: &AccessLogRecord<'_>,
@@ -197,17 +198,19 @@ fn client_span(
     if let Some(peer) = &attempt.through {
         attributes.push(("evenkeel.through", peer.as_str().into()));
     }
-    if number > 0 {
-        attributes.push(("http.request.resend_count", (number as u64).into()));
+    if earlier_attempts > 0 {
+        attributes.push(("http.request.resend_count", (earlier_attempts as u64).into()));
     }
     if let Some(status) = attempt.status {
         attributes.push(("http.response.status_code", status.into()));
     }
 
-    let broke = attempt.ended.is_none() && !matches!(record.note.end, ExchangeEnd::Whole | ExchangeEnd::ClientGone);
+    let lasted_until_end = attempt.ended.is_none();
+    let has_exchange_failed = !matches!(record.note.end, ExchangeEnd::Whole | ExchangeEnd::ClientGone);
     let error = match (attempt.status, attempt.failure) {
         (Some(status @ 400..), _) => Some(status.to_string()),
-        (Some(_), _) => broke.then(|| record.note.end.name().to_owned()),
+        (Some(_), _) if lasted_until_end && has_exchange_failed => Some(record.note.end.name().to_owned()),
+        (Some(_), _) => None,
         (None, Some(failure)) => Some(failure.to_owned()),
         (None, None) => Some("the request ended before the node responded".to_owned()),
     };
