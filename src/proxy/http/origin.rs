@@ -40,8 +40,8 @@ impl RequestOrigin {
 
     /// Returns the address of the client that sent a request, and the scheme that it uses. Behind trusted proxies, this
     /// is the last address in their chain that is not a trusted proxy. The addresses before it are not trusted.
-    /// `Forwarded` is only used without `X-Forwarded-For`: a proxy that sends only the latter passes on the former from
-    /// any client.
+    /// `Forwarded` is only used without `X-Forwarded-For`, because a proxy that sets only `X-Forwarded-For` passes on a
+    /// `Forwarded` that the client has forged.
     pub(crate) fn find_client(self, fields: &Fields, proxies: &[Cidr]) -> (IpAddr, Scheme) {
         let mut client = self.client.ip();
         if !self.trusted {
@@ -54,7 +54,7 @@ impl RequestOrigin {
         } else {
             KnownField::Forwarded
         };
-        let mut depth = 0;
+        let mut links_followed = 0;
         for link in links_from_end(fields, chain) {
             let address = if has_x_forwarded_for {
                 link
@@ -64,14 +64,16 @@ impl RequestOrigin {
             // The chain cannot be followed beyond a hidden address (`unknown`, `_hidden`).
             let Some(ip) = parse_ip(address) else { break };
             client = ip;
-            depth += 1;
+            links_followed += 1;
             if !is_trusted_proxy(ip, proxies) {
                 break;
             }
         }
 
-        // Most proxies send only the scheme of the first link.
-        let link_of_client = |known| links_from_end(fields, known).take(depth.max(1)).last();
+        // The client's scheme is as far from the end of its list as the client's address. Most proxies send only one
+        // scheme, so the first entry counts if the list is shorter.
+        let position_from_end = links_followed.max(1);
+        let link_of_client = |field| links_from_end(fields, field).take(position_from_end).last();
         let scheme = match link_of_client(KnownField::XForwardedProto) {
             Some(scheme) => Some(scheme),
             None if has_x_forwarded_for => None,

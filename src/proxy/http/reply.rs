@@ -51,7 +51,7 @@ pub(super) async fn send_reply(connection: &mut ClientConnection<'_>, mut reply:
     // The loop repeats only if the response of a node fails and another reply takes its place.
     loop {
         let exchange = &mut connection.exchange;
-        let local = match reply {
+        let local_unless_gone = match reply {
             Reply::Node(upstream) if exchange.response.status == 101 => {
                 return Box::pin(switch_protocols(connection, upstream)).await;
             }
@@ -71,13 +71,13 @@ pub(super) async fn send_reply(connection: &mut ClientConnection<'_>, mut reply:
             Reply::ClientGone => None,
         };
 
-        if let Some(LocalReply::Status(status_reply)) = &local {
+        if let Some(LocalReply::Status(status_reply)) = &local_unless_gone {
             log_failure(&connection.context, *status_reply, exchange.timeline.failed.last());
         }
 
         // A gRPC call whose deadline has passed looks as if its client had disconnected, but it still gets a status.
         let deadline_reply = exchange.grpc.and_then(|call| call.reply_after_deadline(sys::now()));
-        if let Some(local) = deadline_reply.or(local) {
+        if let Some(local) = deadline_reply.or(local_unless_gone) {
             let id = failure_record::record_local_reply(&connection.context, exchange, &local);
             let local = if exchange.grpc.is_some() {
                 grpc::convert_reply(local)
@@ -143,8 +143,10 @@ async fn send_local_reply(
         ..
     } = *context;
     let may_persist = exchange.request.persistent && context.keeps_connection();
-    // The connection stays open only if this is `Some`.
+    // Before the next request, the unread request body has to be discarded, even an empty one. With `None`, the
+    // connection closes instead.
     let body_to_drain = if may_persist { short_unread_body(exchange) } else { None };
+    let stays_open = body_to_drain.is_some();
 
     if let LocalReply::Grpc(status, reason) = reply
         && let Some(call) = &mut exchange.grpc
@@ -167,7 +169,7 @@ async fn send_local_reply(
         let edits = exchange.routed.local_reply_edits(listener, &exchange.request, settings);
         reply.encode(
             &exchange.request,
-            body_to_drain.is_some(),
+            stays_open,
             &settings.error_pages,
             id.as_deref(),
             date,

@@ -68,7 +68,8 @@ fn answer_request_for_peer(context: &ConnectionContext<'_>, exchange: &mut Excha
         return Break(Reply::Local(LocalReply::Fixed(response)));
     }
 
-    // Other tokens take the way of every request, because a node or certbot may answer them.
+    // This peer answers only the ACME challenges of running certificate orders. Other challenges are routed like any
+    // request, because a node or certbot may answer them.
     let shared_tls = &context.worker.shared.shared_tls;
     if let Some(answer) = shared_tls.answer_to_request(&exchange.request.target) {
         let response = FixedResponse {
@@ -118,8 +119,8 @@ async fn answer_without_node<'r>(
     Break(reply)
 }
 
-/// Forwards a request to its pool and, if that fails, to the fallback pool. There is no reply if nothing was sent and
-/// the pool no longer exists.
+/// Forwards a request to its pool and, if that fails, to the fallback pool. Breaks with the reply. Returns `Continue`
+/// if the request has to be routed again, because nothing was sent and its pool no longer exists.
 async fn forward_with_fallback(
     connection: &mut ClientConnection<'_>,
     target: &UpstreamTarget<'_>,
@@ -127,12 +128,12 @@ async fn forward_with_fallback(
     connection.exchange.routed.is_forwarded = true;
     let fallback_target = target.fallback.map(|fallback| UpstreamTarget::new(&fallback.pool));
     let mut current = target;
-    let mut first_node = None;
+    let mut fallback_node = None;
 
     loop {
-        match forward_with_retries(connection, current, first_node.take()).await {
+        match forward_with_retries(connection, current, fallback_node.take()).await {
             PoolOutcome::Reply(reply) => return Break(reply),
-            PoolOutcome::FallBack(next) => first_node = Some(next),
+            PoolOutcome::FallBack(next) => fallback_node = Some(next),
             PoolOutcome::Failed(failure, reply) => {
                 let ClientConnection { context, exchange, .. } = &*connection;
                 let is_replayable = exchange.replay.is_replayable();
@@ -150,7 +151,7 @@ async fn forward_with_fallback(
             }
         }
 
-        // The fallback pool has none of its own, so it is the last one.
+        // The fallback pool is next. It has no fallback itself, so the loop runs at most twice.
         current = fallback_target.as_ref().unwrap_or(current);
     }
 }

@@ -110,20 +110,21 @@ pub(super) async fn send(
         may_go_ahead: false,
         proxy_header: message.proxy_header.clone(),
     };
-    let opened = timeout_at(until.into(), reuse_or_connect(worker, picked, needs, alternatives)).await;
+    let opened = timeout_at(until.into(), reuse_or_connect(worker, picked, needs, alternatives))
+        .await
+        .map_err(|_timed_out| AttemptError::Connect)?;
     let mut connection = match opened {
-        Ok(Ok((opened, idle_time))) => UpstreamConnection::new(picked, opened, idle_time),
-        Ok(Err(error)) => {
+        Ok((opened, idle_time)) => UpstreamConnection::new(picked, opened, idle_time),
+        Err(error) => {
             report_node_connect_failure(worker, picked, &error);
             return Err(AttemptError::from(&error));
         }
-        Err(_timed_out) => return Err(AttemptError::Connect),
     };
 
     picked.count_request();
     let began = sys::now();
     let exchanging = exchange(worker, picked, &mut connection, message, body_handling);
-    let answered = timeout_at(until.into(), exchanging).await;
+    let response_or_timeout = timeout_at(until.into(), exchanging).await;
     let now = sys::now();
     let UpstreamConnection {
         has_received,
@@ -131,7 +132,7 @@ pub(super) async fn send(
         ..
     } = connection;
 
-    let failure = match answered {
+    let failure = match response_or_timeout {
         Ok(Ok((response, is_whole))) => {
             live.record_response_time(response.head.status, now.saturating_duration_since(began));
             live.note_response(began, now);
@@ -142,17 +143,11 @@ pub(super) async fn send(
             }
             return Ok(response);
         }
-        // With `fresh_only`, this was the second attempt at this node, so another node gets the request.
+        // With `fresh_only`, this was the second attempt at this node. `Connect` makes the caller try another node.
         Ok(Err(AttemptError::Unprocessed)) if fresh_only => AttemptError::Connect,
         Ok(Err(failure)) => failure,
         Err(_timed_out) => {
-            increment(&live.counts.timeouts);
-            // A node that has become slow gets more time for the next subrequests.
-            live.note_response_time(now.saturating_duration_since(began));
-            let has_responded = has_received || live.last_response().is_some_and(|last| last >= began);
-            if !has_responded && picked.pool().settings().avoid_silent_nodes {
-                worker.report_silent_node(picked.node());
-            }
+            record_timeout(worker, picked, began, now, has_received);
             AttemptError::Timeout
         }
     };
@@ -167,7 +162,21 @@ pub(super) async fn send(
     Err(failure)
 }
 
-/// Sends a subrequest over this connection. Returns the response, and true if it was read to its end.
+/// Counts the timeout of a subrequest, and reports the node if it has responded to nothing since `began`.
+/// `has_received` is true if a part of this response has arrived.
+fn record_timeout(worker: &Worker, picked: &PickedNode, began: Instant, now: Instant, has_received: bool) {
+    let live = &picked.node().live;
+    increment(&live.counts.timeouts);
+    // A node that has become slow gets more time for the next subrequests.
+    live.note_response_time(now.saturating_duration_since(began));
+    let has_responded = has_received || live.last_response().is_some_and(|last| last >= began);
+    if !has_responded && picked.pool().settings().avoid_silent_nodes {
+        worker.report_silent_node(picked.node());
+    }
+}
+
+/// Sends a subrequest over this connection. Returns the response, and true if both the request and the response were
+/// transferred completely, which reusing the connection requires.
 async fn exchange(
     worker: &Worker,
     picked: &PickedNode,
@@ -192,21 +201,10 @@ async fn exchange(
 
     let with_trailers = false;
     let mut decoder = connection.body_decoder(picked, &head, with_trailers);
-    // Returns false to stop reading a body that is too long.
-    let collect_if_fits = |data: &[u8]| match body_handling {
-        BodyHandling::Bytes(max) if body.len() + data.len() > max => {
-            body.clear();
-            false
-        }
-        BodyHandling::Bytes(_) => {
-            body.extend_from_slice(data);
-            true
-        }
-        BodyHandling::Nothing | BodyHandling::Unread => true,
-    };
+    let collect = |data: &[u8]| collect_if_fits(&mut body, data, body_handling);
     let is_whole = match body_handling {
         BodyHandling::Unread => false,
-        _ => match read_body(&mut connection.stream, &worker.buffers, &mut decoder, collect_if_fits).await {
+        _ => match read_body(&mut connection.stream, &worker.buffers, &mut decoder, collect).await {
             Ok(is_whole) => is_whole,
             Err(ProtocolError::Incomplete) => return Err(connection.report_loss(picked)),
             Err(error) => return Err(reject_response(picked, error)),
@@ -218,4 +216,19 @@ async fn exchange(
         head.persistent = false;
     }
     Ok((SubrequestResponse { head, body }, is_sent && is_whole))
+}
+
+/// Appends `data` to a body that is to be kept. Clears a body that gets too long, and returns false to stop reading.
+fn collect_if_fits(body: &mut Vec<u8>, data: &[u8], body_handling: BodyHandling) -> bool {
+    match body_handling {
+        BodyHandling::Bytes(max) if body.len() + data.len() > max => {
+            body.clear();
+            false
+        }
+        BodyHandling::Bytes(_) => {
+            body.extend_from_slice(data);
+            true
+        }
+        BodyHandling::Nothing | BodyHandling::Unread => true,
+    }
 }

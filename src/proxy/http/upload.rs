@@ -37,11 +37,13 @@ pub(super) fn prepare_upload(context: &ConnectionContext<'_>, exchange: &mut Exc
         let writer = HeadWriter::new(node_version, out);
         forward::write_head_for_node(context, request, &upstream.picked, target, edits.as_ref(), writer);
     });
+    // A trailer of the client could override a field that a route, a login or an authorization check controls.
     if edits.is_some() || routed.requires_authorization || routed.has_logins {
         upload.drop_trailers();
     }
 
-    // A node may refuse any request over HTTP/2 without processing it, and a peer in between the connection.
+    // An HTTP/2 node may refuse any request without processing it, and a peer that carries the connection may fail to
+    // reach the node. Sending the request again then needs a copy of the body.
     let is_carried = upstream.connection.setup.carrier.is_some();
     let may_be_refused = node_version.is_http2() || (is_carried && request.has_short_body());
     let keeps_copy = routed.keeps_body_copy(request) || (may_be_refused && request.length != Length::None);

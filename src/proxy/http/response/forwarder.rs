@@ -42,6 +42,15 @@ pub(super) enum ForwardingResult {
 }
 
 impl ForwardingResult {
+    /// Converts the result of copying the response body from the node to the client.
+    fn from_download(result: Result<(), PumpError>) -> Self {
+        match result {
+            Ok(()) => Self::Whole,
+            Err(PumpError::Write(_)) => Self::ClientGone,
+            Err(error) => Self::Cut(error),
+        }
+    }
+
     /// Returns the result as the access log shows it.
     pub(super) fn exchange_end(&self) -> ExchangeEnd {
         match self {
@@ -76,7 +85,8 @@ impl ResponseSource {
         } = exchange;
 
         let tolerated = download.tolerated_error();
-        // After an error, the node may see the end of this response elsewhere.
+        // After a protocol error, the node and this peer may disagree on where the response ends, so the connection is
+        // not reused.
         if tolerated.is_none() && upload.is_done() && response.persistent {
             let may_receive_more = response.may_precede_stray_body(request);
             node.keep(context.worker, &self.picked, now, may_receive_more);
@@ -95,7 +105,7 @@ pub(super) struct ResponseForwarder<'s, 'a> {
     connection: &'s mut ClientConnection<'a>,
     upstream: &'s mut ResponseSource,
     progress: u64,
-    pub(super) progressed: Instant,
+    pub(super) last_progress_at: Instant,
     /// Time of the last check of a client that reads nothing, or whose request body the node does not read.
     checked_at: Instant,
     /// `None` unless the response waits for the client.
@@ -125,7 +135,7 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
             connection,
             upstream,
             progress: 0,
-            progressed: now,
+            last_progress_at: now,
             checked_at: now,
             stall: None,
             client_ended: false,
@@ -139,8 +149,9 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
         result
     }
 
-    /// Moves both bodies as far as possible. Returns the state of the response, or why the request ends before it.
-    fn poll_bodies(&mut self, cx: &mut Context<'_>) -> Result<Poll<Result<(), PumpError>>, ForwardingResult> {
+    /// Copies the request body and the response body as far as possible. Ready once the response is complete or has
+    /// failed.
+    fn poll_bodies(&mut self, cx: &mut Context<'_>) -> Poll<ForwardingResult> {
         let ClientConnection {
             context,
             client,
@@ -157,10 +168,11 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
 
         let Some(UpstreamConnection { stream, .. }) = self.upstream.connection.as_deref_mut() else {
             // The whole response was read, so only its rest has to be written.
-            return Ok(download.poll(cx, &mut BufferedStream::new(empty()), &mut client.io, buffers, 0));
+            let written = download.poll(cx, &mut BufferedStream::new(empty()), &mut client.io, buffers, 0);
+            return written.map(ForwardingResult::from_download);
         };
         if context.worker.is_drain_expired(&self.upstream.picked.node().live) {
-            return Err(ForwardingResult::Drained);
+            return Poll::Ready(ForwardingResult::Drained);
         }
 
         if !upload.is_done() && !self.upstream.upload_broken {
@@ -169,7 +181,7 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
                 Poll::Ready(Err(PumpError::Write(_))) => self.upstream.upload_broken = true,
                 Poll::Ready(Err(error)) => {
                     let reply = reply_for_body_error(context, &error);
-                    return Err(reply.map_or(ForwardingResult::ClientGone, ForwardingResult::ClientFault));
+                    return Poll::Ready(reply.map_or(ForwardingResult::ClientGone, ForwardingResult::ClientFault));
                 }
                 Poll::Ready(Ok(())) | Poll::Pending => {}
             }
@@ -181,26 +193,28 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
         let waits_for_client = downloaded.is_pending() && download.waits_for() == PumpSide::Sink;
         if waits_for_client && upload.is_done() && download.may_have_short_rest() && STALLED_RESPONSES.has_room() {
             match download.read_short_rest(cx, stream, buffers) {
-                Ok(true) => {
+                Ok(has_ended) if has_ended => {
                     self.upstream.release(context, exchange, sys::now());
-                    return Ok(Poll::Pending);
+                    return Poll::Pending;
                 }
-                Ok(false) => {}
+                Ok(_) => {}
                 Err(error) => downloaded = Poll::Ready(Err(error)),
             }
         }
 
-        // A node that closes its connection without reading the whole request body resets it. That does not make a
-        // response incomplete whose end is the end of the connection.
+        // A node that closes its connection without reading the whole request body causes a reset. If the response is
+        // delimited by the end of the connection, the reset counts as its regular end.
         if let Poll::Ready(Err(PumpError::Read(error))) = &downloaded
             && matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)
             && request.length != Length::None
             && !stream.io.is_http2()
-            && download.end_input().is_ok()
         {
-            downloaded = download.poll(cx, stream, &mut client.io, buffers, 0);
+            let is_complete = download.end_input().is_ok();
+            if is_complete {
+                downloaded = download.poll(cx, stream, &mut client.io, buffers, 0);
+            }
         }
-        Ok(downloaded)
+        downloaded.map(ForwardingResult::from_download)
     }
 
     /// Begins or ends the stall of the response, after it has moved as far as possible.
@@ -223,7 +237,8 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
             let stall = self
                 .stall
                 .get_or_insert_with(|| Stall::new(sys::now(), written, context.settings));
-            // No limit of a node bounds the number of these responses, so they count at once.
+            // Once the node is released, its request limit no longer bounds the number of stalled responses. So the
+            // memory of this response is counted at once.
             if self.upstream.connection.is_none() {
                 stall.count_memory(download.output_capacity());
             }
@@ -247,18 +262,17 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
 
         let bytes = exchange.download.output_capacity() + node.as_deref().map_or(0, UpstreamConnection::input_capacity);
         let is_window_closed = matches!(&client.io, Stream::Http2(stream) if stream.is_window_closed());
-        let must_give_way = node.is_some() && stall.must_give_way(context.settings, is_window_closed, now);
-        // An HTTP/1 connection has one response, so the limit of connections bounds the memory.
-        (client.io.is_http2() && stall.lacks_memory(bytes, now)) || (must_give_way && is_node_in_demand(picked))
+        let holds_node_too_long = node.is_some() && stall.must_give_way(context.settings, is_window_closed, now);
+
+        // An HTTP/1 connection has one response, so the limit of connections already bounds the memory.
+        let lacks_memory = client.io.is_http2() && stall.lacks_memory(bytes, now);
+        lacks_memory || (holds_node_too_long && is_node_in_demand(picked))
     }
 
+    /// Copies the bodies, and watches the client and the timeouts. Ready once forwarding has ended.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ForwardingResult> {
-        match self.poll_bodies(cx) {
-            Ok(Poll::Pending) => {}
-            Ok(Poll::Ready(Ok(()))) => return Poll::Ready(ForwardingResult::Whole),
-            Ok(Poll::Ready(Err(PumpError::Write(_)))) => return Poll::Ready(ForwardingResult::ClientGone),
-            Ok(Poll::Ready(Err(error))) => return Poll::Ready(ForwardingResult::Cut(error)),
-            Err(result) => return Poll::Ready(result),
+        if let Poll::Ready(result) = self.poll_bodies(cx) {
+            return Poll::Ready(result);
         }
 
         let ClientConnection {
@@ -273,26 +287,26 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
         }
 
         // A client that has disconnected must not occupy the node until the node sends something.
-        let reads_client = upload.is_done() || self.upstream.upload_broken;
-        let holds_client_up = !reads_client && upload.waits_for() == PumpSide::Sink;
-        if reads_client && !self.client_ended {
+        let is_upload_over = upload.is_done() || self.upstream.upload_broken;
+        let node_blocks_upload = !is_upload_over && upload.waits_for() == PumpSide::Sink;
+        if is_upload_over && !self.client_ended {
             match client.poll_presence_by_reading(cx, buffers) {
                 ClientPresence::Here => {}
                 ClientPresence::Gone => return Poll::Ready(ForwardingResult::ClientGone),
                 ClientPresence::Ended => {
                     self.client_ended = true;
-                    self.progressed = sys::now();
+                    self.last_progress_at = sys::now();
                 }
             }
         }
 
         self.update_stall();
-        self.poll_timeouts(cx, holds_client_up)
+        self.poll_timeouts(cx, node_blocks_upload)
     }
 
-    /// Waits until the response has been idle or stalled for too long. `holds_client_up`: the node does not read the
-    /// request body, so only a look at intervals shows whether the client is still there.
-    fn poll_timeouts(&mut self, cx: &mut Context<'_>, holds_client_up: bool) -> Poll<ForwardingResult> {
+    /// Waits until the response has been idle or stalled for too long, or the client is gone. If `node_blocks_upload`,
+    /// nothing is read from the client, so only periodic checks can detect a disconnect.
+    fn poll_timeouts(&mut self, cx: &mut Context<'_>, node_blocks_upload: bool) -> Poll<ForwardingResult> {
         loop {
             let ClientConnection {
                 context,
@@ -303,22 +317,21 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
             let progress = exchange.upload.progress() + exchange.download.progress();
             if progress != self.progress {
                 self.progress = progress;
-                self.progressed = sys::now();
+                self.last_progress_at = sys::now();
             }
 
-            let idle_timeout = context.settings.stream_idle_timeout;
-            // While data is on its way to the client, a reset shows whether it is gone. It may read slowly.
-            let may_be_gone = self.client_ended && exchange.download.waits_for() == PumpSide::Source;
-            let idle_timeout = if may_be_gone {
-                idle_timeout.min(HALF_CLOSED_TIMEOUT)
-            } else {
-                idle_timeout
-            };
-            let deadline = self.progressed + idle_timeout;
+            // A client that has closed its sending side may be gone, and only writing to it would show that. So the
+            // timeout is shorter while there is nothing to write.
+            let waits_for_node = exchange.download.waits_for() == PumpSide::Source;
+            let mut idle_timeout = context.settings.stream_idle_timeout;
+            if self.client_ended && waits_for_node {
+                idle_timeout = idle_timeout.min(HALF_CLOSED_TIMEOUT);
+            }
+            let deadline = self.last_progress_at + idle_timeout;
 
             let next_check = match &self.stall {
                 Some(stall) => stall.next_check(self.checked_at),
-                None if holds_client_up => self.progressed.max(self.checked_at) + LOOK_INTERVAL,
+                None if node_blocks_upload => self.last_progress_at.max(self.checked_at) + LOOK_INTERVAL,
                 None => deadline,
             };
             timer.set_deadline(next_check.min(deadline));

@@ -26,8 +26,8 @@ use crate::copy::PumpError;
 use crate::drains::count_closed_by_drain;
 use crate::listener_counters::increment;
 
-/// Forwards the response whose head was received. If it fails, returns the reply that can still take its place: the
-/// client has got none of it, or gets the status of a gRPC call after it.
+/// Forwards the response whose head was received, and returns what follows on the connection. If forwarding fails and
+/// the client is gone or can still get an error reply, returns `Err` with the reply for the caller to handle.
 pub(super) async fn forward_response(
     connection: &mut ClientConnection<'_>,
     UpstreamRequest {
@@ -39,11 +39,7 @@ pub(super) async fn forward_response(
     let ClientConnection { context, exchange, .. } = &mut *connection;
     record_response(context, exchange, &picked);
 
-    let upload_open = !exchange.upload.is_done();
-    // A client that waits for 100 (Continue) and gets a final response may send its body or not.
-    let may_persist = exchange.request.persistent
-        && context.keeps_connection()
-        && !(upload_open && exchange.request.expects_continue);
+    let may_persist = may_keep_client_connection(context, exchange);
     let decoder = node.body_decoder(&picked, &exchange.response, exchange.request.client_version.is_http2());
     let has_whole_body = decoder
         .remaining()
@@ -62,10 +58,10 @@ pub(super) async fn forward_response(
         connection.client.io.hold_output_until_close();
     }
 
-    let (result, ended, client_ended) = {
+    let (result, last_progress_at, client_ended) = {
         let mut forwarder = ResponseForwarder::new(connection, &mut upstream, now, !client_detects_cut);
         let result = forwarder.run().await;
-        (result, forwarder.progressed, forwarder.client_ended)
+        (result, forwarder.last_progress_at, forwarder.client_ended)
     };
 
     let status = grpc::status_for_node(&connection.exchange);
@@ -78,14 +74,8 @@ pub(super) async fn forward_response(
 
     let error_reply = match result {
         ForwardingResult::Whole => {
-            upstream.release(&connection.context, &connection.exchange, ended);
-            grpc::record_status(&mut connection.exchange);
-            let is_grpc_error = status != connection.exchange.response.status;
-            if is_grpc_error {
-                let ClientConnection { context, exchange, .. } = &mut *connection;
-                let cause = "the gRPC call ended with a server error";
-                record_failed_body(context, exchange, &upstream.picked, status, cause);
-            }
+            upstream.release(&connection.context, &connection.exchange, last_progress_at);
+            record_grpc_result(connection, &upstream.picked, status);
             return Ok(finish_request(connection, plan).await);
         }
         ForwardingResult::Cut(error) => report_cut_response(connection, &upstream, &error),
@@ -109,6 +99,7 @@ pub(super) async fn forward_response(
     };
 
     let ClientConnection { context, exchange, .. } = connection;
+    // A gRPC status can follow a partial response. Any other reply has to replace the whole response.
     let can_still_reply = exchange.download.bytes_written() == 0 || exchange.grpc.is_some();
     if can_still_reply {
         exchange.timeline.record_failure(&upstream.picked, error_reply.reason);
@@ -122,6 +113,24 @@ pub(super) async fn forward_response(
         Ok(ConnectionAction::Close)
     } else {
         Ok(ConnectionAction::Abort)
+    }
+}
+
+/// Returns true if the request and this peer permit another request on the client connection.
+fn may_keep_client_connection(context: &ConnectionContext<'_>, exchange: &Exchange) -> bool {
+    // A client that waits for 100 (Continue) and gets a final response may send its body or not.
+    let is_body_uncertain = !exchange.upload.is_done() && exchange.request.expects_continue;
+    exchange.request.persistent && context.keeps_connection() && !is_body_uncertain
+}
+
+/// Records how a gRPC call has ended. `status` is the HTTP status that was counted for the node, which differs from the
+/// status of the response only after a gRPC server error.
+fn record_grpc_result(connection: &mut ClientConnection<'_>, picked: &PickedNode, status: u16) {
+    let ClientConnection { context, exchange, .. } = connection;
+    grpc::record_status(exchange);
+    if status != exchange.response.status {
+        let cause = "the gRPC call ended with a server error";
+        record_failed_body(context, exchange, picked, status, cause);
     }
 }
 
@@ -144,7 +153,8 @@ fn report_cut_response(connection: &ClientConnection<'_>, upstream: &ResponseSou
     };
 
     // The node is not to blame if a peer in between has lost the connection.
-    if node_connection.is_none_or(|connection| connection.setup.carry_error().is_none()) {
+    let carry_error = node_connection.and_then(|node| node.setup.carry_error());
+    if carry_error.is_none() {
         let counts = &upstream.picked.node().live.counts;
         counts.count_incomplete_response(connection.exchange.response.status);
         if let Some(cause) = cause {

@@ -9,8 +9,11 @@ use evenkeel_core::sys::Rng;
 use super::rewrites::{AppliedRewrites, adds_slash};
 use super::{HttpRequestFacts, resolve_dot_segments};
 
-/// Returns true if a common reading of a request meets a protection that `decision` lacks. The node gets `target`.
-/// `rng` is as it was before the decision, so that shares are drawn alike. Leaves `facts` with one of the readings.
+/// Returns true if the node could interpret a request so that it bypasses a protection: a rejection, a login or an
+/// authorization check. For example, some servers read `/public/..;/admin` as `/admin`. Each such reading of `target`,
+/// which the node gets, is routed again and compared with `decision`. That overwrites the path and the host in `facts`.
+///
+/// `rng` has the state from before `decision`, so that routes for a random share of requests match in the same way.
 pub(super) fn is_ambiguous(
     routes: &Table,
     decision: &RouteDecision,
@@ -18,42 +21,36 @@ pub(super) fn is_ambiguous(
     target: &[u8],
     rng: &Rng,
 ) -> bool {
-    let end = decision.end.as_ref().and_then(|entry| entry.route.then.end.as_ref());
-    if !matches!(end, None | Some(FinalAction::Forward(_) | FinalAction::Files(_))) {
+    let final_action = decision.end.as_ref().and_then(|entry| entry.route.then.end.as_ref());
+    let reaches_node_or_file = matches!(
+        final_action,
+        None | Some(FinalAction::Forward(_) | FinalAction::Files(_))
+    );
+    if !reaches_node_or_file {
         return false;
     }
 
-    // URL parsers decode a host, and then map many other characters to letters.
+    // A percent-encoded host may mean any host: URL parsers decode it, and map many Unicode characters to letters.
     if facts.authority.contains(&b'%') {
         return true;
     }
 
     let rewrites = || decision.routes().filter_map(|route| route.then.rewrite.as_ref());
-    if !readings::has_readings(&facts.path, target) && !rewrites().any(adds_slash) {
+    let has_other_readings = readings::has_readings(&facts.path, target) || rewrites().any(adds_slash);
+    if !has_other_readings {
         return false;
     }
 
     let sent_path = path::without_query(target);
     let Some(client_paths) = find_client_paths(decision, &facts.request.target, sent_path) else {
+        // The path may mean any path, including a protected one.
         return true;
     };
-    let meets_other_protection = |facts: &mut HttpRequestFacts<'_>, is_relevant: fn(&Route) -> bool| {
-        for path in &client_paths {
-            facts.path = Cow::Owned(path.clone());
-            let other_decision = routes.find(&*facts, &mut rng.clone()).decision();
-            for route in other_decision.routes() {
-                if is_relevant(route) && lacks_protection(decision, &route.then) {
-                    return true;
-                }
-            }
-        }
-        false
-    };
-    if meets_other_protection(facts, |_| true) {
+    if bypasses_protection(routes, decision, facts, &client_paths, rng, |_| true) {
         return true;
     }
 
-    // A node may also read the start of the path as a host.
+    // A node may also read the start of the path as a host: `//images/logo.png` as `/logo.png` at the host `images`.
     let Some(authority) = readings::find_authority(sent_path) else {
         return false;
     };
@@ -62,9 +59,31 @@ pub(super) fn is_ambiguous(
     }
     facts.authority = Cow::Owned(authority);
 
-    // A route that rejects all unknown hosts would reject `//images/logo.png`.
+    // A rejecting route counts only if it names hosts. Otherwise a catch-all rejection would block that harmless path.
     let is_relevant = |route: &Route| !route.then.rejects() || route.when.names_hosts();
-    !facts.authority.is_ascii() || meets_other_protection(facts, is_relevant)
+    !facts.authority.is_ascii() || bypasses_protection(routes, decision, facts, &client_paths, rng, is_relevant)
+}
+
+/// Routes the request with each of `client_paths`, which overwrites the path in `facts`. Returns true if a relevant
+/// route matches that has a protection which `decision` lacks.
+fn bypasses_protection(
+    routes: &Table,
+    decision: &RouteDecision,
+    facts: &mut HttpRequestFacts<'_>,
+    client_paths: &[Vec<u8>],
+    rng: &Rng,
+    is_relevant: fn(&Route) -> bool,
+) -> bool {
+    for path in client_paths {
+        facts.path = Cow::Owned(path.clone());
+        let other_decision = routes.find(&*facts, &mut rng.clone()).decision();
+        for route in other_decision.routes() {
+            if is_relevant(route) && lacks_protection(decision, &route.then) {
+                return true;
+            }
+        }
+    }
+    false
 }
 
 /// Returns the common readings of the path `sent`, as a client would request them. `None`: it may mean any path.

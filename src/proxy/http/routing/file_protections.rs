@@ -29,8 +29,9 @@ pub(super) struct FileProtections {
 }
 
 impl FileProtections {
-    /// Finds the protections for a request whose target is `target` after its rewrites. `rng` is as it was before the
-    /// decision, so that shares are drawn alike.
+    /// Returns the protections that `decision` lacks, and that guard the requested file or the fallback file under
+    /// another path. `target` is the target of the request after its rewrites. `rng` has the state from before
+    /// `decision`, so that routes for a random share of requests match in the same way.
     pub(super) fn find(
         routes: &Table,
         decision: &RouteDecision,
@@ -51,25 +52,13 @@ impl FileProtections {
             facts,
             rng,
         };
-        let mut found = Self::default();
 
-        let requested = path::normalize(path::without_query(target));
-        if requested.ends_with(b"/") {
-            found.of_file = search.find_at_all_paths(&file_path(target));
-        } else {
-            found.of_file = search.find_at_other_paths(&requested);
-            if let Some(original) = original_of(&requested) {
-                found.of_file.extend(search.find_at_all_paths(original));
-            }
-        }
-        found
-            .of_file
-            .retain(|protection| !search.is_exception_of(&protection.entry));
-
-        if let Some(fallback) = &files.fallback {
-            found.of_fallback = search.find_at_all_paths(&file_path(fallback.as_bytes()));
-        }
-        found
+        let of_file = search.find_for_requested_file(target);
+        let of_fallback = match &files.fallback {
+            Some(fallback) => search.find_at_all_paths(&file_path(fallback.as_bytes())),
+            None => Vec::new(),
+        };
+        Self { of_file, of_fallback }
     }
 }
 
@@ -88,6 +77,25 @@ struct Search<'s, 'r> {
 }
 
 impl<'s> Search<'s, '_> {
+    /// Returns the missing protections of the file that `target` leads to.
+    fn find_for_requested_file(&mut self, target: &[u8]) -> Vec<FileProtection> {
+        let requested = path::normalize(path::without_query(target));
+        let mut missing = if requested.ends_with(b"/") {
+            // `/docs/` serves `/docs/index.html`, a path that was not routed yet.
+            self.find_at_all_paths(&file_path(target))
+        } else {
+            let mut missing = self.find_at_other_paths(&requested);
+            // `/a.csv.gz` reveals the content of `/a.csv`.
+            if let Some(uncompressed) = original_of(&requested) {
+                missing.extend(self.find_at_all_paths(uncompressed));
+            }
+            missing
+        };
+
+        missing.retain(|protection| !self.is_exception_of(&protection.entry));
+        missing
+    }
+
     fn find_at_all_paths(&mut self, file: &[u8]) -> Vec<FileProtection> {
         if self.rewrites.is_empty() {
             return self.find_at(file, file);
@@ -115,9 +123,10 @@ impl<'s> Search<'s, '_> {
         Vec::new()
     }
 
-    /// Looks at the further paths that rewrites give to the file.
+    /// Returns the missing protections of the other paths under which clients reach `file`, with or without a rewrite.
     fn find_at_other_paths(&mut self, file: &[u8]) -> Vec<FileProtection> {
-        // Whoever shows a whole folder to admins does not want them to need the logins of its parts too.
+        // A request with its own login or check needs no further ones. For example, admins who may see a whole folder
+        // should not need the login of each subfolder too.
         let has_own_login = self
             .decision
             .routes()
@@ -126,17 +135,18 @@ impl<'s> Search<'s, '_> {
             return Vec::new();
         }
 
-        let reachable = self.applied.destination();
+        let exposed_prefix = self.applied.destination();
         let mut missing = Vec::new();
-        for way in self.ways_to_folder() {
-            let Some(client_path) = path_through(way, file) else {
+        for rewrite in self.ways_to_folder() {
+            let Some(client_path) = path_through(rewrite, file) else {
                 continue;
             };
 
             for protection in self.find_at(&client_path, file) {
-                // An open route that leads only to files with this protection can only be meant to publish them.
-                let is_published =
-                    path_through(way, &reachable).is_some_and(|all| self.covers(&protection.entry, &all));
+                // If the protection covers everything that the rewrites of this request expose, they publish those
+                // files on purpose. Example: a rewrite from `/logos/` to `/private/logos/`.
+                let is_published = path_through(rewrite, &exposed_prefix)
+                    .is_some_and(|client_prefix| self.covers(&protection.entry, &client_prefix));
                 if !is_published {
                     missing.push(protection);
                 }

@@ -128,9 +128,10 @@ impl RoutingResult {
             ..HttpRequestFacts::new(listener, request, client, scheme)
         };
 
-        // If a connection for this host would be passed through, that route applies instead of those for requests.
-        // So a request cannot reach what a connection of its own would not.
+        // A TLS passthrough route for the host of the request takes precedence. Otherwise a client could bypass that
+        // route by connecting with another server name.
         let passed_through = find_passthrough(view, listener, origin.client.ip(), server_name, geo, rng);
+        // The searches for protections below route the request again, and need the same random numbers.
         let rng_before = rng.clone();
         let decision = passed_through.unwrap_or_else(|| view.routes().find(&facts, rng).decision());
 

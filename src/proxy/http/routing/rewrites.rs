@@ -22,35 +22,36 @@ pub(super) fn rewrite_target(decision: &RouteDecision, target: &[u8]) -> Option<
 fn apply_rewrite(rewrite: &Rewrite, target: &[u8]) -> Option<Vec<u8>> {
     let (path, query) = target.split_at(path::without_query(target).len());
 
-    // Two slashes would form an empty segment. At the start of a path, some programs take the following segment for a
-    // host.
-    let with_new_prefix = |rest: &[u8]| {
-        let slashes = if rewrite.to.ends_with('/') {
-            rest.iter().take_while(|&&byte| byte == b'/').count()
-        } else {
-            0
-        };
-        [rewrite.to.as_bytes(), &rest[slashes..], query].concat()
-    };
-
-    let next = match path.strip_prefix(rewrite.prefix.as_bytes()) {
-        Some(rest) => with_new_prefix(rest),
+    let rewritten = match path.strip_prefix(rewrite.prefix.as_bytes()) {
+        Some(rest) => join_target(&rewrite.to, rest, query),
         // The route matched the normalized path, so the prefix may be written differently in this one.
         None => {
             let plain = path::normalize(path);
             let rest = plain.strip_prefix(path::normalize(rewrite.prefix.as_bytes()).as_ref())?;
             let mut encoded = Vec::with_capacity(rest.len());
             path::encode(rest, &mut encoded);
-            with_new_prefix(&encoded)
+            join_target(&rewrite.to, &encoded, query)
         }
     };
 
-    // The rest may be part of a segment and become a dot segment, which would bypass the routes that protect its
-    // target.
-    if path::has_dot_segments(path::without_query(&next)) {
+    // A rewrite can create a dot segment: `/app` to `/public/` turns `/app../admin` into `/public/../admin`. That would
+    // bypass the routes that protect `/admin`.
+    if path::has_dot_segments(path::without_query(&rewritten)) {
         return None;
     }
-    Some(next)
+    Some(rewritten)
+}
+
+/// Joins a new prefix, the rest of a path and its query, without doubling the slash after the prefix.
+fn join_target(prefix: &str, rest: &[u8], query: &[u8]) -> Vec<u8> {
+    // Two slashes would form an empty segment. At the start of a path, some programs take the following segment for a
+    // host.
+    let extra_slashes = if prefix.ends_with('/') {
+        rest.iter().take_while(|&&byte| byte == b'/').count()
+    } else {
+        0
+    };
+    [prefix.as_bytes(), &rest[extra_slashes..], query].concat()
 }
 
 /// The rewrites that have changed the target of a request, each with the target that it was given.

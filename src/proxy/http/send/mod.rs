@@ -4,7 +4,6 @@
 mod node_statistics;
 
 use std::future::poll_fn;
-use std::ops::ControlFlow;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -83,7 +82,7 @@ pub(super) async fn send_request(
         trunk_seen: None,
         elsewhere,
         hedged,
-        first: None,
+        winning_hedge: None,
         interim: Vec::new(),
         interim_count: 0,
         client_ended: false,
@@ -108,6 +107,16 @@ enum UploadState {
     Broken,
 }
 
+/// The result of checking whether a node is silent.
+enum SilenceCheck {
+    /// The node is not monitored, or the deadline of the request has passed. The ordinary timeouts decide.
+    NotApplicable,
+    /// The request stays at the node, and the timer is set again.
+    KeepWaiting,
+    /// The attempt ends with this result, and another node gets the request.
+    LeaveNode(SendResult),
+}
+
 struct RequestSender<'s, 'a> {
     silence: Option<SilenceMonitor>,
     /// The number of packets that the trunk through another peer had received at the last look, and its time.
@@ -115,7 +124,7 @@ struct RequestSender<'s, 'a> {
     elsewhere: &'s AlternativeFinder<'s>,
     hedged: &'s mut HedgedRequests,
     /// The request at a silent node that has responded before this one.
-    first: Option<Box<HedgedRequest>>,
+    winning_hedge: Option<Box<HedgedRequest>>,
     connection: &'s mut ClientConnection<'a>,
     upstream: &'s mut UpstreamRequest,
     started: Instant,
@@ -129,6 +138,7 @@ struct RequestSender<'s, 'a> {
 }
 
 impl RequestSender<'_, '_> {
+    /// Drives the upload, and watches the nodes, the client and the timer. Ready once the attempt has a result.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<SendResult> {
         let context = &self.connection.context;
         let live = &self.upstream.picked.node().live;
@@ -151,10 +161,10 @@ impl RequestSender<'_, '_> {
             // No other response can follow a part of an interim response.
             if !self.hedged.is_empty() && self.interim.is_empty() {
                 let ClientConnection { context, exchange, .. } = &mut *self.connection;
-                self.first = self
+                self.winning_hedge = self
                     .hedged
                     .poll(cx, context.worker, &exchange.request, &mut exchange.response);
-                if self.first.is_some() {
+                if self.winning_hedge.is_some() {
                     return Poll::Ready(SendResult::Answered);
                 }
             }
@@ -168,6 +178,8 @@ impl RequestSender<'_, '_> {
         }
     }
 
+    /// Writes as much of the request as possible. Returns a result only if the client ends the attempt, by
+    /// disconnecting or with an invalid body.
     fn poll_upload(&mut self, cx: &mut Context<'_>) -> Option<SendResult> {
         if !matches!(self.upload, UploadState::Running) {
             return None;
@@ -234,19 +246,24 @@ impl RequestSender<'_, '_> {
         }
 
         let progress = upload.progress();
-        let is_held_up = waits_for == PumpSide::Sink;
-        let was_held_up = self.clock.held_up_since.is_some();
-        if progress != self.clock.progress || is_held_up != was_held_up {
+        let is_blocked_by_node = waits_for == PumpSide::Sink;
+        let was_blocked_by_node = self.clock.held_up_since.is_some();
+        if progress != self.clock.progress || is_blocked_by_node != was_blocked_by_node {
             let now = sys::now();
             self.clock.record_progress(progress, waits_for, now);
+
+            // A client that waits for 100 (Continue) sends nothing, so a silent node may be the cause of the wait.
             let owes_continue = waits_for == PumpSide::Source && self.clock.continue_by.is_some();
-            let is_watched = owes_continue && self.elsewhere.checks_for_silence() && self.interim_count == 0;
-            self.silence = is_watched.then(|| SilenceMonitor::for_response(now, &self.upstream.picked.node().live));
+            let monitors_silence = owes_continue && self.elsewhere.checks_for_silence() && self.interim_count == 0;
+            self.silence =
+                monitors_silence.then(|| SilenceMonitor::for_response(now, &self.upstream.picked.node().live));
         }
 
         timer.set_deadline(self.clock.next_check(context.settings, upload, self.silence.as_ref()));
     }
 
+    /// Reads response heads from the node, and passes interim (1xx) responses to the client. Returns `None` until the
+    /// final head arrives or the attempt fails.
     fn poll_response(&mut self, cx: &mut Context<'_>) -> Option<SendResult> {
         loop {
             while !self.interim.is_empty() {
@@ -282,6 +299,8 @@ impl RequestSender<'_, '_> {
         }
     }
 
+    /// Queues the received 1xx response for the client, if the client can use it. 100 (Continue) also restarts the
+    /// deadlines of the request body.
     fn forward_interim_response(&mut self) {
         let ClientConnection {
             context,
@@ -317,12 +336,14 @@ impl RequestSender<'_, '_> {
         }
     }
 
+    /// Returns `ClientGone` if the client has disconnected. If the client has only closed its sending side, shortens
+    /// the wait for the response.
     fn poll_client_disconnect(&mut self, cx: &mut Context<'_>) -> Option<SendResult> {
         if self.connection.client.io.poll_http2_reset(cx).is_ready() {
             return Some(SendResult::ClientGone);
         }
 
-        // While the upload runs, it reads from the client. See `has_client_left`.
+        // A running upload reads from the client, and so notices a disconnect itself. See also `has_client_left`.
         if matches!(self.upload, UploadState::Running) || self.client_ended {
             return None;
         }
@@ -365,7 +386,7 @@ impl RequestSender<'_, '_> {
 
     /// Postpones a timeout until the peer in between shows that it lives, or its trunk is lost. Returns true if it
     /// does.
-    fn waits_for_trunk(&mut self) -> bool {
+    fn postpone_timeout_for_trunk(&mut self) -> bool {
         let Some(carrier) = &self.upstream.connection.setup.carrier else {
             return false;
         };
@@ -410,11 +431,15 @@ impl RequestSender<'_, '_> {
             return Some(SendResult::ClientGone);
         }
 
-        if self.waits_for_trunk() {
+        // If the connection leads through another peer, that peer may have caused the timeout.
+        let is_postponed = self.postpone_timeout_for_trunk();
+        if is_postponed {
             return None;
         }
-        if let ControlFlow::Break(sent) = self.check_silence() {
-            return sent;
+        match self.check_silence() {
+            SilenceCheck::NotApplicable => {}
+            SilenceCheck::KeepWaiting => return None,
+            SilenceCheck::LeaveNode(sent) => return Some(sent),
         }
         if is_uploading {
             return self.handle_upload_timeout(is_client_blocking);
@@ -429,7 +454,8 @@ impl RequestSender<'_, '_> {
         Some(SendResult::Failed(AttemptError::Timeout, StatusReply::TIMEOUT))
     }
 
-    /// Handles the end of a timeout during the upload. `is_client_blocking`: an interim response waits for the client.
+    /// Checks the deadlines of a running upload after the timer has fired. Returns `None` if the upload continues.
+    /// `is_client_blocking` is true if the client has not yet accepted an interim response.
     fn handle_upload_timeout(&mut self, is_client_blocking: bool) -> Option<SendResult> {
         let settings = self.connection.context.settings;
         let failures = &self.connection.context.listener.failures;
@@ -526,28 +552,28 @@ impl RequestSender<'_, '_> {
         }
     }
 
-    /// Checks whether the node responds to any request, while it owes the response to this one or 100 (Continue).
-    /// Continues with the other timeouts if the node is not checked or the request has timed out. Otherwise it breaks
-    /// with the result of [`Self::handle_timeout`].
-    fn check_silence(&mut self) -> ControlFlow<Option<SendResult>> {
+    /// Checks whether the node has stopped responding to all requests, while this request waits for its response or for
+    /// 100 (Continue). Reports a silent node, and picks another node once the request may move.
+    fn check_silence(&mut self) -> SilenceCheck {
         let waits_for_client = self.connection.exchange.upload.waits_for() == PumpSide::Source;
         let (fully_sent_at, deadline) = match (&self.upload, self.clock.continue_by) {
             (UploadState::Ended(fully_sent_at), _) => (Some(*fully_sent_at), *fully_sent_at + self.response_timeout),
             (UploadState::Running, Some(continue_by)) if waits_for_client => (None, continue_by),
-            _ => return ControlFlow::Continue(()),
+            _ => return SilenceCheck::NotApplicable,
         };
 
         let now = sys::now();
         if now >= deadline {
-            return ControlFlow::Continue(());
+            return SilenceCheck::NotApplicable;
         }
         let doubted_until = self.trunk_doubted_until(fully_sent_at.unwrap_or(self.started), now);
         let Some(silence) = &mut self.silence else {
-            return ControlFlow::Continue(());
+            return SilenceCheck::NotApplicable;
         };
+        // The peer in between may be the silent one, so the node is not judged yet.
         if let Some(until) = doubted_until {
             self.connection.timer.set_deadline(until.min(deadline));
-            return ControlFlow::Break(None);
+            return SilenceCheck::KeepWaiting;
         }
 
         let node = self.upstream.picked.node();
@@ -558,7 +584,7 @@ impl RequestSender<'_, '_> {
         let exchange = &self.connection.exchange;
         let keeps_checking = match action {
             SilenceAction::Wait => true,
-            // The report fails if the node was removed, so that no health check would follow.
+            // The report returns false for a removed node, which gets no health check to wait for.
             SilenceAction::Suspect => worker.report_silent_node(node),
             SilenceAction::Repeat => {
                 let is_confirmed = node.live.is_unresponsive() || worker.is_still_checked(node);
@@ -572,16 +598,16 @@ impl RequestSender<'_, '_> {
             // The request waits for this node without further checks.
             self.silence = None;
             self.connection.timer.set_deadline(deadline);
-            return ControlFlow::Break(None);
+            return SilenceCheck::KeepWaiting;
         }
 
         if action == SilenceAction::Repeat
             && let Some((next, permit)) = self.elsewhere.pick_other_node(worker, &self.upstream.picked)
         {
-            return ControlFlow::Break(Some(SendResult::Silent(fully_sent_at, next, permit)));
+            return SilenceCheck::LeaveNode(SendResult::Silent(fully_sent_at, next, permit));
         }
         self.connection.timer.set_deadline(silence.next_check().min(deadline));
-        ControlFlow::Break(None)
+        SilenceCheck::KeepWaiting
     }
 
     /// Ends the attempt because the node gives no usable response.

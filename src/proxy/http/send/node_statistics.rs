@@ -22,14 +22,15 @@ impl RequestSender<'_, '_> {
             self.connection.end_after_pipelined_requests();
         }
 
-        // After an error, a silent node may still give a better response.
+        // After a 5xx response, earlier attempts at silent nodes stay open, because they may still succeed.
         let has_response = matches!(sent, SendResult::Answered | SendResult::Switched);
         if has_response && self.connection.exchange.response.status < 500 {
             self.hedged.cancel_after_response();
         }
-        if let Some(first) = self.first.take() {
-            // This closes the connection to the other node, which says nothing about the health of that node.
-            *self.upstream = first.resume(&mut self.connection.exchange, &mut self.connection.client);
+        if let Some(winner) = self.winning_hedge.take() {
+            // The node of an earlier attempt has responded first. Its connection replaces that of the current node,
+            // which has only lost the race, so nothing is counted against the current node.
+            *self.upstream = winner.resume(&mut self.connection.exchange, &mut self.connection.client);
             return;
         }
 

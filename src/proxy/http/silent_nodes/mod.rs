@@ -174,7 +174,8 @@ impl SilenceMonitor {
         }
     }
 
-    /// Checks whether the node responds to no request although it passes its health check.
+    /// Checks whether the node hangs: it responds to no request although it passes its health check. Returns `Repeat`
+    /// if the node is known to hang, or if this request should try another node to find that out (a trial).
     fn check_for_hang(&mut self, now: Instant, node: &NodeActivity, times: &ResponseTimeHistogram) -> SilenceAction {
         if self.hang_check.is_none_or(|check_at| now < check_at) {
             return SilenceAction::Wait;
@@ -193,38 +194,41 @@ impl SilenceMonitor {
 
         let mut history = node.silences();
         let latest_answered = node.latest_answered_request();
-        let is_after_last_answer = latest_answered.is_none_or(|latest| latest < self.since);
-        if is_after_last_answer && !self.is_counted {
+        let is_newer_than_all_answered = latest_answered.is_none_or(|latest| latest < self.since);
+        if is_newer_than_all_answered && !self.is_counted {
             self.is_counted = true;
             history.hang.count_unanswered(self.since, latest_answered);
         }
 
+        // This is `Some` only if too many requests are unanswered to be slow by chance.
         let silent_since = history
             .hang
             .silent_since(latest_answered, times.share_of_slow(patience));
-        let may_start_trial =
-            silent_since.is_some() && is_after_last_answer && self.may_be_trial && history.hang.may_start_trial(now);
-        let silent_since = match silent_since {
-            Some(since) if may_start_trial => since,
-            _ => {
-                // The longer the request has waited, the less often it checks.
-                let waited = now.saturating_duration_since(self.since);
-                self.hang_check = Some(now + (waited / HANG_CHECK_PART).max(SEARCH_INTERVAL));
+        if let Some(silent_since) = silent_since
+            && is_newer_than_all_answered
+            && self.may_be_trial
+            && history.hang.may_start_trial(now)
+        {
+            // While a health check is in progress, it decides whether the whole node is silent.
+            if node.is_suspect() {
                 return SilenceAction::Wait;
             }
-        };
-
-        // While a health check is in progress, it decides whether the whole node is silent.
-        if node.is_suspect() {
-            SilenceAction::Wait
-        } else if history.has_passed_check_since(silent_since) {
-            SilenceAction::Repeat
-        } else {
+            if history.has_passed_check_since(silent_since) {
+                return SilenceAction::Repeat;
+            }
+            // A trial needs a passed health check first, and the suspicion triggers that check.
             history.suspect(now);
-            SilenceAction::Suspect
+            return SilenceAction::Suspect;
         }
+
+        // The longer the request has waited, the less often it checks.
+        let waited = now.saturating_duration_since(self.since);
+        self.hang_check = Some(now + (waited / HANG_CHECK_PART).max(SEARCH_INTERVAL));
+        SilenceAction::Wait
     }
 
+    /// Checks whether the node has responded to nothing for too long, and schedules the next check. Returns `Suspect`
+    /// first, which triggers a health check, and `Repeat` if the node stays silent for the time of that health check.
     fn check_for_silence(&mut self, now: Instant, node: &NodeActivity, latency: Option<Duration>) -> SilenceAction {
         if now < self.due {
             return SilenceAction::Wait;
@@ -246,7 +250,7 @@ impl SilenceMonitor {
             return SilenceAction::Suspect;
         }
 
-        // A busy node may respond to other requests before its check ends.
+        // A busy node may respond to other requests during its health check. Each response postpones the retry.
         let retry_delay_start = last_response.map_or(suspected_at, |last| suspected_at.max(last + patience));
         let retry_at = retry_delay_start + history.retry_delay(check_timeout, node.counts.requests.load(Relaxed));
         if now < retry_at {

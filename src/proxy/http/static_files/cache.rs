@@ -79,6 +79,7 @@ impl FileCache {
             cached = None;
         }
 
+        // Concurrent requests for a path share one slot, so only one of them opens the files.
         let slot = cached.unwrap_or_else(|| self.add_slot(&key));
         let open_and_reserve = || async {
             let root = folder.root.clone();
@@ -88,8 +89,11 @@ impl FileCache {
 
             // If the cache has no room for the entry, only the requests that already wait for this slot get it.
             let mut slots = self.slots.borrow_mut();
-            if slots.contains_key(&key) && !self.reserve(self.bytes_of(&entry)) {
-                slots.remove(&key);
+            if slots.contains_key(&key) {
+                let has_room = self.reserve(self.bytes_of(&entry));
+                if !has_room {
+                    slots.remove(&key);
+                }
             }
             Rc::new(entry)
         };

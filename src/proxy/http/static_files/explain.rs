@@ -56,10 +56,13 @@ impl FileRequest {
         };
 
         let requested = look_up(root, &self.target).await;
-        let (404, Some(fallback)) = (requested.status, &self.files.fallback) else {
+        if requested.status != 404 {
+            return requested;
+        }
+        let Some(fallback_path) = &self.files.fallback else {
             return requested;
         };
-        let fallback = look_up(root, fallback.as_bytes()).await;
+        let fallback = look_up(root, fallback_path.as_bytes()).await;
 
         let mut reasons: Vec<String> = requested.reason.into_iter().chain(fallback.reason).collect();
         reasons.dedup();

@@ -132,6 +132,8 @@ fn media_type(file: &Path) -> String {
     [guessed, if needs_charset { "; charset=utf-8" } else { "" }].concat()
 }
 
+/// Opens a regular file in `folder`. Fails with `EISDIR` for a directory, and with `ENXIO` for a special file such as a
+/// pipe or a device.
 fn open_file(
     folder: &Dir,
     name: &Path,
@@ -142,7 +144,7 @@ fn open_file(
     let flags = OFlags::NONBLOCK.bits().cast_signed();
     let file = match folder.open_with(name, OpenOptions::new().read(true).custom_flags(flags)) {
         Ok(file) => file.into_std(),
-        // The files of a folder can be readable although their list is not.
+        // A directory that may not be listed cannot be opened, but its files may still be readable.
         Err(error) if error.kind() == ErrorKind::PermissionDenied && folder.is_dir(name) => {
             return Err(Errno::ISDIR.into());
         }

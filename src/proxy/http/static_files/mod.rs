@@ -94,7 +94,8 @@ pub(super) async fn find_file(
     let target = routed.target_for_node(request);
     let mut entry = look_up(context, folder, target).await;
 
-    // Protections are left only if the file was deleted just now. The client has not passed them.
+    // Access control has applied and cleared `fallback_protections` if the file was missing then. If the file was
+    // deleted since, the client has not passed those protections, and must not get the fallback file.
     let may_fall_back = routed.fallback_protections.is_empty();
     let mut is_fallback = false;
     if may_fall_back
@@ -108,10 +109,10 @@ pub(super) async fn find_file(
         is_fallback = true;
     }
 
-    // A client that requests a range of the fallback page has the rest of another file.
-    let has_ranges = request.method == Method::Get && !is_fallback;
+    // `Range` is ignored for the fallback file: the client would join its bytes with those of the missing file.
+    let allows_ranges = request.method == Method::Get && !is_fallback;
     let selected = match &*entry {
-        FolderEntry::Files { plain, compressed } => Some(select(request, has_ranges, plain, compressed)),
+        FolderEntry::Files { plain, compressed } => Some(select(request, allows_ranges, plain, compressed)),
         FolderEntry::Folder => None,
         FolderEntry::Missing(missing) => {
             log_missing(context, missing);
@@ -170,22 +171,23 @@ async fn look_up(context: &ConnectionContext<'_>, folder: &StaticFolder, target:
 /// Returns the file in the best encoding that the client accepts, and the part of it that the client gets.
 fn select(
     request: &RequestHead,
-    has_ranges: bool,
+    allows_ranges: bool,
     plain: &Arc<StaticFile>,
     compressed: &[Arc<StaticFile>],
 ) -> (Arc<StaticFile>, Selection) {
     let select_from =
-        |file: &StaticFile| Selection::new(&request.fields, has_ranges, file.length, file.validators.as_ref());
+        |file: &StaticFile| Selection::new(&request.fields, allows_ranges, file.length, file.validators.as_ref());
 
     let algorithms: Vec<_> = compressed.iter().filter_map(|file| file.encoding).collect();
-    let chosen = if algorithms.is_empty() {
+    let accepted_encoding = if algorithms.is_empty() {
         None
     } else {
         negotiate_named_algorithm(&algorithms, &request.fields)
     };
-    if let Some(copy) = compressed.iter().find(|file| file.encoding == chosen) {
+    if let Some(copy) = compressed.iter().find(|file| file.encoding == accepted_encoding) {
         let selection = select_from(copy);
-        // Clients would apply `Content-Encoding` to the whole multipart body.
+        // Several ranges come from the plain file, because clients would apply `Content-Encoding` to the whole
+        // multipart body.
         if !matches!(selection, Selection::Parts(_)) {
             return (Arc::clone(copy), selection);
         }
@@ -352,11 +354,14 @@ async fn write_body(connection: &mut ClientConnection<'_>, body: FileReader) -> 
     timer.set_deadline(sys::now() + idle);
     from.input.resize_if_empty(BufferSize::Large, buffers);
 
-    let mut is_first = true;
+    let mut is_first_poll = true;
     let sent = poll_fn(|cx| {
-        // The first bytes leave together with the head.
-        if std::mem::take(&mut is_first) && matches!(from.poll_fill(cx, buffers), Poll::Ready(Err(_))) {
-            return Poll::Ready(FileSendResult::Cut);
+        // Reading before the first write lets the first bytes of the file leave together with the head.
+        if is_first_poll {
+            is_first_poll = false;
+            if let Poll::Ready(Err(_)) = from.poll_fill(cx, buffers) {
+                return Poll::Ready(FileSendResult::Cut);
+            }
         }
         match download.poll(cx, &mut from, &mut client.io, buffers, 0) {
             Poll::Ready(Ok(())) => return Poll::Ready(FileSendResult::Whole),

@@ -11,12 +11,13 @@ use crate::http::fields::list_elements;
 /// Maximum number of ranges in a request. With more, the response is the whole file (RFC 9110 section 17.15).
 const RANGES_MAX: usize = 64;
 
-/// Returns the requested ranges that a file of this length has. They do not overlap, so no byte is sent twice. `None`:
-/// the header is ignored.
+/// Parses a `Range` header for a file of `length` bytes. Returns the satisfiable ranges, merged so that no byte is sent
+/// twice. Returns `None` if the header has to be ignored.
 pub(super) fn parse_ranges(value: &[u8], length: u64) -> Option<Vec<Range<u64>>> {
     let (unit, list) = value.split_at_checked("bytes=".len())?;
     let elements = || list_elements([list].into_iter());
-    if !unit.eq_ignore_ascii_case(b"bytes=") || !(1..=RANGES_MAX).contains(&elements().count()) {
+    let is_supported = unit.eq_ignore_ascii_case(b"bytes=") && (1..=RANGES_MAX).contains(&elements().count());
+    if !is_supported {
         return None;
     }
 

@@ -39,9 +39,9 @@ pub(super) struct FileReader {
     parts: VecDeque<BodyPart>,
     threads: Arc<Semaphore>,
     /// A read on another thread.
-    reading: Option<Pin<Box<dyn Future<Output = io::Result<Bytes>>>>>,
+    disk_read: Option<Pin<Box<dyn Future<Output = io::Result<Bytes>>>>>,
     /// The result of that read, as far as it is not yet returned.
-    read: Bytes,
+    buffered: Bytes,
 }
 
 impl FileReader {
@@ -54,8 +54,8 @@ impl FileReader {
             rest,
             parts,
             threads,
-            reading: None,
-            read: Bytes::new(),
+            disk_read: None,
+            buffered: Bytes::new(),
         }
     }
 
@@ -82,16 +82,16 @@ impl FileReader {
         offset: u64,
         into: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        if self.read.is_empty() {
+        if self.buffered.is_empty() {
             // Bytes that are in memory are read at once. Only a disk thread may wait for the others.
             let may_wait = false;
-            if self.reading.is_none()
+            if self.disk_read.is_none()
                 && let Ok(count) = read_at(file, offset, into, may_wait)
             {
                 return Poll::Ready(Ok(count));
             }
 
-            let reading = self.reading.get_or_insert_with(|| {
+            let disk_read = self.disk_read.get_or_insert_with(|| {
                 let file = Arc::clone(file);
                 let length = into.len();
                 Box::pin(on_disk_thread(Arc::clone(&self.threads), move || {
@@ -101,12 +101,12 @@ impl FileReader {
                     Ok(Bytes::from(bytes).slice(..count))
                 }))
             });
-            let read = ready!(reading.as_mut().poll(cx));
-            self.reading = None;
-            self.read = read?;
+            let result = ready!(disk_read.as_mut().poll(cx));
+            self.disk_read = None;
+            self.buffered = result?;
         }
 
-        let piece = self.read.split_to(self.read.len().min(into.len()));
+        let piece = self.buffered.split_to(self.buffered.len().min(into.len()));
         into[..piece.len()].copy_from_slice(&piece);
         Poll::Ready(Ok(piece.len()))
     }

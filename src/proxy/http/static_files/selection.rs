@@ -23,15 +23,20 @@ pub(super) enum Selection {
 }
 
 impl Selection {
-    /// Decides for a request with these fields and a file of this length. `Range` counts only if `has_ranges` is true.
-    pub(super) fn new(request: &Fields, has_ranges: bool, length: u64, validators: Option<&Validators>) -> Self {
+    /// Evaluates the conditional headers and `Range` of a request, and returns what the client gets of a file of
+    /// `length` bytes. `Range` counts only if `allows_ranges` is true.
+    pub(super) fn new(request: &Fields, allows_ranges: bool, length: u64, validators: Option<&Validators>) -> Self {
+        // Returns `None` if the header is missing or invalid, or the file has no date.
         let is_modified_since = |name: &str| {
             let date: HttpDate = std::str::from_utf8(field_value(request, name)?).ok()?.parse().ok()?;
             Some(validators?.modified > date)
         };
 
         let fails_precondition = match field_value(request, "if-match") {
-            Some(tags) => !lists_tag(tags, validators, false),
+            Some(tags) => {
+                let may_be_weak = false;
+                !lists_tag(tags, validators, may_be_weak)
+            }
             None => is_modified_since("if-unmodified-since") == Some(true),
         };
         if fails_precondition {
@@ -39,7 +44,10 @@ impl Selection {
         }
 
         let is_unchanged = match field_value(request, "if-none-match") {
-            Some(tags) => lists_tag(tags, validators, true),
+            Some(tags) => {
+                let may_be_weak = true;
+                lists_tag(tags, validators, may_be_weak)
+            }
             None => is_modified_since("if-modified-since") == Some(false),
         };
         if is_unchanged {
@@ -47,7 +55,7 @@ impl Selection {
         }
 
         match field_value(request, "range") {
-            Some(range) if has_ranges && passes_if_range(request, validators) => Self::from_range(range, length),
+            Some(range) if allows_ranges && passes_if_range(request, validators) => Self::from_range(range, length),
             _ => Self::Whole(length),
         }
     }

@@ -72,20 +72,22 @@ pub(super) async fn forward_with_retries(
 
     let mut picked = match first {
         Some(picked) => picked,
-        None => match request.pick_node(connection).await {
-            Some(Ok(picked)) => picked,
-            Some(Err(error)) => {
-                let timeline = &mut connection.exchange.timeline;
-                timeline.record_no_node(&target.pool, error.describe());
-                // Nothing was sent, as after a failed attempt to connect.
-                return PoolOutcome::Failed(AttemptError::Connect, reply_for_pick_error(error));
-            }
-            None => {
-                let timeline = &mut connection.exchange.timeline;
+        None => {
+            let pick = request.pick_node(connection).await;
+            let timeline = &mut connection.exchange.timeline;
+            let Some(pick) = pick else {
                 timeline.record_no_node(&target.pool, "the request waited in the queue");
                 return PoolOutcome::Reply(Reply::ClientGone);
+            };
+            match pick {
+                Ok(picked) => picked,
+                Err(error) => {
+                    timeline.record_no_node(&target.pool, error.describe());
+                    // Nothing was sent, as after a failed attempt to connect.
+                    return PoolOutcome::Failed(AttemptError::Connect, reply_for_pick_error(error));
+                }
             }
-        },
+        }
     };
 
     if picked.pool().live.has_hanging_nodes() {
@@ -97,7 +99,8 @@ pub(super) async fn forward_with_retries(
     loop {
         picked = match try_node(connection, &mut request, &mut hedged, picked).await {
             Continue(next) => next,
-            // Silent nodes may still give a response, but the fallback pool responds sooner.
+            // Earlier attempts at silent nodes may still get a response. The request waits for them only if it has no
+            // fallback pool, which would respond sooner.
             Break(PoolOutcome::Failed(failure, reply))
                 if !hedged.is_empty() && !request.has_fallback_for(reply.status) =>
             {
@@ -109,7 +112,8 @@ pub(super) async fn forward_with_retries(
     }
 }
 
-/// Sends a request to one node, and decides what follows its response or its failure.
+/// Sends a request to one node. Returns `Continue` with the node for the next attempt, or `Break` with the outcome at
+/// this pool. `hedged` holds the earlier attempts that are still open at silent nodes.
 async fn try_node(
     connection: &mut ClientConnection<'_>,
     request: &mut PendingRequest<'_>,
@@ -138,12 +142,13 @@ async fn try_node(
         upload_broken: false,
     };
     let elsewhere = request.alternative_finder(&upstream.picked);
-    let reply = match send::send_request(connection, &mut upstream, &elsewhere, hedged).await {
+    match send::send_request(connection, &mut upstream, &elsewhere, hedged).await {
         SendResult::Answered => {
             let action = request.handle_response_head(connection, &upstream);
-            // Silent nodes still have the request only if this response is an error.
-            if !hedged.is_empty()
-                && matches!(action, ResponseAction::PassOn | ResponseAction::Replace(_))
+            let is_last_attempt = matches!(action, ResponseAction::PassOn | ResponseAction::Replace(_));
+            // A good response cancels the hedged attempts. If any are left, this response is an error.
+            let may_get_better_response = is_last_attempt && !hedged.is_empty();
+            if may_get_better_response
                 && let Some(better) = Box::pin(await_silent_nodes(connection, request, hedged, Some(&upstream))).await
             {
                 return Break(better);
@@ -156,26 +161,22 @@ async fn try_node(
             request.attempts.count_retry();
             request.fresh_only = false;
             Box::pin(pause_before_retry(&connection.context)).await;
-            return Continue(next);
+            Continue(next)
         }
         SendResult::Silent(received_at, next, permit) => {
-            let ClientConnection { client, exchange, .. } = connection;
-            let reason = StatusReply::SILENT.reason;
-            exchange.record(|note| note.record_failed_attempt(reason));
-            exchange.timeline.record_failure(&upstream.picked, reason);
-            exchange.stop_upload(client);
-
+            leave_silent_node(connection, &upstream.picked);
             request.attempts.record_retry_after_silence(&upstream.picked, permit);
             request.fresh_only = false;
             hedged.add(upstream, received_at);
-            return Continue(next);
+            Continue(next)
         }
         SendResult::Failed(failure, reply) => {
             connection.exchange.stop_upload(&mut connection.client);
             let carry_error = upstream.connection.setup.carry_error();
             drop(upstream.connection);
 
-            // If a peer in between has not connected, the node has received nothing of the request.
+            // The connection may lead through another peer, the carrier. If the carrier has not connected to the node,
+            // the node has received nothing, so the failure counts as a connect error.
             if let Some(refusal) = carry_error
                 && refusal != CarryError::Lost
                 && connection.exchange.replay.is_replayable()
@@ -186,22 +187,35 @@ async fn try_node(
 
             let timeline = &mut connection.exchange.timeline;
             timeline.record_failure(&upstream.picked, reply.reason);
-            return Box::pin(request.decide_after_failure(connection, upstream.picked, failure, reply)).await;
+            Box::pin(request.decide_after_failure(connection, upstream.picked, failure, reply)).await
         }
         SendResult::Switched => {
             request.update_sticky_session(&connection.context, &mut connection.exchange, &upstream.picked);
-            Reply::Node(upstream)
+            Break(PoolOutcome::Reply(Reply::Node(upstream)))
         }
-        SendResult::ClientFault(reply) => Reply::Last(reply),
+        SendResult::ClientFault(reply) => Break(PoolOutcome::Reply(Reply::Last(reply))),
         SendResult::ClientGone => {
-            if failure_record::is_slow(&connection.context, &connection.exchange, &upstream.picked) {
-                let timeline = &mut connection.exchange.timeline;
-                timeline.record_failure(&upstream.picked, "no response yet");
-            }
-            Reply::ClientGone
+            record_failure_if_slow(connection, &upstream.picked);
+            Break(PoolOutcome::Reply(Reply::ClientGone))
         }
-    };
-    Break(PoolOutcome::Reply(reply))
+    }
+}
+
+/// Records a failed attempt at a silent node, and stops the upload so that another node can get the request.
+fn leave_silent_node(connection: &mut ClientConnection<'_>, picked: &PickedNode) {
+    let ClientConnection { client, exchange, .. } = connection;
+    let reason = StatusReply::SILENT.reason;
+    exchange.record(|note| note.record_failed_attempt(reason));
+    exchange.timeline.record_failure(picked, reason);
+    exchange.stop_upload(client);
+}
+
+/// Records a failed attempt if the client has disconnected after a long wait for the node.
+fn record_failure_if_slow(connection: &mut ClientConnection<'_>, picked: &PickedNode) {
+    if failure_record::is_slow(&connection.context, &connection.exchange, picked) {
+        let timeline = &mut connection.exchange.timeline;
+        timeline.record_failure(picked, "no response yet");
+    }
 }
 
 /// Returns the properties of the current request that decide which connection to the picked node it can use.
@@ -238,8 +252,8 @@ fn end_with_response(
     }
 }
 
-/// Waits for the silent nodes that still have the request, after the last attempt at another node has failed or got the
-/// response `failed` with an error. Returns `None` if no silent node gives a better response in time.
+/// Waits for the silent nodes that still have the request, after the last attempt at another node has failed. `failed`
+/// is that attempt, if it got an error response. Returns `None` if no silent node gives a better response in time.
 async fn await_silent_nodes(
     connection: &mut ClientConnection<'_>,
     request: &mut PendingRequest<'_>,
@@ -257,8 +271,9 @@ async fn await_silent_nodes(
         } = &mut *connection;
         let worker = context.worker;
         let first_response = poll_fn(|cx| match hedged.poll(cx, worker, &exchange.request, &mut response) {
-            None if !hedged.is_empty() => Poll::Pending,
-            first => Poll::Ready(first),
+            Some(winner) => Poll::Ready(Some(winner)),
+            None if hedged.is_empty() => Poll::Ready(None),
+            None => Poll::Pending,
         });
         run_until_disconnect(
             client,
@@ -270,17 +285,19 @@ async fn await_silent_nodes(
     };
     hedged.cancel_all();
 
-    let first = match waited {
-        Some(Ok(first)) => first?,
-        Some(Err(_timed_out)) => return None,
-        None => return Some(PoolOutcome::Reply(Reply::ClientGone)),
+    let Some(winner_or_timeout) = waited else {
+        return Some(PoolOutcome::Reply(Reply::ClientGone));
+    };
+    let Ok(Some(winner)) = winner_or_timeout else {
+        // The time is up, or all silent nodes have failed too.
+        return None;
     };
     if let Some(failed) = failed {
         connection.exchange.record_discarded_response(&failed.picked);
     }
 
     connection.exchange.response = response;
-    let upstream = first.resume(&mut connection.exchange, &mut connection.client);
+    let upstream = winner.resume(&mut connection.exchange, &mut connection.client);
     let action = request.handle_response_head(connection, &upstream);
     Some(end_with_response(connection, request, upstream, action))
 }
@@ -339,8 +356,8 @@ fn probe_hanging_node(
         return;
     }
 
-    let now = sys::now();
-    let Some(hanging) = picked.pick_hanging_node(pick_request, now) else {
+    let probed_at = sys::now();
+    let Some(hanging) = picked.pick_hanging_node(pick_request, probed_at) else {
         return;
     };
 
@@ -351,9 +368,9 @@ fn probe_hanging_node(
     let worker = Rc::clone(worker);
     let picked_live = Arc::clone(&picked.node().live);
     spawn_local(async move {
-        let until = now + PROBE_TIMEOUT;
+        let until = probed_at + PROBE_TIMEOUT;
         let fresh_only = true;
-        // The head of the response is sufficient. It ends the hang.
+        // The body is not needed: `send` records the response head, and then the node no longer counts as hanging.
         let response = subrequest::send(
             &worker,
             &hanging,
@@ -367,7 +384,7 @@ fn probe_hanging_node(
 
         // A failure counts only if the picked node has answered a request that is as new as the probe. Otherwise all
         // nodes may be slow. The time of that request is in whole milliseconds, rounded down.
-        let is_as_new_as_probe = |latest| now.saturating_duration_since(latest) < Duration::from_millis(1);
+        let is_as_new_as_probe = |latest| probed_at.saturating_duration_since(latest) < Duration::from_millis(1);
         if response.is_err() && picked_live.latest_answered_request().is_some_and(is_as_new_as_probe) {
             hanging.node().live.record_failed_probe(sys::now());
         }

@@ -127,8 +127,8 @@ impl<'w> PendingRequest<'w> {
         exchange.routed.cookie = self.inputs.new_session_cookie(context.worker, picked, is_secure);
     }
 
-    /// Finds a node that may give a better response than this one. The response is only discarded if there is such a
-    /// node.
+    /// Picks a node that may give a better response: in the same pool after 502 or 503, which takes a retry permit, or
+    /// else in the fallback pool. Returns `None` if there is no such node or the request may not be sent again.
     fn find_better_node(
         &mut self,
         context: &ConnectionContext<'_>,
@@ -197,9 +197,12 @@ impl<'w> PendingRequest<'w> {
         report_connect_failure(connection.context.worker, connection.context.listener, &picked, &error);
         connection.exchange.timeline.record_failure(&picked, error.to_string());
 
-        // Nothing of the request was sent, and another peer may reach the node.
-        if matches!(error, ConnectError::Trunk(CarryError::Lost)) && self.take_other_trunk(&picked) {
-            return Continue(picked);
+        // The trunk to the peer in between was lost. Nothing was sent, and another peer may reach the same node.
+        if matches!(error, ConnectError::Trunk(CarryError::Lost)) {
+            self.count_lost_trunk();
+            if self.may_use_other_trunk(&picked) {
+                return Continue(picked);
+            }
         }
 
         let reply = match error {
@@ -223,6 +226,7 @@ impl<'w> PendingRequest<'w> {
         let exchange = &mut connection.exchange;
         if failure == AttemptError::Unprocessed && exchange.replay.is_replayable() {
             self.refusals = self.refusals.saturating_add(1);
+            // A node that keeps refusing the HTTP/2 stream counts as unreachable.
             if self.refusals > REFUSALS_MAX {
                 increment(&picked.node().live.counts.connect_failures);
                 failure = AttemptError::Connect;
@@ -230,11 +234,15 @@ impl<'w> PendingRequest<'w> {
         }
         exchange.record(|note| note.record_failed_attempt(reply.reason));
 
-        let failed = Break(PoolOutcome::Failed(failure, reply));
+        let give_up = Break(PoolOutcome::Failed(failure, reply));
         match failure.permitted_retry(&exchange.request.method, exchange.replay.is_replayable()) {
-            RetryTarget::No => return failed,
-            RetryTarget::SameNode if failure == AttemptError::Trunk && !self.take_other_trunk(&picked) => {
-                // The node is not to blame, so its pool needs no protection from this retry.
+            RetryTarget::No => return give_up,
+            RetryTarget::SameNode if failure == AttemptError::Trunk => {
+                self.count_lost_trunk();
+                if self.may_use_other_trunk(&picked) {
+                    return Continue(self.pick_for_reconnect(&connection.context, picked));
+                }
+                // The node is out of reach but not to blame, so another node is tried as after a connect error.
                 failure = AttemptError::Connect;
                 self.fresh_only = false;
             }
@@ -248,33 +256,38 @@ impl<'w> PendingRequest<'w> {
             .record_failure_and_wait_for_retry(worker, picked, failure, &self.pick_request)
             .await;
         if !may_retry {
-            return failed;
+            return give_up;
         }
 
         // If there is no other node, the client gets the reply without a pause.
         let next = match pick_now(worker, &self.pick_request, self.attempts.nodes()) {
+            Ok(next) => Some(next),
+            // All other nodes are at their limit, so the request waits in the queue.
             Err(UnavailableError::Full) => match self.pick_node(connection).await {
-                Some(next) => next.ok(),
+                Some(pick) => pick.ok(),
                 None => return Break(PoolOutcome::Reply(Reply::ClientGone)),
             },
-            next => next.ok(),
+            Err(_) => None,
         };
-        let Some(next) = next else { return failed };
+        let Some(next) = next else { return give_up };
 
         let decision = self
             .attempts
             .decide_and_count_retry(&next, failure, &self.pick_request, sys::now());
         match decision {
-            RetryDecision::No => return failed,
+            RetryDecision::No => return give_up,
             RetryDecision::AtOnce => {}
             RetryDecision::AfterPause => pause_before_retry(&connection.context).await,
         }
         Continue(next)
     }
 
-    /// Returns true if the request may go to the same node again after its trunk was lost, and counts that.
-    fn take_other_trunk(&mut self, picked: &PickedNode) -> bool {
+    fn count_lost_trunk(&mut self) {
         self.lost_trunks = self.lost_trunks.saturating_add(1);
+    }
+
+    /// Returns true if the request may go to the same node again after its trunk was lost.
+    fn may_use_other_trunk(&self, picked: &PickedNode) -> bool {
         self.lost_trunks <= LOST_TRUNKS_MAX && picked.node().live.best_trunk().is_some()
     }
 
