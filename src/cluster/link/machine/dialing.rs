@@ -69,7 +69,8 @@ impl DialTarget {
 
 impl LinkMachine {
     /// Delays the next dial of `address`, and drops the messages that waited for this dial. A dial that led to this
-    /// peer itself, or that duplicates a link, is left out of the failure statistics.
+    /// peer itself, or that duplicates a link, is left out of the failure statistics. After a duplicate, the messages
+    /// move to the outbox of the linked peer instead.
     pub(super) fn on_dial_failed(&mut self, address: SocketAddr, refused: Option<DialRefusal>, now: Instant) {
         let pause = self.random_backoff(address);
         let Some(target) = self.targets.get_mut(&address) else {

@@ -84,7 +84,7 @@ impl<'v> ViewDraft<'v> {
         }
     }
 
-    /// Creates the node for the new catalog, with its previous state if its id and address are unchanged.
+    /// Creates the node for the new catalog, with its previous state if its id, address and `is_carried` are unchanged.
     fn node_with_previous_state(&self, pool: &Pool, node: &Node, now: Instant) -> Arc<NodeView> {
         let previous_node = self.previous.index.nodes.get(&node.id).map(|&place| self.node(place));
         let Some(previous) = previous_node.filter(|previous| previous.settings().is_at_same_place(node)) else {
