@@ -134,7 +134,7 @@ impl SortColumn {
     }
 
     /// Returns true if the most interesting values are the greatest ones, so that a list begins with them.
-    fn is_descending_by_default(self) -> bool {
+    pub(super) fn is_descending_by_default(self) -> bool {
         !matches!(self, Self::State | Self::Name | Self::Pool | Self::Region | Self::Score)
     }
 

@@ -212,16 +212,8 @@ fn sort_link(column: SortColumn, filter: &NodeFilter, query: &PageQuery, path: &
         &[("sort", column.name()), ("order", order_after_click), ("page", "")],
     );
 
-    let ascends_by_default = matches!(
-        column,
-        SortColumn::State | SortColumn::Name | SortColumn::Region | SortColumn::Score
-    );
-    let is_ascending = if filter.is_reversed {
-        !ascends_by_default
-    } else {
-        ascends_by_default
-    };
-    let direction = if is_ascending { "ascending" } else { "descending" };
+    let is_descending = column.is_descending_by_default() != filter.is_reversed;
+    let direction = if is_descending { "descending" } else { "ascending" };
     (link, is_sorted.then_some(direction))
 }
 
@@ -300,6 +292,29 @@ fn page_links(page: usize, count: usize, query: &PageQuery, path: &str) -> Marku
                     @if page + 1 < pages { li { a href=(link(page + 1)) data-part { "next" } } }
                 }
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_head_of_a_column_shows_the_order_of_the_rows() {
+        for (sort, is_reversed, expected) in [
+            (SortColumn::Pool, false, "ascending"),
+            (SortColumn::Pool, true, "descending"),
+            (SortColumn::Requests, false, "descending"),
+            (SortColumn::Requests, true, "ascending"),
+        ] {
+            let filter = NodeFilter {
+                sort,
+                is_reversed,
+                ..NodeFilter::default()
+            };
+            let (_, direction) = sort_link(sort, &filter, &PageQuery::default(), "/ui/nodes");
+            assert_eq!(direction, Some(expected), "{filter:?}");
         }
     }
 }
