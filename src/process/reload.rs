@@ -581,7 +581,7 @@ fn log_settings_errors(refused: &SettingsError) {
 /// was rejected. `current` has the settings in effect, and `new_settings` those in the file.
 fn keeps_old_value(key: &str, restart_sections: &[&str], current: &Settings, new_settings: &Settings) -> bool {
     // The key of an entry of a list begins with the name of the list and a space. Other keys look like "api.listen".
-    if let Some((list @ ("address" | "discover"), _)) = key.split_once(' ') {
+    if let Some((list @ ("address" | "discover" | "list"), _)) = key.split_once(' ') {
         return restart_sections.contains(&format!("[[{list}]]").as_str());
     }
 
@@ -862,5 +862,13 @@ mod tests {
         ] {
             assert_eq!(keeps_old_value(key, &sections, &now, &read), keeps, "{key}");
         }
+    }
+
+    #[test]
+    fn a_changed_list_keeps_its_old_value() {
+        let now = settings(&[]);
+        let key = "list \"scanners\" interval";
+        assert!(keeps_old_value(key, &["[[list]]"], &now, &now));
+        assert!(!keeps_old_value(key, &["[[address]]"], &now, &now));
     }
 }
