@@ -12,7 +12,7 @@ use std::str::FromStr;
 use evenkeel_core::model::bounds::{COMPRESSED_TYPES_MAX, COMPRESSIONS_PER_WORKER_MAX};
 use evenkeel_core::settings::{BYTES, Choice, ListOf, SectionReader, SettingType, Text, defaults, integer, section};
 
-use super::fields::{self, Fields, KnownField};
+use super::fields::{self, Fields};
 use super::message::{Length, Method, RequestHead, ResponseHead};
 
 pub(crate) use codec::{Codec, CodecLimiter};
@@ -349,8 +349,6 @@ fn set_encoding_fields(algorithm: CompressionAlgorithm, response: &mut ResponseH
     let has_body = response.length != Length::None;
     if has_body {
         response.length = Length::Chunked;
-    } else {
-        debug_assert!(fields.values(KnownField::TransferEncoding).next().is_none());
     }
 }
 

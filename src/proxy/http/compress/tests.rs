@@ -73,6 +73,23 @@ fn response(status: u16, length: Length, fields: &[(&str, &str)]) -> ResponseHea
 }
 
 #[test]
+fn a_chunked_response_to_head_gets_the_encoding_but_no_body() {
+    let request = request(Method::Head, &[("Accept-Encoding", "gzip")]);
+    let fields = [("Content-Type", "text/html"), ("Transfer-Encoding", "chunked")];
+    let mut response = response(200, Length::None, &fields);
+
+    let codecs = CodecLimiter::default();
+    let codec = start_compression(&Compression::default(), &codecs, &request, &mut response);
+
+    assert!(codec.is_none());
+    assert_eq!(response.length, Length::None);
+    assert_eq!(
+        response.fields.first_value(b"content-encoding"),
+        Some(b"gzip".as_slice())
+    );
+}
+
+#[test]
 fn only_eligible_responses_are_compressed() {
     let settings = Compression::default();
     let json = ("Content-Type", "application/json; charset=utf-8");
