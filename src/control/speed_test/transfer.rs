@@ -91,6 +91,13 @@ async fn open_client<B: Body<Data = Bytes, Error = Infallible> + Send + 'static>
     tls: Option<&TlsParameters>,
     deadline: Instant,
 ) -> Result<HttpConnection<B>, TestConnectError> {
+    // Without a tunnel, the handshake would reach the proxy instead of the target.
+    if tls.is_some()
+        && let Some(TunnelRefusal { status, .. }) = &opened.refused
+    {
+        return Err(TestConnectError::Target(format!("the proxy responds with {status}")));
+    }
+
     let stream = match tls {
         Some(tls) => with_deadline(deadline, TestConnectError::Target, connect_tls(opened.stream, tls)).await?,
         None => opened.stream,
@@ -452,7 +459,8 @@ impl Body for RandomBody {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use evenkeel_core::tls::ClientConfigs;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
     use tokio::net::TcpListener;
     use tokio::time::sleep;
 
@@ -519,5 +527,38 @@ mod tests {
         };
         assert_eq!(bytes, 4_000_000);
         assert!(mbps < 70.0, "{mbps} Mbit/s");
+    }
+
+    /// Returns a connection in memory, its other end, and a request to send over it.
+    fn transfer_in_memory() -> (TestConnection, DuplexStream, TransferRequest) {
+        let (client, server) = duplex(64 * 1024);
+        let connection = TestConnection {
+            stream: Box::new(client),
+            latency: Duration::ZERO,
+            refused: None,
+        };
+        let request = TransferRequest {
+            authority: "localhost:8443".to_owned(),
+            path: "/".to_owned(),
+            at: "127.0.0.1:8443".parse().unwrap(),
+            authorization: None,
+            tls: None,
+        };
+        (connection, server, request)
+    }
+
+    #[tokio::test]
+    async fn a_transfer_with_tls_reports_a_refused_tunnel() {
+        let (mut connection, _, mut request) = transfer_in_memory();
+        connection.refused = Some(TunnelRefusal {
+            status: 403,
+            server: None,
+        });
+        let configs = ClientConfigs::trusting([]).unwrap();
+        request.tls = Some((configs.http, "localhost".try_into().unwrap()));
+
+        let deadline = sys::now() + Duration::from_secs(5);
+        let outcome = download(connection, &request, 1_000, deadline, &ProgressSender::new().0).await;
+        assert_eq!(outcome.unwrap_err().to_string(), "the proxy responds with 403");
     }
 }
