@@ -358,6 +358,11 @@ impl UploadSession<'_> {
         let confirming_since = sys::now();
         let confirmation = self.confirm_upload().await;
         if confirmation.is_err() {
+            if sys::now() >= self.deadline {
+                // The upload may still be in a buffer, so the time of an early response would inflate the speed.
+                return Err(TestConnectError::Target("no response before the timeout".to_owned()));
+            }
+
             // Some servers close the connection after one response. That response then has to serve as confirmation.
             return if was_sent_before_response {
                 Ok(response_time)
@@ -560,5 +565,21 @@ mod tests {
         let deadline = sys::now() + Duration::from_secs(5);
         let outcome = download(connection, &request, 1_000, deadline, &ProgressSender::new().0).await;
         assert_eq!(outcome.unwrap_err().to_string(), "the proxy responds with 403");
+    }
+
+    #[tokio::test]
+    async fn an_upload_that_is_not_confirmed_in_time_fails() {
+        let (connection, mut server, request) = transfer_in_memory();
+        let deadline = sys::now() + Duration::from_millis(200);
+
+        // The upload fits into the buffer of the connection, where it stays unread.
+        tokio::spawn(async move {
+            server.read_u8().await.unwrap();
+            server.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+            std::future::pending::<()>().await;
+        });
+
+        let outcome = upload(connection, &request, 4_000, deadline, &ProgressSender::new().0).await;
+        assert_eq!(outcome.unwrap_err().to_string(), "no response before the timeout");
     }
 }
