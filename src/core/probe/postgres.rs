@@ -7,7 +7,6 @@
 use std::convert::Infallible;
 use std::error::Error as _;
 use std::io;
-use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use tokio::runtime::Builder;
@@ -17,7 +16,7 @@ use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Config, NoTls, SimpleQueryMessage, SimpleQueryRow};
 
-use super::connect::{ProbeConnection, drive_until, open, with_deadline};
+use super::connect::{ProbeConnection, open, with_deadline};
 use super::error::{ProbeError, ProbePhase, sanitize_message};
 use super::report::{ProbeMeasurements, ProbeSuccess};
 use crate::model::{CheckTarget, PostgresCheck, PostgresRole, ReplicationState};
@@ -137,8 +136,10 @@ async fn run_session(connection: ProbeConnection, config: &Config) -> Result<(Po
         Err(error) => return Err(convert_error(&error)),
     };
 
-    let mut connection = pin!(connection);
-    let answer = drive_until(connection.as_mut(), client.simple_query(QUESTION)).await;
+    // A query notices a broken connection only when that is dropped, which its task does at once. The task ends with
+    // the runtime of this session at the latest.
+    let connection = tokio::spawn(connection);
+    let answer = client.simple_query(QUESTION).await;
     let decided_at = sys::now();
 
     // Ends the session properly, so that the server logs no lost client.

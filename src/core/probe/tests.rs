@@ -932,6 +932,24 @@ async fn a_full_database_is_degraded_and_a_starting_one_fails() {
 }
 
 #[tokio::test]
+async fn a_database_that_closes_during_the_query_is_reported_as_closed() {
+    let address = start_server(|mut stream| async move {
+        let mut startup = [0; 512];
+        let _ = stream.read(&mut startup).await;
+        let logged_in = [message(b'R', &[0, 0, 0, 0]), message(b'Z', b"I")].concat();
+        stream.write_all(&logged_in).await.unwrap();
+
+        assert_eq!(stream.read_u8().await.unwrap(), b'Q');
+        stream.shutdown().await.unwrap();
+        wait_until_closed(stream).await;
+    })
+    .await;
+
+    let outcome = probe(address, &postgres()).await;
+    assert_eq!(outcome, Err(ProbeError::Closed(ProbePhase::Answer)));
+}
+
+#[tokio::test]
 async fn invalid_postgres_responses_fail_the_check_in_time() {
     // The server requests a SCRAM login and then stalls.
     let rounds = message(b'R', b"\0\0\0\x0aSCRAM-SHA-256\0\0");
