@@ -142,21 +142,11 @@ impl<'a> SectionReader<'a> {
 
     /// Reports that the value of `key` is not the section that `header` stands for, such as `[[pool]]`.
     fn report_wrong_form(&mut self, key: &str, value: &DocumentValue, why: String, header: &str) {
-        let hint = match (&self.reader.pass, &value.content) {
-            // Errors over the limit are only counted, so they need no hint.
-            _ if self.reader.faults.count() >= FAULTS_MAX => String::new(),
-            (_, ValueContent::Boolean(false) | ValueContent::Null) => "remove it".to_owned(),
-            (Pass::File(_), _) => {
-                find_advice(&self.name, key).unwrap_or_else(|| format!("write {header}, and its keys below it"))
-            }
-            _ => {
-                let form = if header.starts_with("[[") {
-                    "[{ ... }]"
-                } else {
-                    "{ ... }"
-                };
-                format!("write \"{key}\": {form}")
-            }
+        // Errors over the limit are only counted, so they need no hint.
+        let hint = if self.reader.faults.count() >= FAULTS_MAX {
+            String::new()
+        } else {
+            self.wrong_form_hint(key, value, header)
         };
         let mut fault = DocumentFault::new(value.origin.clone(), self.key_path(key), why).with_hint(hint);
 
@@ -171,6 +161,20 @@ impl<'a> SectionReader<'a> {
         // The section may define names, so references to unknown names must not cause further errors.
         self.reader.names.incomplete.insert(self.inner_name(key));
         self.reader.faults.push(fault.with_found(format!("{key} = ...")));
+    }
+
+    /// Returns advice on how to correct a `value` that stands in place of the section `header`.
+    fn wrong_form_hint(&self, key: &str, value: &DocumentValue, header: &str) -> String {
+        if matches!(value.content, ValueContent::Boolean(false) | ValueContent::Null) {
+            return "remove it".to_owned();
+        }
+        if matches!(self.reader.pass, Pass::File(_)) {
+            return find_advice(&self.name, key).unwrap_or_else(|| format!("write {header}, and its keys below it"));
+        }
+
+        let is_list = header.starts_with("[[");
+        let json_form = if is_list { "[{ ... }]" } else { "{ ... }" };
+        format!("write \"{key}\": {json_form}")
     }
 
     /// Returns the reader for a section inside this one.

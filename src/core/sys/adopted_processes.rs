@@ -49,18 +49,19 @@ pub async fn reap_adopted_processes() {
         return;
     }
     let this_process = ProcessIds::read(process::id());
-    let Ok(mut child_signals) = signal(SignalKind::child()) else {
+    let child_signals = signal(SignalKind::child());
+    let (Some(this_process), Ok(mut child_signals)) = (this_process, child_signals) else {
         return;
     };
-    let Some(this_process) = this_process else { return };
 
     while child_signals.recv().await.is_some() {
-        let children = process_ids()
+        let orphans = process_ids()
             .filter_map(ProcessIds::read)
-            .filter(|child| child.is_adopted_by(this_process));
-        for child in children.filter_map(|child| Pid::from_raw(child.id.try_into().ok()?)) {
+            .filter(|child| child.is_adopted_by(this_process))
+            .filter_map(|child| Pid::from_raw(child.id.try_into().ok()?));
+        for orphan in orphans {
             // This does nothing if the process is still running.
-            let _ = waitpid(Some(child), WaitOptions::NOHANG);
+            let _ = waitpid(Some(orphan), WaitOptions::NOHANG);
         }
     }
 }

@@ -282,32 +282,38 @@ async fn wait_with_limits(mut child: Child, limit: Duration) -> Result<CommandRe
     let mut deadline = sys::now() + limit;
     let mut status = None;
 
-    let exceeded_limit = loop {
+    let outcome = loop {
         tokio::select! {
-            read = stdout.read_some() => if read.is_err() { break output_limit_error("standard output") },
-            read = stderr.read_some() => if read.is_err() { break output_limit_error("standard error") },
+            read = stdout.read_some() => if read.is_err() { break Err(output_limit_error("standard output")) },
+            read = stderr.read_some() => if read.is_err() { break Err(output_limit_error("standard error")) },
             ended = child.wait(), if status.is_none() => {
                 status = Some(ended.map_err(|error| format!("its exit status cannot be read: {error}"))?);
+                // A process that the command started may keep the output open, so read only a little longer.
                 deadline = sys::now() + READ_AFTER_END_FOR;
             }
             () = sleep_until(deadline.into()) => match status {
-                Some(status) => return Ok(CommandResult { status, stdout: stdout.read, stderr: stderr.read }),
-                None => break CommandError::TimedOut(limit),
+                Some(status) => break Ok(status),
+                None => break Err(CommandError::TimedOut(limit)),
             },
         }
 
         let is_output_closed = stdout.stream.is_none() && stderr.stream.is_none();
         if is_output_closed && let Some(status) = status {
-            return Ok(CommandResult {
-                status,
-                stdout: stdout.read,
-                stderr: stderr.read,
-            });
+            break Ok(status);
         }
     };
 
-    terminate_group(&mut child, group, stdout, stderr).await;
-    Err(exceeded_limit)
+    match outcome {
+        Ok(status) => Ok(CommandResult {
+            status,
+            stdout: stdout.read,
+            stderr: stderr.read,
+        }),
+        Err(exceeded_limit) => {
+            terminate_group(&mut child, group, stdout, stderr).await;
+            Err(exceeded_limit)
+        }
+    }
 }
 
 fn output_limit_error(stream: &str) -> CommandError {

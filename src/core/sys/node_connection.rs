@@ -97,11 +97,11 @@ impl NodeSocketRules {
     /// Connects to the Unix socket of a node. Fails with `PermissionDenied` if the path is not permitted, or if the
     /// socket belongs to a container engine, to the API of a peer, or to this process.
     async fn connect(&self, path: &Path) -> io::Result<UnixStream> {
-        let reject = |reason: &str| Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
         let has_parent_dir = path.components().any(|part| part == Component::ParentDir);
         let is_permitted = !has_parent_dir && self.permitted.iter().any(|permitted| path.starts_with(permitted));
         if !is_permitted {
-            return reject("the settings of this peer do not permit this socket; add it to peer.node_sockets");
+            let reason = "the settings of this peer do not permit this socket; add it to peer.node_sockets";
+            return Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
         }
 
         let stream = loop {
@@ -111,6 +111,15 @@ impl NodeSocketRules {
                 connected => break connected?,
             }
         };
+
+        self.check_socket_owner(&stream, path)?;
+        Ok(stream)
+    }
+
+    /// Fails with `PermissionDenied` if `stream`, which is connected to `path`, leads to a container engine, to the API
+    /// of a peer, or to this process.
+    fn check_socket_owner(&self, stream: &UnixStream, path: &Path) -> io::Result<()> {
+        let reject = |reason: &str| Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
 
         // `path` may be a link, so the name is taken from the address that the listening process has bound.
         let bound = stream.peer_addr()?;
@@ -130,7 +139,7 @@ impl NodeSocketRules {
         if stream.peer_cred()?.pid() == i32::try_from(std::process::id()).ok() {
             return reject("a socket of this peer cannot be a node");
         }
-        Ok(stream)
+        Ok(())
     }
 }
 

@@ -306,6 +306,34 @@ fn find_listeners(addresses: Vec<SocketAddr>) -> Vec<(SocketAddr, ListenerGroup)
         return Vec::new();
     }
 
+    let sockets_by_port = read_listening_sockets_by_port();
+    let mut is_local_cache: HashMap<IpAddr, bool> = HashMap::new();
+    let mut by_address: Vec<(SocketAddr, Vec<&str>)> = Vec::with_capacity(addresses.len());
+    for address in addresses {
+        let Some(at_port) = sockets_by_port.get(&address.port()) else {
+            by_address.push((address, Vec::new()));
+            continue;
+        };
+
+        // A socket at 0.0.0.0 or [::] serves every address of this machine, but no address of another machine.
+        let ip = address.ip().to_canonical();
+        let is_local = *is_local_cache.entry(ip).or_insert_with(|| is_local_address(ip));
+        let sockets = at_port
+            .iter()
+            .filter(|(bound, _)| is_local && (bound.is_unspecified() || *bound == ip))
+            .map(|(_, socket)| socket.as_str());
+        by_address.push((address, sockets.collect()));
+    }
+
+    let owners = find_socket_owners(by_address.iter().flat_map(|(_, sockets)| sockets).copied());
+    by_address
+        .iter()
+        .map(|(address, sockets)| (*address, listener_group(sockets, &owners)))
+        .collect()
+}
+
+/// Returns the listening TCP sockets at each port, each with the IP address that it is bound to.
+fn read_listening_sockets_by_port() -> HashMap<u16, Vec<(IpAddr, String)>> {
     let mut sockets_by_port: HashMap<u16, Vec<(IpAddr, String)>> = HashMap::new();
     for table in ["/proc/net/tcp", "/proc/net/tcp6"] {
         for (bound, socket) in read_listening_sockets(table) {
@@ -315,30 +343,7 @@ fn find_listeners(addresses: Vec<SocketAddr>) -> Vec<(SocketAddr, ListenerGroup)
                 .push((bound.ip(), socket));
         }
     }
-
-    let mut is_local_cache: HashMap<IpAddr, bool> = HashMap::new();
-    let mut by_address: Vec<(SocketAddr, Vec<&str>)> = Vec::with_capacity(addresses.len());
-    for address in addresses {
-        let mut sockets = Vec::new();
-        if let Some(at_port) = sockets_by_port.get(&address.port()) {
-            // A socket at 0.0.0.0 or [::] serves every address of this machine, but no address of another machine.
-            let ip = address.ip().to_canonical();
-            let is_local = *is_local_cache.entry(ip).or_insert_with(|| is_local_address(ip));
-            if is_local {
-                let matching = at_port
-                    .iter()
-                    .filter(|(bound, _)| bound.is_unspecified() || *bound == ip);
-                sockets.extend(matching.map(|(_, socket)| socket.as_str()));
-            }
-        }
-        by_address.push((address, sockets));
-    }
-
-    let owners = find_socket_owners(by_address.iter().flat_map(|(_, sockets)| sockets).copied());
-    by_address
-        .iter()
-        .map(|(address, sockets)| (*address, listener_group(sockets, &owners)))
-        .collect()
+    sockets_by_port
 }
 
 /// Returns the ids of the processes that have each of these sockets open.

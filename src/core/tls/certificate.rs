@@ -87,17 +87,46 @@ impl Certificate {
         Ok(certificates)
     }
 
-    /// Reads a certificate and its chain: the certificate first, then those between it and its authority. A file may
-    /// contain further certificates, each with its own key; all others belong to the chains.
+    /// Returns each certificate in `chain` that has its private key in `keys`, together with its own chain. The first
+    /// certificate must have a key. Certificates without a key belong to the chains.
     pub fn from_pem(chain: &[u8], keys: &[u8]) -> Result<Vec<Self>, CertificateError> {
-        let all = read_certificates(chain)?;
-        let first = x509::parse_certificate(&all[0])
+        let in_file = read_certificates(chain)?;
+        let first_fields = x509::parse_certificate(&in_file[0])
             .ok_or_else(|| CertificateError::Unreadable("it is not an X.509 certificate".to_owned()))?;
         let pem = Zeroizing::new([chain, keys].map(String::from_utf8_lossy).join("\n"));
-        let keys: Vec<_> = read_private_keys(keys)?.into_iter().map(CertificateKey::load).collect();
+        let loaded_keys: Vec<_> = read_private_keys(keys)?.into_iter().map(CertificateKey::load).collect();
 
-        let mut matching_keys: Vec<Option<&CertificateKey>> = Vec::with_capacity(all.len());
-        for (index, certificate) in all.iter().enumerate() {
+        let matching_keys = Self::match_keys(&in_file, &loaded_keys);
+        if matching_keys[0].is_none() {
+            return Err(explain_missing_key(&in_file[0], first_fields, &loaded_keys));
+        }
+
+        let mut certificates = Vec::new();
+        for (index, (certificate, key)) in in_file.iter().zip(&matching_keys).enumerate() {
+            let Some(key) = *key else { continue };
+            let is_duplicate = in_file[..index].contains(certificate);
+            if is_duplicate {
+                continue;
+            }
+
+            let leaf_chain = build_chain(index, &in_file, &matching_keys);
+            certificates.extend(Self::new(leaf_chain, key));
+        }
+
+        // The PEM text is kept only if it stands for a single certificate.
+        if let [only] = &mut certificates[..] {
+            only.pem = Some(Arc::new(pem));
+        }
+        Ok(certificates)
+    }
+
+    /// Returns the private key of each certificate; `None` for a certificate that is only part of a chain.
+    fn match_keys<'k>(
+        certificates: &[CertificateDer<'static>],
+        keys: &'k [Result<CertificateKey, CertificateError>],
+    ) -> Vec<Option<&'k CertificateKey>> {
+        let mut matching_keys = Vec::with_capacity(certificates.len());
+        for (index, certificate) in certificates.iter().enumerate() {
             // A later certificate without names is an authority. It stays in the chain even if `keys` has its key.
             let may_be_leaf =
                 index == 0 || x509::parse_certificate(certificate).is_some_and(|fields| !fields.names.is_empty());
@@ -109,27 +138,7 @@ impl Certificate {
             };
             matching_keys.push(key);
         }
-        if matching_keys[0].is_none() {
-            return Err(explain_missing_key(&all[0], first, &keys));
-        }
-
-        let mut certificates = Vec::new();
-        for (index, (certificate, key)) in all.iter().zip(&matching_keys).enumerate() {
-            let Some(key) = *key else { continue };
-            let is_duplicate = all[..index].contains(certificate);
-            if is_duplicate {
-                continue;
-            }
-
-            let leaf_chain = build_chain(index, &all, &matching_keys);
-            certificates.extend(Self::new(leaf_chain, key));
-        }
-
-        // The PEM text is kept only if it stands for a single certificate.
-        if let [only] = &mut certificates[..] {
-            only.pem = Some(Arc::new(pem));
-        }
-        Ok(certificates)
+        matching_keys
     }
 
     /// Creates the certificate from its chain; `None` if the first certificate of the chain cannot be parsed.

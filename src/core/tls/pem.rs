@@ -126,43 +126,49 @@ impl PemSection<'_> {
 
 /// Splits a file into its sections.
 fn sections(pem: &[u8]) -> Result<Vec<PemSection<'_>>, PemError> {
-    let find = |start: usize, mark: &[u8]| memmem::find(&pem[start..], mark).map(|offset| start + offset);
     let line_of = |offset: usize| 1 + memchr::memchr_iter(b'\n', &pem[..offset]).count();
 
     let mut sections = Vec::new();
     let mut from = 0;
     loop {
-        let begin = find(from, BEGIN);
+        let begin = find_from(pem, from, BEGIN);
         let between_sections = &pem[from..begin.unwrap_or(pem.len())];
         // A part of a boundary outside of all sections means that the boundary is damaged.
-        if let Some(offset) =
-            memmem::find(between_sections, b"-BEGIN ").or_else(|| memmem::find(between_sections, b"-END "))
-        {
+        let stray_boundary =
+            memmem::find(between_sections, b"-BEGIN ").or_else(|| memmem::find(between_sections, b"-END "));
+        if let Some(offset) = stray_boundary {
             return Err(PemError::Boundary(line_of(from + offset)));
         }
         let Some(begin) = begin else { return Ok(sections) };
 
-        let line = line_of(begin);
-        let label_start = begin + BEGIN.len();
-        let label_end = find(label_start, DASHES).ok_or(PemError::Boundary(line))?;
-        let label = parse_label(&pem[label_start..label_end]).ok_or(PemError::Boundary(line))?;
-
-        let body_start = label_end + DASHES.len();
-        let end_mark = format!("-----END {label}-----");
-        let body_end = find(body_start, DASHES)
-            .filter(|&offset| pem[offset..].starts_with(end_mark.as_bytes()))
-            .ok_or_else(|| PemError::Unended {
-                label: label.to_owned(),
-                line,
-            })?;
-
-        sections.push(PemSection {
-            label,
-            body: &pem[body_start..body_end],
-            line,
-        });
-        from = body_end + end_mark.len();
+        let (section, end) = read_section(pem, begin, line_of(begin))?;
+        sections.push(section);
+        from = end;
     }
+}
+
+/// Reads the section that starts at the offset `begin`, in `line`. Returns the section and the offset after its end.
+fn read_section(pem: &[u8], begin: usize, line: usize) -> Result<(PemSection<'_>, usize), PemError> {
+    let label_start = begin + BEGIN.len();
+    let label_end = find_from(pem, label_start, DASHES).ok_or(PemError::Boundary(line))?;
+    let label = parse_label(&pem[label_start..label_end]).ok_or(PemError::Boundary(line))?;
+
+    let body_start = label_end + DASHES.len();
+    let end_mark = format!("-----END {label}-----");
+    let body_end = find_from(pem, body_start, DASHES)
+        .filter(|&offset| pem[offset..].starts_with(end_mark.as_bytes()))
+        .ok_or_else(|| PemError::Unended {
+            label: label.to_owned(),
+            line,
+        })?;
+
+    let body = &pem[body_start..body_end];
+    Ok((PemSection { label, body, line }, body_end + end_mark.len()))
+}
+
+/// Returns the offset in `pem` of the first `mark` at or after `start`.
+fn find_from(pem: &[u8], start: usize, mark: &[u8]) -> Option<usize> {
+    memmem::find(&pem[start..], mark).map(|offset| start + offset)
 }
 
 fn parse_label(bytes: &[u8]) -> Option<&str> {

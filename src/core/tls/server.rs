@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
-use rustls::crypto::aws_lc_rs as provider;
+use rustls::crypto::{CryptoProvider, aws_lc_rs as provider};
 use rustls::server::{ClientHello, NoServerSessionStorage, ServerSessionMemoryCache, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
@@ -215,16 +215,8 @@ impl TlsServer {
             protocols,
             ..
         } = settings.clone();
-        let setup_error = |error: &dyn fmt::Display| TlsError::Setup(error.to_string());
-
-        let mut provider = provider::default_provider();
-        if min_version == MinTlsVersion::Tls13 {
-            // Certificates are chosen by the versions of these cipher suites.
-            provider
-                .cipher_suites
-                .retain(|suite| matches!(suite, SupportedCipherSuite::Tls13(_)));
-        }
-        let provider = Arc::new(provider);
+        let setup_error = |error: rustls::Error| TlsError::Setup(error.to_string());
+        let provider = Arc::new(Self::crypto_provider(min_version));
 
         // rustls does not verify the certificate of a client when it resumes a session, and issues a new ticket each
         // time. So a client could connect for any time after its certificate has expired.
@@ -242,7 +234,7 @@ impl TlsServer {
             let resolver = SingleCertAndKey::from(CertifiedKey::clone(certificate.certified_key()));
             let mut config = ServerConfig::builder_with_provider(Arc::clone(&provider))
                 .with_protocol_versions(min_version.versions())
-                .map_err(|error| setup_error(&error))?
+                .map_err(setup_error)?
                 .with_client_cert_verifier(Arc::clone(&verifier))
                 .with_cert_resolver(Arc::new(resolver));
 
@@ -253,7 +245,7 @@ impl TlsServer {
                         keys: keys.clone(),
                         scope,
                     }),
-                    None => provider::Ticketer::new().map_err(|error| setup_error(&error))?,
+                    None => provider::Ticketer::new().map_err(setup_error)?,
                 };
             }
             config.session_storage = match min_version {
@@ -265,6 +257,18 @@ impl TlsServer {
             configured.push((certificate, Arc::new(config)));
         }
         Ok(configured)
+    }
+
+    /// Returns the default provider without the cipher suites of versions below `min_version`.
+    fn crypto_provider(min_version: MinTlsVersion) -> CryptoProvider {
+        let mut provider = provider::default_provider();
+        if min_version == MinTlsVersion::Tls13 {
+            // Certificates are chosen by the versions of these cipher suites.
+            provider
+                .cipher_suites
+                .retain(|suite| matches!(suite, SupportedCipherSuite::Tls13(_)));
+        }
+        provider
     }
 
     /// Fills the tables in which the certificates for a name or an address are looked up.
@@ -289,39 +293,43 @@ impl TlsServer {
         hello: &ClientHello<'_>,
         local: impl FnOnce() -> Option<IpAddr>,
     ) -> Result<&Arc<ServerConfig>, UnrecognizedNameError> {
-        let local_ip = if hello.server_name().is_none() {
-            local().map(|ip| ip.to_canonical())
-        } else {
-            None
-        };
-        let (exact, wildcard) = match hello.server_name() {
-            Some(name) => self.certificates_for(name),
-            None => (local_ip.and_then(|ip| self.addresses.get(&ip)), None),
-        };
+        if let Some(name) = hello.server_name() {
+            let (exact, wildcard) = self.certificates_for(name);
+            let config = self.best_config(hello, exact, wildcard);
+            return config.ok_or_else(|| UnrecognizedNameError {
+                name: CertificateName::parse(name),
+            });
+        }
+
+        let local_ip = local().map(|ip| ip.to_canonical());
+        let exact = local_ip.and_then(|ip| self.addresses.get(&ip));
+        let config = self.best_config(hello, exact, None);
+        config.ok_or_else(|| UnrecognizedNameError {
+            name: local_ip.map(CertificateName::Ip),
+        })
+    }
+
+    /// Returns the configuration of the certificate that the client supports best. `exact` and `wildcard` have the
+    /// positions of the matching certificates. If none matches, the default certificates are the candidates.
+    fn best_config(
+        &self,
+        hello: &ClientHello<'_>,
+        exact: Option<&Vec<usize>>,
+        wildcard: Option<&Vec<usize>>,
+    ) -> Option<&Arc<ServerConfig>> {
         let needs_default = exact.is_none() && wildcard.is_none();
         let default = if needs_default { Some(&self.default) } else { None };
         let candidates = exact.into_iter().chain(wildcard).chain(default).flatten();
 
-        let count_versions = |(certificate, config): &&(Certificate, Arc<ServerConfig>)| {
-            count_supported_versions(
-                hello,
-                &*certificate.certified_key().key,
-                &config.crypto_provider().cipher_suites,
-            )
-        };
         // The first candidate with the most versions wins. `max_by_key` would return the last.
-        let chosen = candidates
+        let (_, config) = candidates
             .map(|&index| &self.certificates[index])
-            .min_by_key(|certificate| Reverse(count_versions(certificate)));
-
-        let Some((_, config)) = chosen else {
-            let name = match hello.server_name() {
-                Some(name) => CertificateName::parse(name),
-                None => local_ip.map(CertificateName::Ip),
-            };
-            return Err(UnrecognizedNameError { name });
-        };
-        Ok(config)
+            .min_by_key(|(certificate, config)| {
+                let key = &*certificate.certified_key().key;
+                let cipher_suites = &config.crypto_provider().cipher_suites;
+                Reverse(count_supported_versions(hello, key, cipher_suites))
+            })?;
+        Some(config)
     }
 
     /// Returns the certificates with exactly this name, and those with a matching wildcard.

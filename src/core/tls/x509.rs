@@ -129,7 +129,41 @@ pub(crate) fn parse_certificate(certificate: &[u8]) -> Option<CertificateFields>
     let not_after = validity.read_time()?;
     let subject = body.next_of_type(tag::SEQUENCE)?;
     let common_name = common_name_text(subject).and_then(|name| CertificateName::parse(&name));
+    let Extensions {
+        names,
+        ca_flag,
+        issuer_key_id,
+        purposes,
+    } = read_extensions(&mut body)?;
 
+    Some(CertificateFields {
+        version,
+        names,
+        serial,
+        issuer_key_id,
+        common_name,
+        issuer: issuer.into(),
+        subject: subject.into(),
+        is_authority: ca_flag == Some(true),
+        // Old certificates have no such flag. They may issue others if they are self-issued.
+        may_issue: ca_flag.unwrap_or(issuer == subject),
+        purposes,
+        not_before,
+        not_after,
+    })
+}
+
+/// The values that come from the extensions of a certificate.
+struct Extensions {
+    names: Vec<CertificateName>,
+    /// Whether the certificate is marked as an authority; `None` if it has no basic constraints.
+    ca_flag: Option<bool>,
+    issuer_key_id: Option<Box<[u8]>>,
+    purposes: Vec<CertificatePurpose>,
+}
+
+/// Reads the rest of a certificate's body and returns its extensions; `None` if the body is invalid.
+fn read_extensions(body: &mut DerReader<'_>) -> Option<Extensions> {
     let mut names = Vec::new();
     let mut ca_flag = None;
     let mut issuer_key_id = None;
@@ -151,20 +185,11 @@ pub(crate) fn parse_certificate(certificate: &[u8]) -> Option<CertificateFields>
         }
     }
 
-    Some(CertificateFields {
-        version,
+    Some(Extensions {
         names,
-        serial,
+        ca_flag,
         issuer_key_id,
-        common_name,
-        issuer: issuer.into(),
-        subject: subject.into(),
-        is_authority: ca_flag == Some(true),
-        // Old certificates have no such flag. They may issue others if they are self-issued.
-        may_issue: ca_flag.unwrap_or(issuer == subject),
         purposes,
-        not_before,
-        not_after,
     })
 }
 

@@ -51,14 +51,16 @@ impl ViewDraft<'_> {
         }
 
         // An instance that has left has no address.
-        let mut has_new_key = false;
         if let Some(addresses) = change.addresses
             && !node.has_left()
         {
             node.addresses = addresses;
-            has_new_key = node.update_address_key();
+            let has_new_key = node.update_address_key();
+            // The index finds nodes by their keys, so a new key needs a new index.
+            self.has_moved_nodes |= has_new_key;
         }
 
+        let node = self.node_mut(place);
         if let Some(share) = change.share {
             node.share = share;
         }
@@ -74,9 +76,6 @@ impl ViewDraft<'_> {
             node.drain = earlier_drain;
             self.next.deadlines_moved += 1;
         }
-
-        // The index finds nodes by their keys, so a new key needs a new index.
-        self.has_moved_nodes |= has_new_key;
     }
 
     /// Applies the reports of one peer. Returns false if there is no free slot for another peer.

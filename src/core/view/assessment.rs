@@ -150,18 +150,18 @@ impl<'p> NodeAssessor<'p> {
 
         self.times.clear();
         self.times.extend(reports().filter_map(|report| report.latency));
-        let mut latency = node.latency_through.or_else(|| median(&mut self.times, Ord::cmp));
-
-        let mut usage = self.median_usage(node, counting);
+        let reported_latency = node.latency_through.or_else(|| median(&mut self.times, Ord::cmp));
+        let reported_usage = self.median_usage(node, counting);
         let replication = self.assess_replication(node, counting);
 
-        let mut silent_since = None;
-        if self.votes.is_empty() {
-            silent_since = Some(node.silent_since.unwrap_or(now));
-            // Without any votes, the last values remain.
-            latency = latency.or(node.latency);
-            usage = node.usage;
-        }
+        // While no observer votes, the node keeps its last measurements.
+        let is_silent = self.votes.is_empty();
+        let silent_since = is_silent.then(|| node.silent_since.unwrap_or(now));
+        let (latency, usage) = if is_silent {
+            (reported_latency.or(node.latency), node.usage)
+        } else {
+            (reported_latency, reported_usage)
+        };
 
         let last_verdict = silent_since.map(|since| LastVerdict {
             verdict: node.state.verdict,

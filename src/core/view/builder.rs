@@ -21,7 +21,7 @@ use super::replication_roles::ReplicationRoles;
 use super::snapshot::{PoolObservers, PoolView, View, ViewIndex};
 use super::tiers::{NodeRank, TierRules, Tiers, node_rank};
 use super::verdict::VoteTally;
-use crate::balance::{PoolActivity, weight};
+use crate::balance::weight;
 use crate::model::{Catalog, Members, Pool, Verdict};
 
 /// Creates the first view of a peer, in which only literal addresses are known.
@@ -100,6 +100,16 @@ impl<'v> PoolDraft<'v> {
             .filter(|previous| Arc::ptr_eq(previous.settings(), &self.pool) && !self.has_other_nodes)
     }
 
+    /// Returns the previous pool if its settings and observers are the same, and none of its deadlines has passed.
+    fn previous_if_verdicts_hold(&self, observers: PoolObservers, now: Instant) -> Option<&'v Arc<PoolView>> {
+        self.previous_if_unchanged()
+            .filter(|pool| pool.observers == observers && pool.due.is_none_or(|due| now < due))
+    }
+
+    fn has_unchanged_nodes(&self) -> bool {
+        matches!(self.nodes, Cow::Borrowed(_))
+    }
+
     /// Counts how often the votes of the `fresh` observers on the nodes of this pool contradict each other. Recounts
     /// only nodes that changed.
     fn tally_contradictions(&self, fresh: ObserverSet) -> Arc<VoteTally> {
@@ -164,30 +174,26 @@ impl<'v> ViewDraft<'v> {
                 counting: fresh.difference(doubtful),
             };
 
-            // Previous verdicts hold if the settings, members and observers are the same, and no deadline has passed.
-            let with_valid_verdicts = draft
-                .previous_if_unchanged()
-                .filter(|pool| same_members && pool.observers == observers && pool.due.is_none_or(|due| now < due));
-            let same_nodes = matches!(draft.nodes, Cow::Borrowed(_));
-            if same_nodes
+            let still_valid = if same_members {
+                draft.previous_if_verdicts_hold(observers, now)
+            } else {
+                None
+            };
+            if let Some(pool) = still_valid
                 && same_regions
-                && let Some(pool) = with_valid_verdicts
+                && draft.has_unchanged_nodes()
             {
                 return Arc::clone(pool);
             }
 
-            let previous_pool = draft.previous.map(Arc::as_ref);
-            let live = previous_pool.map_or_else(Arc::default, |pool| Arc::clone(&pool.live));
-            let judged = with_valid_verdicts.map(|pool| pool.instances.with_nodes());
             let context = AssessmentContext {
                 observers,
                 regions: &next.regions,
                 tally,
                 near: &near,
-                judged,
+                judged: still_valid.map(|pool| pool.instances.with_nodes()),
             };
-            let nodes = draft.nodes.into_owned();
-            Arc::new(build_pool(draft.pool, live, previous_pool, nodes, context, now))
+            Arc::new(build_pool(draft, context, now))
         });
         next.pools = pools.collect();
 
@@ -207,17 +213,7 @@ impl<'v> ViewDraft<'v> {
                     node: node_index,
                     is_address: false,
                 };
-                // A node with a host name can have a second key, for the only address behind that name.
-                for key in node.keys() {
-                    let key_place = NodePosition {
-                        is_address: key != node.key,
-                        ..place
-                    };
-                    if let Some(&previous_place) = self.previous.index.keys.get(&key) {
-                        moves.insert(previous_place, key_place);
-                    }
-                    index.keys.insert(key, key_place);
-                }
+                self.index_keys(node, place, &mut index, &mut moves);
 
                 // The instances behind host names follow after the nodes of the catalog.
                 if node_index < draft.pool.nodes.len() {
@@ -228,6 +224,22 @@ impl<'v> ViewDraft<'v> {
 
         self.next.index = Arc::new(index);
         self.next.observers = self.next.observers.with_positions(&moves);
+    }
+
+    /// Adds the keys of the node at `place` to `index`. For each key that the previous view has too, adds its old and
+    /// new position to `moves`.
+    fn index_keys(&self, node: &NodeView, place: NodePosition, index: &mut ViewIndex, moves: &mut PositionMap) {
+        // A node with a host name can have a second key, for the only address behind that name.
+        for key in node.keys() {
+            let key_place = NodePosition {
+                is_address: key != node.key,
+                ..place
+            };
+            if let Some(&previous_place) = self.previous.index.keys.get(&key) {
+                moves.insert(previous_place, key_place);
+            }
+            index.keys.insert(key, key_place);
+        }
     }
 
     /// Returns the node at this place of the previous view, with its changes.
@@ -315,44 +327,21 @@ struct AssessmentContext<'n> {
     judged: Option<&'n [Arc<NodeView>]>,
 }
 
-/// Judges the nodes, calculates their weights relative to each other, and prepares the picks. `nodes` has the nodes of
-/// the catalog, followed by the instances behind their host names.
-fn build_pool(
-    pool: Arc<Pool>,
-    live: Arc<PoolActivity>,
-    previous: Option<&PoolView>,
-    mut nodes: Vec<Arc<NodeView>>,
-    context: AssessmentContext<'_>,
-    now: Instant,
-) -> PoolView {
-    let AssessmentContext {
-        observers,
-        regions,
-        tally,
-        near,
-        judged,
-    } = context;
-
-    let catalog_node_count = pool.nodes.len();
-    let has_leaving_instances = update_instances_from_nodes(&mut nodes, catalog_node_count, now);
-    for node in &nodes {
-        node.live.set_exempts_relays(!node.settings().limits_relays());
-    }
-
-    let expires_at = NodeAssessor::new(&pool, observers.counting, near).assess_all(&mut nodes, judged, now);
-    let is_ramping = update_weights(&pool, &mut nodes, now);
-    update_nodes_from_instances(&mut nodes, catalog_node_count);
-
-    // The pool is built again at the earliest of these times, even without an event.
-    let ramps_at = is_ramping.then(|| now + RAMP_STEP);
-    let leaves_at = has_leaving_instances.then(|| now + LEAVING_STEP);
-    let due = [expires_at, ramps_at, leaves_at].into_iter().flatten().min();
+/// Builds a pool of the next view: judges and weighs its nodes, and prepares the picks.
+fn build_pool(draft: PoolDraft<'_>, context: AssessmentContext<'_>, now: Instant) -> PoolView {
+    let pool = draft.pool;
+    let previous = draft.previous.map(Arc::as_ref);
+    let live = previous.map_or_else(Arc::default, |previous| Arc::clone(&previous.live));
+    let mut nodes = draft.nodes.into_owned();
+    let due = judge_and_weigh_nodes(&pool, &mut nodes, &context, now);
 
     let previous_roles = previous.and_then(|previous| previous.roles.as_deref());
     let roles = ReplicationRoles::from_nodes(&pool, &nodes, previous_roles, now).map(Arc::new);
+    let catalog_node_count = pool.nodes.len();
     let instances = Instances::new(nodes, catalog_node_count);
     let catalog_nodes = instances.with_nodes()[..catalog_node_count].to_vec();
 
+    let AssessmentContext { regions, near, .. } = context;
     let rules = TierRules {
         rank: &node_rank,
         may: &|_| true,
@@ -367,8 +356,8 @@ fn build_pool(
         tiers,
         away: None,
         due,
-        observers,
-        tally,
+        observers: context.observers,
+        tally: context.tally,
         roles,
         readers: None,
     };
@@ -381,6 +370,30 @@ fn build_pool(
     let readers = variants.for_readers(previous);
     let away = variants.without_shifted_regions(&node_rank, None, previous);
     PoolView { away, readers, ..base }
+}
+
+/// Updates the verdicts and weights of `nodes`: the nodes of the catalog, followed by the instances behind their host
+/// names. Returns the time at which the pool must be built again even without an event.
+fn judge_and_weigh_nodes(
+    pool: &Pool,
+    nodes: &mut [Arc<NodeView>],
+    context: &AssessmentContext<'_>,
+    now: Instant,
+) -> Option<Instant> {
+    let catalog_node_count = pool.nodes.len();
+    let has_leaving_instances = update_instances_from_nodes(nodes, catalog_node_count, now);
+    for node in &*nodes {
+        node.live.set_exempts_relays(!node.settings().limits_relays());
+    }
+
+    let expires_at =
+        NodeAssessor::new(pool, context.observers.counting, context.near).assess_all(nodes, context.judged, now);
+    let is_ramping = update_weights(pool, nodes, now);
+    update_nodes_from_instances(nodes, catalog_node_count);
+
+    let ramps_at = is_ramping.then(|| now + RAMP_STEP);
+    let leaves_at = has_leaving_instances.then(|| now + LEAVING_STEP);
+    [expires_at, ramps_at, leaves_at].into_iter().flatten().min()
 }
 
 /// Builds the variants of a pool, which have the same nodes in other tiers.
@@ -459,34 +472,38 @@ impl PoolVariants<'_> {
 /// Calculates the effective weights of the nodes. Returns true if one of them is in slow start, so that its weight has
 /// to rise again soon.
 fn update_weights(pool: &Pool, nodes: &mut [Arc<NodeView>], now: Instant) -> bool {
-    let slow_start_of = |node: &NodeView| {
-        let age = now.saturating_duration_since(node.usable_since?);
-        node.is_usable()
-            .then(|| weight::slow_start_factor(age, pool.slow_start))
-    };
-
     // Backup nodes never share traffic with the others, so their slow start is calculated separately.
-    let mut highest_factor = |backup: bool| {
+    let mut find_highest_factor = |backup: bool| {
         let siblings = instances_in(nodes).filter(|node| node.settings().backup == backup);
-        siblings.filter_map(|node| slow_start_of(node)).fold(0.0, f64::max)
+        siblings
+            .filter_map(|node| slow_start_factor(pool, node, now))
+            .fold(0.0, f64::max)
     };
-    let regular_top = highest_factor(false);
-    let backup_top = highest_factor(true);
+    let highest_regular = find_highest_factor(false);
+    let highest_backup = find_highest_factor(true);
 
     let mut is_ramping = false;
     for node in instances_in(nodes) {
         let degraded = node.state.verdict == Verdict::Degraded;
-        let (factor, top_factor) = match slow_start_of(node) {
-            Some(factor) if node.settings().backup => (factor, backup_top),
-            Some(factor) => (factor, regular_top),
+        let (factor, highest_factor) = match slow_start_factor(pool, node, now) {
+            Some(factor) if node.settings().backup => (factor, highest_backup),
+            Some(factor) => (factor, highest_regular),
             None => (1.0, 1.0),
         };
-        is_ramping |= factor < top_factor;
+        // A factor counts relative to the highest, so nodes that all start together get their full weight at once.
+        is_ramping |= factor < highest_factor;
 
-        let weight = weight::effective_weight(node.settings().weight, factor, top_factor, degraded) * node.share;
+        let weight = weight::effective_weight(node.settings().weight, factor, highest_factor, degraded) * node.share;
         if (weight - node.effective_weight).abs() > f64::EPSILON {
             Arc::make_mut(node).effective_weight = weight;
         }
     }
     is_ramping
+}
+
+/// Returns the fraction of its weight that a node has reached in slow start; `None` if the node is not usable.
+fn slow_start_factor(pool: &Pool, node: &NodeView, now: Instant) -> Option<f64> {
+    let age = now.saturating_duration_since(node.usable_since?);
+    node.is_usable()
+        .then(|| weight::slow_start_factor(age, pool.slow_start))
 }

@@ -13,6 +13,24 @@ use crate::telemetry::events::EventLog;
 
 /// Reports the changes of a new view: wakes queued requests, writes the log and records events.
 pub(super) fn log_changes_and_wake_queues(old: &View, new: &View, events: &EventLog) {
+    log_doubtful_peer_changes(old, new);
+
+    if !new.has_same_catalog_and_instances_as(old) {
+        log_catalog_change_and_wake_queues(old, new);
+        log_instance_changes(old, new);
+    }
+
+    let changed_pools = common_pools(old, new).filter(|(old_pool, new_pool)| !Arc::ptr_eq(old_pool, new_pool));
+    for (old_pool, new_pool) in changed_pools {
+        handle_verdict_changes(new, old_pool, new_pool, events);
+        if !new_pool.picks_like(old_pool) {
+            new_pool.live.wake_all();
+        }
+    }
+}
+
+/// Logs the peers whose health check results are ignored from now on, and the peers whose results count again.
+fn log_doubtful_peer_changes(old: &View, new: &View) {
     let doubtful_before = old.doubtful();
     let doubtful_now = new.doubtful();
     for peer in doubtful_now.iter().filter(|peer| !doubtful_before.contains(peer)) {
@@ -22,29 +40,20 @@ pub(super) fn log_changes_and_wake_queues(old: &View, new: &View, events: &Event
     for peer in doubtful_before.iter().filter(|peer| !doubtful_now.contains(peer)) {
         tracing::info!(%peer, "Using the health check results of the peer again");
     }
+}
 
-    if !new.has_same_catalog_and_instances_as(old) {
-        log_catalog_change_and_wake_queues(old, new);
-        log_instance_changes(old, new);
-    }
-
-    let changed_pools = common_pools(old, new).filter(|(old_pool, new_pool)| !Arc::ptr_eq(old_pool, new_pool));
-    for (old_pool, new_pool) in changed_pools {
-        for (before, after) in common_nodes(old_pool, new_pool) {
-            if before.state.verdict == after.state.verdict || after.has_left() {
-                continue;
-            }
-            log_verdict_change(new, new_pool, before, after, events);
-
-            let became_usable = before.usable_since.is_none() && after.usable_since.is_some();
-            if became_usable {
-                // Response times from before an outage say nothing about the node now.
-                after.live.forget_response_time();
-            }
+/// Reports each node of a pool whose verdict has changed, and resets the response time of nodes that became usable.
+fn handle_verdict_changes(new: &View, old_pool: &PoolView, new_pool: &PoolView, events: &EventLog) {
+    for (before, after) in common_nodes(old_pool, new_pool) {
+        if before.state.verdict == after.state.verdict || after.has_left() {
+            continue;
         }
+        log_verdict_change(new, new_pool, before, after, events);
 
-        if !new_pool.picks_like(old_pool) {
-            new_pool.live.wake_all();
+        let became_usable = before.usable_since.is_none() && after.usable_since.is_some();
+        if became_usable {
+            // Response times from before an outage say nothing about the node now.
+            after.live.forget_response_time();
         }
     }
 }

@@ -205,19 +205,28 @@ impl View {
             Verdict::Unknown => add("unknown", Vec::new()),
         }
 
+        for reason in self.local_reasons(node) {
+            add(reason, this_peer());
+        }
+        reasons
+    }
+
+    /// Returns the reasons against a node that come from the checks, connections and requests of this peer.
+    fn local_reasons(&self, node: &NodeView) -> Vec<&'static str> {
+        let mut reasons = Vec::new();
         if node.is_usable() && node.is_out_of_reach() {
-            add("out_of_reach", this_peer());
+            reasons.push("out_of_reach");
         }
         if node.live.lacks_trunk() {
-            add("no_path", this_peer());
+            reasons.push("no_path");
         }
         if node.live.is_silent() || node.live.is_hanging() {
-            add("not_responding", this_peer());
+            reasons.push("not_responding");
         } else if node.live.is_suspect() {
-            add("connection_failed", this_peer());
+            reasons.push("connection_failed");
         }
         if node.live.is_excluded() {
-            add("requests_failed", this_peer());
+            reasons.push("requests_failed");
         }
 
         let Some((pool, _)) = self.node_by_key(node.key) else {
@@ -227,10 +236,10 @@ impl View {
             instance.state.verdict == Verdict::Down || instance.is_out_of_reach() || instance.live.is_avoided()
         };
         if pool.instances.behind(node).any(is_avoided) {
-            add("some_addresses_avoided", this_peer());
+            reasons.push("some_addresses_avoided");
         }
         if pool.instances.of(node).all(NodeView::is_full) {
-            add("full", this_peer());
+            reasons.push("full");
         }
         reasons
     }

@@ -26,28 +26,38 @@ impl View {
 
         // Requests fail with 502 or 504 if nodes are tried in vain, and with 503 if no node is tried.
         let failure_statuses: &[u16] = if tries_nodes { &[502, 504] } else { &[503] };
-        let targets_pool = |forward: &Forward| match &forward.to {
-            ForwardTarget::Pool(name) => *name == pool.settings().name,
-            ForwardTarget::Node { node, .. } => pool.nodes.iter().any(|member| member.settings().id == *node),
-        };
-        let mut fallbacks = BTreeSet::new();
-        for entry in self.routes().entries() {
-            if let Some(FinalAction::Forward(forward)) = &entry.route.then.end
-                && targets_pool(forward)
-                && let Some(fallback) = &forward.fallback
-                && failure_statuses.iter().any(|status| fallback.is_for(*status))
-                && let Some(fallback_pool) = self.pool(&fallback.pool)
-                && has_usable_node(fallback_pool)
-            {
-                fallbacks.insert(fallback_pool.settings().name.clone());
-            }
-        }
+        let fallbacks = self.usable_fallbacks(pool, failure_statuses);
 
         OutageHandling {
             tries_nodes,
             keeps_sessions,
             fallbacks,
         }
+    }
+
+    /// Returns the pools with a usable node to which routes send requests that fail in `pool` with these statuses.
+    fn usable_fallbacks(&self, pool: &PoolView, failure_statuses: &[u16]) -> BTreeSet<PoolName> {
+        let targets_pool = |forward: &Forward| match &forward.to {
+            ForwardTarget::Pool(name) => *name == pool.settings().name,
+            ForwardTarget::Node { node, .. } => pool.nodes.iter().any(|member| member.settings().id == *node),
+        };
+
+        let mut fallbacks = BTreeSet::new();
+        for entry in self.routes().entries() {
+            let Some(FinalAction::Forward(forward)) = &entry.route.then.end else {
+                continue;
+            };
+            let Some(fallback) = &forward.fallback else { continue };
+
+            let covers_outage = targets_pool(forward) && failure_statuses.iter().any(|status| fallback.is_for(*status));
+            if covers_outage
+                && let Some(fallback_pool) = self.pool(&fallback.pool)
+                && has_usable_node(fallback_pool)
+            {
+                fallbacks.insert(fallback_pool.settings().name.clone());
+            }
+        }
+        fallbacks
     }
 }
 

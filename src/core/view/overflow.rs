@@ -102,16 +102,14 @@ pub(super) fn region_quotas(regions: &[RegionDemand], guest_rates: &[f64], peer_
     let added_for_all_peers = LEAST_PER_SECOND * peer_count.max(guest_rates.len()) as f64;
     let local_share = |local: f64, total: f64| ((local + LEAST_PER_SECOND) / (total + added_for_all_peers)).min(1.0);
 
-    let mut local_guests = 0.0;
-    let mut all_guests = 0.0;
-    for (peer, &measured) in guest_rates.iter().enumerate() {
-        // The measurement lags behind, so the overflow predicted from the current demand counts if it is higher.
-        let guests = expected_overflow(regions, peer).max(measured);
-        all_guests += guests;
-        if peer == 0 {
-            local_guests = guests;
-        }
-    }
+    // The measurement lags behind, so the overflow predicted from the current demand counts if it is higher.
+    let mut guests_by_peer = guest_rates
+        .iter()
+        .enumerate()
+        .map(|(peer, &measured)| expected_overflow(regions, peer).max(measured));
+    let local_guests = guests_by_peer.next().unwrap_or_default();
+    let all_guests = guests_by_peer.fold(local_guests, |sum, guests| sum + guests);
+    let guest_share = local_share(local_guests, all_guests);
 
     let quota = |demand: &RegionDemand| {
         let total = demand.total_demand();
@@ -124,7 +122,7 @@ pub(super) fn region_quotas(regions: &[RegionDemand], guest_rates: &[f64], peer_
 
         let spare_capacity = (GUESTS_UP_TO * demand.capacity - total.min(demand.capacity)).max(0.0);
         let guest_quota = if spare_capacity.is_finite() {
-            spare_capacity * local_share(local_guests, all_guests)
+            spare_capacity * guest_share
         } else {
             f64::INFINITY
         };

@@ -27,15 +27,7 @@ impl View {
         let mut has_reports = false;
         for (load, share) in self.peer_loads(alive, now) {
             has_reports = true;
-            // Skip entries for the address behind a node's host name: the node's own entry includes those requests.
-            for &(place, count) in load.in_flight.iter().filter(|(place, _)| !place.is_address) {
-                if let Some(sum) = sums_by_pool
-                    .get_mut(place.pool)
-                    .and_then(|pool| pool.get_mut(place.node))
-                {
-                    *sum += f64::from(count) * share;
-                }
-            }
+            Self::add_peer_load(&mut sums_by_pool, load, share);
         }
 
         for (pool, node_sums) in self.pools.iter().zip(sums_by_pool) {
@@ -47,6 +39,18 @@ impl View {
             pool.live.set_in_flight_at_other_peers(rounded(pool_sum));
         }
         has_reports
+    }
+
+    /// Adds the requests in flight at one peer to the sum of each node. `share` is the fraction of the peer's report
+    /// that still counts.
+    fn add_peer_load(sums_by_pool: &mut [Vec<f64>], load: &PeerLoad, share: f64) {
+        // Skip entries for the address behind a node's host name: the node's own entry includes those requests.
+        for &(place, count) in load.in_flight.iter().filter(|(place, _)| !place.is_address) {
+            let node_sums = sums_by_pool.get_mut(place.pool);
+            if let Some(sum) = node_sums.and_then(|sums| sums.get_mut(place.node)) {
+                *sum += f64::from(count) * share;
+            }
+        }
     }
 
     /// Returns the number of requests and connections at a node, at the peer that has the most there. If the host name

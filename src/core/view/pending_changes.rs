@@ -14,7 +14,8 @@ use crate::model::bounds::{
     ADDRESSES_PER_NODE_MAX, HEARD_PAGES_MAX, NODES_MAX, OBSERVATIONS_PER_PAGE_MAX, PEERS_MAX, REGIONS_MAX,
 };
 use crate::model::{
-    Catalog, Instance, Members, NodeHealthReport, NodeKey, Observation, PeerId, ReplicationState, Revision, StableSort,
+    Catalog, Instance, Members, NodeHealthReport, NodeKey, Observation, PeerId, ReplicationState, RequestRates,
+    Revision, StableSort,
 };
 
 /// Events since the last view: the latest of each kind for each node, peer and page. Reports refer to nodes of the view
@@ -45,6 +46,31 @@ pub(super) struct NodeChange {
     pub(super) drain: Option<(Revision, Instant)>,
 }
 
+impl NodeChange {
+    fn set_addresses(&mut self, mut addresses: Vec<SocketAddr>) {
+        addresses.truncate(ADDRESSES_PER_NODE_MAX);
+        self.addresses = Some(addresses);
+        self.instances = Vec::new();
+    }
+
+    fn set_instances(&mut self, mut instances: Vec<Instance>) {
+        instances.truncate(ADDRESSES_PER_NODE_MAX);
+        self.addresses = Some(instance_addresses(&instances).collect());
+        self.instances = instances;
+    }
+
+    /// Adds a report on the drain that the catalog revision `begun` started. The newest drain wins, and of two reports
+    /// on the same drain, the report with the earlier start.
+    fn merge_drain(&mut self, begun: Revision, since: Instant) {
+        let replaces_pending = self.drain.is_none_or(|(pending_begun, pending_since)| {
+            begun > pending_begun || (begun == pending_begun && since < pending_since)
+        });
+        if replaces_pending {
+            self.drain = Some((begun, since));
+        }
+    }
+}
+
 /// Reports that arrived from another peer.
 #[derive(Debug, Default)]
 pub(super) struct PeerChange {
@@ -62,83 +88,35 @@ impl ViewChanges {
     pub fn add(&mut self, view: &View, event: Event) {
         match event {
             Event::Catalog(catalog) => self.catalog = Some(catalog),
-            Event::Observed { node, observation } if view.index.keys.contains_key(&node) => {
-                self.nodes.entry(node).or_default().observation = Some(observation);
-            }
-            Event::Resolved { node, mut addresses } if view.index.keys.contains_key(&node) => {
-                addresses.truncate(ADDRESSES_PER_NODE_MAX);
-                let change = self.nodes.entry(node).or_default();
-                change.addresses = Some(addresses);
-                change.instances = Vec::new();
-            }
-            Event::Instances { node, mut instances } if view.index.keys.contains_key(&node) => {
-                instances.truncate(ADDRESSES_PER_NODE_MAX);
-                let change = self.nodes.entry(node).or_default();
-                change.addresses = Some(instance_addresses(&instances).collect());
-                change.instances = instances;
-            }
-            Event::DrainKnown { node, begun, since } if view.index.keys.contains_key(&node) => {
-                let drain = &mut self.nodes.entry(node).or_default().drain;
-                // `begun` is the catalog revision that started the drain. The newest drain wins, and of two reports on
-                // the same drain, the report with the earlier start.
-                let replaces_pending = drain.is_none_or(|(pending_begun, pending_since)| {
-                    begun > pending_begun || (begun == pending_begun && since < pending_since)
-                });
-                if replaces_pending {
-                    *drain = Some((begun, since));
-                }
-            }
-            Event::Share { node, share } if view.index.keys.contains_key(&node) => {
-                self.nodes.entry(node).or_default().share = Some(share);
-            }
-            Event::LatencyThrough { node, latency } if view.index.keys.contains_key(&node) => {
-                self.nodes.entry(node).or_default().latency_through = Some(latency);
-            }
-            // The view does not have the node.
-            Event::Observed { .. }
-            | Event::Resolved { .. }
-            | Event::Instances { .. }
-            | Event::DrainKnown { .. }
-            | Event::LatencyThrough { .. }
-            | Event::Share { .. } => self.dropped += 1,
-
             Event::OwnSwept { at } => self.own_swept = self.own_swept.max(Some(at)),
             Event::Members(members) => self.members = Some(members),
             Event::Distances(distances) => self.distances = Some(distances),
             Event::ClientLists(lists) => self.client_lists = Some(lists),
 
-            Event::Heard { page, nodes, .. } if usize::from(page) >= HEARD_PAGES_MAX => {
-                self.dropped += nodes.len().max(1) as u64;
+            Event::Observed { node, observation } => {
+                self.update_node(view, node, |change| change.observation = Some(observation));
             }
-            Event::Heard { observer, page, nodes } => {
-                let nodes = self.keys_to_positions(view, nodes, OBSERVATIONS_PER_PAGE_MAX);
-                if let Some(peer) = self.peer_change(view, observer) {
-                    peer.pages.insert(page, nodes);
-                }
+            Event::Resolved { node, addresses } => {
+                self.update_node(view, node, |change| change.set_addresses(addresses));
             }
+            Event::Instances { node, instances } => {
+                self.update_node(view, node, |change| change.set_instances(instances));
+            }
+            Event::DrainKnown { node, begun, since } => {
+                self.update_node(view, node, |change| change.merge_drain(begun, since));
+            }
+            Event::Share { node, share } => self.update_node(view, node, |change| change.share = Some(share)),
+            Event::LatencyThrough { node, latency } => {
+                self.update_node(view, node, |change| change.latency_through = Some(latency));
+            }
+
+            Event::Heard { observer, page, nodes } => self.add_page(view, observer, page, nodes),
             Event::Load {
                 observer,
                 at,
                 in_flight,
-            } => {
-                let in_flight = self.keys_to_positions(view, in_flight, NODES_MAX);
-                if let Some(peer) = self.peer_change(view, observer) {
-                    peer.load = Some(PeerLoad {
-                        reported_at: at,
-                        in_flight,
-                    });
-                }
-            }
-            Event::Demand { observer, at, demand } => {
-                let by_region = demand.by_region.into_iter().take(REGIONS_MAX).collect();
-                if let Some(peer) = self.peer_change(view, observer) {
-                    peer.demand = Some(PeerDemand {
-                        reported_at: at,
-                        by_region,
-                        guests: demand.guests,
-                    });
-                }
-            }
+            } => self.add_load(view, observer, at, in_flight),
+            Event::Demand { observer, at, demand } => self.add_demand(view, observer, at, demand),
             Event::Swept { observer, at } => {
                 if let Some(peer) = self.peer_change(view, observer) {
                     peer.swept = peer.swept.max(Some(at));
@@ -152,6 +130,51 @@ impl ViewChanges {
                     };
                 }
             }
+        }
+    }
+
+    /// Updates the collected changes of a node. If `view` does not have the node, counts a dropped report instead.
+    fn update_node(&mut self, view: &View, node: NodeKey, update: impl FnOnce(&mut NodeChange)) {
+        if view.index.keys.contains_key(&node) {
+            update(self.nodes.entry(node).or_default());
+        } else {
+            self.dropped += 1;
+        }
+    }
+
+    /// Stores one page of the health reports of another peer.
+    fn add_page(&mut self, view: &View, observer: PeerId, page: u16, nodes: Vec<(NodeKey, NodeHealthReport)>) {
+        if usize::from(page) >= HEARD_PAGES_MAX {
+            self.dropped += nodes.len().max(1) as u64;
+            return;
+        }
+
+        let nodes = self.keys_to_positions(view, nodes, OBSERVATIONS_PER_PAGE_MAX);
+        if let Some(peer) = self.peer_change(view, observer) {
+            peer.pages.insert(page, nodes);
+        }
+    }
+
+    /// Stores the number of requests that another peer has in flight at each node.
+    fn add_load(&mut self, view: &View, observer: PeerId, at: Instant, in_flight: Vec<(NodeKey, u32)>) {
+        let in_flight = self.keys_to_positions(view, in_flight, NODES_MAX);
+        if let Some(peer) = self.peer_change(view, observer) {
+            peer.load = Some(PeerLoad {
+                reported_at: at,
+                in_flight,
+            });
+        }
+    }
+
+    /// Stores the request rates of another peer.
+    fn add_demand(&mut self, view: &View, observer: PeerId, at: Instant, demand: RequestRates) {
+        let by_region = demand.by_region.into_iter().take(REGIONS_MAX).collect();
+        if let Some(peer) = self.peer_change(view, observer) {
+            peer.demand = Some(PeerDemand {
+                reported_at: at,
+                by_region,
+                guests: demand.guests,
+            });
         }
     }
 

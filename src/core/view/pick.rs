@@ -10,7 +10,6 @@ use std::time::Instant;
 use serde::{Deserialize, Serialize};
 
 use super::node_view::NodeView;
-use super::peer_reports::NodePosition;
 use super::region_strategy::RegionChooser;
 use super::regions::Regions;
 use super::snapshot::{PoolView, View};
@@ -303,21 +302,19 @@ impl View {
         }
 
         let pool = whole_pool.for_role(request.role);
-        let is_in_pool = |place: &NodePosition| {
-            self.pools
-                .get(place.pool)
-                .is_some_and(|its_pool| Arc::ptr_eq(its_pool, whole_pool))
-        };
         if let Some(PreferredNode { id, strict }) = request.node {
-            let picked = match self.index.nodes.get(id) {
-                Some(place) if is_in_pool(place) => pool.pick_specific_node(place.node, strict, attempted, rng),
-                _ => Err(UnavailableError::NoNode),
+            let picked = match self.position_in_pool(id, whole_pool) {
+                Some(position) => pool.pick_specific_node(position, strict, attempted, rng),
+                None => Err(UnavailableError::NoNode),
             };
-            if let Ok(picked) = &picked {
-                PoolView::charge_region(picked.node(), &self.regions, request, attempted);
-            }
-            if strict || picked.is_ok() {
-                return picked;
+            match picked {
+                Ok(picked) => {
+                    PoolView::charge_region(picked.node(), &self.regions, request, attempted);
+                    return Ok(picked);
+                }
+                Err(error) if strict => return Err(error),
+                // Another node may serve the request.
+                Err(_) => {}
             }
         }
 
@@ -335,6 +332,13 @@ impl View {
             }
             (picked, _) => picked,
         }
+    }
+
+    /// Returns the position of a node in `pool`; `None` if the node is unknown or belongs to another pool.
+    fn position_in_pool(&self, id: &NodeId, pool: &Arc<PoolView>) -> Option<usize> {
+        let place = self.index.nodes.get(id)?;
+        let pool_of_node = self.pools.get(place.pool)?;
+        Arc::ptr_eq(pool_of_node, pool).then_some(place.node)
     }
 }
 
@@ -479,21 +483,20 @@ impl PoolView {
             }
         }
 
-        let chosen_region = match self.settings().region_strategy {
-            RegionStrategy::Nearest | RegionStrategy::Any => None,
-            RegionStrategy::RoundRobin | RegionStrategy::LeastLatency | RegionStrategy::Weighted => {
-                by_region.choose(rng)
+        match self.settings().region_strategy {
+            RegionStrategy::Any => {}
+            RegionStrategy::Nearest => {
+                for name in by_region.nearest_first(regions, request.client_region) {
+                    if let Ok(picked) = pick_in(name, rng) {
+                        return Ok(picked);
+                    }
+                }
             }
-        };
-        if let Some(name) = chosen_region
-            && let Ok(picked) = pick_in(name, rng)
-        {
-            return Ok(picked);
-        }
-
-        if self.settings().region_strategy == RegionStrategy::Nearest {
-            for name in by_region.nearest_first(regions, request.client_region) {
-                if let Ok(picked) = pick_in(name, rng) {
+            RegionStrategy::RoundRobin | RegionStrategy::LeastLatency | RegionStrategy::Weighted => {
+                let chosen_region = by_region.choose(rng);
+                if let Some(name) = chosen_region
+                    && let Ok(picked) = pick_in(name, rng)
+                {
                     return Ok(picked);
                 }
             }

@@ -37,7 +37,7 @@ impl ReplicationRoles {
     ) -> Option<Self> {
         let check = pool.checks.postgres()?;
         let is_in_service = |node: &NodeView| node.state.admin != AdminState::Disabled;
-        let newest = nodes
+        let newest_timeline = nodes
             .iter()
             .filter(|node| is_in_service(node))
             .filter_map(|node| node.replication)
@@ -46,7 +46,7 @@ impl ReplicationRoles {
             .unwrap_or_default();
 
         let mut primaries = Vec::new();
-        let mut is_split = false;
+        let mut has_outdated_primary = false;
         for (position, node) in nodes.iter().enumerate() {
             let Some(replication) = node.replication else { continue };
             let is_healthy_primary = is_in_service(node) && replication.is_primary() && is_healthy(node);
@@ -54,8 +54,8 @@ impl ReplicationRoles {
                 continue;
             }
 
-            if replication.timeline < newest {
-                is_split = true;
+            if replication.timeline < newest_timeline {
+                has_outdated_primary = true;
             } else if !node.has_left() {
                 // An instance that has left DNS is not checked any more, so its last role may be outdated.
                 primaries.push(position);
@@ -63,9 +63,9 @@ impl ReplicationRoles {
         }
 
         let mut roles = Self {
-            newest,
+            newest: newest_timeline,
             primaries: Self::resolve_primary_conflict(primaries, nodes),
-            is_split,
+            is_split: has_outdated_primary,
             headless_since: None,
             lag_max: check.lag_max,
             behind: BTreeMap::new(),
@@ -75,18 +75,24 @@ impl ReplicationRoles {
             .primary_position()
             .is_some_and(|position| nodes[position].is_enabled_with_address());
         if !has_primary && let Some(previous) = previous {
-            let had_primary = !previous.primaries.is_empty();
-            roles.headless_since = match previous.headless_since {
-                Some(since) => Some(since),
-                None if had_primary => Some(now),
-                None => None,
-            };
+            roles.headless_since = previous.primary_lost_at(now);
         }
 
         if pool.cut_lagging_after.is_some() {
             roles.behind = roles.lagging_replicas(nodes, previous, now);
         }
         Some(roles)
+    }
+
+    /// Returns when a pool that had these roles, and has no primary `now`, lost its primary. Returns `None` if the pool
+    /// has never had a primary.
+    fn primary_lost_at(&self, now: Instant) -> Option<Instant> {
+        let had_primary = !self.primaries.is_empty();
+        match self.headless_since {
+            Some(since) => Some(since),
+            None if had_primary => Some(now),
+            None => None,
+        }
     }
 
     /// Returns the position of the only enabled primary if there is exactly one, and otherwise all `primaries`. An

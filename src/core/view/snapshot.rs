@@ -142,10 +142,13 @@ impl View {
         let near =
             NearbyObservers::new(&self.observers, &self.members).observers_of(node.settings(), pool.settings().observe);
 
-        let to_opinion = |slot: usize, report: NodeHealthReport, in_flight: u32| {
-            let peer = self.observers.get(slot).map(|observer| &observer.id);
+        let opinion_if_member = |slot: usize, report: NodeHealthReport, in_flight: u32| {
+            let peer = &self.observers.get(slot)?.id;
+            if !self.members.contains(peer) {
+                return None;
+            }
             Some(PeerObservation {
-                peer: peer.filter(|id| self.members.contains(id))?.clone(),
+                peer: peer.clone(),
                 heard: report,
                 fresh: pool.observers.fresh.contains(slot),
                 doubtful: self.doubtful.contains(slot),
@@ -157,17 +160,22 @@ impl View {
         // A host name may resolve differently at each peer. Reports on the address that this peer uses take precedence
         // over reports on the node as a whole.
         let has_votes_on_address = node.has_votes_on_address(pool.observers.counting.intersection(near));
-        let peer_opinions = node.reports.iter().filter_map(|stored| {
-            let address_report = node.address_reports.iter().find(|other| other.slot == stored.slot);
-            let mut report = address_report.unwrap_or(stored).report;
-            if has_votes_on_address && address_report.is_none() {
-                // That peer may have checked another machine, so its vote is left out.
-                report.vote = None;
-            }
-            to_opinion(stored.slot, report, self.observers.in_flight(stored.slot, place))
+        let peer_opinions = node.reports.iter().filter_map(|on_node| {
+            let slot = on_node.slot;
+            let on_address = node.address_reports.iter().find(|stored| stored.slot == slot);
+            let report = match on_address {
+                Some(on_address) => on_address.report,
+                // The reporting peer may have checked another machine, so its vote is left out.
+                None if has_votes_on_address => NodeHealthReport {
+                    vote: None,
+                    ..on_node.report
+                },
+                None => on_node.report,
+            };
+            opinion_if_member(slot, report, self.observers.in_flight(slot, place))
         });
 
-        let own_opinion = to_opinion(OWN, node.own_report(), node.live.in_flight());
+        let own_opinion = opinion_if_member(OWN, node.own_report(), node.live.in_flight());
         let mut opinions: Vec<PeerObservation> = own_opinion.into_iter().chain(peer_opinions).collect();
         opinions.sort_unstable_by(|a, b| a.peer.cmp(&b.peer));
         Some(opinions)

@@ -139,17 +139,17 @@ impl NameServers {
 
             let is_last = untried_servers.len() == 0;
             let time_limit = if is_last { Duration::MAX } else { NEXT_AFTER };
-            let done = match timeout(time_limit, queries.join_next()).await {
-                Ok(Some(done)) => done,
-                // All queries have failed.
-                Ok(None) => return Err(last_error),
-                Err(_timed_out) => continue,
-            };
-
-            let Ok((server, result)) = done else {
-                // The query panicked.
+            let Ok(next_finished) = timeout(time_limit, queries.join_next()).await else {
+                // No server has responded yet, so ask the next server too.
                 continue;
             };
+            let (server, result) = match next_finished {
+                Some(Ok(finished)) => finished,
+                Some(Err(_panicked)) => continue,
+                // All queries have failed.
+                None => return Err(last_error),
+            };
+
             match result {
                 Err(error) if !error.is_no_records_found() => last_error = error,
                 response => {

@@ -123,13 +123,17 @@ impl NearbyObservers {
         }
 
         // A guarded peer may refuse to check a node. A region is guarded unless it has a peer that checks reliably.
-        let mut guarded_regions: Vec<RegionName> = by_region.keys().cloned().collect();
-        for member in members.iter() {
-            let checks_reliably = members.is_on_duty(&member.id) && !members.is_guarded(&member.id);
-            if checks_reliably {
-                guarded_regions.retain(|region| *region != member.region);
-            }
-        }
+        let has_reliable_peer = |region: &RegionName| {
+            members
+                .iter()
+                .filter(|member| member.region == *region)
+                .any(|member| members.is_on_duty(&member.id) && !members.is_guarded(&member.id))
+        };
+        let guarded_regions = by_region
+            .keys()
+            .filter(|region| !has_reliable_peer(region))
+            .cloned()
+            .collect();
 
         let by_peer = members
             .iter()

@@ -140,8 +140,10 @@ impl PoolView {
         let mut regions_at_capacity: Vec<&RegionName> = Vec::new();
         let mut regular_region = None;
 
-        while let Some(home) = self.find_node_by_session_hash(hash, regions, request, attempted, &regions_at_capacity) {
-            let picked = match self.pick_session_node_at(home.position, request.regions, regions, attempted) {
+        // Each round tries one node. If its region has no room for a guest, the next round leaves that region out.
+        while let Some(target) = self.find_node_by_session_hash(hash, regions, request, attempted, &regions_at_capacity)
+        {
+            let picked = match self.pick_session_node_at(target.position, request.regions, regions, attempted) {
                 Some(Ok(picked)) => picked,
                 Some(Err(full)) => return Some(Err(full)),
                 None => break,
@@ -150,9 +152,9 @@ impl PoolView {
                 return Some(Ok(picked));
             }
 
-            let node = &self.instances[home.position];
+            let node = &self.instances[target.position];
             let region = node.settings().region.as_ref().unwrap_or(regions.own());
-            regular_region = shifted_from.or(home.regular_region);
+            regular_region = shifted_from.or(target.regular_region);
             let is_guest = regular_region.is_some_and(|regular| regular != region);
             if !is_guest {
                 Self::charge_region(picked.node(), regions, request, attempted);
@@ -165,7 +167,6 @@ impl PoolView {
                 return Some(Ok(picked));
             }
 
-            // Search again without this region.
             picked.release_unused();
             regions_at_capacity.push(region);
         }
@@ -173,7 +174,7 @@ impl PoolView {
         if regions_at_capacity.is_empty() {
             return None;
         }
-        // A rejected request still counts as demand.
+        // Every region that was tried has rejected the guest. The request still counts as demand.
         Self::count_guest_request(regular_region, regions, is_retry);
         Some(Err(UnavailableError::OverCapacity))
     }
@@ -233,11 +234,8 @@ impl PoolView {
     ) -> Option<SessionNode<'v>> {
         let tables = self.tiers.homes.as_ref()?;
         let region_at = |position: usize| {
-            self.instances[position]
-                .settings()
-                .region
-                .as_ref()
-                .unwrap_or(regions.own())
+            let node = &self.instances[position];
+            node.settings().region.as_ref().unwrap_or(regions.own())
         };
         let can_take_session = |position: usize| {
             let node = &self.instances[position];
@@ -255,28 +253,38 @@ impl PoolView {
             });
         }
 
-        let preferred = request.regions.map(|choice| &choice.prefer[..]).unwrap_or_default();
-        let client_region = match self.settings().region_strategy {
-            RegionStrategy::Nearest => request.client_region,
-            _ => None,
-        };
-        let region_order = || {
-            let near_client = client_region.into_iter().flat_map(|name| regions.session_order(name));
-            preferred.iter().chain(near_client)
-        };
-
         // Where the session would be if every node could take it.
-        let regular_region = region_order()
+        let regular_region = self
+            .session_region_order(regions, request)
             .find(|name| tables.region_table(name).is_some())
             .or_else(|| tables.global_table().find_node(hash, |_| true).map(region_at));
         // Where the session goes now: to the first region with a node for it, or else to any node of the pool.
-        let position = region_order()
+        let position = self
+            .session_region_order(regions, request)
             .find_map(|name| tables.region_table(name)?.find_node(hash, can_take_session))
             .or_else(|| tables.global_table().find_node(hash, can_take_session))?;
         Some(SessionNode {
             position,
             regular_region,
         })
+    }
+
+    /// Returns the regions to search for a session by hash: first those that the request prefers, and then, with the
+    /// strategy `nearest`, those near the client.
+    fn session_region_order<'v>(
+        &self,
+        regions: &'v Regions,
+        request: &PickRequest<'v>,
+    ) -> impl Iterator<Item = &'v RegionName> {
+        let preferred = request.regions.map(|choice| &choice.prefer[..]).unwrap_or_default();
+        let client_region = match self.settings().region_strategy {
+            RegionStrategy::Nearest => request.client_region,
+            _ => None,
+        };
+        let near_client = client_region
+            .into_iter()
+            .flat_map(move |name| regions.session_order(name));
+        preferred.iter().chain(near_client)
     }
 }
 
