@@ -42,22 +42,30 @@ pub(super) fn parse_list(bytes: &[u8]) -> Result<ListEntries, String> {
 }
 
 /// Adds the address ranges or domains in one line of a blocklist. Returns `None` if the format of the line is unknown.
-fn add_line(line: &str, (ranges, domains): &mut ListEntries) -> Option<()> {
-    // Spamhaus has one JSON object on each line.
+fn add_line(line: &str, entries: &mut ListEntries) -> Option<()> {
     if line.starts_with('{') {
-        let object: Value = serde_json::from_str(line).ok()?;
-        if object["type"] != "metadata" {
-            ranges.push(object["cidr"].as_str()?.parse().ok()?);
-        }
-        return Some(());
+        return add_spamhaus_object(line, entries);
     }
 
     // `!` begins a comment line in Adblock lists. In other formats, `#` or `;` begins a comment.
-    let content = if line.starts_with('!') {
-        ""
-    } else {
-        line.split(['#', ';']).next()?
-    };
+    if line.starts_with('!') {
+        return Some(());
+    }
+    let content = line.split(['#', ';']).next()?;
+    add_words(content, entries)
+}
+
+/// Adds the range in a line of a Spamhaus list, which is a JSON object. Returns `None` if the object is invalid.
+fn add_spamhaus_object(line: &str, (ranges, _): &mut ListEntries) -> Option<()> {
+    let object: Value = serde_json::from_str(line).ok()?;
+    if object["type"] != "metadata" {
+        ranges.push(object["cidr"].as_str()?.parse().ok()?);
+    }
+    Some(())
+}
+
+/// Adds the ranges or domains in a line of plain text without its comment. Returns `None` if the format is unknown.
+fn add_words(content: &str, (ranges, domains): &mut ListEntries) -> Option<()> {
     let words: Vec<&str> = content
         .split([' ', '\t', ','])
         .filter(|word| !word.is_empty())

@@ -132,47 +132,56 @@ impl ListSource {
     /// Stores the list if it has changed; with `is_for_all`, the other peers get it too. If reading failed, records a
     /// problem, and the last version stays in use.
     fn publish(&self, handle: &LimitsHandle, result: Result<ListEntries, String>, is_for_all: bool) {
-        let name = self.name.clone();
         let now_ms = sys::wall_now_ms();
-        let previous_failure = sys::lock(&handle.failures).remove(&name);
+        let previous_failure = sys::lock(&handle.failures).remove(&self.name);
         let failing_since = previous_failure.and_then(|problem| problem.since_ms);
 
-        match result {
-            Ok(entries) if self.is_already_published(handle, &entries) => {}
-            Ok((ranges, domains)) => {
-                tracing::info!(list = %name, entries = ranges.len() + domains.len(), "Read a list");
-                if let Some(range) = find_private(&ranges) {
-                    tracing::warn!(list = %name, %range,
-                        "A list covers private addresses. If it blocks clients, exempt your own networks with \
-                         `not.client` in its route.");
-                }
-
-                // The time 0 marks a provisional copy, which the version of the responsible peer will replace.
-                let read_ms = if is_for_all { now_ms } else { 0 };
-                let list = ClientList {
-                    name,
-                    read_ms,
-                    ranges: ranges.into(),
-                    domains: domains.into(),
-                };
-                handle.add(ClientUpdate::List(list), is_for_all);
-            }
+        let entries = match result {
+            Ok(entries) => entries,
             Err(error) => {
-                if failing_since.is_none() {
-                    tracing::warn!(list = %name, error, "Cannot read a list of clients; its last version stays in use");
-                }
-
-                let message = format!("Peer {} cannot read list {name}: {error}.", handle.context.own.id);
-                let advice = "Its last version stays in use, and without one it is empty. Check its [[list]].";
-                let problem = Problem::new(ProblemCode::ListFailing, message, advice);
-                let problem = Problem {
-                    name: name.to_string(),
-                    since_ms: Some(failing_since.unwrap_or(now_ms)),
-                    ..problem
-                };
-                sys::lock(&handle.failures).insert(name, problem);
+                self.record_failure(handle, &error, failing_since, now_ms);
+                return;
             }
+        };
+        if self.is_already_published(handle, &entries) {
+            return;
         }
+
+        let name = self.name.clone();
+        let (ranges, domains) = entries;
+        tracing::info!(list = %name, entries = ranges.len() + domains.len(), "Read a list");
+        if let Some(range) = find_private(&ranges) {
+            tracing::warn!(list = %name, %range,
+                "A list covers private addresses. If it blocks clients, exempt your own networks with \
+                 `not.client` in its route.");
+        }
+
+        // The time 0 marks a provisional copy, which the version of the responsible peer will replace.
+        let read_ms = if is_for_all { now_ms } else { 0 };
+        let list = ClientList {
+            name,
+            read_ms,
+            ranges: ranges.into(),
+            domains: domains.into(),
+        };
+        handle.add(ClientUpdate::List(list), is_for_all);
+    }
+
+    /// Records the problem that the list cannot be read. Logs only the first of several failures in a row.
+    fn record_failure(&self, handle: &LimitsHandle, error: &str, failing_since: Option<u64>, now_ms: u64) {
+        let name = self.name.clone();
+        if failing_since.is_none() {
+            tracing::warn!(list = %name, error, "Cannot read a list of clients; its last version stays in use");
+        }
+
+        let message = format!("Peer {} cannot read list {name}: {error}.", handle.context.own.id);
+        let advice = "Its last version stays in use, and without one it is empty. Check its [[list]].";
+        let problem = Problem {
+            name: name.to_string(),
+            since_ms: Some(failing_since.unwrap_or(now_ms)),
+            ..Problem::new(ProblemCode::ListFailing, message, advice)
+        };
+        sys::lock(&handle.failures).insert(name, problem);
     }
 
     /// Returns whether the table has exactly these entries for the list, and not just as a provisional copy.

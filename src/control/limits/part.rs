@@ -220,6 +220,22 @@ impl SentUpdates {
             Some(sends_at)
         }
     }
+
+    /// Spawns a task that sends `peer` its missing updates, and compares the tables if a comparison is due.
+    fn start_sending(&mut self, handle: LimitsHandle, peer: PeerId, step: &mut Step<Event>) {
+        let last_delivered = self.change;
+        let should_compare = last_delivered.is_none() || self.compares_at <= step.now;
+        // Nothing more is sent to this peer until `Event::Sent` sets the next time.
+        self.sends_at = None;
+        if should_compare {
+            self.compares_at = step.now + compare_interval(&step.state);
+        }
+
+        step.spawn(async move {
+            let arrived = handle.send_updates(&peer, last_delivered, should_compare).await;
+            Event::Sent(peer, arrived)
+        });
+    }
 }
 
 impl Part for LimitsPart {
@@ -279,7 +295,7 @@ impl Part for LimitsPart {
         }
 
         if is_tick || self.handle.lock_table().has_changed {
-            // A review applies the protected addresses, which change too, even if the bans are the same.
+            // The addresses that are never banned can change, so a review checks even unchanged bans against them.
             let is_review = self.reviews_at <= step.now;
             if is_review {
                 self.reviews_at = step.now + REVIEW_INTERVAL;
@@ -289,11 +305,7 @@ impl Part for LimitsPart {
 
         let sends_at = self.send_updates(step);
 
-        // While no limit is in use, the part sleeps instead of ticking.
-        let CatalogNeeds { counts, places, bans } = self.needs;
-        let needs_ticks =
-            counts || self.handle.limiter.has_users() || places || bans || self.handle.lock_table().has_work();
-        let ticks_at = needs_ticks.then_some(self.ticks_at);
+        let ticks_at = self.needs_ticks().then_some(self.ticks_at);
         [ticks_at, sends_at].into_iter().flatten().min()
     }
 }
@@ -323,6 +335,12 @@ impl LimitsPart {
         step.perform(async { drop(calls.join_all().await) });
     }
 
+    /// Returns true if limits, bans or lists need regular work. Otherwise, the part sleeps instead of ticking.
+    fn needs_ticks(&self) -> bool {
+        let CatalogNeeds { counts, places, bans } = self.needs;
+        counts || self.handle.limiter.has_users() || places || bans || self.handle.lock_table().has_work()
+    }
+
     /// Sends the changes of this peer to the others. Compares the table with a peer that has just started or returned,
     /// and with each at an interval. Returns the time at which the next of these is due.
     fn send_updates(&mut self, step: &mut Step<Event>) -> Option<Instant> {
@@ -330,47 +348,39 @@ impl LimitsPart {
         let table = self.handle.lock_table();
         let now = step.now;
 
-        let is_living = |row: &PeerRow| living_peers(std::slice::from_ref(row)).next().is_some();
-        let living_rows = || state.peers.iter().filter(|row| is_living(row));
-        // Forgets what was sent to a peer that has died or restarted, so that its whole table is compared again.
-        self.sent.retain(|peer, sent| {
-            let is_sending = sent.sends_at.is_none();
-            is_sending || living_rows().any(|row| row.id == *peer && row.incarnation == sent.incarnation)
-        });
+        forget_dead_and_restarted_peers(&mut self.sent, &state.peers);
         if table.is_empty() {
             return None;
         }
 
         let mut deadlines = Vec::new();
-        for row in living_rows() {
+        for row in living_rows(&state.peers) {
             let sent = self
                 .sent
                 .entry(row.id.clone())
                 .or_insert_with(|| SentUpdates::new(row.incarnation, now));
-            let Some(due_at) = sent.next_due_at(table.own_changes) else {
+            match sent.next_due_at(table.own_changes) {
+                Some(due_at) if due_at <= now => sent.start_sending(self.handle.clone(), row.id.clone(), step),
+                Some(due_at) => deadlines.push(due_at),
                 // The previous updates are still on their way.
-                continue;
-            };
-            if now < due_at {
-                deadlines.push(due_at);
-                continue;
+                None => {}
             }
-
-            let last_delivered = sent.change;
-            let should_compare = last_delivered.is_none() || sent.compares_at <= now;
-            // Nothing more is sent to this peer until `Event::Sent` sets the next time.
-            sent.sends_at = None;
-            if should_compare {
-                sent.compares_at = now + compare_interval(&state);
-            }
-
-            let handle = self.handle.clone();
-            let peer = row.id.clone();
-            step.spawn(async move {
-                let arrived = handle.send_updates(&peer, last_delivered, should_compare).await;
-                Event::Sent(peer, arrived)
-            });
         }
         deadlines.into_iter().min()
     }
+}
+
+/// Forgets what was sent to each peer that has died or restarted, so that its whole table is compared again. An entry
+/// stays while its updates are on their way.
+fn forget_dead_and_restarted_peers(sent_by_peer: &mut BTreeMap<PeerId, SentUpdates>, rows: &[PeerRow]) {
+    sent_by_peer.retain(|peer, sent| {
+        let is_sending = sent.sends_at.is_none();
+        is_sending || living_rows(rows).any(|row| row.id == *peer && row.incarnation == sent.incarnation)
+    });
+}
+
+/// Returns the whole rows of the peers whose ids [`living_peers`] returns.
+fn living_rows(rows: &[PeerRow]) -> impl Iterator<Item = &PeerRow> {
+    rows.iter()
+        .filter(|&row| living_peers(std::slice::from_ref(row)).next().is_some())
 }

@@ -1,6 +1,5 @@
 //! Problems of peers and electors.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use evenkeel_cluster::catalog::{AppliedCatalog, describe_few_electors, electors_without_votes};
@@ -46,12 +45,15 @@ fn outdated_peers(state: &State) -> Option<Problem> {
     let misread_login = misread_keys
         .into_iter()
         .find(|(key, _)| login_prefixes.iter().any(|prefix| key.starts_with(prefix)));
-    let (code, effect) = match misread_login {
-        Some(_) => (ProblemCode::LoginsIgnored, ", so they may let everybody pass its login"),
-        None => (ProblemCode::PeersOutdated, ""),
+    let ((key, level), code, effect) = match misread_login {
+        Some(login) => (
+            login,
+            ProblemCode::LoginsIgnored,
+            ", so they may let everybody pass its login",
+        ),
+        None => (first_misread, ProblemCode::PeersOutdated, ""),
     };
 
-    let (key, level) = misread_login.unwrap_or(first_misread);
     let peers: Vec<String> = levels.below(*level).map(PeerId::to_string).collect();
     let message = format!(
         "Peers of an earlier version misread {key}{effect}: {}.",
@@ -67,24 +69,27 @@ fn outdated_peers(state: &State) -> Option<Problem> {
 /// Finds the peers that should be running and are not: unreachable peers, and also electors that shut down cleanly,
 /// because their votes are missing.
 fn missing_peers(state: &State, started: Instant, now: Now) -> Option<Problem> {
-    let is_elector = |id: &PeerId| {
-        state
-            .election
-            .electors
-            .as_ref()
-            .is_some_and(|electors| electors.contains(id))
-    };
-    let dead_electors = state
-        .peers
-        .iter()
-        .filter(|row| row.state == PeerState::Dead && is_elector(&row.id));
-    let missing: BTreeSet<PeerId> = state
-        .lost_peers(now.at)
-        .into_iter()
-        .chain(dead_electors.map(|row| row.id.clone()))
-        .collect();
+    let mut missing = state.lost_peers(now.at);
+    missing.extend(dead_electors(state).cloned());
     if missing.is_empty() {
         return None;
+    }
+
+    let is_after_restart = missing
+        .iter()
+        .all(|id| is_explained_by_restart(id, &state.peers, started, now.at));
+    let may_be_cut_off = missing.len() > 1 && state.peers.iter().all(|row| row.state != PeerState::Alive);
+
+    let mut problem = peers_missing(missing.iter().map(PeerId::to_string).collect());
+    if is_after_restart {
+        // It is a problem all the same: whoever waits for `evenkeel health` must not restart the next peer yet.
+        problem.message = format!(
+            "No contact with {} yet after a restart.",
+            join_names(&problem.of, missing.len())
+        );
+        problem.advice = "Wait a few seconds.".into();
+    } else if may_be_cut_off {
+        problem.advice = "This peer reaches no other one, and may be cut off. Check the network of its machine.".into();
     }
 
     let silent_since = state
@@ -93,25 +98,21 @@ fn missing_peers(state: &State, started: Instant, now: Now) -> Option<Problem> {
         .filter(|row| missing.contains(&row.id))
         .map(|row| row.heard)
         .min();
-    let mut problem = peers_missing(missing.iter().map(PeerId::to_string).collect());
-    let is_after_restart = missing
-        .iter()
-        .all(|id| is_explained_by_restart(id, &state.peers, started, now.at));
-    if is_after_restart {
-        // It is a problem all the same: whoever waits for `evenkeel health` must not restart the next peer yet.
-        problem.message = format!(
-            "No contact with {} yet after a restart.",
-            join_names(&problem.of, missing.len())
-        );
-        problem.advice = "Wait a few seconds.".into();
-    } else if missing.len() > 1 && state.peers.iter().all(|row| row.state != PeerState::Alive) {
-        problem.advice = "This peer reaches no other one, and may be cut off. Check the network of its machine.".into();
-    }
-
     Some(Problem {
         since_ms: silent_since.map(|since| now.ms_at(since)),
         ..problem
     })
+}
+
+/// Returns the electors that are dead, including those that shut down cleanly.
+fn dead_electors(state: &State) -> impl Iterator<Item = &PeerId> {
+    let electors = state.election.electors.as_ref();
+    state
+        .peers
+        .iter()
+        .filter(|row| row.state == PeerState::Dead)
+        .map(|row| &row.id)
+        .filter(move |&id| electors.is_some_and(|electors| electors.contains(id)))
 }
 
 /// Returns true if a missing peer is restarting, or if this peer has not run long enough to hear from it.

@@ -52,31 +52,17 @@ fn describe_missing_trunk(
     obstacle: &impl Fn(&PeerId) -> Option<TrunkObstacle>,
 ) -> Option<Problem> {
     // The first node stands for the whole group.
-    let first = nodes.first()?.settings();
-    let members = view.members();
-    let carrier = members.iter().find(|member| members.may_carry(member, first));
-    let (reason, advice) = if !first.is_carried {
+    let first = *nodes.first()?;
+    let (code, reason, advice) = if first.settings().is_carried {
+        let (reason, advice) = explain_unreachable_carried_node(view, first, owner, trunks, obstacle)?;
+        (ProblemCode::PathMissing, reason, advice)
+    } else {
+        let reason = "only the peers there get a connection".to_owned();
         let advice = format!(
             "The region cannot take over for this one. Set `private = true` in [[region]] {region}, and \
              `carry_to` in [peer] of its peers."
         );
-        ("only the peers there get a connection".to_owned(), advice)
-    } else if let Some(Member { id, .. }) = carrier {
-        let has_trunk = trunks.iter().any(|trunk| trunk.is_outgoing && trunk.peer == *id);
-        let cause = match obstacle(id) {
-            Some(cause) => cause,
-            // The trunk is open, so the carrier does not offer the address of the node.
-            None if has_trunk => TrunkObstacle::NoOffer,
-            None => return None,
-        };
-        describe_obstacle(id, cause, nodes[0])
-    } else {
-        let reason = match owner {
-            Some(peer) => format!("peer {peer} is not alive"),
-            None => "no peer of this private region is alive".to_owned(),
-        };
-        let advice = "Start a peer there, or correct `region` in [peer] of the one that runs there.";
-        (reason, advice.to_owned())
+        (ProblemCode::RegionUnreachable, reason, advice)
     };
 
     let of: Vec<String> = nodes.iter().map(|node| node.settings().id.to_string()).collect();
@@ -84,11 +70,6 @@ fn describe_missing_trunk(
         "This peer cannot reach {} in region {region}: {reason}.",
         join_names(&of, of.len())
     );
-    let code = if first.is_carried {
-        ProblemCode::PathMissing
-    } else {
-        ProblemCode::RegionUnreachable
-    };
     let name = owner.map(PeerId::to_string).unwrap_or_default();
     Some(Problem {
         region: Some(region.clone()),
@@ -96,6 +77,36 @@ fn describe_missing_trunk(
         of,
         ..Problem::new(code, message, advice)
     })
+}
+
+/// Returns the reason why no peer carries connections from this peer to `node`, and the advice.
+/// Returns `None` while the first attempt to open the trunk is still running.
+fn explain_unreachable_carried_node(
+    view: &View,
+    node: &NodeView,
+    owner: Option<&PeerId>,
+    trunks: &[TrunkStatus],
+    obstacle: &impl Fn(&PeerId) -> Option<TrunkObstacle>,
+) -> Option<(String, String)> {
+    let members = view.members();
+    let carrier = members.iter().find(|member| members.may_carry(member, node.settings()));
+    let Some(Member { id, .. }) = carrier else {
+        let reason = match owner {
+            Some(peer) => format!("peer {peer} is not alive"),
+            None => "no peer of this private region is alive".to_owned(),
+        };
+        let advice = "Start a peer there, or correct `region` in [peer] of the one that runs there.";
+        return Some((reason, advice.to_owned()));
+    };
+
+    let has_trunk = trunks.iter().any(|trunk| trunk.is_outgoing && trunk.peer == *id);
+    let cause = match obstacle(id) {
+        Some(cause) => cause,
+        // The trunk is open, so the carrier does not offer the address of the node.
+        None if has_trunk => TrunkObstacle::NoOffer,
+        None => return None,
+    };
+    Some(describe_obstacle(id, cause, node))
 }
 
 /// Returns the reason why a peer does not carry connections to a node, and the advice.

@@ -9,7 +9,7 @@ use evenkeel_core::model::{
 };
 use evenkeel_core::report::format_count;
 use evenkeel_core::view::observers::ObservedNode;
-use evenkeel_core::view::{NodeView, View};
+use evenkeel_core::view::{NodeView, PoolView, View};
 
 use super::node_test::{NodeEndpoint, NodeTestPlan};
 use super::schedule::RegularTest;
@@ -24,35 +24,41 @@ const OTHERS_MAX: usize = 2;
 /// Returns the speed tests that this peer runs regularly. `peers_every` is the interval for tests of links to other
 /// peers.
 pub(super) fn list_regular_tests(view: &View, peers_every: Option<Duration>) -> Vec<RegularTest> {
-    let own = &view.members().own().id;
-    let mut tests = Vec::new();
-    for pool in view.pools() {
-        let Some(testing) = &pool.settings().speed_test else {
-            continue;
-        };
-        let Some(every) = testing.every else { continue };
-        for node in &pool.nodes {
-            if node.settings().admin == AdminState::Disabled || node.settings().is_carried {
-                continue;
-            }
-            if testing.from == SpeedTestPeers::Every || select_measuring_peer(view, pool.settings(), node) == own {
-                tests.push(RegularTest {
-                    subject: TestTarget::Node(node.settings().id.clone()),
-                    placement: Some(placement_key(node)),
-                    every,
-                });
-            }
-        }
-    }
-
+    let mut tests = list_regular_node_tests(view);
     if let Some(every) = peers_every {
-        for peer in select_link_peers(view, own) {
+        for peer in select_link_peers(view, &view.members().own().id) {
             tests.push(RegularTest {
                 subject: TestTarget::Peer(peer.clone()),
                 placement: None,
                 every,
             });
         }
+    }
+    tests
+}
+
+/// Returns the speed tests of nodes that this peer runs regularly.
+fn list_regular_node_tests(view: &View) -> Vec<RegularTest> {
+    let own_id = &view.members().own().id;
+    let mut tests = Vec::new();
+    for pool in view.pools() {
+        let Some(testing) = &pool.settings().speed_test else {
+            continue;
+        };
+        let Some(every) = testing.every else { continue };
+
+        let nodes_to_test = pool
+            .nodes
+            .iter()
+            .filter(|node| node.settings().admin != AdminState::Disabled && !node.settings().is_carried)
+            .filter(|node| {
+                testing.from == SpeedTestPeers::Every || select_measuring_peer(view, pool.settings(), node) == own_id
+            });
+        tests.extend(nodes_to_test.map(|node| RegularTest {
+            subject: TestTarget::Node(node.settings().id.clone()),
+            placement: Some(placement_key(node)),
+            every,
+        }));
     }
     tests
 }
@@ -103,6 +109,36 @@ pub(super) fn plan_node_test(
     own: &Member,
 ) -> Result<(NodeTestPlan, NodeKey), String> {
     let (pool, node) = view.node(id).ok_or_else(|| format!("node {id} no longer exists"))?;
+    check_testable(view, id, node)?;
+
+    let testing = pool.settings().speed_test.clone().unwrap_or_default();
+    // If no endpoint is reachable through a proxy node, the test tries other proxies to tell if this node is at fault.
+    let is_proxy_pool = matches!(testing.way, SpeedTestPath::HttpProxy | SpeedTestPath::Socks5);
+    let other_nodes = if is_proxy_pool {
+        other_usable_nodes(pool, id)
+    } else {
+        Vec::new()
+    };
+
+    let plan = NodeTestPlan {
+        id: test_id,
+        own: own.clone(),
+        of: SpeedTestSubject::Node {
+            node: id.clone(),
+            pool: pool.settings().name.clone(),
+            server: node.settings().server.clone(),
+        },
+        region: view.region_of(node.settings()).clone(),
+        node: node_endpoint(pool, node).ok_or_else(|| format!("the host name of node {id} has no IP address"))?,
+        size: size.unwrap_or(testing.size),
+        testing,
+        other_nodes,
+    };
+    Ok((plan, placement_key(node)))
+}
+
+/// Returns an error if the node is disabled, only reachable through another peer, or too busy for a speed test.
+fn check_testable(view: &View, id: &NodeId, node: &NodeView) -> Result<(), String> {
     if node.settings().admin == AdminState::Disabled {
         return Err(format!("node {id} is disabled"));
     }
@@ -121,43 +157,26 @@ pub(super) fn plan_node_test(
             format_count(max_connections, "connection")
         ));
     }
+    Ok(())
+}
 
-    let testing = pool.settings().speed_test.clone().unwrap_or_default();
-    let endpoint_of = |node: &NodeView| {
-        Some(NodeEndpoint {
-            address: node.settings().address.clone(),
-            at: *node.addresses.first()?,
-            transport: pool.settings().transport(node.settings()),
-        })
-    };
-    // If no endpoint is reachable through a proxy node, the test tries other proxies to tell if this node is at fault.
-    let is_proxy_pool = matches!(testing.way, SpeedTestPath::HttpProxy | SpeedTestPath::Socks5);
-    let other_nodes = if is_proxy_pool {
-        pool.nodes
-            .iter()
-            .filter(|other| other.settings().id != *id && other.is_usable() && !other.settings().is_carried)
-            .filter_map(|other| endpoint_of(other))
-            .take(OTHERS_MAX)
-            .collect()
-    } else {
-        Vec::new()
-    };
+/// Returns up to `OTHERS_MAX` usable nodes of the pool, other than node `id`, to which this peer connects directly.
+fn other_usable_nodes(pool: &PoolView, id: &NodeId) -> Vec<NodeEndpoint> {
+    pool.nodes
+        .iter()
+        .filter(|other| other.settings().id != *id && other.is_usable() && !other.settings().is_carried)
+        .filter_map(|other| node_endpoint(pool, other))
+        .take(OTHERS_MAX)
+        .collect()
+}
 
-    let plan = NodeTestPlan {
-        id: test_id,
-        own: own.clone(),
-        of: SpeedTestSubject::Node {
-            node: id.clone(),
-            pool: pool.settings().name.clone(),
-            server: node.settings().server.clone(),
-        },
-        region: view.region_of(node.settings()).clone(),
-        node: endpoint_of(node).ok_or_else(|| format!("the host name of node {id} has no IP address"))?,
-        size: size.unwrap_or(testing.size),
-        testing,
-        other_nodes,
-    };
-    Ok((plan, placement_key(node)))
+/// Returns how to connect to a node, or `None` if its host name has no IP address.
+fn node_endpoint(pool: &PoolView, node: &NodeView) -> Option<NodeEndpoint> {
+    Some(NodeEndpoint {
+        address: node.settings().address.clone(),
+        at: *node.addresses.first()?,
+        transport: pool.settings().transport(node.settings()),
+    })
 }
 
 #[cfg(test)]

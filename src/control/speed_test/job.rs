@@ -137,27 +137,36 @@ impl SpeedHandle {
         // Peers work concurrently, each on one test at a time. Dropping this future also cancels these tasks.
         let mut running = JoinSet::new();
         for (peer, subjects) in subjects_by_peer {
-            let handle = self.clone();
-            let events = events.clone();
-            let size = job.size;
-            running.spawn(async move {
-                for subject in subjects {
-                    let outcome = handle.run_test_on_peer(&peer, &subject, size, &events).await;
-                    let final_event = match outcome {
-                        Ok(result) => SpeedTestEvent::Over(result),
-                        Err(why) => SpeedTestEvent::NotDone {
-                            peer: peer.clone(),
-                            subject,
-                            why,
-                        },
-                    };
-                    if events.send(final_event).await.is_err() {
-                        return;
-                    }
-                }
-            });
+            running.spawn(
+                self.clone()
+                    .run_tests_in_order(peer, subjects, job.size, events.clone()),
+            );
         }
         while running.join_next().await.is_some() {}
+    }
+
+    /// Runs speed tests on `peer` one after the other, and sends their events. Stops if the channel is closed.
+    async fn run_tests_in_order(
+        self,
+        peer: PeerId,
+        subjects: Vec<TestTarget>,
+        size: Option<SpeedTestSize>,
+        events: mpsc::Sender<SpeedTestEvent>,
+    ) {
+        for subject in subjects {
+            let outcome = self.run_test_on_peer(&peer, &subject, size, &events).await;
+            let final_event = match outcome {
+                Ok(result) => SpeedTestEvent::Over(result),
+                Err(why) => SpeedTestEvent::NotDone {
+                    peer: peer.clone(),
+                    subject,
+                    why,
+                },
+            };
+            if events.send(final_event).await.is_err() {
+                return;
+            }
+        }
     }
 
     /// Runs a speed test on a peer, and follows it to its end.

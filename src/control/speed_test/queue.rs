@@ -96,13 +96,11 @@ impl TestQueue {
     /// Adds a speed test to the queue. `is_followed` is true if a client requests it. Returns false if the queue is
     /// full or already has this test.
     pub(super) fn enqueue_test(&mut self, request: TestRequest, is_followed: bool, now: Instant) -> bool {
-        // A scheduled test is also redundant if any other test has the same target.
-        let is_scheduled = !is_followed;
-        let is_duplicate = |entry: &QueuedTest| {
-            entry.request.id == request.id || (is_scheduled && entry.request.subject == request.subject)
-        };
-        let running = self.current.iter().map(|(entry, _)| entry);
-        if self.waiting.len() >= LINE_MAX || self.waiting.iter().chain(running).any(is_duplicate) {
+        if self.waiting.len() >= LINE_MAX || self.has_test(|queued| queued.id == request.id) {
+            return false;
+        }
+        // A scheduled test, which no client follows, is redundant if any other test has the same target.
+        if !is_followed && self.has_test(|queued| queued.subject == request.subject) {
             return false;
         }
 
@@ -114,16 +112,18 @@ impl TestQueue {
             behind: None,
         };
         // Requested tests go before scheduled ones.
-        let position = if is_followed {
-            self.waiting
-                .iter()
-                .position(QueuedTest::is_scheduled)
-                .unwrap_or(self.waiting.len())
+        if is_followed && let Some(first_scheduled) = self.waiting.iter().position(QueuedTest::is_scheduled) {
+            self.waiting.insert(first_scheduled, entry);
         } else {
-            self.waiting.len()
-        };
-        self.waiting.insert(position, entry);
+            self.waiting.push_back(entry);
+        }
         true
+    }
+
+    /// Returns true if the current test or a waiting test matches.
+    fn has_test(&self, matches: impl Fn(&TestRequest) -> bool) -> bool {
+        let current = self.current.iter().map(|(entry, _)| entry);
+        self.waiting.iter().chain(current).any(|entry| matches(&entry.request))
     }
 
     /// Returns the next action for the queued speed tests, after removing those that have expired or are no longer

@@ -172,22 +172,22 @@ pub(super) async fn measure_request(
             status: status.as_u16(),
             server,
         });
-    if is_refused_again {
+    let is_gateway_error = matches!(
+        status,
+        StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT
+    );
+    if is_refused_again || is_gateway_error {
         return Err(TestConnectError::Target(format!(
             "the proxy responds with {}",
             status.as_u16()
         )));
     }
-    match status {
-        // The responses of a proxy that cannot reach the server.
-        StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => Err(
-            TestConnectError::Target(format!("the proxy responds with {}", status.as_u16())),
-        ),
-        StatusCode::PROXY_AUTHENTICATION_REQUIRED => Err(TestConnectError::Node(
+    if status == StatusCode::PROXY_AUTHENTICATION_REQUIRED {
+        return Err(TestConnectError::Node(
             "the proxy rejects the user or the password (407)".to_owned(),
-        )),
-        _ => Ok(took),
+        ));
     }
+    Ok(took)
 }
 
 /// Sends a GET request and measures the download of its body, or returns the location if the server redirects.
@@ -358,19 +358,8 @@ impl UploadSession<'_> {
         let confirming_since = sys::now();
         let confirmation = self.confirm_upload().await;
         if confirmation.is_err() {
-            if sys::now() >= self.deadline {
-                // The upload may still be in a buffer, so the time of an early response would inflate the speed.
-                return Err(TestConnectError::Target("no response before the timeout".to_owned()));
-            }
-
-            // Some servers close the connection after one response. That response then has to serve as confirmation.
-            return if was_sent_before_response {
-                Ok(response_time)
-            } else {
-                Err(TestConnectError::Target(
-                    "the server responds before it has read the whole upload".to_owned(),
-                ))
-            };
+            self.check_unconfirmed_upload(was_sent_before_response)?;
+            return Ok(response_time);
         }
 
         // If an empty request takes longer than the upload, the server responded early and was still reading the body.
@@ -380,6 +369,21 @@ impl UploadSession<'_> {
         } else {
             Ok(response_time)
         }
+    }
+
+    /// Checks that the response to an upload can serve as its confirmation after the HEAD request has failed, because
+    /// some servers close the connection after one response.
+    fn check_unconfirmed_upload(&self, was_sent_before_response: bool) -> Result<(), TestConnectError> {
+        if sys::now() >= self.deadline {
+            // The upload may still be in a buffer, so the time of an early response would inflate the speed.
+            return Err(TestConnectError::Target("no response before the timeout".to_owned()));
+        }
+        if !was_sent_before_response {
+            return Err(TestConnectError::Target(
+                "the server responds before it has read the whole upload".to_owned(),
+            ));
+        }
+        Ok(())
     }
 
     /// Sends a second request after an upload. Its response shows that the server has read the first one completely.

@@ -122,34 +122,40 @@ impl UsersHandle {
     /// Records an event for each password that a concurrent change at another peer has overridden. Skips the conflicts
     /// that `old_table` already contains.
     fn record_losers(&self, old_table: &EntryTable, table: &EntryTable) {
-        let context = self.shared_entries.context();
         for (name, winner) in table.with_prefix(USER_PREFIX) {
             for loser in &winner.losers {
                 let is_recorded = old_table.get(name).is_some_and(|entry| entry.losers.contains(loser));
-                if is_recorded || loser.value == winner.value {
-                    continue;
+                if !is_recorded && loser.value != winner.value {
+                    self.record_lost_change(name, loser, winner);
                 }
-                let Ok(user) = loser.value.parse::<UserLine>() else {
-                    continue;
-                };
-                let Some(winner_origin) = &winner.origin else { continue };
-                let Some(loser_origin) = &loser.origin else { continue };
-
-                let happened = EventKind::UserChangeLost {
-                    user: user.name,
-                    loser: loser_origin.peer.clone(),
-                    winner: winner_origin.peer.clone(),
-                    is_removed: winner.expires_ms != NEVER_EXPIRES,
-                };
-                tracing::warn!("{happened}");
-                context.events.keep(Event {
-                    id: format!("{name}-{}-{}", loser_origin.peer, loser_origin.at_ms),
-                    at_ms: sys::wall_now_ms(),
-                    peer: context.own.id.clone(),
-                    happened,
-                });
             }
         }
+    }
+
+    /// Logs and records that `winner` has overridden `loser` in the entry `name`. Does nothing if `loser` holds no
+    /// user, or if the origin of either change is unknown.
+    fn record_lost_change(&self, name: &str, loser: &SharedEntry, winner: &SharedEntry) {
+        let Ok(user) = loser.value.parse::<UserLine>() else {
+            return;
+        };
+        let Some(winner_origin) = &winner.origin else { return };
+        let Some(loser_origin) = &loser.origin else { return };
+
+        let happened = EventKind::UserChangeLost {
+            user: user.name,
+            loser: loser_origin.peer.clone(),
+            winner: winner_origin.peer.clone(),
+            // Only the entry of a removed user expires.
+            is_removed: winner.expires_ms != NEVER_EXPIRES,
+        };
+        tracing::warn!("{happened}");
+        let context = self.shared_entries.context();
+        context.events.keep(Event {
+            id: format!("{name}-{}-{}", loser_origin.peer, loser_origin.at_ms),
+            at_ms: sys::wall_now_ms(),
+            peer: context.own.id.clone(),
+            happened,
+        });
     }
 
     fn table(&self) -> Result<Arc<EntryTable>, UsersError> {

@@ -1,6 +1,8 @@
 //! Selection of the candidate with the least cost: among all, or among a few drawn by weight where comparing all would
 //! take too long (Mitzenmacher 2001: a few random choices are nearly as good as all).
 
+use std::ops::Range;
+
 use super::weighted_random::AliasTable;
 use crate::sys::Rng;
 
@@ -27,6 +29,7 @@ pub(super) fn least_of_all(
     let mut least = f32::INFINITY;
     let mut tied_weight = 0.0;
 
+    // Candidates are compared in batches. `tied_weight` sums the weights of all so far that have the `least` cost.
     for start in (0..count).step_by(AT_ONCE) {
         let mut costs = [f32::INFINITY; AT_ONCE];
         for (slot, candidate) in costs.iter_mut().zip(start..count) {
@@ -43,12 +46,7 @@ pub(super) fn least_of_all(
             tied_weight = 0.0;
         }
 
-        // Only the candidates with the least cost take part in the draw.
-        let mut weights = [0.0; AT_ONCE];
-        for ((slot, &candidate_cost), candidate) in weights.iter_mut().zip(&costs).zip(start..count) {
-            let candidate_weight = weight(candidate);
-            *slot = if candidate_cost <= least { candidate_weight } else { 0.0 };
-        }
+        let weights = weights_of_cheapest(start..count, &costs, least, &weight);
         let batch_weight: f32 = weights.iter().sum();
         tied_weight += batch_weight;
 
@@ -60,6 +58,23 @@ pub(super) fn least_of_all(
         }
     }
     best
+}
+
+/// Returns the weight of each candidate of a batch that has the `least` cost, and 0 for the others. The batch consists
+/// of the first `AT_ONCE` of `candidates`.
+#[inline]
+fn weights_of_cheapest(
+    candidates: Range<usize>,
+    costs: &[f32; AT_ONCE],
+    least: f32,
+    weight: &impl Fn(usize) -> f32,
+) -> [f32; AT_ONCE] {
+    let mut weights = [0.0; AT_ONCE];
+    for ((slot, &candidate_cost), candidate) in weights.iter_mut().zip(costs).zip(candidates) {
+        let candidate_weight = weight(candidate);
+        *slot = if candidate_cost <= least { candidate_weight } else { 0.0 };
+    }
+    weights
 }
 
 /// Returns the position at which the sum of the weights exceeds `chance`.

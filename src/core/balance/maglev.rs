@@ -38,12 +38,31 @@ fn build_table(keys: &[u64], weights: &[f64], slots: u64) -> Vec<u16> {
         return Vec::new();
     }
 
+    let mut candidates = sorted_candidates(keys, weights, slots);
+    let mut table = vec![EMPTY; usize::try_from(slots).unwrap_or(0)];
+    let mut free_slots = table.len();
+    while free_slots > 0 {
+        for candidate in &mut candidates {
+            candidate.credit += candidate.slots_per_round;
+            while candidate.credit >= 1.0 && free_slots > 0 {
+                candidate.credit -= 1.0;
+                let slot = candidate.next_free_slot(&mut table, slots);
+                table[slot] = candidate.index;
+                free_slots -= 1;
+            }
+        }
+    }
+    table
+}
+
+/// Returns the candidates in the order in which they take slots, each at the start of its permutation.
+fn sorted_candidates(keys: &[u64], weights: &[f64], slots: u64) -> Vec<MaglevCandidate> {
     let mean = weights.iter().sum::<f64>() / weights.len() as f64;
     // The permutation of a candidate starts at `next_slot` and advances by `skip`. The number of slots is prime, so any
     // `skip` from 1 to `slots - 1` visits every slot.
-    let mut takers: Vec<MaglevCandidate> = (0..keys.len())
+    let mut candidates: Vec<MaglevCandidate> = (0..keys.len())
         .map(|i| MaglevCandidate {
-            candidate: u16::try_from(i).unwrap_or(EMPTY),
+            index: u16::try_from(i).unwrap_or(EMPTY),
             key: keys[i],
             next_slot: keys[i] % slots,
             skip: keys[i].rotate_left(32) % (slots - 1) + 1,
@@ -52,28 +71,12 @@ fn build_table(keys: &[u64], weights: &[f64], slots: u64) -> Vec<u16> {
         })
         .collect();
     // Sort by key, so that the table does not depend on the configured order of the nodes.
-    takers.sort_by_key(|taker| taker.key);
-
-    let mut table = vec![EMPTY; usize::try_from(slots).unwrap_or(0)];
-    let mut free_slots = table.len();
-    loop {
-        for taker in &mut takers {
-            taker.credit += taker.slots_per_round;
-            while taker.credit >= 1.0 {
-                if free_slots == 0 {
-                    return table;
-                }
-                taker.credit -= 1.0;
-                let slot = taker.next_free_slot(&mut table, slots);
-                table[slot] = taker.candidate;
-                free_slots -= 1;
-            }
-        }
-    }
+    candidates.sort_by_key(|candidate| candidate.key);
+    candidates
 }
 
 struct MaglevCandidate {
-    candidate: u16,
+    index: u16,
     key: u64,
     next_slot: u64,
     skip: u64,

@@ -413,36 +413,45 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
     /// Takes a slot at the cheapest of all candidates that are allowed and not full, and returns its index.
     fn pick_least_of_all(&self, cost: PickCost, rng: &mut Rng) -> Result<usize, PickError> {
         for _ in 0..COMPARISONS_MAX {
-            // `cost_of` also notes whether an allowed candidate is full, which decides the error below.
-            let mut is_any_full = false;
-            let cost_of = |index: usize| {
-                let candidate = &self.stats[index];
-                let in_flight = candidate.live.slots_in_use();
-                let is_allowed = self.is_allowed(index);
-                let has_room = in_flight < candidate.live.slots_max(candidate.max_in_flight);
-                // `&` instead of `&&` avoids a branch for each candidate.
-                is_any_full |= is_allowed & !has_room;
-                if is_allowed & has_room {
-                    candidate.cost(cost, in_flight)
-                } else {
-                    f32::INFINITY
-                }
-            };
-            let least = least_cost::least_of_all(self.stats.len(), rng, |index| self.stats[index].share, cost_of);
-
-            match least {
-                None if is_any_full => return Err(PickError::Full),
-                None => return Err(PickError::NoCandidate),
-                Some(index) if self.try_take_slot(index) => return Ok(index),
-                // Another request took the last slot in between.
-                Some(_) => {}
+            let index = self.find_least_of_all(cost, rng)?;
+            // Another request may take the last slot between the comparison and this attempt.
+            let has_taken_slot = self.try_take_slot(index);
+            if has_taken_slot {
+                return Ok(index);
             }
         }
 
         // Other requests have won every race for the best candidate, so take any free slot, from a random start.
         let start = rng.below(self.stats.len());
-        let mut all = (start..self.stats.len()).chain(0..start);
-        all.find(|&index| self.try_take_slot(index)).ok_or(PickError::Full)
+        let all = (start..self.stats.len()).chain(0..start);
+        self.pick_first_free(all).ok_or(PickError::Full)
+    }
+
+    /// Returns the index of the cheapest of all candidates that are allowed and not full. Takes no slot.
+    #[inline]
+    fn find_least_of_all(&self, cost: PickCost, rng: &mut Rng) -> Result<usize, PickError> {
+        // `cost_of` also notes whether an allowed candidate is full, which decides the error below.
+        let mut is_any_full = false;
+        let cost_of = |index: usize| {
+            let candidate = &self.stats[index];
+            let in_flight = candidate.live.slots_in_use();
+            let is_allowed = self.is_allowed(index);
+            let has_room = in_flight < candidate.live.slots_max(candidate.max_in_flight);
+            // `&` instead of `&&` avoids a branch for each candidate.
+            is_any_full |= is_allowed & !has_room;
+            if is_allowed & has_room {
+                candidate.cost(cost, in_flight)
+            } else {
+                f32::INFINITY
+            }
+        };
+        let least = least_cost::least_of_all(self.stats.len(), rng, |index| self.stats[index].share, cost_of);
+
+        match least {
+            Some(index) => Ok(index),
+            None if is_any_full => Err(PickError::Full),
+            None => Err(PickError::NoCandidate),
+        }
     }
 }
 

@@ -70,20 +70,16 @@ pub fn percentile_ms(counts: &[u64], percent: f64) -> Option<f64> {
 
     let target_rank = total * percent / 100.0;
     let mut faster_count = 0.0;
-    for (bucket, count) in counts.iter().enumerate() {
-        let Some(upper_ms) = BOUNDS_MS.get(bucket).map(|bound| f64::from(*bound)) else {
-            break;
-        };
-        if faster_count + to_float(*count) >= target_rank {
-            let lower_ms = if bucket == 0 {
-                0.0
-            } else {
-                f64::from(BOUNDS_MS[bucket - 1])
-            };
+    let mut lower_ms = 0.0;
+    for (&count, bound_ms) in counts.iter().zip(BOUNDS_MS) {
+        let bucket_count = to_float(count);
+        let upper_ms = f64::from(bound_ms);
+        if faster_count + bucket_count >= target_rank {
             let rank_in_bucket = target_rank - faster_count;
-            return Some(lower_ms + (upper_ms - lower_ms) * rank_in_bucket / to_float(*count).max(1.0));
+            return Some(lower_ms + (upper_ms - lower_ms) * rank_in_bucket / bucket_count.max(1.0));
         }
-        faster_count += to_float(*count);
+        faster_count += bucket_count;
+        lower_ms = upper_ms;
     }
     BOUNDS_MS.last().map(|bound| f64::from(*bound))
 }

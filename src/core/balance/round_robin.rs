@@ -17,29 +17,37 @@ impl RoundRobinSchedule {
     /// all weights as the length allows. Weights are positive.
     pub(super) fn new(weights: &[f64]) -> Self {
         let quotas = slot_quotas(weights);
+        let phases = Self::spread_phases(&quotas);
 
+        // Earliest deadline first: the k-th slot of a node with quota q is due at (k + phase) / q of the schedule.
+        let mut due: Vec<(f64, u32)> = Vec::with_capacity(quotas.iter().sum());
+        for (i, (&quota, phase)) in quotas.iter().zip(phases).enumerate() {
+            let node = u32::try_from(i).unwrap_or(u32::MAX);
+            due.extend((0..quota).map(|k| ((k as f64 + phase) / quota as f64, node)));
+        }
+
+        due.sort_unstable_by(|(due_a, node_a), (due_b, node_b)| due_a.total_cmp(due_b).then(node_a.cmp(node_b)));
+        Self {
+            slots: due.into_iter().map(|(_, node)| node).collect(),
+        }
+    }
+
+    /// Returns a phase between 0 and 1 for each node. Nodes with the same quota get evenly spread phases, or all light
+    /// nodes would be due at the same time. The quotas `[1, 3, 1]` give the phases `[0.25, 0.5, 0.75]`.
+    fn spread_phases(quotas: &[usize]) -> impl Iterator<Item = f64> {
         // Number the nodes that have the same quota: the quotas [1, 3, 1] give the ranks [0, 0, 1].
         let mut ranks: Vec<usize> = vec![0; quotas.len()];
         let mut node_count_by_quota = std::collections::HashMap::<usize, usize>::new();
-        for (rank, &quota) in ranks.iter_mut().zip(&quotas) {
+        for (rank, &quota) in ranks.iter_mut().zip(quotas) {
             let node_count = node_count_by_quota.entry(quota).or_default();
             *rank = *node_count;
             *node_count += 1;
         }
 
-        // Earliest deadline first: the k-th slot of a node with quota q is due at (k + phase) / q of the schedule.
-        // Nodes with the same quota get different phases, or all light nodes would be due at the same time.
-        let mut due: Vec<(f64, u32)> = Vec::with_capacity(quotas.iter().sum());
-        for (i, (&quota, &rank)) in quotas.iter().zip(&ranks).enumerate() {
-            let phase = (rank as f64 + 0.5) / node_count_by_quota[&quota] as f64;
-            let node = u32::try_from(i).unwrap_or(u32::MAX);
-            due.extend((0..quota).map(|k| ((k as f64 + phase) / quota as f64, node)));
-        }
-
-        due.sort_unstable_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
-        Self {
-            slots: due.into_iter().map(|(_, node)| node).collect(),
-        }
+        ranks
+            .into_iter()
+            .zip(quotas)
+            .map(move |(rank, quota)| (rank as f64 + 0.5) / node_count_by_quota[quota] as f64)
     }
 
     /// Returns the next candidate; `None` if there are no candidates.

@@ -102,14 +102,18 @@ impl SilenceHistory {
         }
 
         let suspected_for = now.saturating_duration_since(suspected_at);
-        let silent_since = last_response.map_or(suspected_at, |last| last.max(suspected_at));
         if retried == 0 {
             // No request went to another node. If the check also passed quickly, the node worked all the time.
             if suspected_for < FALSE_ALARM_MAX {
                 self.false_alarms = self.recent_false_alarms(now).saturating_add(1);
                 self.false_alarm_at = Some(now);
             }
-        } else if now.saturating_duration_since(silent_since) < FROZEN_MIN {
+            return;
+        }
+
+        let silent_since = last_response.map_or(suspected_at, |last| last.max(suspected_at));
+        let silent_for = now.saturating_duration_since(silent_since);
+        if silent_for < FROZEN_MIN {
             // The node was only slow, not frozen, so its requests need not have gone to other nodes.
             self.record_needless_retries(retried, suspected_for, requests);
         }

@@ -90,7 +90,7 @@ pub async fn connect_to_any(addresses: Vec<IpAddr>, port: u16) -> Result<TcpStre
 
     loop {
         if let Some(ip) = untried.next() {
-            connecting.spawn(async move { (ip, TcpStream::connect((ip, port)).await) });
+            connecting.spawn(connect_to_ip(ip, port));
         }
 
         let next_to_finish = connecting.join_next();
@@ -104,22 +104,24 @@ pub async fn connect_to_any(addresses: Vec<IpAddr>, port: u16) -> Result<TcpStre
             }
         };
 
-        let (ip, connected) = match finished {
-            Some(Ok(attempt)) => attempt,
-            Some(Err(_panic)) => continue,
+        let Some(joined) = finished else {
             // All addresses have failed.
-            None => return Err(last_error),
+            return Err(last_error);
         };
-        match connected {
+        // An attempt whose task has panicked has no result.
+        let Ok(attempt) = joined else { continue };
+        match attempt {
             Ok(stream) => return Ok(stream),
-            Err(error) => {
-                last_error = HostConnectError {
-                    ip: Some(ip),
-                    reason: error.to_string(),
-                };
-            }
+            Err(error) => last_error = error,
         }
     }
+}
+
+async fn connect_to_ip(ip: IpAddr, port: u16) -> Result<TcpStream, HostConnectError> {
+    TcpStream::connect((ip, port)).await.map_err(|error| HostConnectError {
+        ip: Some(ip),
+        reason: error.to_string(),
+    })
 }
 
 /// Prepares a stream for HTTP/1.1. The returned connection makes progress only while it is polled. `buffer_bytes_max`

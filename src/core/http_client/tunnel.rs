@@ -86,30 +86,47 @@ pub async fn open_http_tunnel(
             return Err(protocol_error("the proxy closed the connection"));
         }
 
-        let mut fields = [httparse::EMPTY_HEADER; HEAD_FIELDS_MAX];
-        let mut response = httparse::Response::new(&mut fields);
-        let parsed = response
-            .parse(&received)
-            .map_err(|error| protocol_error(format!("invalid response of the proxy: {error}")))?;
-        let status = response.code.unwrap_or_default();
-        match parsed {
-            httparse::Status::Partial if received.len() <= HEAD_BYTES_MAX => {}
-            httparse::Status::Partial => return Err(protocol_error("the response headers of the proxy are too long")),
-            httparse::Status::Complete(head_length) if (200..300).contains(&status) => {
-                return Ok(Ok(received[head_length..].to_vec()));
-            }
-            httparse::Status::Complete(_) => {
-                let server = response
-                    .headers
-                    .iter()
-                    .find(|field| field.name.eq_ignore_ascii_case("server"));
-                return Ok(Err(TunnelRefusal {
-                    status,
-                    server: server.map(|field| field.value.to_vec()),
-                }));
-            }
+        match parse_connect_response(&received)? {
+            ConnectResponse::Incomplete => {}
+            ConnectResponse::Accepted { head_length } => return Ok(Ok(received[head_length..].to_vec())),
+            ConnectResponse::Refused(refusal) => return Ok(Err(refusal)),
         }
     }
+}
+
+/// The response of a proxy to a CONNECT request, as far as it has arrived.
+enum ConnectResponse {
+    Incomplete,
+    Accepted { head_length: usize },
+    Refused(TunnelRefusal),
+}
+
+/// Parses the bytes that a proxy has sent so far in response to CONNECT. Fails if the head is invalid or too long.
+fn parse_connect_response(received: &[u8]) -> io::Result<ConnectResponse> {
+    let mut fields = [httparse::EMPTY_HEADER; HEAD_FIELDS_MAX];
+    let mut response = httparse::Response::new(&mut fields);
+    let parsed = response
+        .parse(received)
+        .map_err(|error| protocol_error(format!("invalid response of the proxy: {error}")))?;
+    let httparse::Status::Complete(head_length) = parsed else {
+        if received.len() > HEAD_BYTES_MAX {
+            return Err(protocol_error("the response headers of the proxy are too long"));
+        }
+        return Ok(ConnectResponse::Incomplete);
+    };
+
+    let status = response.code.unwrap_or_default();
+    if (200..300).contains(&status) {
+        return Ok(ConnectResponse::Accepted { head_length });
+    }
+    let server = response
+        .headers
+        .iter()
+        .find(|field| field.name.eq_ignore_ascii_case("server"));
+    Ok(ConnectResponse::Refused(TunnelRefusal {
+        status,
+        server: server.map(|field| field.value.to_vec()),
+    }))
 }
 
 /// Authenticates with a SOCKS5 proxy (RFC 1928 section 3, RFC 1929).

@@ -46,7 +46,7 @@ struct PeerUse {
 pub(super) struct UseLedger {
     others: BTreeMap<PeerId, PeerUse>,
     /// The keys whose concurrent requests are reported for as long as they have any.
-    crowded: HashSet<SharedKey>,
+    reported_keys: HashSet<SharedKey>,
     places: BTreeMap<NodeKey, PlaceUse>,
     /// Number of reports that this peer still sends if they are empty.
     empty_reports_left: u8,
@@ -69,21 +69,8 @@ impl UseLedger {
         self.others.retain(|_, peer| now < peer.heard_at + PLACES_KEPT_FOR);
 
         let elsewhere = self.sum_in_flight_elsewhere(now);
-
-        // A key is reported once it is crowded (this peer has used more than its part of the limit) or another peer
-        // reports it, and from then on until it has no requests here.
-        let keys = self
-            .crowded
-            .iter()
-            .chain(&recent.crowded)
-            .chain(elsewhere.keys())
-            .collect::<HashSet<_>>();
-        let in_flight = keys.into_iter().map(|key| (*key, limiter.in_flight_here(*key)));
-        let in_flight: Vec<_> = in_flight
-            .filter(|(_, count)| *count > 0)
-            .take(SHARED_KEYS_MAX)
-            .collect();
-        self.crowded = in_flight.iter().map(|(key, _)| *key).collect();
+        let in_flight = self.in_flight_to_report(limiter, &recent.crowded, elsewhere.keys().copied());
+        self.reported_keys = in_flight.iter().map(|(key, _)| *key).collect();
         limiter.set_in_flight_elsewhere(elsewhere);
 
         let report = UseReport {
@@ -100,6 +87,25 @@ impl UseLedger {
             return None;
         }
         Some(report)
+    }
+
+    /// Returns the keys to report, each with its requests in flight at this peer. A key is reported once it is crowded
+    /// (this peer has used more than its part of the limit) or another peer reports it, and from then on until it has
+    /// no requests here.
+    fn in_flight_to_report(
+        &self,
+        limiter: &Limiter,
+        crowded: &HashSet<SharedKey>,
+        reported_elsewhere: impl Iterator<Item = SharedKey>,
+    ) -> Vec<(SharedKey, u32)> {
+        let mut keys: HashSet<SharedKey> = self.reported_keys.union(crowded).copied().collect();
+        keys.extend(reported_elsewhere);
+
+        keys.into_iter()
+            .map(|key| (key, limiter.in_flight_here(key)))
+            .filter(|(_, count)| *count > 0)
+            .take(SHARED_KEYS_MAX)
+            .collect()
     }
 
     /// Returns the requests in flight for each key, summed over the other peers that have reported recently.

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use evenkeel_core::model::{EndpointResult, LatencyResult, SpeedTarget, SpeedTestSettings};
+use evenkeel_core::model::{LatencyResult, SpeedTarget, SpeedTestSettings};
 use evenkeel_core::sys;
 use evenkeel_driver::{MeasurementKind, MeasurementRequest, MeasurementResult, NO_CONNECTION};
 use tokio::task::JoinSet;
@@ -55,40 +55,25 @@ impl NodeTestResults {
         let mut measuring = JoinSet::new();
         let mut tried_addresses = Vec::new();
         for endpoint in &plan.testing.endpoints {
-            let index = self.endpoints.len();
             let until = deadline.min(sys::now() + ENDPOINT_LIMIT);
-            let measurement = start_measurement(MeasurementKind::Latency, endpoint, 0, until);
-            // Reserve an entry, so that the results keep the order of the settings. If the endpoint cannot be tried,
-            // the entry has the reason. Otherwise, the loop below overwrites the entry.
-            let why = measurement.as_ref().err().cloned().unwrap_or_default();
-            self.endpoints.push(EndpointResult {
-                endpoint: endpoint.to_string(),
-                found: LatencyResult::Failed(why),
-            });
-            let Ok(measurement) = measurement else { continue };
+            let measurement = match start_measurement(MeasurementKind::Latency, endpoint, 0, until) {
+                Ok(measurement) => measurement,
+                Err(why) => {
+                    self.record_failed_endpoint(endpoint, why);
+                    continue;
+                }
+            };
             if let Some(address) = &endpoint.address
                 && let Ok(allowed) = targets.allowed_address(address)
             {
                 tried_addresses.push(allowed);
             }
+            let index = self.reserve_endpoint_result(endpoint);
             measuring.spawn(async move { (index, measurement.await) });
         }
 
-        let mut is_any_reached = false;
-        let mut failures = Vec::new();
-        while let Some(joined) = measuring.join_next().await {
-            let Ok((index, outcome)) = joined else { continue };
-            is_any_reached |= outcome.is_ok();
-            self.endpoints[index].found = match outcome {
-                Ok(measured) => LatencyResult::LatencyMs(to_ms(duration_from_ms(measured.connect_ms))),
-                Err(why) => {
-                    failures.push(why.clone());
-                    LatencyResult::Failed(why)
-                }
-            };
-        }
-
-        if is_any_reached {
+        let outcomes = self.record_latencies_inside(measuring).await;
+        if outcomes.iter().any(Result::is_ok) {
             self.reaches = Some(true);
             return Ok(());
         }
@@ -97,11 +82,29 @@ impl NodeTestResults {
         }
         // `NO_CONNECTION` means that an endpoint is unreachable. Any other error means that the measurement itself
         // failed, for example because the container has no curl.
-        if let Some(why) = failures.into_iter().find(|why| why != NO_CONNECTION) {
+        let mut failures = outcomes.into_iter().filter_map(Result::err);
+        if let Some(why) = failures.find(|why| why != NO_CONNECTION) {
             return Err(why);
         }
         self.explain_unreachable_endpoints(vec![ConnectionPath::Straight], &tried_addresses, deadline)
             .await
+    }
+
+    /// Waits for all measurements, and records each at its reserved index. Returns them in the order of completion.
+    async fn record_latencies_inside(
+        &mut self,
+        mut measuring: JoinSet<(usize, Result<MeasurementResult, String>)>,
+    ) -> Vec<Result<MeasurementResult, String>> {
+        let mut outcomes = Vec::new();
+        while let Some(joined) = measuring.join_next().await {
+            let Ok((index, outcome)) = joined else { continue };
+            self.endpoints[index].found = match &outcome {
+                Ok(measured) => LatencyResult::LatencyMs(to_ms(duration_from_ms(measured.connect_ms))),
+                Err(why) => LatencyResult::Failed(why.clone()),
+            };
+            outcomes.push(outcome);
+        }
+        outcomes
     }
 
     /// Measures the download and the upload, which share the remaining time.

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use evenkeel_core::model::{EndpointResult, LatencyResult};
+use evenkeel_core::model::{EndpointResult, LatencyResult, SpeedTarget};
 use evenkeel_core::sys;
 use tokio::task::JoinSet;
 
@@ -55,40 +55,29 @@ impl NodeTestResults {
         let mut tried_addresses = Vec::new();
         for endpoint in &plan.testing.endpoints {
             let Some(address) = &endpoint.address else { continue };
-            let allowed = targets.allowed_address(address);
-            // Reserve an entry, so that the results keep the order of the settings. If the endpoint cannot be tried,
-            // the entry has the reason. Otherwise, the loop below overwrites the entry.
-            let placeholder = LatencyResult::Failed(allowed.as_ref().err().cloned().unwrap_or_default());
-            self.endpoints.push(EndpointResult {
-                endpoint: endpoint.to_string(),
-                found: placeholder,
-            });
-            let Ok(target) = allowed else { continue };
+            let target = match targets.allowed_address(address) {
+                Ok(target) => target,
+                Err(why) => {
+                    self.record_failed_endpoint(endpoint, why);
+                    continue;
+                }
+            };
 
             tried_addresses.push(target);
             let path = path.clone();
-            let index = self.endpoints.len() - 1;
+            let index = self.reserve_endpoint_result(endpoint);
             let transfer = TransferRequest::new(endpoint.path(0), address, target, &path, None);
             timing.spawn(async move { (index, measure_latency(&path, target, Some(&transfer), until).await) });
         }
 
-        let mut node_failure = None;
-        let mut is_any_reached = false;
-        while let Some(joined) = timing.join_next().await {
-            let Ok((index, latency)) = joined else { continue };
-            is_any_reached |= latency.is_ok();
-            self.endpoints[index].found = endpoint_result(&latency);
-            if let Err(error @ TestConnectError::Node(_)) = latency {
-                node_failure = Some(error.to_string());
-            }
-        }
-
-        if is_any_reached {
+        let outcomes = self.record_latencies(timing).await;
+        if outcomes.iter().any(Result::is_ok) {
             self.reaches = Some(true);
             return Ok(());
         }
-        if let Some(why) = node_failure {
-            return Err(why);
+        let mut errors = outcomes.into_iter().filter_map(Result::err);
+        if let Some(node_error) = errors.rfind(|error| matches!(error, TestConnectError::Node(_))) {
+            return Err(node_error.to_string());
         }
         if tried_addresses.is_empty() {
             return Ok(());
@@ -97,13 +86,40 @@ impl NodeTestResults {
         let other_paths = plan
             .other_nodes
             .iter()
-            .filter_map(|node| connection_path(plan, node, context).ok());
-        self.explain_unreachable_endpoints(
-            other_paths.chain([ConnectionPath::Straight]).collect(),
-            &tried_addresses,
-            deadline,
-        )
-        .await
+            .filter_map(|node| connection_path(plan, node, context).ok())
+            .chain([ConnectionPath::Straight])
+            .collect();
+        self.explain_unreachable_endpoints(other_paths, &tried_addresses, deadline)
+            .await
+    }
+
+    pub(super) fn record_failed_endpoint(&mut self, endpoint: &SpeedTarget, why: String) {
+        self.endpoints.push(EndpointResult {
+            endpoint: endpoint.to_string(),
+            found: LatencyResult::Failed(why),
+        });
+    }
+
+    /// Adds an entry for an endpoint whose measurement begins, so that the results keep the order of the settings.
+    /// Returns the index of the entry. The endpoint counts as failed until its result overwrites the entry.
+    pub(super) fn reserve_endpoint_result(&mut self, endpoint: &SpeedTarget) -> usize {
+        let index = self.endpoints.len();
+        self.record_failed_endpoint(endpoint, String::new());
+        index
+    }
+
+    /// Waits for all measurements, and records each at its reserved index. Returns them in the order of completion.
+    async fn record_latencies(
+        &mut self,
+        mut timing: JoinSet<(usize, Result<Duration, TestConnectError>)>,
+    ) -> Vec<Result<Duration, TestConnectError>> {
+        let mut outcomes = Vec::new();
+        while let Some(joined) = timing.join_next().await {
+            let Ok((index, latency)) = joined else { continue };
+            self.endpoints[index].found = endpoint_result(&latency);
+            outcomes.push(latency);
+        }
+        outcomes
     }
 
     /// Connects to the endpoints of a speed test directly and through other nodes, after none was reachable through

@@ -238,22 +238,7 @@ async fn run_transfer(
     let bytes = plan.size.bytes();
     let mut target = target.clone();
     for _ in 0..=REDIRECTS_MAX {
-        let transfer = match &target.address {
-            // A target that is only a path refers to the node itself.
-            None => {
-                let tls = targets
-                    .context
-                    .tls_for_host(&plan.node.transport, &plan.node.address.host)?;
-                TransferRequest::new(target.path(bytes), &plan.node.address, plan.node.at, path, tls)
-            }
-            Some(address) => {
-                let at = targets.allowed_address(address)?;
-                let transport = if address.tls { Transport::Tls } else { Transport::Plain };
-                let tls = targets.context.tls_for_host(&transport, &address.host)?;
-                TransferRequest::new(target.path(bytes), address, at, path, tls)
-            }
-        };
-
+        let transfer = transfer_request(plan, path, targets, &target)?;
         let connection = path
             .open_connection(transfer.at, deadline)
             .await
@@ -271,6 +256,27 @@ async fn run_transfer(
         }
     }
     Err(format!("more than {REDIRECTS_MAX} redirects"))
+}
+
+/// Builds the request for a transfer from or to `target`. Fails if the target has no allowed address or TLS settings.
+fn transfer_request(
+    plan: &NodeTestPlan,
+    path: &ConnectionPath,
+    targets: &ResolvedTargets<'_>,
+    target: &SpeedTarget,
+) -> Result<TransferRequest, String> {
+    let url_path = target.path(plan.size.bytes());
+    let Some(address) = &target.address else {
+        // A target that is only a path refers to the node itself.
+        let node = &plan.node;
+        let tls = targets.context.tls_for_host(&node.transport, &node.address.host)?;
+        return Ok(TransferRequest::new(url_path, &node.address, node.at, path, tls));
+    };
+
+    let at = targets.allowed_address(address)?;
+    let transport = if address.tls { Transport::Tls } else { Transport::Plain };
+    let tls = targets.context.tls_for_host(&transport, &address.host)?;
+    Ok(TransferRequest::new(url_path, address, at, path, tls))
 }
 
 /// Returns the target to which a server redirects a transfer, if it is allowed.

@@ -28,22 +28,25 @@ impl ResolvedTargets<'_> {
                 continue;
             }
 
-            // A name keeps this error until the result of its lookup replaces it below.
-            let addresses = match &host {
-                Host::Ip(ip) => Ok(vec![*ip]),
-                Host::Name(_) => Err("its host name was not resolved".to_owned()),
+            let name = match host.clone() {
+                Host::Name(name) => name,
+                Host::Ip(ip) => {
+                    self.addresses.insert(host, Ok(vec![ip]));
+                    continue;
+                }
             };
-            self.addresses.insert(host.clone(), addresses);
-            if let Host::Name(name) = host {
-                let names = self.names.clone();
-                resolving.spawn(async move {
-                    let resolved = names.resolve(&name).await;
-                    let addresses = resolved
-                        .map(|answer| answer.addresses)
-                        .map_err(|error| error.to_string());
-                    (Host::Name(name), addresses)
-                });
-            }
+
+            // A name keeps this error until the result of its lookup replaces it below.
+            let unresolved = Err("its host name was not resolved".to_owned());
+            self.addresses.insert(host, unresolved);
+            let names = self.names.clone();
+            resolving.spawn(async move {
+                let resolved = names.resolve(&name).await;
+                let addresses = resolved
+                    .map(|answer| answer.addresses)
+                    .map_err(|error| error.to_string());
+                (Host::Name(name), addresses)
+            });
         }
 
         while let Some(Ok((host, resolved))) = resolving.join_next().await {

@@ -231,8 +231,7 @@ impl SpeedTests {
     /// Handles a change of the election status: creates the slots when this peer becomes the leader, and drops them
     /// when it no longer is.
     fn update_leader_slots(&mut self, state: &State, now: Instant) {
-        let status = &state.election;
-        let leading_term = match status.leadership {
+        let leading_term = match state.election.leadership {
             Leadership::Own { term, .. } => Some(term),
             Leadership::Nobody | Leadership::Other { .. } => None,
         };
@@ -248,20 +247,23 @@ impl SpeedTests {
         };
 
         let own_id = &self.context.own.id;
-        // Any known peer may hold a slot of an earlier leader, even if it is unreachable now. Peers that left the
-        // cluster hold none. New slots are granted only after waiting for the reports of all possible holders.
+        let possible_holders = Self::possible_slot_holders(state, own_id);
+        let mut slots = SpeedTestSlots::new(term, possible_holders.into_iter(), now);
+        self.fence.raise_term(term);
+        slots.add_report(own_id, running_test_time_left(self.running.as_ref(), now), now);
+        self.slots = Some(slots);
+    }
+
+    /// Returns the peers that may hold a slot of an earlier leader: all known peers that have not left the cluster,
+    /// even if they are unreachable now. A new leader waits for their reports before it grants slots.
+    fn possible_slot_holders(state: &State, own_id: &PeerId) -> BTreeSet<PeerId> {
         let known_peers = state
             .peers
             .iter()
             .filter(|row| row.state != PeerState::Refused && !row.leaving)
             .map(|row| &row.id);
-        let electors = status.electors.iter().flat_map(Electors::iter);
-        let possible_holders: BTreeSet<PeerId> = known_peers.chain(electors).chain([own_id]).cloned().collect();
-
-        let mut slots = SpeedTestSlots::new(term, possible_holders.into_iter(), now);
-        self.fence.raise_term(term);
-        slots.add_report(own_id, running_test_time_left(self.running.as_ref(), now), now);
-        self.slots = Some(slots);
+        let electors = state.election.electors.iter().flat_map(Electors::iter);
+        known_peers.chain(electors).chain([own_id]).cloned().collect()
     }
 
     /// Responds to a request from a peer, which may be this peer.

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_cluster::guard::ConnectionGuard;
-use evenkeel_cluster::link::{Channel, MessageTarget, ReceivedMessage};
+use evenkeel_cluster::link::{Channel, Link, MessageTarget, ReceivedMessage};
 use evenkeel_cluster::part::catch_panic;
+use evenkeel_cluster::state::State;
 use evenkeel_cluster::wire::SpeedMessage;
-use evenkeel_core::model::{NodeKey, NodeSpeed, SpeedTestPath, SpeedTestResult, Term};
+use evenkeel_core::model::{NodeKey, NodeSpeed, PeerId, SpeedTestPath, SpeedTestResult, SpeedTestSize, Term};
 use evenkeel_core::sys;
 use tokio::runtime;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -69,48 +70,28 @@ impl SpeedTests {
         let TestRequest { id, subject, size } = request;
         let (progress_sender, progress) = ProgressSender::new();
         let (canceler, stop) = oneshot::channel();
-        let (receipts, mut receipt_receiver) = mpsc::channel(RECEIPTS_MAX);
-        let own = self.context.own.clone();
+        let (receipts, receipt_receiver) = mpsc::channel(RECEIPTS_MAX);
 
-        let placement = match &subject {
+        let mut placement = None;
+        match &subject {
             TestTarget::Node(node) => {
-                let planned = plan_node_test(&self.context.view.load(), node, id, size, &own);
-                let placement = planned.as_ref().ok().map(|(_, placement)| *placement);
+                let planned = plan_node_test(&self.context.view.load(), node, id, size, &self.context.own);
+                placement = planned.as_ref().ok().map(|(_, placement)| *placement);
                 let context = self.node_test_context();
                 step.spawn(run_catching_panic(async move {
                     let (plan, _) = planned?;
                     let plan = permitted_plan(plan, &context.guard)?;
                     measure_node(plan, context, progress_sender, stop).await
                 }));
-                placement
             }
             TestTarget::Peer(to) => {
-                let member = step.state.members.others().find(|member| member.id == *to);
-                let link_and_region = self
-                    .context
-                    .link
-                    .clone()
-                    .zip(member.map(|member| member.region.clone()));
-                let to = to.clone();
-                let size = size.unwrap_or_default();
+                let planned = self.plan_link_test(&step.state, to, id, size);
                 step.spawn(run_catching_panic(async move {
-                    let (link, region) = link_and_region.ok_or_else(|| format!("peer {to} is not reachable"))?;
-                    let plan = LinkTestPlan {
-                        id,
-                        own,
-                        to,
-                        region,
-                        size,
-                    };
-                    tokio::select! {
-                        biased;
-                        _ = stop => Err(NOBODY_WAITS.to_owned()),
-                        result = run_link_test(&plan, &link, &mut receipt_receiver, &progress_sender) => Ok(result),
-                    }
+                    let (plan, link) = planned?;
+                    measure_link(&plan, &link, receipt_receiver, progress_sender, stop).await
                 }));
-                None
             }
-        };
+        }
 
         self.running = Some(RunningTest {
             subject,
@@ -121,6 +102,29 @@ impl SpeedTests {
             canceler: Some(canceler),
             receipts,
         });
+    }
+
+    /// Returns the plan for a speed test of the link to peer `to`, with the link. Fails if that peer is not reachable.
+    fn plan_link_test(
+        &self,
+        state: &State,
+        to: &PeerId,
+        id: String,
+        size: Option<SpeedTestSize>,
+    ) -> Result<(LinkTestPlan, Arc<dyn Link>), String> {
+        let member = state.members.others().find(|member| member.id == *to);
+        let (Some(link), Some(member)) = (&self.context.link, member) else {
+            return Err(format!("peer {to} is not reachable"));
+        };
+
+        let plan = LinkTestPlan {
+            id,
+            own: self.context.own.clone(),
+            to: to.clone(),
+            region: member.region.clone(),
+            size: size.unwrap_or_default(),
+        };
+        Ok((plan, Arc::clone(link)))
     }
 
     fn node_test_context(&self) -> NodeTestContext {
@@ -203,6 +207,21 @@ async fn run_catching_panic(test: impl Future<Output = Result<SpeedTestResult, S
         .await
         .unwrap_or_else(|panic| Err(format!("the test failed unexpectedly: {panic}")));
     SpeedEvent::Measured(Box::new(result))
+}
+
+/// Runs the speed test of a link. Dropping the sender of `stop` cancels the test.
+async fn measure_link(
+    plan: &LinkTestPlan,
+    link: &Arc<dyn Link>,
+    mut receipts: mpsc::Receiver<PartReceipt>,
+    progress: ProgressSender,
+    stop: oneshot::Receiver<()>,
+) -> Result<SpeedTestResult, String> {
+    tokio::select! {
+        biased;
+        _ = stop => Err(NOBODY_WAITS.to_owned()),
+        result = run_link_test(plan, link, &mut receipts, &progress) => Ok(result),
+    }
 }
 
 /// Runs the speed test of a node on a thread of its own. Dropping the sender of `stop` cancels the test.

@@ -317,33 +317,12 @@ impl OutlierDetector {
 
     /// Adds the new responses to the history of each node, and forgets what has expired.
     fn update_histories(&mut self, all_stats: &[NodeStats<'_>], now: Instant) {
-        let elapsed = self
-            .updated_at
-            .replace(now)
-            .map_or(Duration::ZERO, |before| now.saturating_duration_since(before));
+        let previous_update = self.updated_at.replace(now);
+        let elapsed = previous_update.map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
         let decay = self.decay_factor(all_stats, elapsed);
 
         for stats in all_stats {
-            let seen = (stats.finished, stats.failed);
-            let record = self
-                .nodes
-                .entry(stats.node)
-                .or_insert_with(|| OutlierHistory::new(seen));
-            if stats.is_suspect {
-                // The node may be down, so skip its responses until a health check has decided.
-                record.seen = seen;
-                continue;
-            }
-
-            let new_responses = record.add_responses(stats, decay);
-            self.total = self.total.add(new_responses);
-
-            let is_idle_backup = stats.is_backup && record.recent.finished < BACKUP_RESPONSES_MIN;
-            let has_exclusion_ended = record.excluded_until.is_some_and(|until| until <= now);
-            if !stats.is_in_use || is_idle_backup || has_exclusion_ended {
-                record.reset(now);
-            }
-            record.forget_old_exclusions(now);
+            self.update_node_history(stats, decay, now);
         }
 
         let has_removed_nodes = self.nodes.len() > all_stats.len();
@@ -356,6 +335,31 @@ impl OutlierDetector {
         for record in self.nodes.values_mut().filter(|record| record.failures_in_a_row == 0) {
             record.total_before = self.total;
         }
+    }
+
+    /// Adds the new responses of one node to its history and to the total of the pool. Resets the history if the node
+    /// is out of use or an idle backup, or if its exclusion has ended.
+    fn update_node_history(&mut self, stats: &NodeStats<'_>, decay: f64, now: Instant) {
+        let seen = (stats.finished, stats.failed);
+        let record = self
+            .nodes
+            .entry(stats.node)
+            .or_insert_with(|| OutlierHistory::new(seen));
+        if stats.is_suspect {
+            // The node may be down, so skip its responses until a health check has decided.
+            record.seen = seen;
+            return;
+        }
+
+        let new_responses = record.add_responses(stats, decay);
+        self.total = self.total.add(new_responses);
+
+        let is_idle_backup = stats.is_backup && record.recent.finished < BACKUP_RESPONSES_MIN;
+        let has_exclusion_ended = record.excluded_until.is_some_and(|until| until <= now);
+        if !stats.is_in_use || is_idle_backup || has_exclusion_ended {
+            record.reset(now);
+        }
+        record.forget_old_exclusions(now);
     }
 
     /// Returns the factor by which earlier responses lose weight in `elapsed`. All nodes use the same factor, so that
@@ -447,8 +451,8 @@ impl OutlierDetector {
 
     /// Returns the nodes to exclude, the worst first.
     fn find_outliers(&self, in_use: &[&NodeStats<'_>]) -> Vec<NodeKey> {
-        let records = || in_use.iter().filter_map(|stats| self.nodes.get(&stats.node));
-        let serving = || records().filter(|record| record.excluded_until.is_none());
+        let serving_record = |node: NodeKey| self.nodes.get(&node).filter(|record| record.excluded_until.is_none());
+        let serving = || in_use.iter().filter_map(|stats| serving_record(stats.node));
         let all_responses = serving().fold(ResponseCounts::default(), |sum, record| sum.add(record.recent));
 
         let rates: Vec<f64> = serving()
@@ -457,20 +461,20 @@ impl OutlierDetector {
             .collect();
         let rate_max = Self::usual_failure_rate_max(&rates);
 
-        let is_outlier = |record: &OutlierHistory| {
+        let mut outliers: Vec<(f64, NodeKey)> = Vec::new();
+        for stats in in_use.iter().filter(|stats| !stats.is_backup) {
+            let Some(record) = serving_record(stats.node) else {
+                continue;
+            };
             let other_nodes = all_responses.subtract(record.recent);
             let has_unusual_rate = rate_max.is_some_and(|limit| record.fails_significantly_above(limit, other_nodes));
-            has_unusual_rate || record.fails_beyond_chance(other_nodes, self.total)
-        };
+            if has_unusual_rate || record.fails_beyond_chance(other_nodes, self.total) {
+                outliers.push((record.recent.failure_rate(), stats.node));
+            }
+        }
 
-        let mut outliers: Vec<(f64, NodeKey)> = in_use
-            .iter()
-            .filter(|stats| !stats.is_backup)
-            .filter_map(|stats| Some((stats.node, self.nodes.get(&stats.node)?)))
-            .filter(|(_, record)| record.excluded_until.is_none() && is_outlier(record))
-            .map(|(node, record)| (record.recent.failure_rate(), node))
-            .collect();
-        outliers.sort_unstable_by(|a, b| b.0.total_cmp(&a.0).then(a.1.cmp(&b.1)));
+        outliers
+            .sort_unstable_by(|(rate_a, node_a), (rate_b, node_b)| rate_b.total_cmp(rate_a).then(node_a.cmp(node_b)));
         outliers.into_iter().map(|(_, node)| node).collect()
     }
 

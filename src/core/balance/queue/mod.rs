@@ -225,9 +225,10 @@ impl QueuePosition {
         };
         let WaiterState::Turn(offer) = waiter.state else { return };
 
-        // Releases are numbered. An unclaimed release after the start of this turn may have come too late for the try.
         let may_be_free = match required_node {
             Some((node, max_in_flight)) => node.has_free_slot(max_in_flight),
+            // Releases are numbered. If this turn began after release 7 and no request has claimed release 8, that slot
+            // may have become free just after this request looked for one.
             None => waiter.releases_before_turn < last_unclaimed_release,
         };
         if may_be_free {
@@ -237,6 +238,7 @@ impl QueuePosition {
 
         let wanted = required_node.map_or(ReleasedSlot::Anywhere, |(node, _)| ReleasedSlot::at(node));
         waiter.state = WaiterState::Tried(wanted);
+        // The next search for a request without a turn must not skip this request.
         state.turnless_from = state.turnless_from.min(self.ticket);
         state.end_turn();
 
@@ -380,16 +382,8 @@ impl QueueState {
             self.advance_to_first_fresh()?
         };
 
-        let from = from.max(first_eligible);
-        let mut in_order = self
-            .waiting
-            .range(from..)
-            .chain(self.waiting.range(first_eligible..from));
-        let next = in_order
-            .find(|(_, waiter)| waiter.may_get_turn(offer))
-            .map(|(&ticket, _)| ticket);
-        if let Some(next) = next {
-            return self.give_turn(next, offer);
+        if let Some(ticket) = self.find_next_in_turn(from, first_eligible, offer) {
+            return self.give_turn(ticket, offer);
         }
 
         // No sleeping request can use the slot. Record it, so that the requests that are trying right now try again if
@@ -401,6 +395,16 @@ impl QueueState {
             self.unclaimed_count += 1;
         }
         None
+    }
+
+    /// Returns the ticket of the first request that may get a turn for `offer`. The search begins at ticket `from`,
+    /// wraps around at the end of the queue, and skips all tickets before `first_eligible`.
+    fn find_next_in_turn(&self, from: u64, first_eligible: u64, offer: Option<SlotOffer>) -> Option<u64> {
+        let start = from.max(first_eligible);
+        let behind = self.waiting.range(start..);
+        let in_front = self.waiting.range(first_eligible..start);
+        let (&ticket, _) = behind.chain(in_front).find(|(_, waiter)| waiter.may_get_turn(offer))?;
+        Some(ticket)
     }
 
     /// Passes an unsuccessful turn on to the next request behind `ticket`. It ends once every request that may use the
