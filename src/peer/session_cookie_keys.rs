@@ -108,13 +108,14 @@ pub(super) fn cookie_key_child(
             let mut tables = shared_entries.subscribe();
             loop {
                 let own_ring = own_key.borrow_and_update().clone();
-                let needs_offer =
-                    own_ring.is_some() && shared_entries.is_kept_here() && shared_entries.table().get(SECRET).is_none();
-                if needs_offer
+                let key_to_offer = match &own_ring {
+                    Some(ring) if lacks_shared_key(&shared_entries) => Some(ring),
+                    _ => None,
+                };
+                if let Some(key) = key_to_offer
                     && has_asked_other_peers(&shared_entries)
-                    && let Some(own_ring) = &own_ring
                 {
-                    shared_entries.share(vec![key_offer(own_ring)]).await;
+                    shared_entries.share(vec![key_offer(key)]).await;
                 }
 
                 let table = Arc::clone(&tables.borrow_and_update());
@@ -124,21 +125,24 @@ pub(super) fn cookie_key_child(
                 {
                     // The winner comes last, because the key that is added last signs new cookies.
                     let offers = winner.losers.iter().chain([winner]);
-                    let mut ring = own_ring.clone();
-                    for key in offers.filter_map(|offer| offer.value.parse().ok()) {
-                        ring = ring.with_issuing(key);
-                    }
+                    let offered_keys = offers.filter_map(|offer| offer.value.parse().ok());
+                    let ring = offered_keys.fold(own_ring.clone(), |ring, key| ring.with_issuing(key));
                     keys.replace(CookieKeys::from_key_ring(&ring));
                 }
 
                 tokio::select! {
                     () = next_change(&mut tables) => {}
                     () = next_change(&mut own_key) => {}
-                    () = sleep(OFFER_PAUSE), if needs_offer => {}
+                    () = sleep(OFFER_PAUSE), if key_to_offer.is_some() => {}
                 }
             }
         },
     )
+}
+
+/// Returns true if this peer stores the shared entries, and they contain no key for cookies.
+fn lacks_shared_key(shared_entries: &SharedEntries) -> bool {
+    shared_entries.is_kept_here() && shared_entries.table().get(SECRET).is_none()
 }
 
 /// Returns the change that offers this peer's key to the cluster. An older offer has a higher precedence.
@@ -172,10 +176,7 @@ pub(super) fn load_or_create_own_cookie_key(folder: &DataFolder) -> Option<KeyRi
     let file = DurableFile::new(folder.path(), FILE, KEY_FILE_BYTES_MAX);
     match file.read() {
         Ok(None) => {}
-        Ok(Some(bytes)) => match std::str::from_utf8(&bytes)
-            .ok()
-            .and_then(|text| KeyRing::parse(text).ok())
-        {
+        Ok(Some(bytes)) => match parse_key_file(&bytes) {
             Some(ring) => return Some(ring),
             None => tracing::warn!(
                 file = %file.path().display(),
@@ -195,6 +196,16 @@ pub(super) fn load_or_create_own_cookie_key(folder: &DataFolder) -> Option<KeyRi
         }
     }
 
+    create_and_save_key(&file)
+}
+
+fn parse_key_file(bytes: &[u8]) -> Option<KeyRing> {
+    let text = std::str::from_utf8(bytes).ok()?;
+    KeyRing::parse(text).ok()
+}
+
+/// Creates a key and writes it to `file`. Returns the key even if it cannot be saved.
+fn create_and_save_key(file: &DurableFile) -> Option<KeyRing> {
     let key = ClusterKey::generate()?;
     if let Err(error) = file.replace(format!("{}\n", *key.to_text()).as_bytes()) {
         tracing::warn!(%error, "Cannot save the key for session cookies. Existing cookies become invalid when this \

@@ -170,34 +170,20 @@ impl PeerSettings {
         let wildcard = host.split_once('.').map(|(_, rest)| format!("*.{rest}"));
         let host_and_wildcard: Vec<&str> = [&host].into_iter().chain(&wildcard).map(String::as_str).collect();
 
-        // The cluster orders the certificates in the catalog. These are all names of the one that covers the host.
+        // If the cluster orders a certificate for the host from an authority, these are all names in that certificate.
         let ordered_names = catalog
             .certificates()
             .iter()
-            .map(|certificate| &certificate.names)
+            .map(|certificate| certificate.names.as_slice())
             .find(|names| names.iter().any(|name| host_and_wildcard.contains(&name.as_str())));
         let is_ordered = ordered_names.is_some();
-
-        // A listener also gets the ordered certificate if one of its certificate files shares any name with it. So a
-        // file for a.example is enough for b.example, if the cluster orders one certificate for both.
-        let mut sufficient_names = host_and_wildcard;
-        if let Some(names) = ordered_names {
-            sufficient_names.extend(names.iter().map(SiteName::as_str));
-        }
-        let has_sufficient_name = |file: &Certificate| sufficient_names.iter().any(|name| file.lists_name(name));
 
         let listeners = &self.proxy.listeners;
         let is_served = if listeners.is_empty() {
             // The listeners are unknown. If the catalog orders no certificates at all, assume that they use files.
             is_ordered || catalog.certificates().is_empty()
         } else {
-            listeners
-                .iter()
-                .filter_map(|listener| listener.tls.as_ref())
-                .any(|tls| {
-                    let gets_ordered = is_ordered && tls.server.uses_cluster_certificates();
-                    gets_ordered || tls.server.certificates().any(has_sufficient_name)
-                })
+            self.has_listener_with_certificate(&host_and_wildcard, ordered_names)
         };
         // Nodes have the certificates for connections that are not decrypted.
         if is_served || is_passed_through(catalog, &host) {
@@ -213,6 +199,24 @@ impl PeerSettings {
             "add the name to a [[certificate]], or run `evenkeel certificates import`"
         };
         Some(format!("there is no certificate for {host}; {advice}"))
+    }
+
+    /// Returns true if a listener has a certificate for one of `host_names`. `ordered_names`: all names in the
+    /// certificate that the cluster orders for the host, if it orders one.
+    fn has_listener_with_certificate(&self, host_names: &[&str], ordered_names: Option<&[SiteName]>) -> bool {
+        // A listener also gets the ordered certificate if one of its certificate files shares any name with it. So a
+        // file for a.example is enough for b.example, if the cluster orders one certificate for both.
+        let mut sufficient_names = host_names.to_vec();
+        if let Some(names) = ordered_names {
+            sufficient_names.extend(names.iter().map(SiteName::as_str));
+        }
+        let has_sufficient_name = |file: &Certificate| sufficient_names.iter().any(|name| file.lists_name(name));
+
+        let mut tls_settings = self.proxy.listeners.iter().filter_map(|listener| listener.tls.as_ref());
+        tls_settings.any(|tls| {
+            let gets_ordered = ordered_names.is_some() && tls.server.uses_cluster_certificates();
+            gets_ordered || tls.server.certificates().any(has_sufficient_name)
+        })
     }
 }
 

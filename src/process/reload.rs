@@ -181,18 +181,7 @@ impl SettingsReloader {
 
         // The catalog of the last reload may not be committed yet.
         let pending_file = running.peer().file_under_way();
-        // A change of another file, such as a renewed certificate, must not apply the catalog again: that would undo
-        // the changes that users have made to the catalog since.
-        let reloads_catalog = cause == ReloadCause::Signal || self.settings.peer.desired != new_settings.peer.desired;
-        let catalog_reload = if reloads_catalog {
-            self.apply_catalog(new_settings, pending_file.as_deref(), running)
-        } else {
-            let applies_catalog = false;
-            running
-                .peer()
-                .file_was_read(&new_settings.peer.desired, applies_catalog);
-            CatalogReload::Same
-        };
+        let catalog_reload = self.reload_catalog(new_settings, cause, pending_file.as_deref(), running);
 
         if let Some(listeners) = &bound_listeners {
             // New listeners may need routes from the same file to restrict their traffic, so they open only after the
@@ -396,17 +385,47 @@ impl SettingsReloader {
         true
     }
 
-    /// Applies the catalog in the settings file if this peer follows the file, and logs the result.
+    /// Records the catalog in the settings file, and applies it if this peer follows the file.
+    fn reload_catalog(
+        &mut self,
+        new_settings: &Settings,
+        cause: ReloadCause,
+        pending_file: Option<&JsonObject>,
+        running: &Peer,
+    ) -> CatalogReload {
+        let desired = &new_settings.peer.desired;
+        let is_edited = self.settings.peer.desired != *desired;
+        // A change of another file, such as a renewed certificate, must not apply the catalog again: that would undo
+        // the changes that users have made to the catalog since.
+        if self.settings.peer.follow_file && (is_edited || cause == ReloadCause::Signal) {
+            return self.apply_catalog(new_settings, pending_file, running);
+        }
+
+        let applies_catalog = false;
+        running.peer().file_was_read(desired, applies_catalog);
+        if !is_edited {
+            return CatalogReload::Same;
+        }
+
+        self.settings.peer.desired = Arc::clone(desired);
+        tracing::warn!(
+            "The catalog in the settings file changed, but the cluster keeps its own catalog. To compare and apply \
+             the file, run `evenkeel apply FILE`."
+        );
+        CatalogReload::LeftAlone
+    }
+
+    /// Sends the catalog in the settings file to the cluster, unless it lacks the pool of a listener. `pending_file`:
+    /// the catalog of an earlier reload that is not committed yet.
     fn apply_catalog(
         &mut self,
         new_settings: &Settings,
         pending_file: Option<&JsonObject>,
         running: &Peer,
     ) -> CatalogReload {
-        let follows_file = self.settings.peer.follow_file;
         let desired = &new_settings.peer.desired;
 
-        if follows_file && let Some((listener, pool)) = find_listener_without_pool(&new_settings.peer) {
+        if let Some((listener, pool)) = find_listener_without_pool(&new_settings.peer) {
             // The settings in effect keep the old catalog, so this one is checked again after any file changes.
             running.peer().file_was_read(desired, false);
             tracing::warn!(
@@ -417,28 +436,19 @@ impl SettingsReloader {
             return CatalogReload::LeftAlone;
         }
 
-        // With `follow_file`, the file also differs if users have changed the catalog since it was last read.
-        let differs = if follows_file {
-            let applied = running.peer().handles().catalog.applied();
-            encode_canonical(pending_file.unwrap_or(applied.desired())) != encode_canonical(desired)
-        } else {
-            self.settings.peer.desired != *desired
-        };
-        running.peer().file_was_read(desired, follows_file);
-        self.settings.peer.desired = Arc::clone(desired);
+        // Compare with the cluster and not with the previous file, because users may have changed the catalog since.
+        let applied = running.peer().handles().catalog.applied();
+        let cluster_catalog = pending_file.unwrap_or(applied.desired());
+        let is_same = encode_canonical(cluster_catalog) == encode_canonical(desired);
 
-        if !differs {
-            CatalogReload::Same
-        } else if follows_file {
-            tracing::info!("Settings reloaded: applying the catalog in the settings file");
-            CatalogReload::Applied
-        } else {
-            tracing::warn!(
-                "The catalog in the settings file changed, but the cluster keeps its own catalog. To compare and \
-                 apply the file, run `evenkeel apply FILE`."
-            );
-            CatalogReload::LeftAlone
+        let applies_catalog = true;
+        running.peer().file_was_read(desired, applies_catalog);
+        self.settings.peer.desired = Arc::clone(desired);
+        if is_same {
+            return CatalogReload::Same;
         }
+        tracing::info!("Settings reloaded: applying the catalog in the settings file");
+        CatalogReload::Applied
     }
 }
 

@@ -196,22 +196,22 @@ impl Attempts {
         }
 
         let is_first_retry = self.retries == 0;
-        let decision = if is_exempt_from_limit || (failure.is_unsent() && is_first_retry) {
-            RetryDecision::AtOnce
-        } else {
-            RetryDecision::AfterPause
-        };
-
         if failure.is_unsent() {
-            // The pool has not counted this retry yet, unlike that of a sent request, which counts with its permit.
+            // The pool counts a retry when it grants a retry permit, but an unsent request needs no permit.
             increment(&next.pool().live.retries);
         }
         if is_exempt_from_limit {
+            // Count the attempt without using up one of the retries.
             self.repeated = self.repeated.saturating_add(1);
-        } else {
-            self.count_retry();
+            return RetryDecision::AtOnce;
         }
-        decision
+
+        self.count_retry();
+        if failure.is_unsent() && is_first_retry {
+            RetryDecision::AtOnce
+        } else {
+            RetryDecision::AfterPause
+        }
     }
 
     /// Returns true if the request was tried at all healthy nodes except backup nodes, and at none of these. Then one

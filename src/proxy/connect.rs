@@ -17,6 +17,7 @@ use evenkeel_core::view::{NodeView, PickRequest, PickedNode};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, Connection};
 use tokio::io::AsyncWriteExt;
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::attempts::Attempts;
@@ -177,75 +178,43 @@ pub(crate) struct ConnectionNeeds {
     pub(crate) proxy_header: Option<Box<[u8]>>,
 }
 
+impl ConnectionNeeds {
+    /// Returns true if the request may share an HTTP/2 connection with other requests.
+    fn may_share(&self) -> bool {
+        self.head_bytes <= SHARED_HEAD_BYTES_MAX && self.proxy_header.is_none()
+    }
+}
+
 /// Returns a connection or an HTTP/2 stream for a request to a node, with its idle time if it is reused.
 ///
 /// With `alternatives`, a slow connection attempt may be given up for another node: see [`connect_or_fail_early`].
 pub(crate) async fn reuse_or_connect(
     worker: &Rc<Worker>,
     picked: &PickedNode,
-    ConnectionNeeds {
-        node_version,
-        head_bytes,
-        is_replayable,
-        fresh_only,
-        may_go_ahead,
-        proxy_header,
-    }: ConnectionNeeds,
+    needs: ConnectionNeeds,
     alternatives: Option<(&PickRequest<'_>, &Attempts)>,
 ) -> Result<(NodeConnection, Option<Duration>), ConnectError> {
-    let node = picked.node();
-    let settings = &worker.shared.settings.idle;
-    let protocol = if node_version.is_http2() {
+    let protocol = if needs.node_version.is_http2() {
         InnerProtocol::Http2
     } else {
         InnerProtocol::Http
     };
     let tls = UpstreamTls::for_picked_node(worker, picked, protocol)?;
 
-    let config = tls.as_ref().map(|tls| &tls.config);
-    let header = proxy_header.as_deref();
-    let may_share = head_bytes <= SHARED_HEAD_BYTES_MAX && header.is_none();
-    let reused = match (node_version, fresh_only) {
-        (HttpVersion::Http2, _) if may_share => {
-            worker.idle.borrow_mut().open_stream(node, config, sys::now(), settings)
-        }
-        (HttpVersion::Http1, false) => {
-            let mut idle = worker.idle.borrow_mut();
-            idle.take_reusable(node, config, header, sys::now(), is_replayable, settings)
-        }
-        _ => None,
-    };
-    if let Some((connection, idle_time)) = reused {
+    if let Some((connection, idle_time)) = take_from_pool(worker, picked.node(), &needs, tls.as_ref()) {
         // With `fresh_only`, this is a stream on a shared HTTP/2 connection, which counts as new.
-        let idle_time = if fresh_only { None } else { Some(idle_time) };
+        let idle_time = if needs.fresh_only { None } else { Some(idle_time) };
         return Ok((connection, idle_time));
     }
 
     // On the heap, so that requests over open connections do not need the memory.
-    let mut connecting = Box::pin(async {
-        let connect_timeout = picked.pool().settings().connect_timeout;
-        if node_version.is_http2() {
-            let opening = open_http2_connection(worker, node, connect_timeout, tls.as_ref(), header, may_share);
-            return timeout(opening_timeout(node, connect_timeout), opening)
-                .await
-                .unwrap_or(Err(ConnectError::Timeout(connect_timeout)));
-        }
-
-        increment(&node.live.counts.connections);
-        let connection = begin_connection(node, connect_timeout, tls.as_ref(), header, &worker.scratch).await?;
-        if may_go_ahead {
-            Ok(connection)
-        } else {
-            confirm(connection, connect_timeout).await
-        }
-    });
-
+    let mut connecting = Box::pin(connect_for_request(worker, picked, &needs, tls.as_ref()));
     let connection = match alternatives {
         Some((pick_request, attempts)) => {
             Box::pin(connect_or_fail_early(
                 worker,
                 picked,
-                is_replayable,
+                needs.is_replayable,
                 pick_request,
                 attempts,
                 connecting.as_mut(),
@@ -255,6 +224,54 @@ pub(crate) async fn reuse_or_connect(
         None => connecting.await,
     };
     Ok((connection?, None))
+}
+
+/// Takes an idle HTTP/1 connection, or opens a stream on a shared HTTP/2 connection. Also returns the idle time.
+fn take_from_pool(
+    worker: &Worker,
+    node: &NodeView,
+    needs: &ConnectionNeeds,
+    tls: Option<&UpstreamTls>,
+) -> Option<(NodeConnection, Duration)> {
+    let settings = &worker.shared.settings.idle;
+    let config = tls.map(|tls| &tls.config);
+    match needs.node_version {
+        HttpVersion::Http2 if needs.may_share() => {
+            worker.idle.borrow_mut().open_stream(node, config, sys::now(), settings)
+        }
+        HttpVersion::Http1 if !needs.fresh_only => {
+            let header = needs.proxy_header.as_deref();
+            let mut idle = worker.idle.borrow_mut();
+            idle.take_reusable(node, config, header, sys::now(), needs.is_replayable, settings)
+        }
+        _ => None,
+    }
+}
+
+/// Opens a connection for a request that has found none to reuse.
+async fn connect_for_request(
+    worker: &Rc<Worker>,
+    picked: &PickedNode,
+    needs: &ConnectionNeeds,
+    tls: Option<&UpstreamTls>,
+) -> Result<NodeConnection, ConnectError> {
+    let node = picked.node();
+    let header = needs.proxy_header.as_deref();
+    let connect_timeout = picked.pool().settings().connect_timeout;
+    if needs.node_version.is_http2() {
+        let opening = open_http2_connection(worker, node, connect_timeout, tls, header, needs.may_share());
+        return timeout(opening_timeout(node, connect_timeout), opening)
+            .await
+            .unwrap_or(Err(ConnectError::Timeout(connect_timeout)));
+    }
+
+    increment(&node.live.counts.connections);
+    let connection = begin_connection(node, connect_timeout, tls, header, &worker.scratch).await?;
+    if needs.may_go_ahead {
+        Ok(connection)
+    } else {
+        confirm(connection, connect_timeout).await
+    }
 }
 
 /// Returns a stream on a new HTTP/2 connection. Of several concurrent requests with `may_share`, only the first opens a
@@ -267,28 +284,15 @@ async fn open_http2_connection(
     proxy_header: Option<&[u8]>,
     may_share: bool,
 ) -> Result<NodeConnection, ConnectError> {
-    let mut waits = 0;
     // Other requests to the node wait until this guard is dropped.
-    let _opening_guard = loop {
-        if !may_share {
-            break None;
+    let _opening_guard = if may_share {
+        match wait_for_turn_to_open(worker, node, tls).await {
+            OpeningTurn::Granted(guard) => Some(guard),
+            OpeningTurn::WaitedTooOften => None,
+            OpeningTurn::OpenedByOther(stream) => return Ok(stream),
         }
-        let turn = worker.idle.borrow_mut().begin_opening(&node.live);
-        let mut other_opening = match turn {
-            Ok(guard) => break Some(guard),
-            Err(_) if waits >= OPENING_WAITS_MAX => break None,
-            Err(other_opening) => other_opening,
-        };
-
-        // Another request is opening a connection, and closes this channel when it is done.
-        let _ = other_opening.changed().await;
-        waits += 1;
-
-        let config = tls.map(|tls| &tls.config);
-        let settings = &worker.shared.settings.idle;
-        if let Some((stream, _)) = worker.idle.borrow_mut().open_stream(node, config, sys::now(), settings) {
-            return Ok(stream);
-        }
+    } else {
+        None
     };
 
     increment(&node.live.counts.connections);
@@ -312,6 +316,39 @@ async fn open_http2_connection(
         worker.idle.borrow_mut().share(&node.live, connection);
     }
     Ok(request_stream)
+}
+
+/// The result of waiting for the turn to open a shared HTTP/2 connection.
+enum OpeningTurn {
+    /// This request opens the connection. Other requests wait until the sender is dropped.
+    Granted(watch::Sender<()>),
+    /// This request opens a connection although another request is opening one too.
+    WaitedTooOften,
+    /// Another request has opened a connection, and this request has a stream on it.
+    OpenedByOther(NodeConnection),
+}
+
+/// Waits while other requests open an HTTP/2 connection to the node, at most [`OPENING_WAITS_MAX`] times.
+async fn wait_for_turn_to_open(worker: &Worker, node: &NodeView, tls: Option<&UpstreamTls>) -> OpeningTurn {
+    let mut waits = 0;
+    loop {
+        let turn = worker.idle.borrow_mut().begin_opening(&node.live);
+        let mut other_opening = match turn {
+            Ok(guard) => return OpeningTurn::Granted(guard),
+            Err(_) if waits >= OPENING_WAITS_MAX => return OpeningTurn::WaitedTooOften,
+            Err(other_opening) => other_opening,
+        };
+
+        // Another request is opening a connection, and closes this channel when it is done.
+        let _ = other_opening.changed().await;
+        waits += 1;
+
+        let config = tls.map(|tls| &tls.config);
+        let settings = &worker.shared.settings.idle;
+        if let Some((stream, _)) = worker.idle.borrow_mut().open_stream(node, config, sys::now(), settings) {
+            return OpeningTurn::OpenedByOther(stream);
+        }
+    }
 }
 
 /// Waits for the connection `connecting` to the picked node. The kernel of a frozen node still accepts connections, but
@@ -400,18 +437,10 @@ pub(crate) async fn begin_connection(
         },
     };
 
-    // Another peer, the carrier, connects to such a node on behalf of this peer.
     if node.settings().is_carried
         && let Some(&address) = node.addresses.first()
     {
-        let convert = |error| ConnectError::from_carrier(error, connect_timeout);
-        let (carrier, stream) = Carrier::open(node.live.best_trunk(), node.key, connect_timeout).map_err(convert)?;
-        let greeting = Box::pin(greet_node(Stream::Carried(stream), tls, proxy_header, scratch));
-        let Ok(greeted) = timeout(opening_timeout(node, connect_timeout), greeting).await else {
-            return Err(ConnectError::Timeout(connect_timeout));
-        };
-        // If the carrier has failed, its error is the cause of the failed greeting.
-        let stream = greeted.map_err(|error| carrier.error().map_or(error, convert))?;
+        let (stream, carrier) = connect_through_carrier(node, connect_timeout, tls, proxy_header, scratch).await?;
         return Ok(new_connection(stream, address, Some(carrier)));
     }
 
@@ -436,6 +465,26 @@ pub(crate) async fn begin_connection(
         time_left = time_left.saturating_sub(sys::now().saturating_duration_since(began));
     }
     Err(last_error)
+}
+
+/// Asks another peer, the carrier, to connect to the node on behalf of this peer. Then sends the PROXY header and
+/// performs the TLS handshake, if the node needs them.
+async fn connect_through_carrier(
+    node: &NodeView,
+    connect_timeout: Duration,
+    tls: Option<&UpstreamTls>,
+    proxy_header: Option<&[u8]>,
+    scratch: &ScratchBuffer,
+) -> Result<(Stream, Arc<Carrier>), ConnectError> {
+    let convert = |error| ConnectError::from_carrier(error, connect_timeout);
+    let (carrier, stream) = Carrier::open(node.live.best_trunk(), node.key, connect_timeout).map_err(convert)?;
+    let greeting = Box::pin(greet_node(Stream::Carried(stream), tls, proxy_header, scratch));
+    let Ok(greeted) = timeout(opening_timeout(node, connect_timeout), greeting).await else {
+        return Err(ConnectError::Timeout(connect_timeout));
+    };
+    // If the carrier has failed, its error is the cause of the failed greeting.
+    let stream = greeted.map_err(|error| carrier.error().map_or(error, convert))?;
+    Ok((stream, carrier))
 }
 
 async fn connect_to_address(
@@ -505,20 +554,10 @@ pub(crate) fn report_node_connect_failure(worker: &Worker, picked: &PickedNode, 
             }
             return;
         }
-        // The log and the health of the peer report this for as long as it lasts.
+        // A missing TLS profile or carrier is already reported in the log and in the health of this peer.
         ConnectError::Unready(_) | ConnectError::Trunk(_) => return,
         // This needs a warning, because a health check that only connects finds nothing wrong with the node.
-        ConnectError::Http2(_) => {
-            let is_tolerated = false;
-            let should_warn = node
-                .live
-                .counts
-                .mark_error_logged(ProtocolError::NotHttp.bit(is_tolerated));
-            if should_warn {
-                tracing::warn!(node = %node.settings().id, pool = %picked.pool().settings().name, %error,
-                    "Cannot use HTTP/2 with a node. Enable it there, or remove \"http2 = true\" from its pool.");
-            }
-        }
+        ConnectError::Http2(_) => warn_once_about_http2(picked, error),
         ConnectError::Timeout(_)
         | ConnectError::Late(_)
         | ConnectError::Failed(_)
@@ -537,6 +576,18 @@ pub(crate) fn report_node_connect_failure(worker: &Worker, picked: &PickedNode, 
             }
         }
         _ => worker.report_failed_node(node),
+    }
+}
+
+/// Logs that the node does not speak HTTP/2, unless that was logged for this node before.
+fn warn_once_about_http2(picked: &PickedNode, error: &ConnectError) {
+    let node = picked.node();
+    let is_tolerated = false;
+    let error_bit = ProtocolError::NotHttp.bit(is_tolerated);
+    let is_first_time = node.live.counts.mark_error_logged(error_bit);
+    if is_first_time {
+        tracing::warn!(node = %node.settings().id, pool = %picked.pool().settings().name, %error,
+            "Cannot use HTTP/2 with a node. Enable it there, or remove \"http2 = true\" from its pool.");
     }
 }
 

@@ -121,31 +121,37 @@ impl PeerProcess {
         // Binding takes the sockets, so further attempts need copies.
         let mut configured_sockets = stored.try_clone().unwrap_or_default();
         let obsolete_sockets = configured_sockets.take_except(&BoundSockets::configured_addresses(settings));
-        let mut result = BoundSockets::bind(settings, &mut stored);
+        let first_attempt = BoundSockets::bind(settings, &mut stored);
         drop(stored);
-        if result.is_ok() {
-            return result;
-        }
+        let mut last_error = match first_attempt {
+            Ok(sockets) => return Ok(sockets),
+            Err(error) => error,
+        };
 
         let Some(manager) = &mut self.manager else {
-            return result;
+            return Err(last_error);
         };
-        if !obsolete_sockets.is_empty() {
-            // If systemd does not respond, the address stays in use, which is reported below.
-            let _ = manager.remove_sockets(&obsolete_sockets);
-            drop(obsolete_sockets);
+        if obsolete_sockets.is_empty() {
+            self.close_stored_sockets();
+            return Err(last_error);
+        }
 
-            let deadline = sys::now() + REMOVAL_MAX;
-            while result.is_err() && sys::now() < deadline {
-                sleep(REMOVAL_CHECK_INTERVAL).await;
-                result = BoundSockets::bind(settings, &mut configured_sockets.try_clone().unwrap_or_default());
+        // If systemd does not respond, the address stays in use, which is reported below.
+        let _ = manager.remove_sockets(&obsolete_sockets);
+        drop(obsolete_sockets);
+
+        let deadline = sys::now() + REMOVAL_MAX;
+        while sys::now() < deadline {
+            sleep(REMOVAL_CHECK_INTERVAL).await;
+            let mut copies = configured_sockets.try_clone().unwrap_or_default();
+            match BoundSockets::bind(settings, &mut copies) {
+                Ok(sockets) => return Ok(sockets),
+                Err(error) => last_error = error,
             }
         }
 
-        if result.is_err() {
-            self.close_stored_sockets();
-        }
-        result
+        self.close_stored_sockets();
+        Err(last_error)
     }
 
     /// Lets systemd close the stored sockets, because this process cannot start, and ends. Clients should notice that,

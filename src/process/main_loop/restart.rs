@@ -40,6 +40,19 @@ async fn save_unreplicated_state(handles: &Handles) -> Result<(), String> {
     handles.limits.save().await
 }
 
+/// Fails if another peer is restarting. Otherwise saves the state that a restart would lose.
+async fn prepare_safe_restart(running: &Peer) -> Result<(), RestartError> {
+    let restarting_peers = running.peer().restarting_peers();
+    if !restarting_peers.is_empty() {
+        return Err(RestartError::OtherPeers(restarting_peers));
+    }
+    if let Err(error) = save_unreplicated_state(running.handles()).await {
+        let reason = format!("changes of users, certificates or bans would be lost, unless they are saved: {error}");
+        return Err(RestartError::Failed(reason));
+    }
+    Ok(())
+}
+
 impl PeerProcess {
     /// Restarts the peer in a new process, if possible. `request`: the request of the API; `None`: a signal asked for
     /// it.
@@ -111,15 +124,7 @@ impl PeerProcess {
 
         let peer = running.peer();
         if !force {
-            let restarting_peers = peer.restarting_peers();
-            if !restarting_peers.is_empty() {
-                return Err(RestartError::OtherPeers(restarting_peers));
-            }
-            if let Err(error) = save_unreplicated_state(running.handles()).await {
-                let reason =
-                    format!("changes of users, certificates or bans would be lost, unless they are saved: {error}");
-                return Err(RestartError::Failed(reason));
-            }
+            prepare_safe_restart(running).await?;
         }
 
         let sockets = running
@@ -136,25 +141,26 @@ impl PeerProcess {
             peer.take_restart_turn().await
         };
         let prepared = async { tokio::join!(taking_turn, successor.check_settings(&sockets)) };
-        let error = tokio::select! {
+        let outcome = tokio::select! {
             (peers_ahead, settings_check) = prepared => {
-                if !peers_ahead.is_empty() {
-                    RestartError::OtherPeers(peers_ahead)
-                } else if let Err(reason) = settings_check {
-                    RestartError::Failed(reason)
+                if peers_ahead.is_empty() {
+                    settings_check.map_err(RestartError::Failed)
                 } else {
-                    return Ok((successor, sockets));
+                    Err(RestartError::OtherPeers(peers_ahead))
                 }
             }
             () = self.stops.next() => {
                 *must_stop = true;
-                RestartError::Busy
+                Err(RestartError::Busy)
             }
         };
 
-        peer.announce_restart(false);
-        successor.kill().await;
-        Err(error)
+        if let Err(error) = outcome {
+            peer.announce_restart(false);
+            successor.kill().await;
+            return Err(error);
+        }
+        Ok((successor, sockets))
     }
 
     /// Lets the new process take the place of this one. If it fails before it accepts connections, this one goes on.

@@ -144,15 +144,7 @@ fn write_queued_lines(mut queue: mpsc::Receiver<Message>, mut sink: LogSink, sta
     while let Some(first) = queue.blocking_recv() {
         let line_count = fill_batch(first, &mut queue, &mut batch, &mut flush_requests, state);
 
-        let must_reopen = state.reopens.swap(false, Relaxed);
-        if must_reopen {
-            match sink.reopen() {
-                Ok(()) => tracing::info!(%to, "reopened the access log"),
-                Err(error) => {
-                    tracing::error!(%to, %error, "cannot reopen the access log; still writing to the old file");
-                }
-            }
-        }
+        reopen_if_requested(&mut sink, state, to);
 
         let lost = match sink.write(&batch) {
             Ok(()) => 0,
@@ -165,6 +157,7 @@ fn write_queued_lines(mut queue: mpsc::Receiver<Message>, mut sink: LogSink, sta
         state.counts.dropped_unwritable.fetch_add(lost, Relaxed);
         losses.report_dropped_lines(state.counts.dropped_full.load(Relaxed), to, sys::now());
 
+        // `fill_batch` leaves room in the batch only if it has emptied the queue.
         let is_queue_empty = batch.len() < BATCH_BYTES_MAX;
         batch.clear();
         for done in flush_requests.drain(..) {
@@ -177,6 +170,18 @@ fn write_queued_lines(mut queue: mpsc::Receiver<Message>, mut sink: LogSink, sta
                 reason = "waiting for the next line would cost a wake-up for each"
             )]
             thread::sleep(PAUSE);
+        }
+    }
+}
+
+fn reopen_if_requested(sink: &mut LogSink, state: &State, to: &LogDestination) {
+    let must_reopen = state.reopens.swap(false, Relaxed);
+    if must_reopen {
+        match sink.reopen() {
+            Ok(()) => tracing::info!(%to, "reopened the access log"),
+            Err(error) => {
+                tracing::error!(%to, %error, "cannot reopen the access log; still writing to the old file");
+            }
         }
     }
 }

@@ -82,7 +82,6 @@ impl CallTarget {
     pub(super) async fn pick_first(&self, request: &PickRequest<'_>) -> Result<PickedNode, CallError> {
         let caller = &*self.caller;
         let attempted = AttemptedNodes::default();
-        let pool_name = || request.pool.clone();
         let began = request.ask.now;
 
         let mut request = *request;
@@ -95,17 +94,8 @@ impl CallTarget {
                 }
                 // The picked node has failed and is only a last resort. A healthy node may still appear.
                 Ok(_) => {}
-                Err(NoNodeError::Unusable) => match caller.current_pool(request.pool) {
-                    Some(pool) if waited >= pool.settings().queue_timeout => {
-                        return Err(CallError::NoNode(pool_name()));
-                    }
-                    // A pool that does not exist yet has the default timeout.
-                    None if waited >= Pool::new(pool_name()).queue_timeout => {
-                        return Err(CallError::NoPool(pool_name()));
-                    }
-                    _ => {}
-                },
-                Err(_) => return Err(CallError::Busy(pool_name())),
+                Err(NoNodeError::Unusable) => self.check_queue_timeout(request.pool, waited)?,
+                Err(_) => return Err(CallError::Busy(request.pool.clone())),
             }
 
             sleep(LOOK_INTERVAL).await;
@@ -113,6 +103,16 @@ impl CallTarget {
             waited = request.ask.now.saturating_duration_since(began);
         }
         Err(CallError::Stopped)
+    }
+
+    /// Fails if a call has `waited` for a usable node for the whole `queue_timeout` of its pool.
+    fn check_queue_timeout(&self, pool_name: &PoolName, waited: Duration) -> Result<(), CallError> {
+        match self.caller.current_pool(pool_name) {
+            Some(pool) if waited >= pool.settings().queue_timeout => Err(CallError::NoNode(pool_name.clone())),
+            // A pool that does not exist yet has the default timeout.
+            None if waited >= Pool::new(pool_name.clone()).queue_timeout => Err(CallError::NoPool(pool_name.clone())),
+            _ => Ok(()),
+        }
     }
 
     /// Picks the node for a further attempt.

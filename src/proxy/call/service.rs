@@ -109,11 +109,28 @@ struct PendingCall<'s> {
 /// A failed attempt, with the error for the program if no other one follows.
 type Failure = (AttemptError, CallError);
 
+/// What follows a failed attempt.
+enum AfterFailure {
+    GiveUp,
+    RetrySameNode,
+    RetryOtherNode { counted_as: AttemptError },
+}
+
+/// The timers of a request that waits for the head of its response.
+struct ResponseWait {
+    sent_at: Instant,
+    /// The end of `response_timeout`, which starts again whenever the upload makes progress.
+    deadline: Instant,
+    next_check: Instant,
+    silence: SilenceMonitor,
+}
+
 impl PendingCall<'_> {
     /// Tries nodes until one gives a usable response or no retry is allowed. Returns the last response or error.
     async fn run(&mut self) -> Result<Response<PoolResponseBody>, CallError> {
         let caller = &self.service.target.caller;
         let mut picked = self.service.target.pick_first(&self.pick).await?;
+        // True for a retry at the same node, which must not reuse an idle connection.
         let mut fresh_only = false;
         let mut same_node_retries = 0;
 
@@ -138,27 +155,37 @@ impl PendingCall<'_> {
                     self.body.end_attempt();
                     sleep(caller.with_rng(retry_pause)).await;
                     picked = retry_node;
+                    fresh_only = false;
                 }
                 Err((_, error @ CallError::RequestBody(_))) => return Err(error),
-                Err((failure, error)) => {
-                    let counted_as = match failure.permitted_retry(&self.method, self.body.is_replayable()) {
-                        RetryTarget::No => return Err(error),
-                        RetryTarget::OtherNode => failure,
-                        RetryTarget::SameNode => {
-                            same_node_retries += 1;
-                            if self.may_repeat_at(&picked, failure, same_node_retries) {
-                                fresh_only = true;
-                                continue;
-                            }
-                            // Give up on this node as if it were unreachable, so that the retry needs no permit.
-                            AttemptError::Connect
-                        }
-                    };
-                    let retry_node = Box::pin(self.pick_after_failure(picked, counted_as)).await;
-                    picked = retry_node.ok_or(error)?;
+                Err((failure, error)) => match self.decide_retry(&picked, failure, &mut same_node_retries) {
+                    AfterFailure::GiveUp => return Err(error),
+                    AfterFailure::RetrySameNode => fresh_only = true,
+                    AfterFailure::RetryOtherNode { counted_as } => {
+                        let retry_node = Box::pin(self.pick_after_failure(picked, counted_as)).await;
+                        picked = retry_node.ok_or(error)?;
+                        fresh_only = false;
+                    }
+                },
+            }
+        }
+    }
+
+    /// Decides where to retry after a failure. Increments `same_node_retries` if the failure calls for the same node.
+    fn decide_retry(&self, picked: &PickedNode, failure: AttemptError, same_node_retries: &mut u32) -> AfterFailure {
+        match failure.permitted_retry(&self.method, self.body.is_replayable()) {
+            RetryTarget::No => AfterFailure::GiveUp,
+            RetryTarget::OtherNode => AfterFailure::RetryOtherNode { counted_as: failure },
+            RetryTarget::SameNode => {
+                *same_node_retries += 1;
+                if self.may_repeat_at(picked, failure, *same_node_retries) {
+                    return AfterFailure::RetrySameNode;
+                }
+                // Give up on this node as if it were unreachable, so that the retry needs no permit.
+                AfterFailure::RetryOtherNode {
+                    counted_as: AttemptError::Connect,
                 }
             }
-            fresh_only = false;
         }
     }
 
@@ -243,7 +270,7 @@ impl PendingCall<'_> {
         let request = Request::from_parts(self.head_for(picked, &connection), self.body.for_attempt());
         picked.count_request();
         let sent_at = sys::now();
-        let received = match &mut connection.sender {
+        let wait_result = match &mut connection.sender {
             Sender::Http1(sender) => {
                 self.wait_for_head(picked, sent_at, sender.try_send_request(request))
                     .await
@@ -254,26 +281,27 @@ impl PendingCall<'_> {
             }
         };
 
-        let exchange = match received {
-            Ok(exchange) => exchange,
+        let send_result = match wait_result {
+            Ok(send_result) => send_result,
             Err(failure) => {
-                // A firewall may have dropped the connection, while health checks pass on new ones.
+                // No response came in time. A firewall may have dropped this connection, while health checks pass on
+                // new connections.
                 caller.connections.discard(node, &connection.setup);
                 self.end_failed_attempt(picked, &connection, failure, sent_at);
                 return Err((failure, CallError::Timeout(node.settings().id.clone())));
             }
         };
-        match exchange {
-            Ok(response) => {
-                let now = sys::now();
-                let status = grpc_failure(response.headers()).unwrap_or(response.status().as_u16());
-                node.live.record_response_time(status, now - sent_at);
-                node.live.note_response(sent_at, now);
-                picked.pool().live.times.note(now - sent_at);
-                Ok((response, connection, status))
-            }
-            Err(error) => Err(self.handle_send_error(picked, &connection, error, sent_at)),
-        }
+        let response = match send_result {
+            Ok(response) => response,
+            Err(error) => return Err(self.handle_send_error(picked, &connection, error, sent_at)),
+        };
+
+        let now = sys::now();
+        let status = grpc_failure(response.headers()).unwrap_or(response.status().as_u16());
+        node.live.record_response_time(status, now - sent_at);
+        node.live.note_response(sent_at, now);
+        picked.pool().live.times.note(now - sent_at);
+        Ok((response, connection, status))
     }
 
     /// Returns the failure for an error of hyper. Unless the program's own body is the cause, also ends the attempt and
@@ -339,59 +367,82 @@ impl PendingCall<'_> {
         sent_at: Instant,
         head: impl Future<Output = T>,
     ) -> Result<T, AttemptError> {
-        let caller = &*self.service.target.caller;
-        let pool = picked.pool().settings();
-        let node = picked.node();
-        let live = &node.live;
-
         let mut head = pin!(head);
-        let mut deadline = sent_at + pool.response_timeout;
-        let mut silence = SilenceMonitor::for_call(sent_at, live);
-        let mut next_check = sent_at + LOOK_INTERVAL;
+        let mut wait = ResponseWait {
+            sent_at,
+            deadline: sent_at + picked.pool().settings().response_timeout,
+            next_check: sent_at + LOOK_INTERVAL,
+            silence: SilenceMonitor::for_call(sent_at, &picked.node().live),
+        };
+
         loop {
-            if let Ok(head) = timeout_at(next_check.min(deadline).into(), head.as_mut()).await {
+            let wake_at = wait.next_check.min(wait.deadline);
+            if let Ok(head) = timeout_at(wake_at.into(), head.as_mut()).await {
                 return Ok(head);
             }
 
             let now = sys::now();
-            if self.body.take_progress() {
-                deadline = now + pool.response_timeout;
-                silence = SilenceMonitor::for_call(now, live);
+            let has_upload_progressed = self.body.take_progress();
+            if has_upload_progressed {
+                wait.deadline = now + picked.pool().settings().response_timeout;
+                wait.silence = SilenceMonitor::for_call(now, &picked.node().live);
             }
-
-            next_check = now + LOOK_INTERVAL;
-            let mut is_silent = false;
-            if pool.avoid_silent_nodes && caller.with_view(|view| view.is_still_checked(node)) {
-                match silence.check_node(now, live, node.connect_time(), &picked.pool().live.times) {
-                    SilenceAction::Wait => {}
-                    SilenceAction::Suspect => caller.report_silent_node(node),
-                    SilenceAction::Repeat => is_silent = true,
-                }
-                next_check = next_check.min(silence.next_check());
-            }
-
-            // `picked` is a snapshot: the node may have gone down, begun to drain or been removed since.
-            let (may_work, drain_deadline) = caller.with_view(|view| match view.node_by_key(node.key) {
-                Some((_, current)) => (current.may_work(), current.drain_deadline()),
-                None => (false, None),
-            });
-            if drain_deadline.is_some_and(|cut_at| cut_at <= now) {
-                increment(&live.counts.drains_cut);
-                return Err(AttemptError::Drained);
-            }
-
-            let is_timed_out = now >= deadline;
-            let is_node_failing = is_silent || !may_work;
-            let retries_early = !is_timed_out && is_node_failing && self.may_retry_early(picked);
-            if retries_early && is_silent {
-                silence.record_retry(now, live);
-            }
-            if is_timed_out || retries_early {
-                increment(&live.counts.timeouts);
-                live.note_response_time(now - sent_at);
-                return Err(AttemptError::Timeout);
-            }
+            wait.next_check = now + LOOK_INTERVAL;
+            self.end_wait_if_due(picked, &mut wait, now)?;
         }
+    }
+
+    /// Fails if the request must stop waiting for its node, and counts the reason for that node.
+    fn end_wait_if_due(&self, picked: &PickedNode, wait: &mut ResponseWait, now: Instant) -> Result<(), AttemptError> {
+        let caller = &*self.service.target.caller;
+        let node = picked.node();
+        let is_silent = self.monitor_silence(picked, wait, now);
+
+        // `picked` is a snapshot: the node may have gone down, begun to drain or been removed since.
+        let (may_work, drain_deadline) = caller.with_view(|view| match view.node_by_key(node.key) {
+            Some((_, current)) => (current.may_work(), current.drain_deadline()),
+            None => (false, None),
+        });
+        if drain_deadline.is_some_and(|cut_at| cut_at <= now) {
+            increment(&node.live.counts.drains_cut);
+            return Err(AttemptError::Drained);
+        }
+
+        if now >= wait.deadline {
+            count_timeout(picked, now - wait.sent_at);
+            return Err(AttemptError::Timeout);
+        }
+
+        let is_node_failing = is_silent || !may_work;
+        if is_node_failing && self.may_retry_early(picked) {
+            if is_silent {
+                wait.silence.record_retry(now, &node.live);
+            }
+            count_timeout(picked, now - wait.sent_at);
+            return Err(AttemptError::Timeout);
+        }
+        Ok(())
+    }
+
+    /// Reports the node if it has stopped responding, and moves the next check earlier if necessary. Returns true if
+    /// the node has been silent for so long that the request may go to another node.
+    fn monitor_silence(&self, picked: &PickedNode, wait: &mut ResponseWait, now: Instant) -> bool {
+        let caller = &*self.service.target.caller;
+        let node = picked.node();
+        let pool = picked.pool();
+        let is_monitored = pool.settings().avoid_silent_nodes && caller.with_view(|view| view.is_still_checked(node));
+        if !is_monitored {
+            return false;
+        }
+
+        let action = wait
+            .silence
+            .check_node(now, &node.live, node.connect_time(), &pool.live.times);
+        if action == SilenceAction::Suspect {
+            caller.report_silent_node(node);
+        }
+        wait.next_check = wait.next_check.min(wait.silence.next_check());
+        action == SilenceAction::Repeat
     }
 
     /// Returns true if the request may give up on its node before the timeout, because another node can take it.
@@ -437,6 +488,13 @@ impl PendingCall<'_> {
         head.uri = Uri::from_parts(uri).unwrap_or_default();
         head
     }
+}
+
+/// Counts a timeout for the node, and records `waited` as its response time.
+fn count_timeout(picked: &PickedNode, waited: Duration) {
+    let live = &picked.node().live;
+    increment(&live.counts.timeouts);
+    live.note_response_time(waited);
 }
 
 /// Returns the kind of failure of a request that was sent.

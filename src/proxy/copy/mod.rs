@@ -273,28 +273,18 @@ impl Pump {
             let has_output = self.out_written < self.out.len() || self.direct > 0;
             if has_output {
                 self.waits_for = PumpSide::Sink;
-                match self.poll_write(cx, from, to) {
-                    Poll::Ready(written) => written.map_err(PumpError::Write)?,
-                    Poll::Pending => {
-                        self.full_reads = 0;
-                        return Poll::Pending;
-                    }
-                }
+                let Poll::Ready(written) = self.poll_write(cx, from, to) else {
+                    // The sink is slow, so this is no bulk transfer.
+                    self.full_reads = 0;
+                    return Poll::Pending;
+                };
+                written.map_err(PumpError::Write)?;
                 continue;
             }
 
             match self.state {
                 State::Done => return Poll::Ready(Ok(())),
-                State::Flushing => {
-                    self.waits_for = PumpSide::Sink;
-                    if self.encoder == Encoder::Frames {
-                        to.send_end(&self.trailers).map_err(PumpError::Write)?;
-                    }
-                    ready!(Pin::new(&mut *to).poll_flush(cx)).map_err(PumpError::Write)?;
-                    // Thousands of requests may wait for their response, and need this memory no longer.
-                    self.out = Vec::new();
-                    self.state = State::Done;
-                }
+                State::Flushing => ready!(self.poll_finish(cx, to))?,
                 State::Moving if self.encoder == Encoder::Keep && self.bytes_moved > replay_bytes_max as u64 => {
                     return Poll::Ready(Ok(()));
                 }
@@ -311,9 +301,27 @@ impl Pump {
                     }
                     ready!(self.poll_source(cx, from, to, buffers))?;
                 }
+                // The decoder has stopped before the end of the buffered input, and continues.
                 State::Moving => {}
             }
         }
+    }
+
+    /// Ends the body at the sink, and flushes the sink. When this succeeds, the pump is done.
+    fn poll_finish<B: AsyncWrite + Framed + Unpin>(
+        &mut self,
+        cx: &mut Context<'_>,
+        to: &mut B,
+    ) -> Poll<Result<(), PumpError>> {
+        self.waits_for = PumpSide::Sink;
+        if self.encoder == Encoder::Frames {
+            to.send_end(&self.trailers).map_err(PumpError::Write)?;
+        }
+        ready!(Pin::new(to).poll_flush(cx)).map_err(PumpError::Write)?;
+        // Thousands of requests may wait for their response, and need this memory no longer.
+        self.out = Vec::new();
+        self.state = State::Done;
+        Poll::Ready(Ok(()))
     }
 
     /// Takes more bytes from the source. A fast transfer is spliced by the kernel or gets a larger buffer. Ready if the
@@ -484,15 +492,10 @@ impl Pump {
     ) -> io::Result<()> {
         let data = &from.input.filled()[..len];
         self.bytes_moved += len as u64;
-        if let Some(replay_copy) = &mut self.replay_copy {
-            if replay_copy.len() + len <= replay_bytes_max || self.encoder == Encoder::Keep {
-                replay_copy.extend_from_slice(data);
-            } else {
-                self.replay_copy = None;
-            }
-        }
+        self.copy_for_replay(data, replay_bytes_max);
 
         if self.encoder == Encoder::Keep {
+            // This encoder has no output: it only collects the body in the replay copy.
             from.input.consume(len);
             return Ok(());
         }
@@ -511,6 +514,20 @@ impl Pump {
             self.direct = len;
         }
         Ok(())
+    }
+
+    /// Appends `data` to the replay copy, or drops a copy that would exceed `replay_bytes_max`. With
+    /// [`Encoder::Keep`], the copy is never dropped, because the data exists nowhere else.
+    fn copy_for_replay(&mut self, data: &[u8], replay_bytes_max: usize) {
+        let Some(replay_copy) = &mut self.replay_copy else {
+            return;
+        };
+        let fits = replay_copy.len() + data.len() <= replay_bytes_max;
+        if fits || self.encoder == Encoder::Keep {
+            replay_copy.extend_from_slice(data);
+        } else {
+            self.replay_copy = None;
+        }
     }
 
     /// Runs the compressor, and frames its output.

@@ -220,46 +220,31 @@ impl Explainer {
         }
 
         let view = self.view.load();
-        let expects_proxy_header = settings.proxy_protocol && settings.trusts(question.proxy.unwrap_or(question.from));
         let client = question.from.to_canonical();
         let server_name = question.server_name.as_deref().map(str::as_bytes);
         let is_passed_through = find_passthrough(&view, listener, client, server_name, &self.beside.geo, rng).is_some();
 
-        let header_error = match question.proxy {
-            None if expects_proxy_header => Some(ProxyHeaderError::Missing),
-            Some(_) if !expects_proxy_header => Some(ProxyHeaderError::Untrusted),
-            _ => None,
-        };
+        if let Some(end) = find_end_before_routes(listener, question, is_passed_through) {
+            let client_region = self.region_of(client).unwrap_or_else(|| view.regions().own().clone());
+            return Ok(Explanation {
+                view,
+                listener: settings.name.clone(),
+                client,
+                client_region,
+                routes: Vec::new(),
+                limits: Vec::new(),
+                end,
+            });
+        }
 
-        // Traffic that reaches the routes returns early. `end` is the action for traffic that stops before them.
-        let end = if let Some(error) = header_error {
-            ExplainedAction::Close(error)
-        } else {
-            match (&settings.protocol, &question.head) {
-                (Protocol::Http(http), Some(head)) if !is_passed_through => {
-                    let explanation = explain_request(listener, http, view, &self.beside, head, question.from, rng);
-                    return Ok(explanation);
-                }
-                (Protocol::Http(_), None) if !is_passed_through => ExplainedAction::Decrypt,
-                (Protocol::Proxy(proxy), _) if !proxy.admits(client) => ExplainedAction::Reset,
-                _ => {
-                    let is_decrypted = !is_passed_through;
-                    let explanation = explain_connection(listener, is_decrypted, view, &self.beside, question, rng);
-                    return Ok(explanation);
-                }
+        let is_decrypted = !is_passed_through;
+        let explanation = match (&settings.protocol, &question.head) {
+            (Protocol::Http(http), Some(head)) if is_decrypted => {
+                explain_request(listener, http, view, &self.beside, head, question.from, rng)
             }
+            _ => explain_connection(listener, is_decrypted, view, &self.beside, question, rng),
         };
-
-        let client_region = self.region_of(client).unwrap_or_else(|| view.regions().own().clone());
-        Ok(Explanation {
-            view,
-            listener: settings.name.clone(),
-            client,
-            client_region,
-            routes: Vec::new(),
-            limits: Vec::new(),
-            end,
-        })
+        Ok(explanation)
     }
 
     /// Returns the region of a client address, if the catalog or the GeoIP file has one.
@@ -267,13 +252,13 @@ impl Explainer {
         client_region(&self.view.load(), &self.beside.geo, client)
     }
 
-    /// Returns the listener that the question names. Without a name, it is the first one for the protocol, if possible
-    /// with the same scheme.
+    /// Returns the listener that the question names. Without a name, chooses among the listeners for the protocol, in
+    /// this order: one that routes a TLS handshake by its server name, one with the same scheme, or the first one.
     fn choose_listener(&self, question: &ExplainRequest) -> Result<Arc<OpenListener>, ExplainError> {
         let listeners = self.listeners.borrow();
         let protocol = if question.head.is_some() { "http" } else { "tcp" };
 
-        // A connection with a server name may also be one for HTTPS.
+        // A server name without a request describes a TLS handshake, which every listener with TLS accepts.
         let is_handshake = question.head.is_none() && question.server_name.is_some();
         let accepts = |listener: &OpenListener| {
             protocol_name(listener) == protocol || (is_handshake && listener.settings().tls.is_some())
@@ -299,10 +284,40 @@ impl Explainer {
             }
         }
 
-        let scheme = question.scheme.or(is_handshake.then_some(Scheme::Https));
-        let with_scheme = candidates().find(|listener| Some(listener.settings().scheme()) == scheme);
-        let chosen = with_scheme.or_else(|| candidates().next());
-        chosen.map(Arc::clone).ok_or(ExplainError::NoneTakes(protocol))
+        let default_scheme = is_handshake.then_some(Scheme::Https);
+        if let Some(scheme) = question.scheme.or(default_scheme)
+            && let Some(listener) = candidates().find(|listener| listener.settings().scheme() == scheme)
+        {
+            return Ok(Arc::clone(listener));
+        }
+
+        let first = candidates().next();
+        first.map(Arc::clone).ok_or(ExplainError::NoneTakes(protocol))
+    }
+}
+
+/// Returns the action for traffic whose explanation ends before the routes; `None`: the routes decide.
+fn find_end_before_routes(
+    listener: &OpenListener,
+    question: &ExplainRequest,
+    is_passed_through: bool,
+) -> Option<ExplainedAction> {
+    let settings = listener.settings();
+    let sender = question.proxy.unwrap_or(question.from);
+    let expects_proxy_header = settings.proxy_protocol && settings.trusts(sender);
+    let has_proxy_header = question.proxy.is_some();
+    if expects_proxy_header && !has_proxy_header {
+        return Some(ExplainedAction::Close(ProxyHeaderError::Missing));
+    }
+    if has_proxy_header && !expects_proxy_header {
+        return Some(ExplainedAction::Close(ProxyHeaderError::Untrusted));
+    }
+
+    match &settings.protocol {
+        // The question is only about a TLS handshake, so there is no request to route.
+        Protocol::Http(_) if question.head.is_none() && !is_passed_through => Some(ExplainedAction::Decrypt),
+        Protocol::Proxy(proxy) if !proxy.admits(question.from.to_canonical()) => Some(ExplainedAction::Reset),
+        _ => None,
     }
 }
 

@@ -191,27 +191,26 @@ impl RoutedRequest<'_> {
 /// Returns the reason why this request would not be retried at another node if its node does not respond. Returns
 /// `None` if it would be retried.
 fn find_no_retry_reason(request: &RequestHead, pool: &Pool) -> Option<NoRetryReason> {
-    let is_permitted =
-        |is_replayable| AttemptError::Timeout.permitted_retry(&request.method, is_replayable) == RetryTarget::OtherNode;
+    if !pool.avoid_silent_nodes {
+        return Some(NoRetryReason::Disabled);
+    }
+    if pool.retries == 0 {
+        return Some(NoRetryReason::NoRetries);
+    }
+    if request.expects_continue && !request.may_buffer_body(pool) {
+        // The client sends its body only after 100 (Continue), so a node that does not respond has nothing of it.
+        return None;
+    }
+
+    // Assume that the body can be sent again, to check the method alone.
+    let is_replayable = true;
+    if AttemptError::Timeout.permitted_retry(&request.method, is_replayable) != RetryTarget::OtherNode {
+        return Some(NoRetryReason::Method);
+    }
+
     // Only the real request shows whether a body without `Content-Length` is too long.
     let is_too_long = matches!(request.length, Length::Counted(length) if length > REPLAY_BYTES_MAX as u64);
-    let method_permits_retry = is_permitted(true);
-    let body_permits_retry = is_permitted(!is_too_long);
-
-    if !pool.avoid_silent_nodes {
-        Some(NoRetryReason::Disabled)
-    } else if pool.retries == 0 {
-        Some(NoRetryReason::NoRetries)
-    } else if request.expects_continue && !request.may_buffer_body(pool) {
-        // The client sends its body only after 100 (Continue), so a node that does not respond has nothing of it.
-        None
-    } else if !method_permits_retry {
-        Some(NoRetryReason::Method)
-    } else if !body_permits_retry {
-        Some(NoRetryReason::Body)
-    } else {
-        None
-    }
+    is_too_long.then_some(NoRetryReason::Body)
 }
 
 #[cfg(test)]

@@ -51,26 +51,31 @@ pub(crate) fn find_server_name(mut bytes: &[u8]) -> Option<Option<Arc<str>>> {
     }
 }
 
+/// Returns the server name in a complete ClientHello; `None`: the message has no valid name, or is malformed.
 fn name_in_hello(mut hello: &[u8]) -> Option<Arc<str>> {
     take(&mut hello, VERSION_AND_RANDOM_BYTES)?;
-    // The session id, the cipher suites and the compression methods.
-    for length_bytes in [1, 2, 1] {
-        take_with_length(&mut hello, length_bytes)?;
-    }
+    let _session_id = take_with_length(&mut hello, 1)?;
+    let _cipher_suites = take_with_length(&mut hello, 2)?;
+    let _compression_methods = take_with_length(&mut hello, 1)?;
 
     let mut extensions = take_with_length(&mut hello, 2)?;
-    loop {
-        let kind = take(&mut extensions, 2)?;
-        let mut content = take_with_length(&mut extensions, 2)?;
-        if kind == SERVER_NAME_EXTENSION {
-            // RFC 6066 section 3.
-            let mut names = take_with_length(&mut content, 2)?;
-            if take(&mut names, 1)? != HOST_NAME {
-                return None;
-            }
-            return parse_server_name(take_with_length(&mut names, 2)?);
+    while let Some(extension_type) = take(&mut extensions, 2) {
+        let content = take_with_length(&mut extensions, 2)?;
+        if extension_type == SERVER_NAME_EXTENSION {
+            return name_in_extension(content);
         }
     }
+    None
+}
+
+/// Returns the first name in a `server_name` extension (RFC 6066 section 3), if it is a valid host name.
+fn name_in_extension(mut content: &[u8]) -> Option<Arc<str>> {
+    let mut names = take_with_length(&mut content, 2)?;
+    let name_type = take(&mut names, 1)?;
+    if name_type != HOST_NAME {
+        return None;
+    }
+    parse_server_name(take_with_length(&mut names, 2)?)
 }
 
 fn take<'b>(bytes: &mut &'b [u8], count: usize) -> Option<&'b [u8]> {

@@ -69,6 +69,7 @@ pub(super) async fn accept(
     Some(Stream::Tls(Box::new(stream)))
 }
 
+/// Performs the TLS handshake with a client whose ClientHello is already in the input buffer of `stream`.
 async fn perform_handshake(
     worker: &Worker,
     tls: &ListenerTls,
@@ -83,21 +84,27 @@ async fn perform_handshake(
     };
 
     let accepted = accept_client_hello(input.filled(), &tcp);
+    // The buffer returns to the pool even if the ClientHello is invalid.
     input.consume(input.len());
     input.release_if_empty(&worker.buffers);
-    let (accepted, rest) = accepted?;
+    let (accepted, bytes_after_hello) = accepted?;
 
     let shared = &worker.shared.shared_tls;
     let hello = accepted.client_hello();
     let local_ip = || tcp.local_addr().ok().map(|address| address.ip());
-    let config = match shared.challenges().for_tls(&hello) {
+    let chosen_config = match shared.challenges().for_tls(&hello) {
+        // The client is a certificate authority that validates an ACME challenge.
         Some(challenge_config) => Ok(challenge_config),
         None => tls.server.with_shared(shared).choose(&hello, local_ip).cloned(),
     };
-    let config = config.inspect_err(|_| {
-        // The alert is the first data on this connection, so the kernel has room for it.
-        let _ = tcp.try_write(&UnrecognizedNameError::ALERT);
-    })?;
+    let config = match chosen_config {
+        Ok(config) => config,
+        Err(error) => {
+            // The alert is the first data on this connection, so the kernel has room for it.
+            let _ = tcp.try_write(&UnrecognizedNameError::ALERT);
+            return Err(error.into());
+        }
+    };
 
     let session = match accepted.into_connection(config) {
         Ok(session) => session,
@@ -107,7 +114,7 @@ async fn perform_handshake(
         Stream::Plain(tcp),
         Connection::Server(session),
         worker.scratch.clone(),
-        rest,
+        bytes_after_hello,
     );
 
     let handshake = poll_fn(|cx| stream.poll_handshake(cx)).await;

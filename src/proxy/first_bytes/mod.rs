@@ -121,14 +121,16 @@ impl Arrival {
         let timeout = time_until(deadline);
 
         if settings.trusts(self.info.client.ip()) {
-            if let Some(info) = read_header(worker, &mut self.client, timer, timeout).await? {
-                let Ok(acquired) = acquire_client_permit(&worker.shared.limiter, settings, info.client.ip()) else {
-                    increment(&listener.counts.connections_refused);
-                    return Err(ArrivalError::Closed);
-                };
-                *permit = acquired;
-                self.info = info;
-            }
+            let Some(info) = read_header(worker, &mut self.client, timer, timeout).await? else {
+                // The header names no client, so the proxy itself counts as the client.
+                return Ok(());
+            };
+            let Ok(client_permit) = acquire_client_permit(&worker.shared.limiter, settings, info.client.ip()) else {
+                increment(&listener.counts.connections_refused);
+                return Err(ArrivalError::Closed);
+            };
+            *permit = client_permit;
+            self.info = info;
             return Ok(());
         }
 
@@ -140,8 +142,9 @@ impl Arrival {
         }
 
         match read_ahead(&mut self.client, timer, &worker.buffers, timeout, ProxyVersion::detect).await {
-            Ok(Some(_)) => Err(ArrivalError::Header(ProxyHeaderError::Untrusted)),
+            Ok(Some(_header_version)) => Err(ArrivalError::Header(ProxyHeaderError::Untrusted)),
             Err(ReadAheadError::Timeout) => Err(ArrivalError::Timeout),
+            // The untrusted sender has sent no PROXY header, so it is an ordinary client.
             Ok(None) | Err(_) => Ok(()),
         }
     }
