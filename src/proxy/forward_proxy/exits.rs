@@ -80,6 +80,7 @@ impl ExitSearch<'_> {
             let mut picked = pick.map_err(|pick_error| last_error.unwrap_or(pick_error))?;
             picked.begin_relay();
 
+            // The limit on retries depends on the picked exit: for example, the first backup may exceed it.
             if let Some(error) = last_error {
                 let retry = attempts.decide_and_count_retry(&picked, attempt_error(error), &pick_request, sys::now());
                 if retry == RetryDecision::No {
@@ -97,9 +98,9 @@ impl ExitSearch<'_> {
                 Err(error) => error,
             };
 
-            let may_retry =
+            let may_pick_again =
                 attempts.record_failure_and_check_retry(&picked, attempt_error(error), &pick_request, sys::now());
-            if !may_retry {
+            if !may_pick_again {
                 return Err(error);
             }
             last_error = Some(error);

@@ -81,34 +81,14 @@ pub(crate) async fn serve(
     }
 
     let mut client = ProxyClient::new(stream, DeadlineTimer::new(began), &worker.buffers);
-    let opening = async {
-        let reading = client.read_request(async |login| authenticate(worker, settings, ip, login).await);
-        let request = timeout(REQUEST_TIMEOUT, reading)
-            .await
-            .unwrap_or(Err(ProxyError::GONE))?;
-        log_guard.record_destination(&request.destination.address);
-
-        let reaching = reach_destination(worker, listener, settings, &info, &request);
-        let reached =
-            run_until_disconnect(&mut client.stream, &mut client.timer, &worker.buffers, pin!(reaching)).await;
-        let (outbound, permits) = reached.unwrap_or(Err(ProxyError::GONE))?;
-        Ok::<_, ProxyError>((request.plain, outbound, permits))
+    let connection = ProxyConnection {
+        worker,
+        listener,
+        settings,
+        info: &info,
+        relayed: &relayed,
     };
-    let served = match opening.await {
-        // The permits count the connection against the limits of its routes until the transfer ends.
-        Ok((plain_request, outbound, _permits)) => {
-            let transfer = Transfer {
-                worker,
-                listener,
-                settings,
-                relayed: &relayed,
-            };
-            transfer
-                .run(&mut client, plain_request.as_ref(), outbound, &mut log_guard)
-                .await
-        }
-        Err(error) => Err(error),
-    };
+    let served = connection.serve_request(&mut client, &mut log_guard).await;
 
     if let Err(error) = served {
         log_guard.record_end(&relayed, error.exchange_end());
@@ -122,17 +102,52 @@ pub(crate) async fn serve(
     }
 }
 
-/// The transfer of data between a client and the destination that it has reached.
-struct Transfer<'a> {
+/// What the steps of serving an admitted client share.
+struct ProxyConnection<'a> {
     worker: &'a Worker,
     listener: &'a OpenListener,
     settings: &'a ForwardProxySettings,
+    info: &'a ConnectionInfo,
     relayed: &'a RelayedBytes<'a>,
 }
 
-impl Transfer<'_> {
+impl ProxyConnection<'_> {
+    /// Reads the request of the client, connects to its destination, and transfers the data.
+    async fn serve_request(
+        &self,
+        client: &mut ProxyClient<'_>,
+        log_guard: &mut ConnectionLogGuard<'_>,
+    ) -> Result<(), ProxyError> {
+        let request = self.read_request(client).await?;
+        log_guard.record_destination(&request.destination.address);
+
+        // The permits count the connection against the limits of its routes until the transfer ends.
+        let (outbound, _permits) = {
+            let reaching = pin!(reach_destination(
+                self.worker,
+                self.listener,
+                self.settings,
+                self.info,
+                &request
+            ));
+            let reached = run_until_disconnect(&mut client.stream, &mut client.timer, client.buffers, reaching).await;
+            reached.unwrap_or(Err(ProxyError::GONE))?
+        };
+        // A tunnel may stay open for hours, and does not need this memory.
+        drop(request.destination);
+
+        self.transfer(client, request.plain.as_ref(), outbound, log_guard).await
+    }
+
+    /// Reads the request and checks its login. A client that takes longer than [`REQUEST_TIMEOUT`] counts as gone.
+    async fn read_request(&self, client: &mut ProxyClient<'_>) -> Result<ProxyRequest, ProxyError> {
+        let ip = self.info.client.ip();
+        let reading = client.read_request(async |login| authenticate(self.worker, self.settings, ip, login).await);
+        timeout(REQUEST_TIMEOUT, reading).await.unwrap_or(Err(ProxyError::GONE))
+    }
+
     /// Forwards the `plain` request, or else relays a tunnel. Records the end, unless it returns an error.
-    async fn run(
+    async fn transfer(
         &self,
         client: &mut ProxyClient<'_>,
         plain: Option<&RequestHead>,

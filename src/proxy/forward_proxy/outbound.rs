@@ -33,6 +33,26 @@ pub(super) enum OpenTunnelError {
     Exit(io::Error),
 }
 
+impl OpenTunnelError {
+    fn from_socks_reply(code: u8) -> Self {
+        Self::Destination(match code {
+            socks::NOT_ALLOWED => ProxyError::NOT_ALLOWED,
+            socks::REFUSED => ProxyError::REFUSED,
+            socks::TIMED_OUT => ProxyError::TIMEOUT,
+            _ => ProxyError::UNREACHABLE,
+        })
+    }
+
+    fn from_http_status(status: u16) -> Self {
+        match status {
+            401 | 407 => Self::Exit(io::Error::other("the proxy rejects the user or the password")),
+            504 => Self::Destination(ProxyError::TIMEOUT),
+            500.. => Self::Destination(ProxyError::UNREACHABLE),
+            _ => Self::Destination(ProxyError::NOT_ALLOWED),
+        }
+    }
+}
+
 impl From<io::Error> for OpenTunnelError {
     fn from(error: io::Error) -> Self {
         Self::Exit(error)
@@ -63,14 +83,10 @@ impl Outbound {
 
         if exit.protocol == ExitProtocol::Socks5 {
             authenticate_socks5(io, exit.login.as_ref()).await?;
-            let error = match connect_socks5(io, to).await? {
-                socks::SUCCEEDED => return Ok(()),
-                socks::NOT_ALLOWED => ProxyError::NOT_ALLOWED,
-                socks::REFUSED => ProxyError::REFUSED,
-                socks::TIMED_OUT => ProxyError::TIMEOUT,
-                _ => ProxyError::UNREACHABLE,
+            return match connect_socks5(io, to).await? {
+                socks::SUCCEEDED => Ok(()),
+                code => Err(OpenTunnelError::from_socks_reply(code)),
             };
-            return Err(OpenTunnelError::Destination(error));
         }
 
         // A plain request gets a tunnel too, because the errors of an exit can then be told from those of a website.
@@ -79,14 +95,7 @@ impl Outbound {
             Err(refusal) if refusal.may_forward_requests() && request.plain.is_some() => {
                 self.is_tunnel = false;
             }
-            Err(refusal) => {
-                return Err(match refusal.status {
-                    401 | 407 => OpenTunnelError::Exit(io::Error::other("the proxy rejects the user or the password")),
-                    504 => OpenTunnelError::Destination(ProxyError::TIMEOUT),
-                    500.. => OpenTunnelError::Destination(ProxyError::UNREACHABLE),
-                    _ => OpenTunnelError::Destination(ProxyError::NOT_ALLOWED),
-                });
-            }
+            Err(refusal) => return Err(OpenTunnelError::from_http_status(refusal.status)),
         }
         Ok(())
     }

@@ -45,34 +45,17 @@ pub(super) async fn forward(
         ..
     } = client;
 
-    let decoder = Decoder::for_request(request, None);
-    let encoder = Encoder::new(request.length, HttpVersion::Http1);
-    let mut upload = Pump::until_close();
-    upload.restart(decoder, encoder, |out| {
-        write_request_head(request, exit, HeadWriter::new(HttpVersion::Http1, out));
-    });
+    let mut upload = Upload::new(request, exit);
     let mut download = Download::new();
 
-    let mut is_upload_over = false;
     let mut last_activity = None;
     let ended = poll_fn(|cx| {
         if let Some(end) = (limits.over)() {
             return Poll::Ready(end);
         }
 
-        if !is_upload_over {
-            match upload.poll(cx, client, &mut server.io, buffers, 0) {
-                // A server may respond without reading the whole request.
-                Poll::Ready(Ok(()) | Err(PumpError::Write(_))) => is_upload_over = true,
-                Poll::Ready(Err(_)) => return Poll::Ready(RelayEnd::Broken),
-                Poll::Pending => {}
-            }
-        }
-
-        let presence = if is_upload_over {
-            client.poll_presence_by_reading(cx, buffers)
-        } else {
-            ClientPresence::Here
+        let Ok(presence) = upload.advance(cx, client, &mut server.io, buffers) else {
+            return Poll::Ready(RelayEnd::Broken);
         };
         match download.poll(cx, server, &mut client.io, request, buffers) {
             Poll::Ready(end) => return Poll::Ready(end),
@@ -81,13 +64,12 @@ pub(super) async fn forward(
         }
 
         // The timer restarts whenever bytes have moved, or the client has closed its sending side.
-        let activity = Some((upload.progress() + download.pump.progress(), presence));
-        if activity != last_activity {
-            last_activity = activity;
-            let timeout = if presence == ClientPresence::Here {
-                limits.idle
-            } else {
-                HALF_CLOSED_TIMEOUT
+        let progress = upload.pump.progress() + download.pump.progress();
+        if last_activity != Some((progress, presence)) {
+            last_activity = Some((progress, presence));
+            let timeout = match presence {
+                ClientPresence::Here => limits.idle,
+                ClientPresence::Ended | ClientPresence::Gone => HALF_CLOSED_TIMEOUT,
             };
             timer.set_deadline(sys::now() + timeout);
         }
@@ -95,7 +77,7 @@ pub(super) async fn forward(
     })
     .await;
 
-    count_up(upload.bytes_written());
+    count_up(upload.pump.bytes_written());
     count_down(download.pump.bytes_written());
     match ended {
         RelayEnd::Closed => close_after_response(&mut client.io).await,
@@ -103,6 +85,45 @@ pub(super) async fn forward(
         _ => client.io.abort_on_close(),
     }
     Ok(ended)
+}
+
+/// A request on its way to the server.
+struct Upload {
+    pump: Pump,
+    /// True once the whole request is sent, or the server takes no more of it.
+    is_over: bool,
+}
+
+impl Upload {
+    fn new(request: &RequestHead, exit: Option<&ExitSettings>) -> Self {
+        let decoder = Decoder::for_request(request, None);
+        let encoder = Encoder::new(request.length, HttpVersion::Http1);
+        let mut pump = Pump::until_close();
+        pump.restart(decoder, encoder, |out| {
+            write_request_head(request, exit, HeadWriter::new(HttpVersion::Http1, out));
+        });
+        Self { pump, is_over: false }
+    }
+
+    /// Sends as much of the request as possible, and returns whether the client is still connected. Fails if the body
+    /// cannot be read from the client.
+    fn advance(
+        &mut self,
+        cx: &mut Context<'_>,
+        client: &mut BufferedStream<Stream>,
+        server: &mut Stream,
+        buffers: &BufferPool,
+    ) -> Result<ClientPresence, PumpError> {
+        if !self.is_over {
+            match self.pump.poll(cx, client, server, buffers, 0) {
+                // A server may respond without reading the whole request.
+                Poll::Ready(Ok(()) | Err(PumpError::Write(_))) => self.is_over = true,
+                Poll::Ready(Err(error)) => return Err(error),
+                Poll::Pending => return Ok(ClientPresence::Here),
+            }
+        }
+        Ok(client.poll_presence_by_reading(cx, buffers))
+    }
 }
 
 /// Writes the head of a request without the fields for the proxy. None is added that would reveal the client.
@@ -172,34 +193,42 @@ impl Download {
             }
 
             let mut head = ResponseHead::default();
-            let head_length = match self.reader.read_head(server.input.filled(), request, &mut head) {
-                Ok(Some(length)) => length,
+            let Ok(head_length) = self.reader.read_head(server.input.filled(), request, &mut head) else {
+                return Poll::Ready(RelayEnd::Broken);
+            };
+            let Some(head_length) = head_length else {
                 // The head is incomplete.
-                Ok(None) => match ready!(server.poll_fill(cx, buffers)) {
+                match ready!(server.poll_fill(cx, buffers)) {
                     Ok(0) | Err(_) => return Poll::Ready(RelayEnd::Broken),
                     Ok(_) => continue,
-                },
-                Err(_) => return Poll::Ready(RelayEnd::Broken),
+                }
             };
+
             // No upgrade (101) was requested. A 407 of the exit would look as if this proxy rejected the client.
             if matches!(head.status, 101 | 407) {
                 return Poll::Ready(RelayEnd::Broken);
             }
             server.input.consume(head_length);
 
-            self.has_final_head = head.status >= 200;
-            if self.has_final_head {
-                let plan = ResponsePlan::new(request, &head, false);
-                let date = httpdate::fmt_http_date(sys::wall_now());
-                let decoder = Decoder::for_response(head.length, Tolerance::Lenient);
-                self.pump.restart(decoder, plan.encoder, |out| {
-                    write_response_head(request, &head, plan, &date, None, out);
-                });
-            } else if !request.is_http10 {
-                self.pump.restart(Decoder::Ended, Encoder::Plain, |out| {
-                    write_interim_head(request, &head, out);
-                });
-            }
+            self.start_response(request, &head);
+        }
+    }
+
+    /// Gives the pump a response to pass on: a final head with its body, or an interim head. Clients of HTTP/1.0 get
+    /// no interim responses.
+    fn start_response(&mut self, request: &RequestHead, head: &ResponseHead) {
+        self.has_final_head = head.status >= 200;
+        if self.has_final_head {
+            let plan = ResponsePlan::new(request, head, false);
+            let date = httpdate::fmt_http_date(sys::wall_now());
+            let decoder = Decoder::for_response(head.length, Tolerance::Lenient);
+            self.pump.restart(decoder, plan.encoder, |out| {
+                write_response_head(request, head, plan, &date, None, out);
+            });
+        } else if !request.is_http10 {
+            self.pump.restart(Decoder::Ended, Encoder::Plain, |out| {
+                write_interim_head(request, head, out);
+            });
         }
     }
 }

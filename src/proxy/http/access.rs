@@ -101,6 +101,7 @@ pub(super) async fn authorize<'r, 'a: 'r>(
     if exchange.routed.requires_authorization {
         client_fields = Some(Box::new(exchange.request.fields.clone()));
 
+        // `authenticate` checks every login, but returns the user only if a route shows the dashboard.
         if let Some(user) = Box::pin(login::authenticate(context, exchange)).await? {
             destination = Destination::Dashboard(Some(Box::new(user)));
         }

@@ -6,7 +6,7 @@ use rustls::ProtocolVersion;
 
 use super::client_connection::{ClientConnection, ConnectionContext};
 use super::exchange::Exchange;
-use super::message::HttpVersion;
+use super::message::{HttpVersion, RequestHead};
 use crate::access_log::{AccessLog, AccessLogRecord, ExchangeEnd, ExchangeNote, LoggedRequest, TlsVersionName};
 use crate::relay::RelayEnd;
 use crate::stream::Stream;
@@ -122,47 +122,34 @@ pub(super) fn record_unreadable_request(context: &ConnectionContext<'_>, exchang
 /// Writes the exchange to the access log and exports its trace, where these are enabled. Then resets `exchange.note`
 /// for the next request. `has_request` is false if the head of the request could not be read.
 fn write_record(context: &ConnectionContext<'_>, exchange: &mut Exchange, log: Option<&AccessLog>, has_request: bool) {
+    let Some(note) = exchange.note.as_deref_mut() else {
+        return;
+    };
+    if has_request {
+        note.bytes_in += exchange.upload.bytes_moved();
+        note.bytes_out += exchange.download.body_bytes_sent();
+    }
+
+    let is_traced = note.trace.as_ref().is_some_and(RequestTrace::is_recorded);
+    if log.is_some() || is_traced {
+        log_and_export(context, exchange, log, has_request);
+    }
+    exchange.record(|note| *note = ExchangeNote::default());
+}
+
+/// Builds the record of the exchange, and passes it to the access log and to the exporter of traces.
+fn log_and_export(context: &ConnectionContext<'_>, exchange: &Exchange, log: Option<&AccessLog>, has_request: bool) {
     let ConnectionContext {
         worker,
         listener,
         origin,
         ..
     } = context;
-    let Exchange {
-        request,
-        response,
-        routed,
-        upload,
-        download,
-        began,
-        note,
-        ..
-    } = exchange;
-
-    let Some(note) = note.as_deref_mut() else { return };
-    if log.is_none() && !note.trace.as_ref().is_some_and(RequestTrace::is_recorded) {
-        *note = ExchangeNote::default();
-        return;
-    }
-
-    if has_request {
-        note.bytes_in += upload.bytes_moved();
-        note.bytes_out += download.body_bytes_sent();
-    }
+    let Exchange { routed, began, .. } = exchange;
+    let Some(note) = exchange.note.as_deref() else { return };
 
     let duration = sys::now().saturating_duration_since(*began);
     let wall = sys::wall_timestamp();
-    let logged = LoggedRequest {
-        method: request.method.as_bytes(),
-        authority: &request.authority,
-        target: &request.target,
-        fields: &request.fields,
-        protocol: match request.client_version {
-            HttpVersion::Http1 if request.is_http10 => "HTTP/1.0",
-            HttpVersion::Http1 => "HTTP/1.1",
-            HttpVersion::Http2 => "HTTP/2.0",
-        },
-    };
     let is_response_from_node = note.own.is_none();
     let record = AccessLogRecord {
         began: wall.checked_sub(duration).unwrap_or(wall),
@@ -177,8 +164,8 @@ fn write_record(context: &ConnectionContext<'_>, exchange: &mut Exchange, log: O
         listener: &listener.settings().name,
         route: routed.decision.end.as_ref().map(|entry| &entry.route.name),
         scheme: routed.scheme(listener).as_str(),
-        request: has_request.then_some(logged),
-        response: is_response_from_node.then_some(&response.fields),
+        request: has_request.then(|| describe_request(&exchange.request)),
+        response: is_response_from_node.then_some(&exchange.response.fields),
         tls: origin.tls,
         note,
     };
@@ -194,7 +181,20 @@ fn write_record(context: &ConnectionContext<'_>, exchange: &mut Exchange, log: O
     {
         traces.export(trace, &record, *began);
     }
-    *note = ExchangeNote::default();
+}
+
+fn describe_request(request: &RequestHead) -> LoggedRequest<'_> {
+    LoggedRequest {
+        method: request.method.as_bytes(),
+        authority: &request.authority,
+        target: &request.target,
+        fields: &request.fields,
+        protocol: match request.client_version {
+            HttpVersion::Http1 if request.is_http10 => "HTTP/1.0",
+            HttpVersion::Http1 => "HTTP/1.1",
+            HttpVersion::Http2 => "HTTP/2.0",
+        },
+    }
 }
 
 /// Returns the TLS version of a client connection.

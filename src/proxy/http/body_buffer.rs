@@ -9,7 +9,7 @@ use std::future::poll_fn;
 use std::ops::ControlFlow;
 use std::ops::ControlFlow::{Break, Continue};
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Poll, ready};
 use std::time::{Duration, Instant};
 
 use evenkeel_core::model::Pool;
@@ -19,7 +19,7 @@ use evenkeel_core::view::View;
 use tokio::io::sink;
 
 use super::body::{Decoder, Encoder};
-use super::body_memory::REQUEST_BUFFERS;
+use super::body_memory::{BodyMemory, REQUEST_BUFFERS};
 use super::client_connection::{ClientConnection, ConnectionContext};
 use super::encoded_message::EncodedMessage;
 use super::exchange::{Exchange, Replay};
@@ -61,52 +61,53 @@ pub(super) async fn read_body_ahead(
     connection: &mut ClientConnection<'_>,
     target: &UpstreamTarget<'_>,
 ) -> ControlFlow<Reply> {
-    let ClientConnection {
-        context,
-        client,
-        exchange: Exchange {
-            request, replay, grpc, ..
-        },
-        ..
-    } = &*connection;
-
-    let is_incomplete = match request.length {
-        Length::None | Length::UntilClose => false,
-        Length::Counted(length) => (client.input.len() as u64) < length,
-        Length::Chunked => true,
-    };
-    let is_unread = matches!(replay, Replay::Whole);
-    let may_read_ahead = is_incomplete && is_unread && grpc.is_none();
-    if !may_read_ahead {
+    if !has_body_to_read_ahead(connection) {
         return Continue(());
     }
 
     let find_pool = |view: &View| view.pool(&target.pool).map(|pool| Arc::clone(pool.settings()));
-    let Some(pool) = context.worker.with_view(find_pool) else {
+    let Some(pool) = connection.context.worker.with_view(find_pool) else {
         return Continue(());
     };
 
+    let request = &connection.exchange.request;
     let needs_length = request.length == Length::Chunked && pool.waits_for_body_length();
     if request.may_buffer_body(&pool) && (needs_length || REQUEST_BUFFERS.has_room()) {
-        // On the heap, so that other requests do not need the memory.
+        // Both futures are boxed, so that requests that skip this branch need no memory for them.
         if request.expects_continue {
             Box::pin(ask_for_body(connection)).await?;
         }
         Box::pin(read_body(connection, &pool, needs_length)).await?;
-
-        let ClientConnection { client, exchange, .. } = connection;
-        let Exchange { request, upload, .. } = exchange;
-        // Some applications know no chunks, and take a body without a length for an empty one.
-        if request.length == Length::Chunked && upload.is_done() && upload.trailers().is_empty() {
-            request.set_length(upload.bytes_moved());
-        }
-        exchange.stop_upload(client);
+        set_length_if_complete(&mut connection.exchange);
+        connection.exchange.stop_upload(&mut connection.client);
     }
 
-    if connection.exchange.request.length == Length::Chunked && !pool.http2 {
+    let node_gets_chunks = connection.exchange.request.length == Length::Chunked && !pool.http2;
+    if node_gets_chunks {
         increment(&connection.context.listener.counts.requests_chunked);
     }
     Continue(())
+}
+
+/// Returns true if more of the request body may arrive, nothing has read from it yet, and it is not part of a gRPC
+/// call.
+fn has_body_to_read_ahead(connection: &ClientConnection<'_>) -> bool {
+    let ClientConnection { client, exchange, .. } = connection;
+    let expects_more_bytes = match exchange.request.length {
+        Length::None | Length::UntilClose => false,
+        Length::Counted(length) => (client.input.len() as u64) < length,
+        Length::Chunked => true,
+    };
+    expects_more_bytes && matches!(exchange.replay, Replay::Whole) && exchange.grpc.is_none()
+}
+
+/// Gives a chunked request a length if its whole body was read and has no trailers. Some applications do not support
+/// chunks, and treat a body without a length as empty.
+fn set_length_if_complete(exchange: &mut Exchange) {
+    let Exchange { request, upload, .. } = exchange;
+    if request.length == Length::Chunked && upload.is_done() && upload.trailers().is_empty() {
+        request.set_length(upload.bytes_moved());
+    }
 }
 
 /// Sends 100 (Continue) to a client that waits for it.
@@ -125,72 +126,47 @@ async fn ask_for_body(connection: &mut ClientConnection<'_>) -> ControlFlow<Repl
 ///
 /// With `needs_length`, a lack of memory only pauses the reading, until the `buffer_wait` of the pool is over.
 async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool, needs_length: bool) -> ControlFlow<Reply> {
-    let buffer_bytes_max = usize::try_from(pool.buffer.min(BODY_BUFFERS_BYTES_MAX)).unwrap_or(usize::MAX);
     let ClientConnection {
         context,
         client,
         timer,
         exchange,
     } = connection;
-    let Exchange {
-        request,
-        routed,
-        upload,
-        body_memory,
-        ..
-    } = exchange;
-
-    let settings = context.settings;
     let began = sys::now();
-    upload.restart(Decoder::for_request(request, routed.max_body), Encoder::Keep, |_| {});
-
-    let (expected_bytes, wait_until) = match request.length {
-        Length::Counted(length) => (length.min(EXPECTED_MAX), None),
-        _ if needs_length => (0, Some(began + pool.buffer_wait)),
-        _ => (0, Some(began + UNKNOWN_LENGTH_WAIT)),
-    };
-    // A copy that grows step by step would take up to twice the memory.
-    upload.start_replay_copy(usize::try_from(expected_bytes).unwrap_or(0));
-    let is_stored_twice = pool.http2 || routed.keeps_body_copy(request);
-    let copies = if is_stored_twice { 2 } else { 1 };
+    start_collecting(exchange);
+    let limits = BufferLimits::new(exchange, pool, needs_length, began);
+    let Exchange {
+        upload, body_memory, ..
+    } = exchange;
 
     let mut deadlines = BodyDeadlines::new(began, None);
     poll_fn(|cx| {
         loop {
-            let may_grow = if needs_length { body_memory.claim_room() } else { true };
-            let allowed_bytes = if may_grow {
-                buffer_bytes_max
-            } else {
-                buffer_bytes_max.min(SMALL_BODY_BYTES)
-            };
             // The pump only collects the body. It is ready at the end, or once it has more than `allowed_bytes`.
+            let allowed_bytes = limits.claim_bytes(body_memory);
             let polled = upload.poll(cx, client, &mut sink(), &context.worker.buffers, allowed_bytes);
-            let has_memory = body_memory.grow_to(copies * upload.bytes_moved());
+            let has_memory = body_memory.grow_to(limits.copies * upload.bytes_moved());
 
             let now = sys::now();
-            let has_time = wait_until.is_none_or(|wait_until| now < wait_until);
-            let may_wait = has_time && (has_memory || needs_length);
-            let stopped_for_memory = !upload.is_done() && upload.bytes_moved() <= buffer_bytes_max as u64;
             let next_check = match polled {
                 Poll::Ready(Err(error)) => {
                     let reply = reply_for_body_error(context, &error);
                     return Poll::Ready(Break(reply.map_or(Reply::ClientGone, Reply::Last)));
                 }
-                Poll::Ready(Ok(())) if may_wait && stopped_for_memory => {
-                    // The wait for memory does not count against the client.
+                _ if !limits.may_wait(has_memory, now) => return Poll::Ready(Continue(())),
+                Poll::Ready(Ok(())) if limits.has_read_enough(upload) => return Poll::Ready(Continue(())),
+                Poll::Ready(Ok(())) => {
+                    // The pump has stopped for lack of memory. This wait does not count against the client.
                     deadlines.restart(now);
                     now + MEMORY_CHECK_INTERVAL
                 }
-                Poll::Pending if may_wait => {
+                Poll::Pending => {
                     deadlines.record_progress(upload.progress(), upload.waits_for(), now);
-                    deadlines.next_check(settings, upload, None)
+                    deadlines.next_check(context.settings, upload, None)
                 }
-                Poll::Ready(Ok(())) | Poll::Pending => return Poll::Ready(Continue(())),
             };
-            timer.set_deadline(wait_until.map_or(next_check, |wait_until| wait_until.min(next_check)));
-            if timer.poll(cx).is_pending() {
-                return Poll::Pending;
-            }
+            timer.set_deadline(limits.wait_until.map_or(next_check, |until| until.min(next_check)));
+            ready!(timer.poll(cx));
 
             if let Break(reply) = enforce_deadlines(context, upload, &mut deadlines, now) {
                 return Poll::Ready(Break(reply));
@@ -198,6 +174,77 @@ async fn read_body(connection: &mut ClientConnection<'_>, pool: &Pool, needs_len
         }
     })
     .await
+}
+
+/// Prepares the upload to collect the request body in memory.
+fn start_collecting(exchange: &mut Exchange) {
+    let Exchange {
+        request,
+        routed,
+        upload,
+        ..
+    } = exchange;
+    upload.restart(Decoder::for_request(request, routed.max_body), Encoder::Keep, |_| {});
+
+    // A copy that grows step by step would take up to twice the memory.
+    let expected_bytes = match request.length {
+        Length::Counted(length) => length.min(EXPECTED_MAX),
+        _ => 0,
+    };
+    upload.start_replay_copy(usize::try_from(expected_bytes).unwrap_or(0));
+}
+
+/// The memory and the time that reading one body ahead may take.
+struct BufferLimits {
+    bytes_max: usize,
+    /// How many times each byte of the body is stored.
+    copies: u64,
+    /// The time at which a body without a length is forwarded, even if it is incomplete.
+    wait_until: Option<Instant>,
+    /// True if a lack of memory pauses the reading, and false if it ends the reading.
+    waits_for_memory: bool,
+}
+
+impl BufferLimits {
+    fn new(exchange: &Exchange, pool: &Pool, needs_length: bool, began: Instant) -> Self {
+        let wait_until = match exchange.request.length {
+            Length::Counted(_) => None,
+            _ if needs_length => Some(began + pool.buffer_wait),
+            _ => Some(began + UNKNOWN_LENGTH_WAIT),
+        };
+        let is_stored_twice = pool.http2 || exchange.routed.keeps_body_copy(&exchange.request);
+        Self {
+            bytes_max: usize::try_from(pool.buffer.min(BODY_BUFFERS_BYTES_MAX)).unwrap_or(usize::MAX),
+            copies: if is_stored_twice { 2 } else { 1 },
+            wait_until,
+            waits_for_memory: needs_length,
+        }
+    }
+
+    /// Returns the size to which the body may grow now. A body that waits for memory first claims room in `memory`.
+    fn claim_bytes(&self, memory: &mut BodyMemory) -> usize {
+        if !self.waits_for_memory {
+            return self.bytes_max;
+        }
+
+        let has_room = memory.claim_room();
+        if has_room {
+            self.bytes_max
+        } else {
+            self.bytes_max.min(SMALL_BODY_BYTES)
+        }
+    }
+
+    /// Returns true if the request may go on waiting for the rest of its body.
+    fn may_wait(&self, has_memory: bool, now: Instant) -> bool {
+        let has_time = self.wait_until.is_none_or(|until| now < until);
+        has_time && (has_memory || self.waits_for_memory)
+    }
+
+    /// Returns true if the body has ended or exceeds the buffer.
+    fn has_read_enough(&self, upload: &Pump) -> bool {
+        upload.is_done() || upload.bytes_moved() > self.bytes_max as u64
+    }
 }
 
 /// Counts a timeout and breaks with its reply if the client has been idle for too long, or sends its body too slowly.

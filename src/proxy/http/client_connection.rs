@@ -7,8 +7,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::Poll;
-use std::time::Duration;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
 
 use evenkeel_core::balance::NodeActivity;
 use evenkeel_core::model::ConnectionInfo;
@@ -113,7 +113,7 @@ impl<'a> ClientConnection<'a> {
     /// upload with an early response can have any size.
     pub(crate) async fn close(&mut self) {
         let Self {
-            context: ConnectionContext { worker, settings, .. },
+            context: ConnectionContext { settings, .. },
             client,
             timer,
             ..
@@ -131,36 +131,32 @@ impl<'a> ClientConnection<'a> {
             return;
         }
 
-        // Discard input until the client closes too, is silent for `LINGER_SILENCE_MAX`, or `LINGER_MAX` is over.
         let began = sys::now();
         timer.set_deadline(began + LINGER_SILENCE_MAX);
-        poll_fn(|cx| {
-            loop {
-                let was_full = client.input.is_full();
-                let count = client.input.len();
-                client.input.consume(count);
-                if was_full {
-                    client.input.resize_if_empty(BufferSize::Large, &worker.buffers);
-                }
+        poll_fn(|cx| self.poll_discard_input(cx, began + LINGER_MAX)).await;
+    }
 
-                let is_silent = match client.poll_fill(cx, &worker.buffers) {
-                    Poll::Ready(Ok(1..)) => false,
-                    Poll::Ready(_) => return Poll::Ready(()),
-                    Poll::Pending => true,
-                };
-                if !is_silent {
-                    timer.set_deadline((sys::now() + LINGER_SILENCE_MAX).min(began + LINGER_MAX));
-                }
-
-                if timer.poll(cx).is_ready() {
-                    return Poll::Ready(());
-                }
-                if is_silent {
-                    return Poll::Pending;
-                }
+    /// Reads and discards input. Ready once the client closes its side, is silent for [`LINGER_SILENCE_MAX`], or the
+    /// time `until` has come.
+    fn poll_discard_input(&mut self, cx: &mut Context<'_>, until: Instant) -> Poll<()> {
+        let buffers = &self.context.worker.buffers;
+        loop {
+            let input = &mut self.client.input;
+            let was_full = input.is_full();
+            input.consume(input.len());
+            if was_full {
+                input.resize_if_empty(BufferSize::Large, buffers);
             }
-        })
-        .await;
+
+            match self.client.poll_fill(cx, buffers) {
+                Poll::Ready(Ok(0) | Err(_)) => return Poll::Ready(()),
+                Poll::Ready(Ok(_)) => self.timer.set_deadline((sys::now() + LINGER_SILENCE_MAX).min(until)),
+                Poll::Pending => return self.timer.poll(cx),
+            }
+            if self.timer.poll(cx).is_ready() {
+                return Poll::Ready(());
+            }
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use evenkeel_core::login::{Identity, is_named_in};
 use evenkeel_core::model::{Actions, TextPattern};
 use tokio::sync::oneshot;
@@ -15,7 +16,7 @@ use super::login::read_form;
 use super::message::{Length, Method, RequestHead};
 use super::reply::Reply;
 use super::status_reply::StatusReply;
-use crate::dashboard_request::{DashboardRequest, DashboardRole, DashboardUser};
+use crate::dashboard_request::{DashboardQueue, DashboardRequest, DashboardRole, DashboardUser};
 
 /// The headers that the dashboard gets, beside `Host`. It must not see the credentials of API users.
 const PASSED_FIELDS: [&str; 3] = ["content-type", "origin", "sec-fetch-site"];
@@ -56,16 +57,30 @@ pub(super) async fn show(connection: &mut ClientConnection<'_>, user: DashboardU
         return StatusReply::NO_FILE.into();
     };
 
-    let (reply, response) = oneshot::channel();
-    let queue = connection.context.worker.shared.dashboard.load_full();
-    let is_queued = queue.is_some_and(|queue| queue.try_send(DashboardRequest { request, user, reply }).is_ok());
-    if !is_queued {
-        return UNAVAILABLE.into();
+    match ask_dashboard(&connection.context.worker.shared.dashboard, request, user).await {
+        Some(response) => convert_response(&response),
+        None => UNAVAILABLE.into(),
     }
-    let Ok(Ok(response)) = timeout(RESPONSE_TIMEOUT, response).await else {
-        return UNAVAILABLE.into();
-    };
+}
 
+/// Queues a request and waits for the response. Returns `None` if the dashboard is not running, is overloaded, or does
+/// not respond in time.
+async fn ask_dashboard(
+    queue: &DashboardQueue,
+    request: http::Request<Vec<u8>>,
+    user: DashboardUser,
+) -> Option<http::Response<Bytes>> {
+    let (reply, response) = oneshot::channel();
+    queue
+        .load_full()?
+        .try_send(DashboardRequest { request, user, reply })
+        .ok()?;
+
+    let received = timeout(RESPONSE_TIMEOUT, response).await.ok()?;
+    received.ok()
+}
+
+fn convert_response(response: &http::Response<Bytes>) -> Reply {
     let mut fields = Fields::default();
     for (name, value) in response.headers() {
         if name != http::header::CONTENT_LENGTH {

@@ -110,10 +110,8 @@ fn add_to_failed_requests(
 ) -> Option<String> {
     let Exchange {
         request,
-        response,
         routed,
         timeline,
-        began,
         ..
     } = exchange;
 
@@ -138,17 +136,9 @@ fn add_to_failed_requests(
         let id = format!("{:012x}", context.worker.rng.borrow_mut().bits() >> 16);
         kept_id = Some(id.clone());
 
-        let printable = |bytes: &[u8]| {
-            if timeline.is_unreadable {
-                return String::new();
-            }
-            sanitize_line(&String::from_utf8_lossy(&bytes[..bytes.len().min(TEXT_BYTES_MAX)]))
-        };
-
-        let began = if timeline.is_unreadable { now } else { *began };
-        let last_attempt =
-            responding.map(|node| timeline.describe_attempt(node, format!("status {}", response.status)));
-        let attempts: Vec<NodeAttempt> = timeline.failed.iter().cloned().chain(last_attempt).collect();
+        let printable = |bytes: &[u8]| printable_request_part(exchange, bytes);
+        let began = if timeline.is_unreadable { now } else { exchange.began };
+        let attempts = list_attempts(exchange, responding);
         let elapsed_ms = now.saturating_duration_since(began).as_millis();
         FailedRequest {
             id,
@@ -166,4 +156,19 @@ fn add_to_failed_requests(
         }
     });
     kept_id
+}
+
+/// Returns a part of the request head as one short line, which is empty if the head could not be read.
+fn printable_request_part(exchange: &Exchange, bytes: &[u8]) -> String {
+    if exchange.timeline.is_unreadable {
+        return String::new();
+    }
+    sanitize_line(&String::from_utf8_lossy(&bytes[..bytes.len().min(TEXT_BYTES_MAX)]))
+}
+
+/// Returns the failed attempts of a request, followed by the attempt at the `responding` node.
+fn list_attempts(exchange: &Exchange, responding: Option<&PickedNode>) -> Vec<NodeAttempt> {
+    let Exchange { response, timeline, .. } = exchange;
+    let last_attempt = responding.map(|node| timeline.describe_attempt(node, format!("status {}", response.status)));
+    timeline.failed.iter().cloned().chain(last_attempt).collect()
 }

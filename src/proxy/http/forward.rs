@@ -183,10 +183,7 @@ pub(super) fn write_forwarded_fields(
 
     // If a trusted proxy describes the client only in `X-Forwarded-*`, `Forwarded` would contain the address of the
     // proxy and the scheme of its connection. Programs that prefer `Forwarded` would take these for the client's.
-    let has_trusted_value = |known| origin.trusted && head.fields.values(known).any(|value| !value.is_empty());
-    let has_x_forwarded =
-        has_trusted_value(KnownField::XForwardedFor) || has_trusted_value(KnownField::XForwardedProto);
-    if has_x_forwarded && !has_trusted_value(KnownField::Forwarded) {
+    if origin.trusted && uses_only_x_forwarded(head) {
         return;
     }
 
@@ -194,6 +191,14 @@ pub(super) fn write_forwarded_fields(
         write_trusted_chain(head, origin, KnownField::Forwarded, out);
         write_forwarded_element(head, origin, sender, out);
     });
+}
+
+/// Returns true if a request has `X-Forwarded-For` or `X-Forwarded-Proto`, but no `Forwarded`. Empty fields do not
+/// count.
+fn uses_only_x_forwarded(head: &RequestHead) -> bool {
+    let has_value = |field| head.fields.values(field).any(|value| !value.is_empty());
+    let has_x_forwarded = has_value(KnownField::XForwardedFor) || has_value(KnownField::XForwardedProto);
+    has_x_forwarded && !has_value(KnownField::Forwarded)
 }
 
 /// Writes the values that a trusted sender has given to a field, each followed by a comma.

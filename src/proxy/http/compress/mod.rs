@@ -188,6 +188,7 @@ pub(super) fn start_compression(
     let algorithm = match decide_compression(settings, request, response) {
         CompressionDecision::AsItIs => return None,
         CompressionDecision::NotForThis => {
+            // Other clients get this response compressed, so caches must tell the clients apart.
             add_vary(&mut response.fields);
             return None;
         }
@@ -205,23 +206,18 @@ pub(super) fn start_compression(
     Some(Codec::new(algorithm, settings.level, permit))
 }
 
+/// Decides whether a response is suitable for compression, and which algorithm this client gets.
 fn decide_compression(settings: &Compression, request: &RequestHead, response: &ResponseHead) -> CompressionDecision {
     let request_fields = &request.fields;
     let fields = &response.fields;
 
     let has = |name: &str| fields.first_value(name.as_bytes()).is_some();
-    let is_partial = matches!(response.status, 204 | 205 | 206 | 304) || has("content-range");
+    let is_empty_or_partial = matches!(response.status, 204 | 205 | 206 | 304) || has("content-range");
     // A digest of the original bytes would be wrong for the compressed ones.
     let has_digest = ["content-digest", "repr-digest", "digest", "content-md5"]
         .into_iter()
         .any(has);
-    if request.is_http10
-        || is_partial
-        || has_digest
-        || is_encoded(fields)
-        || forbids_transform(request_fields)
-        || forbids_transform(fields)
-    {
+    if is_empty_or_partial || has_digest || rules_out_compression(request, fields) {
         return CompressionDecision::AsItIs;
     }
 
@@ -243,6 +239,14 @@ fn decide_compression(settings: &Compression, request: &RequestHead, response: &
         return CompressionDecision::AsItIs;
     }
     negotiate_algorithm(settings, request_fields).map_or(CompressionDecision::NotForThis, CompressionDecision::By)
+}
+
+/// Returns true if the client uses HTTP/1.0, the response is already encoded, or either side sends `no-transform`.
+fn rules_out_compression(request: &RequestHead, response_fields: &Fields) -> bool {
+    request.is_http10
+        || is_encoded(response_fields)
+        || forbids_transform(&request.fields)
+        || forbids_transform(response_fields)
 }
 
 /// Returns the compression algorithm for a client that sends these fields. Returns `None` if the client accepts none.
@@ -267,11 +271,8 @@ fn revalidates_compressed_response(settings: &Compression, request: &RequestHead
     let is_other_type = fields
         .first_value(b"content-type")
         .is_some_and(|content_type| !settings.types.iter().any(|pattern| pattern.matches(content_type)));
-    if request.is_http10
-        || is_other_type
-        || is_encoded(fields)
-        || forbids_transform(request_fields)
-        || forbids_transform(fields)
+    if is_other_type
+        || rules_out_compression(request, fields)
         || negotiate_algorithm(settings, request_fields).is_none()
     {
         return false;
@@ -282,17 +283,21 @@ fn revalidates_compressed_response(settings: &Compression, request: &RequestHead
     let Some(strong_tag) = fields.first_value(b"etag").filter(|tag| tag.starts_with(b"\"")) else {
         return true;
     };
-    let mut client_has_original_tag = false;
+    !has_only_strong_form(request_fields, strong_tag)
+}
+
+/// Returns true if `If-None-Match` contains `strong_tag`, and never with the prefix `W/`.
+fn has_only_strong_form(request_fields: &Fields, strong_tag: &[u8]) -> bool {
+    let mut contains_tag = false;
     for value in field_values(request_fields, b"if-none-match") {
         for start in memchr::memmem::find_iter(value, strong_tag) {
-            let client_has_weakened_tag = value[..start].ends_with(b"W/");
-            if client_has_weakened_tag {
-                return true;
+            if value[..start].ends_with(b"W/") {
+                return false;
             }
-            client_has_original_tag = true;
+            contains_tag = true;
         }
     }
-    !client_has_original_tag
+    contains_tag
 }
 
 /// Returns the values of all fields with this name, in upper or lower case.
@@ -361,41 +366,56 @@ fn choose_algorithm<'a>(
     values: impl Iterator<Item = &'a [u8]>,
     order: &[CompressionAlgorithm],
 ) -> Option<CompressionAlgorithm> {
-    let mut weights: [Option<u16>; CompressionAlgorithm::ALL.len()] = [None; CompressionAlgorithm::ALL.len()];
-    let mut identity_weight = None;
-    let mut wildcard_weight = None;
-
-    for item in fields::list_elements(values) {
-        let mut parts = item.split(|&byte| byte == b';').map(<[u8]>::trim_ascii);
-        let name = parts.next().unwrap_or_default();
-        // Malformed elements are ignored.
-        let Some(weight) = parse_weight(parts) else { continue };
-
-        if name == b"*" {
-            wildcard_weight = Some(weight);
-        } else if name.eq_ignore_ascii_case(b"identity") {
-            identity_weight = Some(weight);
-        } else if let Some(index) = CompressionAlgorithm::ALL
-            .iter()
-            .position(|algorithm| matches_coding_name(*algorithm, name))
-        {
-            weights[index] = Some(weight);
-        }
-    }
-
-    let weight_of = |algorithm: CompressionAlgorithm| weights[algorithm as usize].or(wildcard_weight).unwrap_or(0);
+    let weights = EncodingWeights::parse(values);
     let best_weight = order
         .iter()
-        .map(|&algorithm| weight_of(algorithm))
+        .map(|&algorithm| weights.weight_of(algorithm))
         .max()
         .filter(|&weight| weight > 0)?;
-    if identity_weight.is_some_and(|weight| weight > best_weight) {
+    if weights.identity.is_some_and(|weight| weight > best_weight) {
         return None;
     }
     order
         .iter()
         .copied()
-        .find(|&algorithm| weight_of(algorithm) == best_weight)
+        .find(|&algorithm| weights.weight_of(algorithm) == best_weight)
+}
+
+/// The weights (`q`) in `Accept-Encoding`. `None` means that the client does not list the coding.
+#[derive(Default)]
+struct EncodingWeights {
+    by_algorithm: [Option<u16>; CompressionAlgorithm::ALL.len()],
+    identity: Option<u16>,
+    wildcard: Option<u16>,
+}
+
+impl EncodingWeights {
+    fn parse<'a>(values: impl Iterator<Item = &'a [u8]>) -> Self {
+        let mut weights = Self::default();
+        for item in fields::list_elements(values) {
+            let mut parts = item.split(|&byte| byte == b';').map(<[u8]>::trim_ascii);
+            let name = parts.next().unwrap_or_default();
+            // Malformed elements are ignored.
+            let Some(weight) = parse_weight(parts) else { continue };
+
+            if name == b"*" {
+                weights.wildcard = Some(weight);
+            } else if name.eq_ignore_ascii_case(b"identity") {
+                weights.identity = Some(weight);
+            } else if let Some(algorithm) = CompressionAlgorithm::ALL
+                .into_iter()
+                .find(|&algorithm| matches_coding_name(algorithm, name))
+            {
+                weights.by_algorithm[algorithm as usize] = Some(weight);
+            }
+        }
+        weights
+    }
+
+    /// Returns the weight of an algorithm, which is 0 if the client does not accept it.
+    fn weight_of(&self, algorithm: CompressionAlgorithm) -> u16 {
+        self.by_algorithm[algorithm as usize].or(self.wildcard).unwrap_or(0)
+    }
 }
 
 fn matches_coding_name(algorithm: CompressionAlgorithm, name: &[u8]) -> bool {

@@ -6,6 +6,7 @@
 
 mod request_head;
 
+use std::net::IpAddr;
 use std::ops::ControlFlow;
 use std::ops::ControlFlow::{Break, Continue};
 use std::pin::pin;
@@ -16,6 +17,7 @@ use evenkeel_core::model::bounds::EXTERNAL_CHECK_ANSWER_BYTES_MAX;
 use evenkeel_core::model::{ExternalAuth, FieldName};
 use evenkeel_core::route::RouteEntry;
 use evenkeel_core::sys;
+use evenkeel_core::view::{PickRequest, PickedNode};
 use tokio::time::timeout_at;
 
 use self::request_head::build_request_head;
@@ -23,6 +25,7 @@ use super::client_connection::{ClientConnection, ConnectionContext};
 use super::exchange::Exchange;
 use super::fields::{Fields, KnownField};
 use super::local_reply::{AuthorizationResponse, LocalReply};
+use super::message::RequestHead;
 use super::pick_inputs::PickInputs;
 use super::reply::Reply;
 use super::retry::{AttemptError, RetryTarget};
@@ -33,6 +36,7 @@ use crate::client_disconnect::run_until_disconnect;
 use crate::listener_counters::increment;
 use crate::pick::{pick_next_now, pick_or_wait};
 use crate::upstream_target::UpstreamTarget;
+use crate::worker::Worker;
 
 /// Response fields that the client does not get if the authorization server rejects its request, apart from those of
 /// the connection: the peer writes them itself.
@@ -50,7 +54,7 @@ pub(super) async fn authorize(connection: &mut ClientConnection<'_>) -> ControlF
     for entry in routes {
         let Some(check) = &entry.route.then.check else { continue };
         let until = sys::now() + check.timeout;
-        let response = match send_with_retries(connection, &entry, check, until).await {
+        let response = match request_authorization(connection, &entry, check, until).await {
             Some(Ok(response)) => response,
             Some(Err(failure)) => {
                 tracing::debug!(route = %entry.route.name, pool = %check.pool, ?failure, "An authorization failed.");
@@ -114,9 +118,9 @@ fn copy_cookies(response: &Fields, out: &mut Vec<Vec<u8>>) {
     }
 }
 
-/// Sends an authorization request, with retries at other nodes, until a node responds with a status below 500. Returns
-/// `None` if the client has disconnected.
-async fn send_with_retries(
+/// Builds the authorization request for one route, sends it, and returns the response. Returns `None` if the client
+/// disconnects first.
+async fn request_authorization(
     connection: &mut ClientConnection<'_>,
     entry: &RouteEntry,
     check: &ExternalAuth,
@@ -135,61 +139,80 @@ async fn send_with_retries(
     let ClientConnection {
         context, client, timer, ..
     } = connection;
-    let ConnectionContext { worker, listener, .. } = &*context;
-    let sending = async {
-        let mut attempts = Attempts::default();
-        let is_browser = || false;
-        let picking = pick_or_wait(worker, listener, &pick_request, attempts.nodes(), is_browser);
-        let Ok(first_pick) = timeout_at(until.into(), picking).await else {
-            return Err(AttemptError::Connect);
-        };
-        let mut picked = first_pick.map_err(|_| AttemptError::Connect)?;
+    let sending = pin!(send_with_retries(context, &auth_head, client_ip, &pick_request, until));
+    run_until_disconnect(client, timer, &context.worker.buffers, sending).await
+}
 
-        // A retry at the same node must not get another idle connection, which may be stale too.
-        let mut fresh_only = false;
-        loop {
-            let message = Subrequest::new(context, &auth_head, &[], client_ip, &picked, &auth_head.target, None);
-            let now = sys::now();
-            let attempt_until = now + attempts.attempt_timeout(&picked, until.saturating_duration_since(now));
-            let body = BodyHandling::Bytes(EXTERNAL_CHECK_ANSWER_BYTES_MAX);
-            let alternatives = Some((&pick_request, &attempts));
-            let sent = subrequest::send(worker, &picked, &message, fresh_only, alternatives, body, attempt_until).await;
-            let failure = match sent {
-                Ok(response) if response.head.status < 500 => return Ok(response),
-                Ok(response) => AttemptError::from_status(response.head.status),
-                Err(failure) => failure,
-            };
-
-            let is_replayable = true;
-            match failure.permitted_retry(&message.request.method, is_replayable) {
-                RetryTarget::SameNode => fresh_only = true,
-                RetryTarget::OtherNode => {
-                    // This future is large, and only failed checks need it.
-                    let waiting =
-                        Box::pin(attempts.record_failure_and_wait_for_retry(*worker, picked, failure, &pick_request));
-                    if sys::now() >= until {
-                        return Err(failure);
-                    }
-                    let may_retry = timeout_at(until.into(), waiting).await.unwrap_or(false);
-                    if !may_retry {
-                        return Err(failure);
-                    }
-
-                    let next = pick_next_now(*worker, &pick_request, attempts.nodes()).map_err(|_| failure)?;
-                    let retry = attempts.decide_and_count_retry(&next, failure, &pick_request, sys::now());
-                    if retry == RetryDecision::No {
-                        return Err(failure);
-                    }
-
-                    fresh_only = false;
-                    picked = next;
-                }
-                RetryTarget::No => return Err(failure),
-            }
-        }
+/// Sends an authorization request until a node responds with a status below 500. Returns the last failure if no
+/// further retry is permitted.
+async fn send_with_retries(
+    context: &ConnectionContext<'_>,
+    auth_head: &RequestHead,
+    client_ip: IpAddr,
+    pick_request: &PickRequest<'_>,
+    until: Instant,
+) -> Result<SubrequestResponse, AttemptError> {
+    let ConnectionContext { worker, listener, .. } = context;
+    let mut attempts = Attempts::default();
+    let is_browser = || false;
+    let picking = pick_or_wait(worker, listener, pick_request, attempts.nodes(), is_browser);
+    let Ok(first_pick) = timeout_at(until.into(), picking).await else {
+        return Err(AttemptError::Connect);
     };
+    let mut picked = first_pick.map_err(|_| AttemptError::Connect)?;
 
-    run_until_disconnect(client, timer, &worker.buffers, pin!(sending)).await
+    // A retry at the same node must not get another idle connection, which may be stale too.
+    let mut fresh_only = false;
+    loop {
+        let message = Subrequest::new(context, auth_head, &[], client_ip, &picked, &auth_head.target, None);
+        let now = sys::now();
+        let attempt_until = now + attempts.attempt_timeout(&picked, until.saturating_duration_since(now));
+        let body = BodyHandling::Bytes(EXTERNAL_CHECK_ANSWER_BYTES_MAX);
+        let alternatives = Some((pick_request, &attempts));
+        let sent = subrequest::send(worker, &picked, &message, fresh_only, alternatives, body, attempt_until).await;
+        let failure = match sent {
+            Ok(response) if response.head.status < 500 => return Ok(response),
+            Ok(response) => AttemptError::from_status(response.head.status),
+            Err(failure) => failure,
+        };
+
+        let is_replayable = true;
+        match failure.permitted_retry(&message.request.method, is_replayable) {
+            RetryTarget::SameNode => fresh_only = true,
+            RetryTarget::OtherNode => {
+                let next = pick_other_node(worker, &mut attempts, picked, failure, pick_request, until).await;
+                picked = next.ok_or(failure)?;
+                fresh_only = false;
+            }
+            RetryTarget::No => return Err(failure),
+        }
+    }
+}
+
+/// Records the failure of a node, and picks the node for the retry. Returns `None` if no time, retry or node is left.
+async fn pick_other_node(
+    worker: &Worker,
+    attempts: &mut Attempts,
+    failed_node: PickedNode,
+    failure: AttemptError,
+    pick_request: &PickRequest<'_>,
+    until: Instant,
+) -> Option<PickedNode> {
+    if sys::now() >= until {
+        return None;
+    }
+
+    // This future is large, and only failed checks need it.
+    let waiting = Box::pin(attempts.record_failure_and_wait_for_retry(worker, failed_node, failure, pick_request));
+    let may_pick_again = timeout_at(until.into(), waiting).await.unwrap_or(false);
+    if !may_pick_again {
+        return None;
+    }
+
+    // The limit on retries depends on the picked node: for example, the first backup may exceed it.
+    let next = pick_next_now(worker, pick_request, attempts.nodes()).ok()?;
+    let decision = attempts.decide_and_count_retry(&next, failure, pick_request, sys::now());
+    (decision != RetryDecision::No).then_some(next)
 }
 
 #[cfg(test)]

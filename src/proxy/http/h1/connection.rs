@@ -126,7 +126,7 @@ impl<'a> ClientConnection<'a> {
         } else {
             self.context.settings.keep_alive_timeout
         };
-        // A later request gets the timeout for its head only with its first bytes.
+        // Between requests, `head_timeout` replaces `keep_alive_timeout` once the first bytes arrive.
         let mut is_head_timeout_set = is_first;
         let mut is_drain_timeout_set = false;
         self.timer.set_deadline(waits_from + first_byte_timeout);
@@ -147,31 +147,33 @@ impl<'a> ClientConnection<'a> {
                 }
 
                 match self.client.poll_fill(cx, &self.context.worker.buffers) {
-                    Poll::Ready(Ok(count)) if count > 0 => {}
-                    Poll::Ready(Ok(_) | Err(_)) => {
-                        if !self.client.input.is_empty() {
-                            increment(&self.context.listener.failures.clients_gone);
-                        }
-                        return Poll::Ready(HeadResult::End);
-                    }
-                    Poll::Pending if is_drain_timeout_set => return Poll::Pending,
-                    Poll::Pending => {
-                        // The worker wakes this task when the peer begins to drain.
-                        let must_close_soon = self.client.input.is_empty() && self.context.worker.is_draining();
-                        if !must_close_soon {
-                            return Poll::Pending;
-                        }
-
+                    Poll::Ready(Ok(0) | Err(_)) => return Poll::Ready(self.count_disconnect()),
+                    Poll::Ready(Ok(_)) => {}
+                    Poll::Pending if !is_drain_timeout_set && self.is_idle_while_draining() => {
                         // A client that has just connected or received a response may be about to send a request, so it
-                        // gets a short time for that. For a connection that has long been idle, this time is over.
+                        // gets a short time for that. The next turn of the loop polls the shortened timer.
                         is_drain_timeout_set = true;
                         let since = if is_first { sys::now() } else { waits_from };
                         self.timer.set_deadline_if_earlier(since + DRAIN_HEAD_TIMEOUT);
                     }
+                    Poll::Pending => return Poll::Pending,
                 }
             }
         })
         .await
+    }
+
+    /// Returns true if no request has begun and the peer drains. The worker wakes this task when the drain begins.
+    fn is_idle_while_draining(&self) -> bool {
+        self.client.input.is_empty() && self.context.worker.is_draining()
+    }
+
+    /// Counts a failure if the client has disconnected in the middle of a head. The connection ends in any case.
+    fn count_disconnect(&self) -> HeadResult {
+        if !self.client.input.is_empty() {
+            increment(&self.context.listener.failures.clients_gone);
+        }
+        HeadResult::End
     }
 
     /// Parses and consumes the head in the input buffer, or rejects it. Returns `None` if more input is needed.

@@ -184,22 +184,31 @@ pub(crate) fn set_response_body_length(
     };
 
     // `chunked` takes precedence over a length (RFC 9112 section 6.3), which is not forwarded then.
-    let length = if is_chunked { None } else { length };
-    head.declared_length = None;
+    let framing = match length {
+        _ if is_chunked => Length::Chunked,
+        Some(length) => Length::Counted(length),
+        None => Length::UntilClose,
+    };
+    apply_response_framing(request, framing, head);
+    Ok(tolerated)
+}
+
+/// Stores the `framing` that the fields of a response announce, unless its status or the method rules out a body.
+fn apply_response_framing(request: &RequestHead, framing: Length, head: &mut ResponseHead) {
     if head.status < 200 || head.status == 204 {
         // These responses have no body and must not have a length, not even in response to HEAD (RFC 9110 section 8.6).
         head.length = Length::None;
-    } else if request.method == Method::Head || head.status == 304 {
-        head.length = Length::None;
-        head.declared_length = length;
-    } else if is_chunked {
-        head.length = Length::Chunked;
-    } else if let Some(length) = length {
-        head.length = Length::Counted(length);
-        head.declared_length = Some(length);
-    } else {
-        head.length = Length::UntilClose;
+        head.declared_length = None;
+        return;
+    }
+
+    head.declared_length = match framing {
+        Length::Counted(length) => Some(length),
+        _ => None,
+    };
+    let omits_body = request.method == Method::Head || head.status == 304;
+    head.length = if omits_body { Length::None } else { framing };
+    if head.length == Length::UntilClose {
         head.persistent = false;
     }
-    Ok(tolerated)
 }

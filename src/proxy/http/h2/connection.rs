@@ -107,6 +107,7 @@ impl H2Connection<'_> {
         let mut must_close = self.worker.must_close_http2(self.had_request) || self.listener.is_retired();
         while let Some(stream) = self.accept() {
             self.had_request = true;
+            // A peer that no longer keeps connections still serves this request, and then closes the connection.
             must_close |= !self.worker.keeps_connections();
             self.handlers.start_request(stream);
         }
@@ -138,7 +139,7 @@ impl H2Connection<'_> {
         ))
     }
 
-    /// Waits while the connection has no request. Ready once it ends because of that.
+    /// Applies the timeouts of a connection without active requests. Ready once the connection has to close.
     fn poll_idle_timeout(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let failures = &self.listener.failures;
         loop {
@@ -153,16 +154,14 @@ impl H2Connection<'_> {
             };
 
             // Before a long timeout ends, the idle connection frees its memory.
-            let shrinks = !self.handlers.is_empty() && SHRINK_AFTER < timeout;
-            let wait = if shrinks { SHRINK_AFTER } else { timeout };
-            self.timer.set_deadline(self.quiet_since + wait);
-            ready!(self.timer.poll(cx));
-            if shrinks {
+            if !self.handlers.is_empty() && SHRINK_AFTER < timeout {
+                ready!(self.poll_quiet_for(cx, SHRINK_AFTER));
                 self.handlers.clear();
                 self.transport.shrink();
                 continue;
             }
 
+            ready!(self.poll_quiet_for(cx, timeout));
             if let Some(counter) = counter {
                 increment(counter);
             }
@@ -174,6 +173,12 @@ impl H2Connection<'_> {
             self.send_goaway();
             self.quiet_since = sys::now();
         }
+    }
+
+    /// Ready once the connection has been quiet for `duration`.
+    fn poll_quiet_for(&mut self, cx: &mut Context<'_>, duration: Duration) -> Poll<()> {
+        self.timer.set_deadline(self.quiet_since + duration);
+        self.timer.poll(cx)
     }
 
     /// Sends GOAWAY, so that the client opens no further streams. Streams that are already on their way are accepted.

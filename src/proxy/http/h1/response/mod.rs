@@ -56,16 +56,7 @@ impl ResponseReader {
             return self.read_after_empty_line(input, request, head);
         }
 
-        const START: &[u8] = b"HTTP/1.";
-        let may_be_http1 = input.starts_with(START) || START.starts_with(input);
-        if !may_be_http1 {
-            match input {
-                [b'H', b'T', b'T', b'P', b'/', b'2'..=b'9', ..] if self.tolerance == Tolerance::Lenient => {}
-                [b'H', b'T', b'T', b'P', b'/', b'2'..=b'9', ..] => return Err(ProtocolError::Version),
-                _ => return Err(ProtocolError::NotHttp),
-            }
-        }
-
+        self.check_protocol(input)?;
         let length = match self.scan.find_head_end(input) {
             ScanResult::More => return Ok(None),
             ScanResult::Whole(length) => length,
@@ -79,6 +70,21 @@ impl ResponseReader {
         // A tolerated error leaves doubt about where the response ends, so the connection is not reused.
         head.persistent &= self.tolerated.is_none();
         Ok(Some(length))
+    }
+
+    /// Fails as soon as the first bytes show that `input` is no response of HTTP/1. A lenient reader also accepts
+    /// later versions.
+    fn check_protocol(&self, input: &[u8]) -> Result<(), ProtocolError> {
+        const START: &[u8] = b"HTTP/1.";
+        if input.starts_with(START) || START.starts_with(input) {
+            return Ok(());
+        }
+
+        match input.strip_prefix(b"HTTP/") {
+            Some([b'2'..=b'9', ..]) if self.tolerance == Tolerance::Lenient => Ok(()),
+            Some([b'2'..=b'9', ..]) => Err(ProtocolError::Version),
+            _ => Err(ProtocolError::NotHttp),
+        }
     }
 
     /// Reads a response head after an empty line.
@@ -121,29 +127,11 @@ fn parse_with_tolerance(
     head: &mut ResponseHead,
 ) -> Result<Option<ProtocolError>, ProtocolError> {
     let is_lenient = tolerance == Tolerance::Lenient;
-    let mut tolerated = None;
-
-    // A lenient parser tries again with a repaired status line, and then without malformed fields.
-    let corrected;
-    let mut bytes = bytes;
-    let mut parsed = parse_lines_and_version(bytes, head);
-    if let Err(error @ (ProtocolError::Version | ProtocolError::StatusLine)) = parsed
-        && is_lenient
-    {
-        tolerated = Some(error);
-        corrected = repair_status_line(bytes).ok_or(error)?;
-        bytes = &corrected;
-        parsed = parse_lines_and_version(bytes, head);
-    }
-
-    if let Err(error @ (ProtocolError::FieldName | ProtocolError::FieldValue)) = parsed
-        && is_lenient
-    {
-        tolerated = tolerated.or(Some(error));
-        let well_formed = remove_malformed_lines(bytes).ok_or(error)?;
-        parsed = parse_lines_and_version(&well_formed, head);
-    }
-    let minor_version = parsed?;
+    let (minor_version, mut tolerated) = match parse_lines_and_version(bytes, head) {
+        Ok(minor_version) => (minor_version, None),
+        Err(error) if is_lenient => (repair_and_parse(bytes, error, head)?, Some(error)),
+        Err(error) => return Err(error),
+    };
 
     if head.status > STATUS_MAX {
         if !is_lenient {
@@ -159,6 +147,28 @@ fn parse_with_tolerance(
     head.persistent = !options.close && (options.keep_alive || minor_version == 1) && !asks_for_connection_login(head);
     let tolerated_in_framing = framing::set_response_body_length(request, minor_version == 0, tolerance, head)?;
     Ok(tolerated.or(tolerated_in_framing))
+}
+
+/// Repairs a head whose parsing has failed with `error`: first its status line, then its fields. Parses the result,
+/// and returns the minor version of HTTP.
+fn repair_and_parse(bytes: &[u8], error: ProtocolError, head: &mut ResponseHead) -> Result<u8, ProtocolError> {
+    if !matches!(error, ProtocolError::Version | ProtocolError::StatusLine) {
+        return repair_fields_and_parse(bytes, error, head);
+    }
+
+    let repaired = repair_status_line(bytes).ok_or(error)?;
+    parse_lines_and_version(&repaired, head).or_else(|next_error| repair_fields_and_parse(&repaired, next_error, head))
+}
+
+/// Parses a head without its malformed fields, and returns the minor version of HTTP. Returns `error` if it is not
+/// about a field.
+fn repair_fields_and_parse(bytes: &[u8], error: ProtocolError, head: &mut ResponseHead) -> Result<u8, ProtocolError> {
+    if !matches!(error, ProtocolError::FieldName | ProtocolError::FieldValue) {
+        return Err(error);
+    }
+
+    let well_formed = remove_malformed_lines(bytes).ok_or(error)?;
+    parse_lines_and_version(&well_formed, head)
 }
 
 /// Returns true if the node asks for a login by NTLM or Negotiate (RFC 4559). Such a login can apply to the connection,
@@ -223,14 +233,12 @@ fn repair_status_line(bytes: &[u8]) -> Option<Vec<u8>> {
     let line = &bytes[..line_feed];
     let fields = &bytes[line_feed + 1..];
     let line = line.strip_suffix(b"\r").unwrap_or(line);
-    let (protocol, after_protocol) = line.split_at(memchr::memchr(b' ', line)?);
-
-    let version = std::str::from_utf8(protocol.strip_prefix(b"HTTP/")?).ok()?;
-    let is_number = |text: &str| (1..=2).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
-    let (major, minor) = version.split_once('.')?;
-    if !is_number(major) || !is_number(minor) || major.starts_with('0') || line.contains(&b'\r') {
+    if line.contains(&b'\r') {
         return None;
     }
+
+    let (protocol, after_protocol) = line.split_at(memchr::memchr(b' ', line)?);
+    let new_protocol = repair_protocol(protocol)?;
 
     let code_start = after_protocol.iter().position(|&byte| byte != b' ')?;
     let (code, after_code) = after_protocol[code_start..].split_at_checked(3)?;
@@ -240,8 +248,19 @@ fn repair_status_line(bytes: &[u8]) -> Option<Vec<u8>> {
 
     let reason = memchr::memchr(b' ', after_code).map_or(&[][..], |space| &after_code[space + 1..]);
     let reason = if is_field_value(reason) { reason } else { &[] };
-    let new_protocol: &[u8] = if version == "1.0" { b"HTTP/1.0 " } else { b"HTTP/1.1 " };
-    Some([new_protocol, code, b" ", reason, b"\r\n", fields].concat())
+    Some([new_protocol, b" ", code, b" ", reason, b"\r\n", fields].concat())
+}
+
+/// Keeps `HTTP/1.0`, and returns `HTTP/1.1` for any later version. Returns `None` for anything else.
+fn repair_protocol(protocol: &[u8]) -> Option<&'static [u8]> {
+    let version = std::str::from_utf8(protocol.strip_prefix(b"HTTP/")?).ok()?;
+    let is_number = |text: &str| (1..=2).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
+    let (major, minor) = version.split_once('.')?;
+    if !is_number(major) || !is_number(minor) || major.starts_with('0') {
+        return None;
+    }
+
+    Some(if version == "1.0" { b"HTTP/1.0" } else { b"HTTP/1.1" })
 }
 
 /// Copies a response head without its malformed lines. Returns `None` if one of them may change the meaning of the

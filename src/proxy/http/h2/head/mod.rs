@@ -28,20 +28,12 @@ pub(super) fn parse_request(
         return Err(RequestError::bad_request("malformed field value"));
     }
 
+    check_method(block, &head.method)?;
+    // `check_method` accepts CONNECT only for a WebSocket.
     let is_websocket = head.method == Method::Connect;
-    match (&head.method, block.get(Pseudo::Protocol)) {
-        (Method::Trace, _) => return Err(RequestError::new(405, "TRACE is not allowed")),
-        (Method::Connect, None) => return Err(RequestError::new(405, "CONNECT is not allowed")),
-        (Method::Connect, Some(b"websocket")) if block.ends_stream => {
-            return Err(RequestError::bad_request(
-                "the stream of a WebSocket request must stay open",
-            ));
-        }
+    if is_websocket {
         // The node gets a GET request. The client reads an error response like one to GET.
-        (Method::Connect, Some(b"websocket")) => head.method = Method::Get,
-        // RFC 9220 section 3 defines this status for an unknown protocol.
-        (Method::Connect, Some(_)) => return Err(RequestError::new(501, "the protocol is not supported")),
-        _ => {}
+        head.method = Method::Get;
     }
 
     parse_target(block, head)?;
@@ -53,6 +45,21 @@ pub(super) fn parse_request(
     }
     h1::parse_max_forwards(head)?;
     h1::parse_expect(head)
+}
+
+/// Rejects TRACE, and every CONNECT request that does not open a WebSocket.
+fn check_method(block: &HeaderBlock, method: &Method) -> Result<(), RequestError> {
+    match (method, block.get(Pseudo::Protocol)) {
+        (Method::Trace, _) => Err(RequestError::new(405, "TRACE is not allowed")),
+        (Method::Connect, None) => Err(RequestError::new(405, "CONNECT is not allowed")),
+        (Method::Connect, Some(b"websocket")) if block.ends_stream => Err(RequestError::bad_request(
+            "the stream of a WebSocket request must stay open",
+        )),
+        (Method::Connect, Some(b"websocket")) => Ok(()),
+        // RFC 9220 section 3 defines this status for an unknown protocol.
+        (Method::Connect, Some(_)) => Err(RequestError::new(501, "the protocol is not supported")),
+        _ => Ok(()),
+    }
 }
 
 /// Resets `head`, which may hold an earlier request, to the method and the fields of `block`. All buffers are reused:
