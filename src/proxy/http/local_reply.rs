@@ -103,25 +103,10 @@ impl LocalReply {
         }
 
         match self {
-            Self::Status(reply) => {
-                if let Some(seconds) = reply.retry_after_s {
-                    field(b"Retry-After", seconds.to_string().as_bytes());
-                    if *reply == StatusReply::WAKING {
-                        field(b"Refresh", seconds.to_string().as_bytes());
-                    }
-                }
-                if reply.is_maintenance() {
-                    field(b"Cache-Control", b"no-store");
-                }
-                if *reply == StatusReply::NOT_OF_FILES {
-                    field(b"Allow", b"GET, HEAD");
-                } else if matches!(reply.status, 200 | 405) {
-                    field(b"Allow", b"GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS");
-                }
-            }
+            Self::Status(reply) => for_each_status_field(*reply, field),
             Self::Instead(_, fields) | Self::Checked(AuthorizationResponse { fields, .. }) => {
-                for kept in fields.iter() {
-                    field(kept.name, kept.value);
+                for stored_field in fields.iter() {
+                    field(stored_field.name, stored_field.value);
                 }
             }
             Self::Grpc(status, reason) => {
@@ -186,6 +171,26 @@ impl LocalReply {
 
         let has_body = request.method != Method::Head && FixedResponse::may_have_body(status);
         EncodedMessage::new(write_head, if has_body { &body } else { &[] }, Encoder::Plain)
+    }
+}
+
+/// Calls the function `field` with the fields that tell the client when and how it can repeat its request.
+fn for_each_status_field(reply: StatusReply, mut field: impl FnMut(&[u8], &[u8])) {
+    if let Some(seconds) = reply.retry_after_s {
+        field(b"Retry-After", seconds.to_string().as_bytes());
+        if reply == StatusReply::WAKING {
+            field(b"Refresh", seconds.to_string().as_bytes());
+        }
+    }
+    if reply.is_maintenance() {
+        field(b"Cache-Control", b"no-store");
+    }
+
+    if reply == StatusReply::NOT_OF_FILES {
+        field(b"Allow", b"GET, HEAD");
+    } else if matches!(reply.status, 200 | 405) {
+        // The only `StatusReply` with 200 is the reply to OPTIONS.
+        field(b"Allow", b"GET, HEAD, POST, PUT, PATCH, DELETE, OPTIONS");
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use evenkeel_core::model::Mirror;
 use evenkeel_core::model::bounds::{MIRRORS_MAX, REPLAY_BYTES_MAX};
 use evenkeel_core::sys;
-use evenkeel_core::view::AttemptedNodes;
+use evenkeel_core::view::{AttemptedNodes, PickedNode};
 use tokio::task::spawn_local;
 
 use super::access_log_record::add_trace_context_for_copies;
@@ -14,7 +14,7 @@ use super::client_connection::ConnectionContext;
 use super::exchange::Exchange;
 use super::message::Length;
 use super::pick_inputs::PickInputs;
-use super::retry::RetryTarget;
+use super::retry::{AttemptError, RetryTarget};
 use super::subrequest::{self, BodyHandling, Subrequest};
 use crate::listener_counters::increment;
 use crate::pick::pick_now;
@@ -97,36 +97,27 @@ fn try_start_copy(context: &ConnectionContext<'_>, exchange: &Exchange, mirror: 
     increment(&listener.counts.mirrors_total);
     spawn_local(async move {
         let worker = &permit.0;
-        let send_copy = async |fresh_only| {
-            let until = sys::now() + picked.pool().settings().response_timeout;
-            subrequest::send(
-                worker,
-                &picked,
-                &message,
-                fresh_only,
-                None,
-                BodyHandling::Nothing,
-                until,
-            )
-            .await
-        };
-
-        let fresh_only = false;
-        let Err(failure) = send_copy(fresh_only).await else {
-            return;
-        };
-
-        // If only the connection was at fault, the node gets the copy once more, over a new connection.
-        let is_replayable = true;
-        let may_retry = failure.permitted_retry(&message.request.method, is_replayable) == RetryTarget::SameNode;
-        if may_retry {
-            let fresh_only = true;
-            let is_delivered = send_copy(fresh_only).await.is_ok();
-            if is_delivered {
-                return;
-            }
+        let sent = send_copy(worker, &picked, &message).await;
+        if sent.is_err() {
+            increment(&listener.failures.mirrors_failed);
         }
-        increment(&listener.failures.mirrors_failed);
     });
     Some(())
+}
+
+/// Sends a copy to a node, and discards the response. If only the connection was at fault, tries once more over a new
+/// connection.
+async fn send_copy(worker: &Rc<Worker>, picked: &PickedNode, message: &Subrequest) -> Result<(), AttemptError> {
+    let mut fresh_only = false;
+    loop {
+        let until = sys::now() + picked.pool().settings().response_timeout;
+        let sent = subrequest::send(worker, picked, message, fresh_only, None, BodyHandling::Nothing, until).await;
+        let Err(failure) = sent else { return Ok(()) };
+
+        let is_replayable = true;
+        if fresh_only || failure.permitted_retry(&message.request.method, is_replayable) != RetryTarget::SameNode {
+            return Err(failure);
+        }
+        fresh_only = true;
+    }
 }

@@ -70,17 +70,26 @@ impl RequestOrigin {
             }
         }
 
-        // The client's scheme is as far from the end of its list as the client's address. Most proxies send only one
-        // scheme, so the first entry counts if the list is shorter.
-        let position_from_end = links_followed.max(1);
-        let link_of_client = |field| links_from_end(fields, field).take(position_from_end).last();
-        let scheme = match link_of_client(KnownField::XForwardedProto) {
-            Some(scheme) => Some(scheme),
-            None if has_x_forwarded_for => None,
-            None => link_of_client(KnownField::Forwarded).and_then(|link| forwarded_parameter(link, b"proto=")),
-        };
-        (client, scheme.and_then(parse_scheme).unwrap_or(self.scheme()))
+        let scheme = reported_scheme(fields, has_x_forwarded_for, links_followed).and_then(parse_scheme);
+        (client, scheme.unwrap_or(self.scheme()))
     }
+}
+
+/// Returns the scheme that proxies report for the client whose address is `links_followed` from the end of the chain.
+fn reported_scheme(fields: &Fields, has_x_forwarded_for: bool, links_followed: usize) -> Option<&[u8]> {
+    // The client's scheme is as far from the end of its list as the client's address. Most proxies send only one
+    // scheme, so the first entry counts if the list is shorter.
+    let position_from_end = links_followed.max(1);
+    let link_of_client = |field| links_from_end(fields, field).take(position_from_end).last();
+
+    if let Some(scheme) = link_of_client(KnownField::XForwardedProto) {
+        return Some(scheme);
+    }
+    if has_x_forwarded_for {
+        // The client may have forged `Forwarded`.
+        return None;
+    }
+    forwarded_parameter(link_of_client(KnownField::Forwarded)?, b"proto=")
 }
 
 /// Returns the elements that proxies have added to a field, beginning with the last proxy.

@@ -2,6 +2,7 @@
 //!
 //! The errors with which this peer itself responds are logged, each reason at a limited rate in each worker.
 
+use evenkeel_core::model::GrpcStatus;
 use evenkeel_core::sys;
 use evenkeel_core::telemetry::failed_requests::NodeAttempt;
 
@@ -49,51 +50,60 @@ pub(super) async fn send_reply(connection: &mut ClientConnection<'_>, mut reply:
     }
 
     // The loop repeats only if the response of a node fails and another reply takes its place.
-    loop {
-        let exchange = &mut connection.exchange;
-        let local_unless_gone = match reply {
+    let local = loop {
+        let ClientConnection { context, exchange, .. } = &mut *connection;
+        match reply {
             Reply::Node(upstream) if exchange.response.status == 101 => {
                 return Box::pin(switch_protocols(connection, upstream)).await;
             }
             Reply::Node(upstream) => match forward_response(connection, upstream).await {
                 Ok(next) => return next,
-                Err(replacement) => {
-                    reply = replacement;
-                    continue;
-                }
+                Err(replacement) => reply = replacement,
             },
             Reply::File(file) => return Box::pin(send_file(connection, *file)).await,
-            Reply::Local(local) => Some(local),
+            Reply::Local(local) => break log_and_apply_deadline(context, exchange, local),
             Reply::Last(error) => {
                 exchange.request.persistent = false;
-                Some(LocalReply::Status(error))
+                break log_and_apply_deadline(context, exchange, LocalReply::Status(error));
             }
-            Reply::ClientGone => None,
-        };
-
-        if let Some(LocalReply::Status(status_reply)) = &local_unless_gone {
-            log_failure(&connection.context, *status_reply, exchange.timeline.failed.last());
+            // A gRPC call whose deadline has passed looks as if its client had disconnected, but still gets a status.
+            Reply::ClientGone => match grpc_deadline_reply(exchange) {
+                Some(deadline_reply) => break deadline_reply,
+                None => return end_without_reply(connection),
+            },
         }
+    };
 
-        // A gRPC call whose deadline has passed looks as if its client had disconnected, but it still gets a status.
-        let deadline_reply = exchange.grpc.and_then(|call| call.reply_after_deadline(sys::now()));
-        if let Some(local) = deadline_reply.or(local_unless_gone) {
-            let id = failure_record::record_local_reply(&connection.context, exchange, &local);
-            let local = if exchange.grpc.is_some() {
-                grpc::convert_reply(local)
-            } else {
-                local
-            };
-            return Box::pin(send_local_reply(connection, &local, id)).await;
-        }
+    let id = failure_record::record_local_reply(&connection.context, &mut connection.exchange, &local);
+    let local = if connection.exchange.grpc.is_some() {
+        grpc::convert_reply(local)
+    } else {
+        local
+    };
+    Box::pin(send_local_reply(connection, &local, id)).await
+}
 
-        // The client has disconnected, so there is nothing to send.
-        if exchange.download.progress() == 0 {
-            exchange.record(|note| note.status = None);
-            failure_record::record_disconnect(&connection.context, exchange);
-        }
-        return record_disconnect(connection);
+/// Logs `reply` if it reports a failure. Returns `reply`, or `DEADLINE_EXCEEDED` for a gRPC call past its deadline.
+fn log_and_apply_deadline(context: &ConnectionContext<'_>, exchange: &Exchange, reply: LocalReply) -> LocalReply {
+    if let LocalReply::Status(status_reply) = &reply {
+        log_failure(context, *status_reply, exchange.timeline.failed.last());
     }
+    grpc_deadline_reply(exchange).unwrap_or(reply)
+}
+
+/// Returns a reply if the request is a gRPC call whose deadline has passed.
+fn grpc_deadline_reply(exchange: &Exchange) -> Option<LocalReply> {
+    exchange.grpc?.reply_after_deadline(sys::now())
+}
+
+/// Ends a request whose client has disconnected. If the response has not begun, the request is logged without a status.
+fn end_without_reply(connection: &mut ClientConnection<'_>) -> ConnectionAction {
+    let exchange = &mut connection.exchange;
+    if exchange.download.progress() == 0 {
+        exchange.record(|note| note.status = None);
+        failure_record::record_disconnect(&connection.context, exchange);
+    }
+    record_disconnect(connection)
 }
 
 /// Replaces a reply that an HTTP/2 client would take for a WebSocket, although no node has accepted one. The node is
@@ -136,12 +146,6 @@ async fn send_local_reply(
         exchange,
         ..
     } = connection;
-    let ConnectionContext {
-        worker,
-        listener,
-        settings,
-        ..
-    } = *context;
     let may_persist = exchange.request.persistent && context.keeps_connection();
     // Before the next request, the unread request body has to be discarded, even an empty one. With `None`, the
     // connection closes instead.
@@ -152,31 +156,13 @@ async fn send_local_reply(
         && let Some(call) = &mut exchange.grpc
     {
         call.status = Some(*status);
-        // The response of the node has begun, so the status follows it.
         if exchange.download.bytes_written() > 0 {
-            exchange.record(|note| note.own = Some(reason));
-            let is_sent = client.io.send_end(&grpc::status_fields(*status, reason)).is_ok();
-            return if is_sent {
-                ConnectionAction::Close
-            } else {
-                ConnectionAction::Abort
-            };
+            return end_with_grpc_status(connection, *status, reason);
         }
     }
 
-    increment(&listener.counts.answers_own);
-    let message = worker.with_date(sys::now(), |date| {
-        let edits = exchange.routed.local_reply_edits(listener, &exchange.request, settings);
-        reply.encode(
-            &exchange.request,
-            stays_open,
-            &settings.error_pages,
-            id.as_deref(),
-            date,
-            edits.as_ref(),
-        )
-    });
-
+    increment(&context.listener.counts.answers_own);
+    let message = encode_local_reply(context, exchange, reply, stays_open, id.as_deref());
     let is_sent = message.send(&mut client.io).await;
     exchange.record(|note| note.record_local_reply(reply.status(), reply.reason(), message.body_length()));
     if !is_sent {
@@ -187,11 +173,42 @@ async fn send_local_reply(
     let Some(decoder) = body_to_drain else {
         return ConnectionAction::Close;
     };
-    if drain_body(client, &worker.buffers, decoder).await {
+    if drain_body(client, &context.worker.buffers, decoder).await {
         ConnectionAction::Request
     } else {
         ConnectionAction::Close
     }
+}
+
+/// Ends a gRPC response that a node has begun, by sending a status in its trailers.
+fn end_with_grpc_status(
+    connection: &mut ClientConnection<'_>,
+    status: GrpcStatus,
+    reason: &'static str,
+) -> ConnectionAction {
+    connection.exchange.record(|note| note.own = Some(reason));
+    let sent = connection.client.io.send_end(&grpc::status_fields(status, reason));
+    if sent.is_ok() {
+        ConnectionAction::Close
+    } else {
+        ConnectionAction::Abort
+    }
+}
+
+/// Encodes a local reply with the current date, the error page of the listener and the field changes of the routes.
+fn encode_local_reply(
+    context: &ConnectionContext<'_>,
+    exchange: &Exchange,
+    reply: &LocalReply,
+    stays_open: bool,
+    id: Option<&str>,
+) -> EncodedMessage {
+    let Exchange { request, routed, .. } = exchange;
+    let settings = context.settings;
+    context.worker.with_date(sys::now(), |date| {
+        let edits = routed.local_reply_edits(context.listener, request, settings);
+        reply.encode(request, stays_open, &settings.error_pages, id, date, edits.as_ref())
+    })
 }
 
 /// Returns the decoder for the unread rest of the request body, if that is short enough to be discarded.

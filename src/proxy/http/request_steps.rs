@@ -13,7 +13,7 @@ use super::client_connection::{ClientConnection, ConnectionContext};
 use super::exchange::Exchange;
 use super::local_reply::LocalReply;
 use super::reply::Reply;
-use super::retry::RetryTarget;
+use super::retry::{AttemptError, RetryTarget};
 use super::route_request::{redirect_location, route_request};
 use super::status_reply::StatusReply;
 use super::upstream::{PoolOutcome, forward_with_retries};
@@ -128,30 +128,40 @@ async fn forward_with_fallback(
     connection.exchange.routed.is_forwarded = true;
     let fallback_target = target.fallback.map(|fallback| UpstreamTarget::new(&fallback.pool));
     let mut current = target;
+    let mut is_first_pool = true;
     let mut fallback_node = None;
 
+    // The loop runs at most twice, because `fallback_target` has no fallback itself.
     loop {
         match forward_with_retries(connection, current, fallback_node.take()).await {
             PoolOutcome::Reply(reply) => return Break(reply),
-            PoolOutcome::FallBack(next) => fallback_node = Some(next),
+            PoolOutcome::FallBack(node) => fallback_node = Some(node),
             PoolOutcome::Failed(failure, reply) => {
-                let ClientConnection { context, exchange, .. } = &*connection;
-                let is_replayable = exchange.replay.is_replayable();
-                let is_first_pool = std::ptr::eq(current, target);
-                let may_route_again = is_first_pool && failure.is_unsent() && is_replayable;
-                if may_route_again && context.worker.was_pool_replaced(context.listener, &target.pool) {
+                if is_first_pool && must_route_again(connection, target, failure) {
                     return Continue(());
                 }
-
-                let has_fallback = current.fallback.is_some_and(|fallback| fallback.is_for(reply.status));
-                let retry = failure.permitted_retry(&exchange.request.method, is_replayable);
-                if !has_fallback || retry == RetryTarget::No {
+                if !may_fall_back(&connection.exchange, current, failure, reply.status) {
                     return Break(reply.into());
                 }
             }
         }
 
-        // The fallback pool is next. It has no fallback itself, so the loop runs at most twice.
         current = fallback_target.as_ref().unwrap_or(current);
+        is_first_pool = false;
     }
+}
+
+/// Returns true if a failed request was never sent, can still be sent, and its pool was renamed or removed meanwhile.
+fn must_route_again(connection: &ClientConnection<'_>, target: &UpstreamTarget<'_>, failure: AttemptError) -> bool {
+    let ClientConnection { context, exchange, .. } = connection;
+    failure.is_unsent()
+        && exchange.replay.is_replayable()
+        && context.worker.was_pool_replaced(context.listener, &target.pool)
+}
+
+/// Returns true if `target` has a fallback pool for `status`, and it is safe to send the request again after `failure`.
+fn may_fall_back(exchange: &Exchange, target: &UpstreamTarget<'_>, failure: AttemptError, status: u16) -> bool {
+    let has_fallback = target.fallback.is_some_and(|fallback| fallback.is_for(status));
+    let retry = failure.permitted_retry(&exchange.request.method, exchange.replay.is_replayable());
+    has_fallback && retry != RetryTarget::No
 }

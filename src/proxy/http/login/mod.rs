@@ -71,7 +71,7 @@ pub(super) async fn authenticate(
     let visit = Visit::new(context, exchange);
     let dashboard_route = exchange.routed.decision.dashboard().map(|route| &route.name);
     let mut dashboard_user = None;
-    let mut passed = Vec::new();
+    let mut passed: Vec<(&Login, Identity)> = Vec::new();
     let mut is_preflight = false;
 
     for route in exchange.routed.decision.routes() {
@@ -83,7 +83,7 @@ pub(super) async fn authenticate(
             continue;
         }
 
-        let (identity, role) = match check_login(&visit, route, login, shows_dashboard).await {
+        let (identity, dashboard_role) = match check_login(&visit, route, login, shows_dashboard).await {
             Ok(user) => user,
             Err(reply) => {
                 increment(&context.listener.counts.requests_refused);
@@ -91,7 +91,7 @@ pub(super) async fn authenticate(
                 return Break(*reply);
             }
         };
-        if let Some(role) = role {
+        if let Some(role) = dashboard_role {
             dashboard_user = Some(DashboardUser {
                 name: identity.name.clone(),
                 role,
@@ -103,16 +103,26 @@ pub(super) async fn authenticate(
     }
     exchange.routed.is_preflight = is_preflight;
 
-    let fields = &mut exchange.request.fields;
+    replace_credentials(
+        &context.worker.shared.logins,
+        passed,
+        is_preflight,
+        &mut exchange.request.fields,
+    );
+    Continue(dashboard_user)
+}
+
+/// Removes the login cookies and the site password from a request, and adds the identity fields of the passed logins.
+fn replace_credentials(logins: &Logins, passed: Vec<(&Login, Identity)>, is_preflight: bool, fields: &mut Fields) {
     remove_own_cookies(fields);
     let may_have_site_password = is_preflight || passed.iter().any(|(login, _)| login.oidc.is_none());
     if may_have_site_password {
-        remove_site_password(&context.worker.shared.logins, fields);
+        remove_site_password(logins, fields);
     }
+
     for (login, identity) in passed {
         set_identity_fields(login, identity, fields);
     }
-    Continue(dashboard_user)
 }
 
 /// Returns the user who passes the login of a route, with a role if the route shows the dashboard.

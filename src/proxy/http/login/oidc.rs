@@ -1,5 +1,6 @@
 //! Logins at an OpenID provider, and the end of all sessions of a host.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_core::login::{CodeVerifier, Identity, LoginAttempt, OidcProvider};
@@ -107,14 +108,8 @@ pub(super) async fn finish_login(visit: &Visit<'_>) -> Reply {
     let code = form_value(query, "code");
     let issuer = form_value(query, "iss");
 
-    // `begin_login` has set this cookie. Its signature also covers the settings of the provider (the binding).
     let cookie_name = format!("{PENDING}{}", state.unwrap_or_default());
-    let provider_of = |pending: &PendingLogin| visit.logins().provider(pending.provider.as_str());
-    let pending = visit.signed_cookie(&cookie_name, |pending| Some(provider_of(pending)?.binding()));
-    let Some(pending) = pending.filter(|pending| is_younger(pending.since_ms, PENDING_LIFETIME)) else {
-        return reply_without_pending_login(visit);
-    };
-    let Some(provider) = provider_of(&pending) else {
+    let Some((pending, provider)) = find_pending_login(visit, &cookie_name) else {
         return reply_without_pending_login(visit);
     };
 
@@ -125,6 +120,7 @@ pub(super) async fn finish_login(visit: &Visit<'_>) -> Reply {
         return StatusReply::for_password(error.into()).into();
     }
 
+    // The provider sends no code if it has refused the login.
     let user = match &code {
         Some(code) => {
             provider
@@ -149,9 +145,24 @@ pub(super) async fn finish_login(visit: &Visit<'_>) -> Reply {
                 return replies::redirect(&visit.url_of(&pending.return_path), &[delete_cookie(&cookie_name)]);
             }
             let advice = "Try again. If it fails again, the log of the load balancer says why.";
-            replies::failure(if code.is_some() { 502 } else { 403 }, "The login has failed", advice)
+            let status = if code.is_some() { 502 } else { 403 };
+            replies::failure(status, "The login has failed", advice)
         }
     }
+}
+
+/// Returns the login that `begin_login` has stored in a cookie, and its provider. Returns `None` if the cookie is
+/// missing, invalid or expired.
+fn find_pending_login(visit: &Visit<'_>, cookie_name: &str) -> Option<(PendingLogin, Arc<OidcProvider>)> {
+    let provider_of = |pending: &PendingLogin| visit.logins().provider(pending.provider.as_str());
+    // The signature of the cookie also covers the settings of the provider (the binding).
+    let pending: PendingLogin = visit.signed_cookie(cookie_name, |pending| Some(provider_of(pending)?.binding()))?;
+    if !is_younger(pending.since_ms, PENDING_LIFETIME) {
+        return None;
+    }
+
+    let provider = provider_of(&pending)?;
+    Some((pending, provider))
 }
 
 /// Returns the reply to an answer of a provider that belongs to no login in progress.

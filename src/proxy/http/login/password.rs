@@ -114,12 +114,12 @@ pub(super) async fn submit_form(visit: &Visit<'_>, form: &[u8]) -> Reply {
 
     // The signature of a form is not bound to a password hash, because the user was not known yet.
     let no_binding = |_: &FormState| Some(String::new());
-    let state = match visit.verify("form", &signed_state, no_binding) {
-        Some(state) if is_from_same_site(visit) => state,
-        // A user who is logged in can get here without a form, with the back or reload button of the browser.
-        _ if session_user(visit, Duration::MAX).is_some() => return replies::redirect(&visit.url_of("/"), &[]),
-        _ => return replies::failure(400, "This form is not valid", "Open the page again to get a new one."),
+    let Some(state) = visit.verify("form", &signed_state, no_binding) else {
+        return reply_to_invalid_form(visit);
     };
+    if !is_from_same_site(visit) {
+        return reply_to_invalid_form(visit);
+    }
     if !is_younger(state.since_ms, FORM_LIFETIME) {
         return replies::redirect(&visit.url_of(&state.return_path), &[]);
     }
@@ -144,6 +144,15 @@ pub(super) async fn submit_form(visit: &Visit<'_>, form: &[u8]) -> Reply {
         }
         Err(error) => show_form_again(error, &signed_state),
     }
+}
+
+/// Returns the reply to a form that is missing, forged or from another site.
+fn reply_to_invalid_form(visit: &Visit<'_>) -> Reply {
+    // A user who is logged in can get here without a form, with the back or reload button of the browser.
+    if session_user(visit, Duration::MAX).is_some() {
+        return replies::redirect(&visit.url_of("/"), &[]);
+    }
+    replies::failure(400, "This form is not valid", "Open the page again to get a new one.")
 }
 
 /// Shows the form with the reason why the login has failed.

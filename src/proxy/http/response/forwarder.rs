@@ -152,6 +152,47 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
     /// Copies the request body and the response body as far as possible. Ready once the response is complete or has
     /// failed.
     fn poll_bodies(&mut self, cx: &mut Context<'_>) -> Poll<ForwardingResult> {
+        let worker = self.connection.context.worker;
+        let still_uses_node = self.upstream.connection.is_some();
+        if still_uses_node && worker.is_drain_expired(&self.upstream.picked.node().live) {
+            return Poll::Ready(ForwardingResult::Drained);
+        }
+        if let Some(result) = self.poll_upload(cx) {
+            return Poll::Ready(result);
+        }
+        self.poll_download(cx)
+    }
+
+    /// Copies the rest of the request body to the node. Returns a result only if the client ends the exchange, by
+    /// disconnecting or with an invalid body.
+    fn poll_upload(&mut self, cx: &mut Context<'_>) -> Option<ForwardingResult> {
+        let ClientConnection {
+            context,
+            client,
+            exchange: Exchange { upload, .. },
+            ..
+        } = &mut *self.connection;
+        let node = self.upstream.connection.as_deref_mut()?;
+        if upload.is_done() || self.upstream.upload_broken {
+            return None;
+        }
+
+        match upload.poll(cx, client, &mut node.stream.io, &context.worker.buffers, 0) {
+            Poll::Ready(Ok(())) | Poll::Pending => None,
+            // A node that has responded may stop reading the request. Its response is still valid.
+            Poll::Ready(Err(PumpError::Write(_))) => {
+                self.upstream.upload_broken = true;
+                None
+            }
+            Poll::Ready(Err(error)) => {
+                let reply = reply_for_body_error(context, &error);
+                Some(reply.map_or(ForwardingResult::ClientGone, ForwardingResult::ClientFault))
+            }
+        }
+    }
+
+    /// Copies the response body to the client. Ready once the response is complete or has failed.
+    fn poll_download(&mut self, cx: &mut Context<'_>) -> Poll<ForwardingResult> {
         let ClientConnection {
             context,
             client,
@@ -171,22 +212,6 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
             let written = download.poll(cx, &mut BufferedStream::new(empty()), &mut client.io, buffers, 0);
             return written.map(ForwardingResult::from_download);
         };
-        if context.worker.is_drain_expired(&self.upstream.picked.node().live) {
-            return Poll::Ready(ForwardingResult::Drained);
-        }
-
-        if !upload.is_done() && !self.upstream.upload_broken {
-            match upload.poll(cx, client, &mut stream.io, buffers, 0) {
-                // A node that has responded may stop reading the request. Its response is still valid.
-                Poll::Ready(Err(PumpError::Write(_))) => self.upstream.upload_broken = true,
-                Poll::Ready(Err(error)) => {
-                    let reply = reply_for_body_error(context, &error);
-                    return Poll::Ready(reply.map_or(ForwardingResult::ClientGone, ForwardingResult::ClientFault));
-                }
-                Poll::Ready(Ok(())) | Poll::Pending => {}
-            }
-        }
-
         let mut downloaded = download.poll(cx, stream, &mut client.io, buffers, 0);
 
         // If the rest of the response can be read to its end, the node need not wait for a slow client.
@@ -286,9 +311,11 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
             return Poll::Ready(ForwardingResult::ClientGone);
         }
 
-        // A client that has disconnected must not occupy the node until the node sends something.
         let is_upload_over = upload.is_done() || self.upstream.upload_broken;
         let node_blocks_upload = !is_upload_over && upload.waits_for() == PumpSide::Sink;
+
+        // After the upload, nothing else reads from the client. Without this read, a client that has disconnected would
+        // occupy the node until the node sends something.
         if is_upload_over && !self.client_ended {
             match client.poll_presence_by_reading(cx, buffers) {
                 ClientPresence::Here => {}
@@ -308,34 +335,15 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
     /// nothing is read from the client, so only periodic checks can detect a disconnect.
     fn poll_timeouts(&mut self, cx: &mut Context<'_>, node_blocks_upload: bool) -> Poll<ForwardingResult> {
         loop {
-            let ClientConnection {
-                context,
-                client,
-                timer,
-                exchange,
-            } = &mut *self.connection;
-            let progress = exchange.upload.progress() + exchange.download.progress();
-            if progress != self.progress {
-                self.progress = progress;
-                self.last_progress_at = sys::now();
-            }
-
-            // A client that has closed its sending side may be gone, and only writing to it would show that. So the
-            // timeout is shorter while there is nothing to write.
-            let waits_for_node = exchange.download.waits_for() == PumpSide::Source;
-            let mut idle_timeout = context.settings.stream_idle_timeout;
-            if self.client_ended && waits_for_node {
-                idle_timeout = idle_timeout.min(HALF_CLOSED_TIMEOUT);
-            }
-            let deadline = self.last_progress_at + idle_timeout;
-
+            self.record_progress();
+            let deadline = self.last_progress_at + self.idle_timeout();
             let next_check = match &self.stall {
                 Some(stall) => stall.next_check(self.checked_at),
                 None if node_blocks_upload => self.last_progress_at.max(self.checked_at) + LOOK_INTERVAL,
                 None => deadline,
             };
-            timer.set_deadline(next_check.min(deadline));
-            if timer.poll(cx).is_pending() {
+            self.connection.timer.set_deadline(next_check.min(deadline));
+            if self.connection.timer.poll(cx).is_pending() {
                 return Poll::Pending;
             }
 
@@ -349,7 +357,7 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
             }
 
             self.checked_at = now;
-            match client.last_known_presence() {
+            match self.connection.client.last_known_presence() {
                 ClientPresence::Gone => return Poll::Ready(ForwardingResult::ClientGone),
                 ClientPresence::Ended => self.client_ended = true,
                 ClientPresence::Here => {}
@@ -357,6 +365,30 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
             if self.must_end_stall(now) {
                 return Poll::Ready(ForwardingResult::Stalled);
             }
+        }
+    }
+
+    /// Updates `last_progress_at` if bytes have moved in either direction since the last call.
+    fn record_progress(&mut self) {
+        let exchange = &self.connection.exchange;
+        let progress = exchange.upload.progress() + exchange.download.progress();
+        if progress != self.progress {
+            self.progress = progress;
+            self.last_progress_at = sys::now();
+        }
+    }
+
+    /// Returns the time without progress after which forwarding ends.
+    fn idle_timeout(&self) -> Duration {
+        let timeout = self.connection.context.settings.stream_idle_timeout;
+        let waits_for_node = self.connection.exchange.download.waits_for() == PumpSide::Source;
+
+        // A client that has closed its sending side may be gone, and only writing to it would show that. So the timeout
+        // is shorter while there is nothing to write.
+        if self.client_ended && waits_for_node {
+            timeout.min(HALF_CLOSED_TIMEOUT)
+        } else {
+            timeout
         }
     }
 }

@@ -98,16 +98,28 @@ pub(super) async fn forward_response(
         }
     };
 
+    end_failed_response(connection, &upstream.picked, status, error_reply, client_detects_cut).map_err(Reply::Last)
+}
+
+/// Records the failure of a response with `status`. Returns `Err` with `error_reply` if the client can still get that
+/// reply. Otherwise returns how to end the connection so that the client notices the incomplete response.
+fn end_failed_response(
+    connection: &mut ClientConnection<'_>,
+    picked: &PickedNode,
+    status: u16,
+    error_reply: StatusReply,
+    client_detects_cut: bool,
+) -> Result<ConnectionAction, StatusReply> {
     let ClientConnection { context, exchange, .. } = connection;
     // A gRPC status can follow a partial response. Any other reply has to replace the whole response.
     let can_still_reply = exchange.download.bytes_written() == 0 || exchange.grpc.is_some();
     if can_still_reply {
-        exchange.timeline.record_failure(&upstream.picked, error_reply.reason);
-        return Err(Reply::Last(error_reply));
+        exchange.timeline.record_failure(picked, error_reply.reason);
+        return Err(error_reply);
     }
 
     if error_reply.is_failure() {
-        record_failed_body(context, exchange, &upstream.picked, status, error_reply.reason);
+        record_failed_body(context, exchange, picked, status, error_reply.reason);
     }
     if client_detects_cut {
         Ok(ConnectionAction::Close)

@@ -146,39 +146,36 @@ impl RoutingResult {
         let is_ambiguous = view.routes().has_protections()
             && ambiguity::is_ambiguous(view.routes(), &decision, &mut facts, sent_target, &rng_before);
 
-        let any_route = |has_action: fn(&Actions) -> bool| decision.routes().any(|route| has_action(&route.then));
-        let edits_request = any_route(|then| !then.request_fields.is_empty());
-        let edits_response = any_route(|then| !then.answer_fields.is_empty());
-        let requires_authorization = any_route(|then| then.check.is_some() || then.login.is_some());
-        let is_mirrored = any_route(|then| then.mirror.is_some());
-        let max_body = find_max_body(&decision);
-
         let mut routed = Self {
-            decision,
             client,
             client_scheme,
             target,
-            edits_request,
-            edits_response,
             lacks_claims: facts.lacks_claims.get(),
             has_logins: !view.routes().identity_fields().is_empty(),
-            requires_authorization,
             fallback_protections: protections.of_fallback,
-            file_protections: Vec::new(),
             is_ambiguous,
-            is_preflight: false,
-            is_mirrored,
-            is_forwarded: false,
-            max_body,
-            cookie: None,
-            authorization_cookies: Vec::new(),
             region: facts.region,
-            permits: Vec::new(),
+            ..Self::from_decision(decision)
         };
         for protection in protections.of_file {
             routed.add_protection(protection);
         }
         routed
+    }
+
+    /// Creates a result with the fields that follow from the actions of the matching routes alone.
+    #[inline]
+    fn from_decision(decision: RouteDecision) -> Self {
+        let any_route = |has_action: fn(&Actions) -> bool| decision.routes().any(|route| has_action(&route.then));
+        Self {
+            edits_request: any_route(|then| !then.request_fields.is_empty()),
+            edits_response: any_route(|then| !then.answer_fields.is_empty()),
+            requires_authorization: any_route(|then| then.check.is_some() || then.login.is_some()),
+            is_mirrored: any_route(|then| then.mirror.is_some()),
+            max_body: find_max_body(&decision),
+            decision,
+            ..Self::default()
+        }
     }
 
     /// Makes the request pass the protections of the `fallback` file too.

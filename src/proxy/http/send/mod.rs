@@ -424,10 +424,7 @@ impl RequestSender<'_, '_> {
     /// Handles the end of a timeout. Returns `None` if the request continues with a new timeout.
     fn handle_timeout(&mut self) -> Option<SendResult> {
         let is_uploading = matches!(self.upload, UploadState::Running);
-        // Nothing more is read from the node until the client has received the interim response, so the node is not to
-        // blame for a timeout.
-        let is_client_blocking = !self.interim.is_empty();
-        if self.client_ended || (is_client_blocking && !is_uploading) {
+        if self.client_ended || (self.has_unsent_interim() && !is_uploading) {
             return Some(SendResult::ClientGone);
         }
 
@@ -442,7 +439,7 @@ impl RequestSender<'_, '_> {
             SilenceCheck::LeaveNode(sent) => return Some(sent),
         }
         if is_uploading {
-            return self.handle_upload_timeout(is_client_blocking);
+            return self.handle_upload_timeout();
         }
 
         let live = &self.upstream.picked.node().live;
@@ -454,64 +451,94 @@ impl RequestSender<'_, '_> {
         Some(SendResult::Failed(AttemptError::Timeout, StatusReply::TIMEOUT))
     }
 
+    /// Returns true if the client has not yet accepted an interim response. Until then nothing more is read from the
+    /// node, so the client is to blame for a timeout.
+    fn has_unsent_interim(&self) -> bool {
+        !self.interim.is_empty()
+    }
+
     /// Checks the deadlines of a running upload after the timer has fired. Returns `None` if the upload continues.
-    /// `is_client_blocking` is true if the client has not yet accepted an interim response.
-    fn handle_upload_timeout(&mut self, is_client_blocking: bool) -> Option<SendResult> {
-        let settings = self.connection.context.settings;
-        let failures = &self.connection.context.listener.failures;
+    fn handle_upload_timeout(&mut self) -> Option<SendResult> {
         let now = sys::now();
-        let waits_for = self.connection.exchange.upload.waits_for();
-        let waits_for_client = waits_for == PumpSide::Source;
-        let waits_for_node = waits_for == PumpSide::Sink;
         self.clock.checked_at = now;
 
-        if waits_for_node && self.has_client_left(now) {
+        match (self.connection.exchange.upload.waits_for(), self.clock.continue_by) {
+            (PumpSide::Sink, _) => self.check_wait_for_node(now),
+            (PumpSide::Source, Some(continue_by)) => self.check_wait_for_continue(continue_by, now),
+            (PumpSide::Source, None) => self.check_wait_for_client(now),
+        }
+    }
+
+    /// Checks an upload that the node does not read. Returns `None` if the upload continues.
+    fn check_wait_for_node(&mut self, now: Instant) -> Option<SendResult> {
+        if self.has_client_left(now) {
             return Some(SendResult::ClientGone);
         }
-        if waits_for_node && !is_client_blocking {
+        if !self.has_unsent_interim() {
             self.check_upload_silence(now);
         }
 
-        // The node still has time to send 100 (Continue).
-        if waits_for_client && self.clock.continue_by.is_some_and(|deadline| now < deadline) {
-            let deadline = self
-                .clock
-                .next_check(settings, &self.connection.exchange.upload, self.silence.as_ref());
-            self.connection.timer.set_deadline(deadline);
-            return None;
-        }
-
-        let rate_deadline = self.clock.rate_deadline(settings, &self.connection.exchange.upload);
-        let is_slow = waits_for_client && rate_deadline.is_some_and(|deadline| now >= deadline);
-        let is_continue_late = waits_for_client && self.clock.continue_by.is_some_and(|deadline| now >= deadline);
-        let is_idle = now >= self.clock.idle_deadline(settings);
-
-        if is_client_blocking && (is_continue_late || is_idle) {
-            return Some(SendResult::ClientGone);
-        }
-        if is_continue_late {
-            self.handle_late_continue(now);
-            return None;
-        }
-        if is_slow && self.enforces_body_rate() {
-            increment(&failures.timeouts_body_rate);
-            return Some(SendResult::ClientFault(StatusReply::BODY_TIMEOUT));
-        }
-        if is_idle && waits_for_client {
-            increment(&failures.timeouts_stream_idle);
-            return Some(SendResult::ClientFault(StatusReply::BODY_TIMEOUT));
-        }
-        if is_idle && waits_for_node {
-            increment(&failures.timeouts_stream_idle);
+        let context = &self.connection.context;
+        if now >= self.clock.idle_deadline(context.settings) {
+            if self.has_unsent_interim() {
+                return Some(SendResult::ClientGone);
+            }
+            increment(&context.listener.failures.timeouts_stream_idle);
             increment(&self.upstream.picked.node().live.counts.timeouts);
             return Some(SendResult::Failed(AttemptError::Timeout, StatusReply::TIMEOUT));
         }
 
+        self.clock.tolerated = None;
+        self.schedule_upload_check();
+        None
+    }
+
+    /// Checks an upload whose client waits for 100 (Continue), which the node has to send by `continue_by`. Returns
+    /// `None` if the upload continues.
+    fn check_wait_for_continue(&mut self, continue_by: Instant, now: Instant) -> Option<SendResult> {
+        if now < continue_by {
+            self.schedule_upload_check();
+            return None;
+        }
+        if self.has_unsent_interim() {
+            return Some(SendResult::ClientGone);
+        }
+
+        self.handle_late_continue(now);
+        None
+    }
+
+    /// Checks an upload that waits for more of the body from the client. Returns `None` if the upload continues.
+    fn check_wait_for_client(&mut self, now: Instant) -> Option<SendResult> {
+        let ClientConnection { context, exchange, .. } = &*self.connection;
+        let rate_deadline = self.clock.rate_deadline(context.settings, &exchange.upload);
+        let is_slow = rate_deadline.is_some_and(|deadline| now >= deadline);
+        let is_idle = now >= self.clock.idle_deadline(context.settings);
+
+        if is_idle && self.has_unsent_interim() {
+            return Some(SendResult::ClientGone);
+        }
+        if is_slow && self.enforces_body_rate() {
+            increment(&context.listener.failures.timeouts_body_rate);
+            return Some(SendResult::ClientFault(StatusReply::BODY_TIMEOUT));
+        }
+        if is_idle {
+            increment(&context.listener.failures.timeouts_stream_idle);
+            return Some(SendResult::ClientFault(StatusReply::BODY_TIMEOUT));
+        }
+
         // No limit applies, so the upload continues, even if the client is slow.
         self.clock.tolerated = is_slow.then_some(now);
-        let deadline = self.clock.next_check(settings, &self.connection.exchange.upload, None);
-        self.connection.timer.set_deadline(deadline);
+        self.schedule_upload_check();
         None
+    }
+
+    /// Sets the timer to the next check of the running upload.
+    fn schedule_upload_check(&mut self) {
+        let settings = self.connection.context.settings;
+        let upload = &self.connection.exchange.upload;
+        let next_check = self.clock.next_check(settings, upload, self.silence.as_ref());
+        self.connection.timer.set_deadline(next_check);
     }
 
     /// Asks the client for the body, because the node has not done so in time.
@@ -570,44 +597,57 @@ impl RequestSender<'_, '_> {
         let Some(silence) = &mut self.silence else {
             return SilenceCheck::NotApplicable;
         };
-        // The peer in between may be the silent one, so the node is not judged yet.
+        // If the connection leads through another peer, that peer may be silent, so the node is not judged yet.
         if let Some(until) = doubted_until {
-            self.connection.timer.set_deadline(until.min(deadline));
-            return SilenceCheck::KeepWaiting;
+            return self.wait_until(until.min(deadline));
         }
 
         let node = self.upstream.picked.node();
         let times = &self.upstream.picked.pool().live.times;
         let action = silence.check_node(now, &node.live, node.connect_time(), times);
+        let next_check = silence.next_check().min(deadline);
 
         let worker = self.connection.context.worker;
-        let exchange = &self.connection.exchange;
-        let keeps_checking = match action {
-            SilenceAction::Wait => true,
-            // The report returns false for a removed node, which gets no health check to wait for.
-            SilenceAction::Suspect => worker.report_silent_node(node),
-            SilenceAction::Repeat => {
-                let is_confirmed = node.live.is_unresponsive() || worker.is_still_checked(node);
-                is_confirmed
-                    && self
-                        .elsewhere
-                        .may_use_other_node(exchange, &self.upstream.picked, fully_sent_at.is_some())
+        match action {
+            SilenceAction::Wait => self.wait_until(next_check),
+            SilenceAction::Suspect => {
+                // A node that was removed gets no health check to wait for.
+                let gets_health_check = worker.report_silent_node(node);
+                if gets_health_check {
+                    self.wait_until(next_check)
+                } else {
+                    self.wait_unmonitored_until(deadline)
+                }
             }
-        };
-        if !keeps_checking {
-            // The request waits for this node without further checks.
-            self.silence = None;
-            self.connection.timer.set_deadline(deadline);
-            return SilenceCheck::KeepWaiting;
+            SilenceAction::Repeat if !self.may_leave_silent_node() => self.wait_unmonitored_until(deadline),
+            SilenceAction::Repeat => match self.elsewhere.pick_other_node(worker, &self.upstream.picked) {
+                Some((next, permit)) => SilenceCheck::LeaveNode(SendResult::Silent(fully_sent_at, next, permit)),
+                None => self.wait_until(next_check),
+            },
         }
+    }
 
-        if action == SilenceAction::Repeat
-            && let Some((next, permit)) = self.elsewhere.pick_other_node(worker, &self.upstream.picked)
-        {
-            return SilenceCheck::LeaveNode(SendResult::Silent(fully_sent_at, next, permit));
-        }
-        self.connection.timer.set_deadline(silence.next_check().min(deadline));
+    /// Returns true if the request may move from its silent node to another node. A node that was removed before it
+    /// failed a health check may be only slow, so its requests stay.
+    fn may_leave_silent_node(&self) -> bool {
+        let ClientConnection { context, exchange, .. } = &*self.connection;
+        let picked = &self.upstream.picked;
+        let node = picked.node();
+        let is_silence_confirmed = node.live.is_unresponsive() || context.worker.is_still_checked(node);
+        let was_fully_sent = matches!(self.upload, UploadState::Ended(_));
+        is_silence_confirmed && self.elsewhere.may_use_other_node(exchange, picked, was_fully_sent)
+    }
+
+    /// Keeps the request at its node, and sets the timer.
+    fn wait_until(&mut self, until: Instant) -> SilenceCheck {
+        self.connection.timer.set_deadline(until);
         SilenceCheck::KeepWaiting
+    }
+
+    /// Keeps the request at its node until `deadline`, without further checks for silence.
+    fn wait_unmonitored_until(&mut self, deadline: Instant) -> SilenceCheck {
+        self.silence = None;
+        self.wait_until(deadline)
     }
 
     /// Ends the attempt because the node gives no usable response.

@@ -1,5 +1,7 @@
 //! Records the result of a request in the statistics of its node.
 
+use std::time::Instant;
+
 use evenkeel_core::sys;
 
 use super::{RequestSender, SendResult, UploadState};
@@ -34,11 +36,15 @@ impl RequestSender<'_, '_> {
             return;
         }
 
-        let node = self.upstream.picked.node();
         if let Some(error) = self.upstream.connection.tolerated_error() {
             log_tolerated_response(&self.upstream.picked, error);
         }
+        self.update_node_statistics(sent, now);
+    }
 
+    /// Records the response time or the failure of the current node.
+    fn update_node_statistics(&self, sent: &SendResult, now: Instant) {
+        let node = self.upstream.picked.node();
         match (sent, &self.upload) {
             (SendResult::Answered, UploadState::Ended(ended)) => {
                 let time = now.saturating_duration_since(*ended);
@@ -51,6 +57,7 @@ impl RequestSender<'_, '_> {
             (SendResult::Answered | SendResult::Switched, _) => {
                 node.live.note_response(now, now);
             }
+            // If `client_ended`, `poll_client_disconnect` has already checked for a hanging node.
             (SendResult::ClientGone, _) if !self.client_ended => self.count_failure_if_hanging(now),
             (SendResult::Silent(..), _) => {
                 increment(&node.live.counts.timeouts);

@@ -187,41 +187,57 @@ impl SilenceMonitor {
 
         // Uses the median of the pool, because the average of the node is high after a few slow requests.
         let patience = silence_timeout(times.median()).mul_f64(HANG_TIMES);
-        if now < self.since + patience {
-            self.hang_check = Some(self.since + patience);
+        let overdue_at = self.since + patience;
+        if now < overdue_at {
+            self.hang_check = Some(overdue_at);
             return SilenceAction::Wait;
         }
+        self.check_for_trial(now, node, times, patience)
+    }
 
+    /// Counts a request that has waited for `patience` as evidence of a hang. If the evidence suffices for a trial,
+    /// returns the next step toward the trial: `Suspect` for a health check, and `Repeat` once that check has passed.
+    fn check_for_trial(
+        &mut self,
+        now: Instant,
+        node: &NodeActivity,
+        times: &ResponseTimeHistogram,
+        patience: Duration,
+    ) -> SilenceAction {
         let mut history = node.silences();
         let latest_answered = node.latest_answered_request();
-        let is_newer_than_all_answered = latest_answered.is_none_or(|latest| latest < self.since);
-        if is_newer_than_all_answered && !self.is_counted {
+        let has_answered_newer_request = latest_answered.is_some_and(|sent_at| sent_at >= self.since);
+        if has_answered_newer_request {
+            return self.postpone_hang_check(now);
+        }
+        if !self.is_counted {
             self.is_counted = true;
             history.hang.count_unanswered(self.since, latest_answered);
         }
 
-        // This is `Some` only if too many requests are unanswered to be slow by chance.
-        let silent_since = history
-            .hang
-            .silent_since(latest_answered, times.share_of_slow(patience));
-        if let Some(silent_since) = silent_since
-            && is_newer_than_all_answered
-            && self.may_be_trial
-            && history.hang.may_start_trial(now)
-        {
-            // While a health check is in progress, it decides whether the whole node is silent.
-            if node.is_suspect() {
-                return SilenceAction::Wait;
-            }
-            if history.has_passed_check_since(silent_since) {
-                return SilenceAction::Repeat;
-            }
-            // A trial needs a passed health check first, and the suspicion triggers that check.
-            history.suspect(now);
-            return SilenceAction::Suspect;
+        let slow_share = times.share_of_slow(patience);
+        let Some(silent_since) = history.hang.silent_since(latest_answered, slow_share) else {
+            // So few requests are unanswered that they may be slow by chance.
+            return self.postpone_hang_check(now);
+        };
+        let is_trial_permitted = self.may_be_trial && history.hang.may_start_trial(now);
+        if !is_trial_permitted {
+            return self.postpone_hang_check(now);
         }
 
-        // The longer the request has waited, the less often it checks.
+        // While a health check is in progress, it decides whether the whole node is silent.
+        if node.is_suspect() {
+            return SilenceAction::Wait;
+        }
+        if history.has_passed_check_since(silent_since) {
+            return SilenceAction::Repeat;
+        }
+        history.suspect(now);
+        SilenceAction::Suspect
+    }
+
+    /// Schedules the next check for a hang, and returns `Wait`. The longer a request waits, the less often it checks.
+    fn postpone_hang_check(&mut self, now: Instant) -> SilenceAction {
         let waited = now.saturating_duration_since(self.since);
         self.hang_check = Some(now + (waited / HANG_CHECK_PART).max(SEARCH_INTERVAL));
         SilenceAction::Wait

@@ -72,7 +72,8 @@ impl FileCache {
         let key = [folder.root.as_os_str().as_encoded_bytes(), b"\0", path].concat();
         let mut cached = self.slots.borrow().get(&key).map(Rc::clone);
         if let Some(entry) = cached.as_ref().and_then(|slot| slot.get()) {
-            if !entry.files().any(|file| file.has_changed()) {
+            let is_stale = entry.files().any(|file| file.has_changed());
+            if !is_stale {
                 return Rc::clone(entry);
             }
             self.slots.borrow_mut().remove(&key);
@@ -81,28 +82,31 @@ impl FileCache {
 
         // Concurrent requests for a path share one slot, so only one of them opens the files.
         let slot = cached.unwrap_or_else(|| self.add_slot(&key));
-        let open_and_reserve = || async {
-            let root = folder.root.clone();
-            let path = path.to_vec();
-            let opened = on_disk_thread(self.threads(folder), move || Ok(FolderEntry::open(&root, &path))).await;
-            let entry = opened.unwrap_or_else(FolderEntry::Broken);
-
-            // If the cache has no room for the entry, only the requests that already wait for this slot get it.
-            let mut slots = self.slots.borrow_mut();
-            if slots.contains_key(&key) {
-                let has_room = self.reserve(self.bytes_of(&entry));
-                if !has_room {
-                    slots.remove(&key);
-                }
-            }
-            Rc::new(entry)
-        };
+        let open = || self.open_and_reserve(folder, path, &key);
 
         // Boxed, so that requests for cached files do not need its memory.
-        match Box::pin(timeout(time_max, slot.get_or_init(open_and_reserve))).await {
+        match Box::pin(timeout(time_max, slot.get_or_init(open))).await {
             Ok(entry) => Rc::clone(entry),
             Err(_) => Rc::new(FolderEntry::Broken(io::ErrorKind::TimedOut.into())),
         }
+    }
+
+    /// Opens the files for a path on another thread, and reserves room in the cache for their slot at `key`.
+    async fn open_and_reserve(&self, folder: &StaticFolder, path: &[u8], key: &[u8]) -> Rc<FolderEntry> {
+        let root = folder.root.clone();
+        let path = path.to_vec();
+        let opened = on_disk_thread(self.threads(folder), move || Ok(FolderEntry::open(&root, &path))).await;
+        let entry = opened.unwrap_or_else(FolderEntry::Broken);
+
+        // If the cache has no room for the entry, only the requests that already wait for this slot get it.
+        let mut slots = self.slots.borrow_mut();
+        if slots.contains_key(key) {
+            let has_room = self.reserve(self.bytes_of(&entry));
+            if !has_room {
+                slots.remove(key);
+            }
+        }
+        Rc::new(entry)
     }
 
     /// Returns the permits for threads that wait for the disk of a folder.

@@ -18,6 +18,7 @@ mod reader;
 mod selection;
 
 use std::future::poll_fn;
+use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -69,6 +70,16 @@ impl FoundFile {
     pub(super) fn status(&self) -> u16 {
         self.selected.as_ref().map_or(307, |(_, selection)| selection.status())
     }
+
+    /// Returns the length of the body that a GET request receives.
+    fn body_length(&self) -> u64 {
+        if let Some(multipart) = &self.multipart {
+            return multipart.length();
+        }
+        let Some((_, selection)) = &self.selected else { return 0 };
+        let bytes = selection.bytes();
+        bytes.end - bytes.start
+    }
 }
 
 /// Finds the file for a request. Returns the reply for the client if there is no file to send.
@@ -80,11 +91,7 @@ pub(super) async fn find_file(
     let ConnectionContext { worker, settings, .. } = context;
     let Exchange { request, routed, .. } = exchange;
     let Some(folder) = settings.folders.iter().find(|folder| folder.name == files.folder) else {
-        if let Some(times) = worker.folders_missing.count_and_take_if_due(sys::now()) {
-            tracing::warn!(folder = %files.folder, times,
-                "Cannot serve static files, because the settings of this peer do not define their folder. Clients get \
-                 404. Add the folder as [[files]], or change the route.");
-        }
+        log_undefined_folder(context, files);
         return Err(StatusReply::NO_FILE);
     };
     if !supports_method(&request.method) {
@@ -94,8 +101,9 @@ pub(super) async fn find_file(
     let target = routed.target_for_node(request);
     let mut entry = look_up(context, folder, target).await;
 
-    // Access control has applied and cleared `fallback_protections` if the file was missing then. If the file was
-    // deleted since, the client has not passed those protections, and must not get the fallback file.
+    // The fallback file may need a login that the requested file does not. Access control checks and clears
+    // `fallback_protections` only if it finds the requested file missing. If that file was deleted just afterwards,
+    // the protections are still unchecked, so the client must not get the fallback file.
     let may_fall_back = routed.fallback_protections.is_empty();
     let mut is_fallback = false;
     if may_fall_back
@@ -119,10 +127,7 @@ pub(super) async fn find_file(
             return Err(StatusReply::NO_FILE);
         }
         FolderEntry::Broken(error) => {
-            if let Some(times) = worker.files_unreadable.count_and_take_if_due(sys::now()) {
-                tracing::warn!(folder = %folder.name, %error, times,
-                    "Cannot read a static file. Clients get 500. Check the disk of its folder, and LimitNOFILE.");
-            }
+            log_unreadable(context, folder, error);
             return Err(StatusReply::FILE_BROKEN);
         }
     };
@@ -207,6 +212,23 @@ fn log_missing(context: &ConnectionContext<'_>, MissingFile { path, cause }: &Mi
     }
 }
 
+/// Logs at a limited rate that a route names a folder that the settings do not define.
+fn log_undefined_folder(context: &ConnectionContext<'_>, files: &StaticFiles) {
+    if let Some(times) = context.worker.folders_missing.count_and_take_if_due(sys::now()) {
+        tracing::warn!(folder = %files.folder, times,
+            "Cannot serve static files, because the settings of this peer do not define their folder. Clients get \
+             404. Add the folder as [[files]], or change the route.");
+    }
+}
+
+/// Logs at a limited rate that a file of `folder` cannot be read.
+fn log_unreadable(context: &ConnectionContext<'_>, folder: &StaticFolder, error: &io::Error) {
+    if let Some(times) = context.worker.files_unreadable.count_and_take_if_due(sys::now()) {
+        tracing::warn!(folder = %folder.name, %error, times,
+            "Cannot read a static file. Clients get 500. Check the disk of its folder, and LimitNOFILE.");
+    }
+}
+
 /// Sends the file that was found, like the response of a node.
 pub(super) async fn send_file(connection: &mut ClientConnection<'_>, found: FoundFile) -> ConnectionAction {
     let ClientConnection { context, exchange, .. } = &mut *connection;
@@ -275,15 +297,11 @@ fn set_response_head(request: &RequestHead, found: &FoundFile, response: &mut Re
         // The client knows only the path that it requested, not the one after a rewrite.
         None => fields.push(b"Location", &folder_redirect_target(&request.target)),
     }
-
-    let bytes = found.selected.as_ref().map_or(0..0, |(_, selection)| selection.bytes());
-    let mut length = bytes.end - bytes.start;
     if let Some(multipart) = &found.multipart {
         fields.push(b"Content-Type", multipart.media_type.as_bytes());
-        length = multipart.length();
     }
 
-    response.declared_length = (response.status != 304).then_some(length);
+    response.declared_length = (response.status != 304).then_some(found.body_length());
     if let Some(length) = response.declared_length {
         fields.push(b"Content-Length", length.to_string().as_bytes());
     }

@@ -205,39 +205,46 @@ impl Decoder {
         while let Some(&first) = block.first() {
             // The high bits of the first byte select the representation, and its other bits begin a table index (RFC
             // 7541 section 6).
-            let name_index = match first {
+            match first {
                 // The whole field is in a table.
                 0x80.. => {
                     let (name, value) = self.table.get(decode_integer(&mut block, 0x7f)?)?;
                     field(name, value)?;
-                    continue;
                 }
                 // A literal value, which is added to the table.
-                0x40.. => decode_integer(&mut block, 0x3f)?,
+                0x40.. => {
+                    let name_length = self.decode_literal(&mut block, 0x3f)?;
+                    field(&self.text[..name_length], &self.text[name_length..])?;
+                    self.table.insert(&self.text, name_length);
+                }
                 // A change of the size of the table, which is invalid after a field.
                 0x20.. => return None,
                 // A literal value, which is not added.
-                _ => decode_integer(&mut block, 0x0f)?,
-            };
-
-            self.text.clear();
-            match name_index {
-                // The name is a literal too.
-                0 => decode_string(&mut block, &mut self.text)?,
-                _ => self.text.extend_from_slice(self.table.get(name_index)?.0),
-            }
-            let name_length = self.text.len();
-            decode_string(&mut block, &mut self.text)?;
-            field(&self.text[..name_length], &self.text[name_length..])?;
-
-            let is_added_to_table = first >= 0x40;
-            if is_added_to_table {
-                self.table.insert(&self.text, name_length);
+                _ => {
+                    let name_length = self.decode_literal(&mut block, 0x0f)?;
+                    field(&self.text[..name_length], &self.text[name_length..])?;
+                }
             }
         }
 
         crate::buffer::clear_and_shrink(&mut self.text);
         Some(())
+    }
+
+    /// Decodes the name and then the literal value of a field into `self.text`, and returns the length of the name.
+    /// `index_mask` selects the bits of the first byte that begin the table index of the name.
+    fn decode_literal(&mut self, block: &mut &[u8], index_mask: u8) -> Option<usize> {
+        let name_index = decode_integer(block, index_mask)?;
+        self.text.clear();
+        match name_index {
+            // The name is a literal too.
+            0 => decode_string(block, &mut self.text)?,
+            _ => self.text.extend_from_slice(self.table.get(name_index)?.0),
+        }
+
+        let name_length = self.text.len();
+        decode_string(block, &mut self.text)?;
+        Some(name_length)
     }
 }
 

@@ -283,23 +283,36 @@ impl Session {
             return Ok(());
         }
 
-        let is_final_head = match (self.role, block.status()) {
-            (Role::Server, _) if block.is_request() => true,
-            (Role::Client, _) if block.is_too_large() => return Err(ProtocolError::HeadTooLong),
-            (Role::Client, _) if stream.heads.len() > INTERIM_ANSWERS_MAX => {
-                return Err(ProtocolError::TooManyInterimResponses);
+        stream.has_final_head = match self.role {
+            Role::Server if block.is_request() => true,
+            Role::Server => return Err(ProtocolError::Head),
+            Role::Client => {
+                let status = check_response_head(&block, stream.heads.len())?;
+                status >= 200
             }
-            (Role::Client, Some(101)) => return Err(ProtocolError::UnexpectedUpgrade),
-            (Role::Client, Some(200..)) => true,
-            // An interim response must leave the stream open for the final one.
-            (Role::Client, Some(_)) if !block.ends_stream => false,
-            _ => return Err(ProtocolError::Head),
         };
-        stream.has_final_head = is_final_head;
 
         // A malformed length is ignored here, and rejected later when the head is parsed.
         stream.missing = framing::content_length(&block.fields).ok().flatten();
         stream.heads.push_back(block);
         Ok(())
+    }
+}
+
+/// Checks the head of an interim or final response, and returns its status. `unread_heads` is the number of earlier
+/// heads that its stream still buffers.
+fn check_response_head(head: &HeaderBlock, unread_heads: usize) -> Result<u16, ProtocolError> {
+    if head.is_too_large() {
+        return Err(ProtocolError::HeadTooLong);
+    }
+    if unread_heads > INTERIM_ANSWERS_MAX {
+        return Err(ProtocolError::TooManyInterimResponses);
+    }
+
+    match head.status().ok_or(ProtocolError::Head)? {
+        101 => Err(ProtocolError::UnexpectedUpgrade),
+        // An interim response must leave the stream open for the final one.
+        ..200 if head.ends_stream => Err(ProtocolError::Head),
+        status => Ok(status),
     }
 }

@@ -43,14 +43,21 @@ impl Session {
             self.ids[slot] = self.last_id;
             self.slots[slot].first_batch = Some(self.batch);
         }
-        let id = self.ids[slot];
+
         if self.must_clear_table {
             // The other side has reduced the size of the HPACK table. The next block must begin by confirming that.
             self.must_clear_table = false;
             let prefixed_block = [&[hpack::CLEAR_TABLE], block].concat();
-            return self.send_block(slot, &prefixed_block);
+            self.write_block_frames(slot, &prefixed_block);
+        } else {
+            self.write_block_frames(slot, block);
         }
+        Ok(())
+    }
 
+    /// Writes a header block as a HEADERS frame and as many CONTINUATION frames as its size requires.
+    fn write_block_frames(&mut self, slot: usize, block: &[u8]) {
+        let id = self.ids[slot];
         self.note_next_frame(slot, 0);
         let mut fragments = block.chunks(PAYLOAD_BYTES_MAX).peekable();
         let mut kind = kind::HEADERS;
@@ -60,7 +67,6 @@ impl Session {
             self.write_frame(kind, flags, id, fragment);
             kind = kind::CONTINUATION;
         }
-        Ok(())
     }
 
     /// Sends the beginning of `data`, and returns its length. If that is 0, the stream is woken when it can send more.
