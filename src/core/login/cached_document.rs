@@ -49,15 +49,7 @@ impl<T: Send + Sync + 'static> CachedDocument<T> {
     where
         F: Future<Output = Result<T, String>> + Send + 'static,
     {
-        let load_usable = || {
-            self.current
-                .load()
-                .as_deref()
-                .filter(|(document, _)| is_enough(document))
-                .cloned()
-        };
-
-        if let Some((document, read_at)) = load_usable() {
+        if let Some((document, read_at)) = self.load_if(&is_enough) {
             // Refresh an old document in the background. If the lock is taken, another request is already doing so.
             if sys::now() >= read_at + AGE_MAX
                 && let Ok(guard) = Arc::clone(&self.next_read_at).try_lock_owned()
@@ -69,13 +61,20 @@ impl<T: Send + Sync + 'static> CachedDocument<T> {
 
         // The lock is held during a read, so another request may have fetched the document by the time it is free.
         let guard = Arc::clone(&self.next_read_at).lock_owned().await;
-        if load_usable().is_none() {
+        if self.load_if(&is_enough).is_none() {
             let reading = self.start_reading(guard, read);
             if let Some(task) = reading {
                 let _ = task.await;
             }
         }
         self.current.load().as_deref().map(|(document, _)| Arc::clone(document))
+    }
+
+    /// Returns the cached document and the time at which it was read, if `is_enough` accepts the document.
+    fn load_if(&self, is_enough: &impl Fn(&T) -> bool) -> Option<(Arc<T>, Instant)> {
+        let current = self.current.load();
+        let (document, read_at) = current.as_deref()?;
+        is_enough(document).then(|| (Arc::clone(document), *read_at))
     }
 
     /// Spawns a task that reads and stores the document, so that a client cannot cancel the read by disconnecting. The
@@ -98,24 +97,23 @@ impl<T: Send + Sync + 'static> CachedDocument<T> {
         let section = Arc::clone(&self.section);
         Some(sys::spawn(async move {
             let had_document = current.load().is_some();
-            let result = reading.await;
-
-            let new_error = result.as_ref().err().cloned().map(Arc::new);
-            let previous_error = failure.swap(new_error);
-            if let Err(error) = &result
-                && previous_error.as_deref() != Some(error)
-            {
-                tracing::warn!(provider = %section, error, "Cannot read a login provider");
-            }
-
-            // Every read is followed by a pause, except for the first successful read.
-            if had_document {
-                *next_read_at = sys::now() + PAUSE;
-            } else if result.is_err() {
-                *next_read_at = sys::now() + PAUSE_WITHOUT_DOCUMENT;
-            }
-            if let Ok(document) = result {
-                current.store(Some(Arc::new((Arc::new(document), sys::now()))));
+            match reading.await {
+                Ok(document) => {
+                    failure.store(None);
+                    // Every read is followed by a pause, except for the first successful read.
+                    if had_document {
+                        *next_read_at = sys::now() + PAUSE;
+                    }
+                    current.store(Some(Arc::new((Arc::new(document), sys::now()))));
+                }
+                Err(error) => {
+                    let previous_error = failure.swap(Some(Arc::new(error.clone())));
+                    if previous_error.as_deref() != Some(&error) {
+                        tracing::warn!(provider = %section, error, "Cannot read a login provider");
+                    }
+                    let pause = if had_document { PAUSE } else { PAUSE_WITHOUT_DOCUMENT };
+                    *next_read_at = sys::now() + pause;
+                }
             }
         }))
     }

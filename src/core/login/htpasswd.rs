@@ -48,11 +48,14 @@ pub(super) fn verify(hash: &str, password: &str) -> bool {
     }
 }
 
-/// Returns the digits of Apache's variant of MD5-crypt. The crates that have it bring second copies of other hashes.
+/// Hashes a password with Apache's variant of MD5-crypt, and returns the encoded digest. The steps look arbitrary, but
+/// the format prescribes each of them. Crates for this format would add second copies of other hash functions.
 fn apr1(password: &[u8], salt: &[u8]) -> Vec<u8> {
     let alternate = Md5::digest([password, salt, password].concat());
     let mut input = [password, b"$apr1$", salt].concat();
     input.extend(alternate.iter().cycle().take(password.len()));
+
+    // Append one byte for each bit of the length, from the lowest bit on.
     let mut length_bits = password.len();
     while length_bits > 0 {
         input.push(if length_bits & 1 == 1 { 0 } else { password[0] });
@@ -66,9 +69,9 @@ fn apr1(password: &[u8], salt: &[u8]) -> Vec<u8> {
         } else {
             (&digest[..], password)
         };
-        let salt: &[u8] = if round % 3 == 0 { &[] } else { salt };
-        let again: &[u8] = if round % 7 == 0 { &[] } else { password };
-        digest = Md5::digest([first, salt, again, last].concat());
+        let round_salt: &[u8] = if round % 3 == 0 { &[] } else { salt };
+        let round_password: &[u8] = if round % 7 == 0 { &[] } else { password };
+        digest = Md5::digest([first, round_salt, round_password, last].concat());
     }
     encode_apr1_digest(&digest[..])
 }

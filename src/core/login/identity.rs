@@ -41,42 +41,48 @@ impl Claims {
 
     /// Returns the user that the claims describe. Ignores values that are not safe in an HTTP header.
     pub(super) fn to_identity(&self, keys: &SharedProviderKeys) -> Identity {
-        let safe_values = |name: &str| {
-            let is_safe = |text: &Cow<'_, str>| text.trim() == text && !text.contains(char::is_control);
-            self.values(name).into_iter().filter(is_safe).map(Cow::into_owned)
-        };
+        let email_verified_claim = self.is_email_verified();
+        let is_email_trusted = email_verified_claim.unwrap_or(keys.trust_email);
 
-        // `None`: the provider does not say. An unverified email address must not become the name of the user.
-        let is_verified = self.is_email_verified();
-        let lacks_verified_email = &*keys.user_claim == "email" && !is_verified.unwrap_or(keys.trust_email);
-        let name_in = |claim: &str| safe_values(claim).find(|name| !name.is_empty());
+        // An unverified email address must not become the name of the user.
+        let lacks_verified_email = &*keys.user_claim == "email" && !is_email_trusted;
+        let name_in = |claim: &str| self.header_safe_values(claim).find(|name| !name.is_empty());
         let name = if lacks_verified_email {
             name_in("sub")
         } else {
             name_in(&keys.user_claim).or_else(|| name_in("sub"))
         };
-        let email = if is_verified == Some(false) {
-            None
-        } else {
-            safe_values("email").next()
-        };
 
-        let groups: Vec<String> = safe_values(&keys.groups_claim).collect();
+        let email = match email_verified_claim {
+            Some(true) | None => self.header_safe_values("email").next(),
+            Some(false) => None,
+        };
+        let groups: Vec<String> = self.header_safe_values(&keys.groups_claim).collect();
+
+        Identity {
+            name: name.unwrap_or_default(),
+            email: email.unwrap_or_default(),
+            lacks_groups: groups.is_empty() && self.are_groups_omitted(keys),
+            groups,
+            lacks_verified_email,
+        }
+    }
+
+    /// Returns the values of a claim that have no control characters and no whitespace at either end.
+    fn header_safe_values(&self, name: &str) -> impl Iterator<Item = String> {
+        let is_safe = |text: &Cow<'_, str>| text.trim() == text && !text.contains(char::is_control);
+        self.values(name).into_iter().filter(is_safe).map(Cow::into_owned)
+    }
+
+    /// Returns whether the provider says that the user has groups that these claims do not list.
+    fn are_groups_omitted(&self, keys: &SharedProviderKeys) -> bool {
         // A distributed claim only names a URL with its values (OpenID Connect Core 1.0 section 5.6.2).
         let are_groups_distributed = self
             .0
             .get("_claim_names")
             .is_some_and(|names| names.get(&*keys.groups_claim).is_some());
         // Microsoft Entra ID sends `hasgroups` in place of a list that is too long.
-        let are_groups_omitted = are_groups_distributed || self.0.contains_key("hasgroups");
-
-        Identity {
-            name: name.unwrap_or_default(),
-            email: email.unwrap_or_default(),
-            lacks_groups: groups.is_empty() && are_groups_omitted,
-            groups,
-            lacks_verified_email,
-        }
+        are_groups_distributed || self.0.contains_key("hasgroups")
     }
 }
 

@@ -140,9 +140,6 @@ impl PasswordChecker {
         password: Zeroizing<String>,
         log_failure: impl FnOnce() + Send + 'static,
     ) -> Result<PasswordHash, PasswordError> {
-        // The password of an unknown user is compared with this hash, so that timing does not reveal which users exist.
-        static DUMMY_HASH: LazyLock<Option<PasswordHash>> = LazyLock::new(|| PasswordHash::of("").ok());
-
         let digest = self.digest(hash.as_ref(), &password);
         if self.is_remembered(client, name, &digest)?
             && let Some(hash) = hash
@@ -150,27 +147,25 @@ impl PasswordChecker {
             return Ok(hash);
         }
 
-        // Hashing is expensive, so few checks run at a time. `None`: the wait has timed out.
-        let permit = timeout(CHECK_WAITS_MAX, self.wait_for_turn(client))
-            .await
-            .ok()
-            .flatten();
-        // Meanwhile the client may have been blocked, or another request may have verified the same password.
+        // Hashing is expensive, so few checks run at a time.
+        let turn = timeout(CHECK_WAITS_MAX, self.wait_for_turn(client)).await;
+        // Even if the wait has timed out, look again: meanwhile the client may have been blocked, or another request
+        // may have verified the same password.
         if self.is_remembered(client, name, &digest)?
             && let Some(hash) = hash
         {
             return Ok(hash);
         }
-        let permit = permit.ok_or(PasswordError::Busy)?;
+        let Ok(Some(permit)) = turn else {
+            return Err(PasswordError::Busy);
+        };
 
         let checker = self.clone();
         let name = name.to_owned();
-        let (sender, result) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         // The thread continues if the client disconnects, so it holds the permit and counts the failure itself.
-        let verify = move || {
-            let compared_hash = hash.as_ref().or(DUMMY_HASH.as_ref());
-            let is_right = compared_hash.is_some_and(|compared| compared.is_of(&password));
-            let verified_hash = if is_right { hash } else { None };
+        self.spawn_verification(move || {
+            let verified_hash = verify_password(hash, &password);
             if verified_hash.is_some() {
                 checker.remember(digest);
             } else {
@@ -179,14 +174,20 @@ impl PasswordChecker {
             }
             drop(permit);
             let _ = sender.send(verified_hash);
-        };
+        })?;
 
+        let verified_hash = receiver.await.unwrap_or_default();
+        verified_hash.ok_or(PasswordError::Wrong)
+    }
+
+    /// Runs `verify` on another thread. For the clients of listeners, that thread yields to traffic.
+    fn spawn_verification(&self, verify: impl FnOnce() + Send + 'static) -> Result<(), PasswordError> {
         if self.0.is_for_clients {
             spawn_with_low_priority(verify).map_err(|_| PasswordError::Busy)?;
         } else {
             spawn_blocking(verify);
         }
-        result.await.ok().flatten().ok_or(PasswordError::Wrong)
+        Ok(())
     }
 
     /// Returns whether the password with this digest was verified lately. Fails if the client is blocked.
@@ -299,6 +300,15 @@ impl PasswordChecker {
                 .collect::<HashMap<_, _>>()
         });
     }
+}
+
+/// Returns the `hash` of a user if the password matches it. An unknown user has no hash.
+fn verify_password(hash: Option<PasswordHash>, password: &str) -> Option<PasswordHash> {
+    // The password of an unknown user is compared with this hash, so that timing does not reveal which users exist.
+    static DUMMY_HASH: LazyLock<Option<PasswordHash>> = LazyLock::new(|| PasswordHash::of("").ok());
+
+    let compared_hash = hash.as_ref().or(DUMMY_HASH.as_ref())?;
+    if compared_hash.is_of(password) { hash } else { None }
 }
 
 impl fmt::Debug for PasswordChecker {

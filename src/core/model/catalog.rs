@@ -384,6 +384,18 @@ impl Catalog {
             route.name.clone()
         });
 
+        self.append_new_nodes(&mut parts.pools, &pool_indexes, nodes);
+        Self(parts)
+    }
+
+    /// Appends each node that this catalog lacks to its pool in `pools`, up to the limit for nodes. `pool_indexes` has
+    /// the position of each pool in `pools`.
+    fn append_new_nodes(
+        &self,
+        pools: &mut [Pool],
+        pool_indexes: &HashMap<PoolName, usize>,
+        nodes: &[(PoolName, Node)],
+    ) {
         let mut node_ids: HashSet<&NodeId> = self.nodes().map(|(_, node)| &node.id).collect();
         for (pool, node) in nodes {
             let Some(&index) = pool_indexes.get(pool) else { continue };
@@ -392,10 +404,9 @@ impl Catalog {
             }
             let is_new = node_ids.insert(&node.id);
             if is_new {
-                parts.pools[index].nodes.push(node.clone());
+                pools[index].nodes.push(node.clone());
             }
         }
-        Self(parts)
     }
 
     /// Returns the pool with this name.

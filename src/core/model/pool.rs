@@ -266,28 +266,36 @@ impl Pool {
 
     /// Warns of nodes that share an address, or that do not fit the health checks of the pool.
     fn warn_of_nodes(&self, s: &mut SectionReader<'_>) {
-        let mut warn = |node: &Node, key: &str, message: String| {
-            s.reader
-                .warn(&format!("pool \"{}\" node \"{}\" {key}", self.name, node.id), message);
-        };
-
         let first_check = &self.checks.first().kind;
         let mut addresses = HashMap::new();
         for node in &self.nodes {
-            if let Some(other) = addresses.insert((&node.address, &node.region), &node.id) {
+            let earlier_id = addresses.insert((&node.address, &node.region), &node.id);
+            if let Some(earlier_id) = earlier_id {
                 let consequence = "so this server gets the traffic of both; correct the address, or remove a node";
-                warn(
+                self.warn_of_node_key(
+                    s,
                     node,
                     "address",
-                    format!("node \"{other}\" has the same address, {consequence}"),
+                    format!("node \"{earlier_id}\" has the same address, {consequence}"),
                 );
             }
             if node.check_port.is_some() && !first_check.uses_port() {
                 let reason = format!("the first health check of the pool has type \"{}\"", first_check.name());
-                warn(node, "check_port", format!("it has no effect, because {reason}"));
+                self.warn_of_node_key(s, node, "check_port", format!("it has no effect, because {reason}"));
             }
         }
 
+        if self.connects_without_mysql_login()
+            && let Some(node) = self.nodes.iter().find(|node| node.address.port == MYSQL_PORT)
+        {
+            let message = "the health check connects without a login, and after 100 such connections MySQL and MariaDB \
+                refuse all clients of this peer; add health = { type = \"mysql\" } to the pool";
+            self.warn_of_node_key(s, node, "address", message.to_owned());
+        }
+    }
+
+    /// Returns whether a TCP check connects to the port of each node, and no check speaks the MySQL protocol.
+    fn connects_without_mysql_login(&self) -> bool {
         let has_tcp_check = self
             .checks
             .iter()
@@ -296,13 +304,11 @@ impl Pool {
             .checks
             .iter()
             .any(|check| matches!(check.kind, CheckKind::Mysql(_)));
-        if has_tcp_check
-            && !has_mysql_check
-            && let Some(node) = self.nodes.iter().find(|node| node.address.port == MYSQL_PORT)
-        {
-            let message = "the health check connects without a login, and after 100 such connections MySQL and MariaDB \
-                refuse all clients of this peer; add health = { type = \"mysql\" } to the pool";
-            warn(node, "address", message.to_owned());
-        }
+        has_tcp_check && !has_mysql_check
+    }
+
+    fn warn_of_node_key(&self, s: &mut SectionReader<'_>, node: &Node, key: &str, message: String) {
+        let full_key = format!("pool \"{}\" node \"{}\" {key}", self.name, node.id);
+        s.reader.warn(&full_key, message);
     }
 }

@@ -89,50 +89,56 @@ impl ProxyVersion {
         Some(None)
     }
 
-    /// Returns the header for a connection; `None`: one without addresses.
+    /// Returns the header for a connection, or a header without addresses if `connection` is `None`.
     pub fn header(self, connection: Option<&ConnectionInfo>) -> Vec<u8> {
-        let Some(ConnectionInfo {
-            client,
-            destination,
-            server_name,
-        }) = connection
-        else {
-            return match self {
-                Self::V1 => b"PROXY UNKNOWN\r\n".to_vec(),
-                Self::V2 => v2_header(LOCAL, UNSPECIFIED, &[]),
-            };
-        };
-
-        // Both addresses must have the same family.
-        let is_ipv4 = client.is_ipv4() && destination.is_ipv4();
-        let [from, to] = [client, destination].map(|address| match address.ip() {
-            IpAddr::V4(ip) if !is_ipv4 => IpAddr::V6(ip.to_ipv6_mapped()),
-            ip => ip,
-        });
-        let from_port = client.port();
-        let to_port = destination.port();
-
-        if self == Self::V1 {
-            let family = if is_ipv4 { "TCP4" } else { "TCP6" };
-            let from = v1_address(from);
-            let to = v1_address(to);
-            return format!("PROXY {family} {from} {to} {from_port} {to_port}\r\n").into_bytes();
+        match (self, connection) {
+            (Self::V1, Some(connection)) => v1_header_with_addresses(connection),
+            (Self::V1, None) => b"PROXY UNKNOWN\r\n".to_vec(),
+            (Self::V2, Some(connection)) => v2_header_with_addresses(connection),
+            (Self::V2, None) => v2_header(LOCAL, UNSPECIFIED, &[]),
         }
-
-        let mut content = Vec::new();
-        for ip in [from, to] {
-            match ip {
-                IpAddr::V4(ip) => content.extend(ip.octets()),
-                IpAddr::V6(ip) => content.extend(ip.octets()),
-            }
-        }
-        content.extend([from_port, to_port].map(u16::to_be_bytes).as_flattened());
-        if let Some(name) = server_name {
-            content.push(AUTHORITY);
-            push_with_length(&mut content, name.as_bytes());
-        }
-        v2_header(PROXY, if is_ipv4 { TCP4 } else { TCP6 }, &content)
     }
+}
+
+fn v1_header_with_addresses(connection: &ConnectionInfo) -> Vec<u8> {
+    let [from_ip, to_ip] = ips_in_same_family(connection);
+    let family = if from_ip.is_ipv4() { "TCP4" } else { "TCP6" };
+    let from = v1_address(from_ip);
+    let to = v1_address(to_ip);
+    let from_port = connection.client.port();
+    let to_port = connection.destination.port();
+    format!("PROXY {family} {from} {to} {from_port} {to_port}\r\n").into_bytes()
+}
+
+fn v2_header_with_addresses(connection: &ConnectionInfo) -> Vec<u8> {
+    let [from_ip, to_ip] = ips_in_same_family(connection);
+    let family = if from_ip.is_ipv4() { TCP4 } else { TCP6 };
+
+    let mut content = Vec::new();
+    for ip in [from_ip, to_ip] {
+        match ip {
+            IpAddr::V4(ip) => content.extend(ip.octets()),
+            IpAddr::V6(ip) => content.extend(ip.octets()),
+        }
+    }
+    content.extend(connection.client.port().to_be_bytes());
+    content.extend(connection.destination.port().to_be_bytes());
+    if let Some(name) = &connection.server_name {
+        content.push(AUTHORITY);
+        push_with_length(&mut content, name.as_bytes());
+    }
+    v2_header(PROXY, family, &content)
+}
+
+/// Returns the IP addresses of the client and the destination. A header has one family for both, so an IPv4 address
+/// beside an IPv6 address is mapped to IPv6.
+fn ips_in_same_family(connection: &ConnectionInfo) -> [IpAddr; 2] {
+    let ips = [connection.client.ip(), connection.destination.ip()];
+    let has_ipv6 = ips.iter().any(IpAddr::is_ipv6);
+    ips.map(|ip| match ip {
+        IpAddr::V4(ip) if has_ipv6 => IpAddr::V6(ip.to_ipv6_mapped()),
+        ip => ip,
+    })
 }
 
 /// Formats an address for version 1, in which an IPv6 address has no dots.

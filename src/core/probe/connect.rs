@@ -9,6 +9,7 @@ use std::time::Instant;
 
 use rustls::ClientConfig;
 use rustls::client::Resumption;
+use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::timeout_at;
@@ -18,7 +19,7 @@ use tokio_rustls::client::TlsStream;
 use super::error::{ProbeError, ProbePhase, sanitize_message};
 use super::report::ProbeMeasurements;
 use crate::model::bounds::CHECK_ANSWER_BYTES_MAX;
-use crate::model::{CheckTarget, ConnectionInfo};
+use crate::model::{CheckTarget, ConnectionInfo, ProxyVersion};
 use crate::sys;
 use crate::tls::{ClientHandshakeError, InnerProtocol, NodeTls};
 
@@ -101,31 +102,12 @@ pub(super) async fn open(
     let _ = tcp.set_nodelay(true);
 
     if let Some(version) = target.proxy_protocol {
-        // Not every server accepts a header without addresses. A Unix socket has none.
-        let addresses = tcp
-            .local_addr()
-            .ok()
-            .map(|local| ConnectionInfo::new(local, target.address));
-        // The header is the first data on this connection, so the kernel has room for it.
-        let sent = tcp.write_all(&version.header(addresses.as_ref())).await;
-        sent.map_err(|error| ProbeError::from_io(&error, ProbePhase::Connect))?;
+        send_proxy_header(&mut tcp, version, target.address).await?;
     }
 
     let stream = if let Some((config, name)) = tls_settings {
-        // A resumed session has the certificate of the first one. It is not verified again, and the node may have
-        // another one by now.
-        let mut config = ClientConfig::clone(&config);
-        config.resumption = Resumption::disabled();
-        let encrypted = with_deadline(deadline, ProbePhase::Tls, async {
-            if inner_protocol == InnerProtocol::Postgres {
-                request_postgres_tls(&mut tcp).await?;
-            }
-            let handshake = TlsConnector::from(Arc::new(config)).connect(name.clone(), tcp);
-            handshake
-                .await
-                .map_err(|error| ProbeError::from_handshake(&ClientHandshakeError::new(error, name)))
-        })
-        .await?;
+        let handshake = start_tls(tcp, &config, name, inner_protocol);
+        let encrypted = with_deadline(deadline, ProbePhase::Tls, handshake).await?;
         measurements.tls = Some(sys::now() - connected_at);
         ProbeStream::Tls(Box::new(encrypted))
     } else {
@@ -136,6 +118,33 @@ pub(super) async fn open(
         stream,
         left: CHECK_ANSWER_BYTES_MAX,
     })
+}
+
+/// Sends a header of the PROXY protocol that names this peer as the client.
+async fn send_proxy_header(tcp: &mut TcpStream, version: ProxyVersion, node: SocketAddr) -> Result<(), ProbeError> {
+    // Not every server accepts a header without addresses, so they are sent if they exist. A Unix socket has none.
+    let addresses = tcp.local_addr().ok().map(|local| ConnectionInfo::new(local, node));
+    // The write needs no deadline: the header is the first data on this connection, so the kernel has room for it.
+    let sent = tcp.write_all(&version.header(addresses.as_ref())).await;
+    sent.map_err(|error| ProbeError::from_io(&error, ProbePhase::Connect))
+}
+
+/// Runs a full TLS handshake with the node, and returns the encrypted connection.
+async fn start_tls(
+    mut tcp: TcpStream,
+    config: &ClientConfig,
+    name: ServerName<'static>,
+    inner_protocol: InnerProtocol,
+) -> Result<TlsStream<TcpStream>, ProbeError> {
+    // Each check must verify the node's current certificate, which a resumed session would neither send nor verify.
+    let mut config = config.clone();
+    config.resumption = Resumption::disabled();
+
+    if inner_protocol == InnerProtocol::Postgres {
+        request_postgres_tls(&mut tcp).await?;
+    }
+    let encrypted = TlsConnector::from(Arc::new(config)).connect(name.clone(), tcp).await;
+    encrypted.map_err(|error| ProbeError::from_handshake(&ClientHandshakeError::new(error, name)))
 }
 
 impl ProbeError {

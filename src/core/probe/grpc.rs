@@ -8,14 +8,14 @@ use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use h2::client::{Builder, SendRequest};
+use h2::client::{Builder, Connection, SendRequest};
 use h2::{Reason, RecvStream};
 use http::header::{CONTENT_TYPE, TE, USER_AGENT};
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, Request, Response, StatusCode, Uri, Version};
 use tokio::time::timeout;
 
-use super::connect::{drive_until, open, with_deadline};
+use super::connect::{ProbeConnection, drive_until, open, with_deadline};
 use super::error::{ProbeError, ProbePhase, sanitize_message};
 use super::report::{ProbeMeasurements, ProbeSuccess};
 use crate::http_client;
@@ -45,22 +45,15 @@ pub(super) async fn check(
         Ok(request) => request,
         Err(error) => return (Err(error), sys::now()),
     };
-    let connection = match open(target, tls, InnerProtocol::Http2, deadline, measurements).await {
-        Ok(connection) => connection,
+    let stream = match open(target, tls, InnerProtocol::Http2, deadline, measurements).await {
+        Ok(stream) => stream,
         Err(error) => return (Err(error), sys::now()),
     };
 
     // The deadline may pass while the connection closes, which must not change a result that is known.
     let mut result_before_close = None;
-    let outcome = with_deadline(deadline, ProbePhase::Answer, async {
-        let mut builder = Builder::new();
-        builder
-            .enable_push(false)
-            .max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX));
-        let (sender, connection) = builder
-            .handshake(connection)
-            .await
-            .map_err(|error| convert_error(&error))?;
+    let outcome_or_timeout = with_deadline(deadline, ProbePhase::Answer, async {
+        let (sender, connection) = start_http2(stream).await?;
         let mut connection = pin!(connection);
 
         let response = call_health_check(sender, request, &check.service);
@@ -72,7 +65,16 @@ pub(super) async fn check(
         outcome
     })
     .await;
-    result_before_close.unwrap_or_else(|| (outcome, sys::now()))
+    result_before_close.unwrap_or_else(|| (outcome_or_timeout, sys::now()))
+}
+
+/// Runs the HTTP/2 handshake. Returns the sender of requests, and the connection, which the caller must poll.
+async fn start_http2(stream: ProbeConnection) -> Result<(SendRequest<Bytes>, Connection<ProbeConnection>), ProbeError> {
+    let mut builder = Builder::new();
+    builder
+        .enable_push(false)
+        .max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX));
+    builder.handshake(stream).await.map_err(|error| convert_error(&error))
 }
 
 fn build_request(target: &CheckTarget, deadline: Instant) -> Result<Request<()>, ProbeError> {

@@ -57,47 +57,77 @@ pub(super) async fn check(
     // If the head of the response decides the check, the result is saved here. It then counts even if the deadline
     // passes while the body is read.
     let mut result_from_head = None;
-    let outcome = with_deadline(deadline, ProbePhase::Answer, async {
-        let sent = send_request(connection, request, is_http2).await;
-        let (answer, connection) = sent.map_err(|error| ProbeError::from_hyper(&error))?;
-        let mut connection = DrivenConnection {
-            connection,
-            is_open: true,
-        };
-        let answer = connection.drive(answer).await;
-        let answer = answer.map_err(|error| ProbeError::from_hyper(&error))?;
-
+    let outcome_or_timeout = with_deadline(deadline, ProbePhase::Answer, async {
+        let (answer, connection) = receive_head(connection, request, is_http2).await?;
         let head_outcome = check_head(&answer, check, &target.node);
-        if head_outcome.is_err() {
-            result_from_head = Some((head_outcome.clone(), sys::now()));
+        let needs_body = head_outcome.is_ok() && check.body != BodyCheck::Any;
+        if needs_body {
+            return read_and_check_body(connection, answer, check, &target.node, head_outcome, measurements).await;
+        }
+
+        result_from_head = Some((head_outcome.clone(), sys::now()));
+        if head_outcome.is_ok() {
+            record_reported_usage(connection, answer, check, measurements).await;
+        } else {
             connection.discard_and_close(answer).await;
-            return head_outcome;
         }
-
-        if check.body == BodyCheck::Any {
-            // The body is read only for the resource usage that the node may report in it.
-            result_from_head = Some((head_outcome.clone(), sys::now()));
-            if let Ok((body_start, is_whole)) = timeout(DRAIN_TIME_MAX, connection.drive(read_body(answer))).await {
-                (measurements.usage, measurements.refused) = read_usage_in_body(&body_start, is_whole, check);
-            }
-            return head_outcome;
-        }
-
-        let body = connection.read_whole_body(answer).await?;
-        let json = serde_json::from_slice(&body);
-        if let Ok(json) = &json {
-            (measurements.usage, measurements.refused) = reported_health::read_usage(json, &check.usage);
-        }
-        check_body(&body, json, &check.body, &target.node, head_outcome)
+        head_outcome
     })
     .await;
 
-    let (outcome, decided_at) = result_from_head.unwrap_or_else(|| (outcome, sys::now()));
+    let (outcome, decided_at) = result_from_head.unwrap_or_else(|| (outcome_or_timeout, sys::now()));
     let has_responded = !matches!(outcome, Err(ProbeError::TimedOut(_) | ProbeError::Own(_)));
     if check.accepts_any_response() && has_responded {
         (Ok(ProbeSuccess::Connected), decided_at)
     } else {
         (outcome, decided_at)
+    }
+}
+
+/// Sends the request and waits for the head of the response. Also returns the connection, which delivers the body.
+async fn receive_head(
+    connection: ProbeConnection,
+    request: Request<Empty<Bytes>>,
+    is_http2: bool,
+) -> Result<(Response<Incoming>, DrivenConnection), ProbeError> {
+    let sent = send_request(connection, request, is_http2).await;
+    let (pending_answer, connection) = sent.map_err(|error| ProbeError::from_hyper(&error))?;
+    let mut connection = DrivenConnection {
+        connection,
+        is_open: true,
+    };
+    let answer = connection.drive(pending_answer).await;
+    let answer = answer.map_err(|error| ProbeError::from_hyper(&error))?;
+    Ok((answer, connection))
+}
+
+/// Reads the whole body, records the resource usage that the node reports in it, and returns the result of the check.
+async fn read_and_check_body(
+    mut connection: DrivenConnection,
+    answer: Response<Incoming>,
+    check: &HttpCheck,
+    node: &NodeId,
+    head_outcome: Result<ProbeSuccess, ProbeError>,
+    measurements: &mut ProbeMeasurements,
+) -> Result<ProbeSuccess, ProbeError> {
+    let body = connection.read_whole_body(answer).await?;
+    let json = serde_json::from_slice(&body);
+    if let Ok(json) = &json {
+        (measurements.usage, measurements.refused) = reported_health::read_usage(json, &check.usage);
+    }
+    check_body(&body, json, &check.body, node, head_outcome)
+}
+
+/// Records the resource usage that the node reports in the body, if the body ends within [`DRAIN_TIME_MAX`].
+async fn record_reported_usage(
+    mut connection: DrivenConnection,
+    answer: Response<Incoming>,
+    check: &HttpCheck,
+    measurements: &mut ProbeMeasurements,
+) {
+    let body = timeout(DRAIN_TIME_MAX, connection.drive(read_body(answer))).await;
+    if let Ok((body_start, is_whole)) = body {
+        (measurements.usage, measurements.refused) = read_usage_in_body(&body_start, is_whole, check);
     }
 }
 
@@ -148,31 +178,33 @@ fn build_request(target: &CheckTarget, check: &HttpCheck, is_http2: bool) -> Res
         Method::GET
     };
 
-    let request = if is_http2 {
-        let scheme = if target.transport == Transport::Plain {
-            "http"
-        } else {
-            "https"
-        };
-        let uri = Uri::builder()
-            .scheme(scheme)
-            .authority(authority)
-            .path_and_query(&*check.path)
-            .build();
-        Request::builder().uri(uri.map_err(|error| ProbeError::Own(sanitize_message(error)))?)
+    let mut request = Request::builder().method(method);
+    if is_http2 {
+        let uri = absolute_uri(&target.transport, authority, &check.path)?;
+        request = request.uri(uri).header(USER_AGENT, http_client::USER_AGENT);
     } else {
-        Request::builder().uri(&*check.path).header(HOST, authority)
-    };
-
-    let mut request = request.method(method).header(USER_AGENT, http_client::USER_AGENT);
-    if !is_http2 {
-        request = request.header(CONNECTION, "close");
+        request = request
+            .uri(&*check.path)
+            .header(HOST, authority)
+            .header(USER_AGENT, http_client::USER_AGENT)
+            .header(CONNECTION, "close");
     }
     if let Some(scheme) = check.forwarded_proto {
         request = request.header("x-forwarded-proto", scheme);
     }
 
     finish_request(request, check).map_err(|error| ProbeError::Own(sanitize_message(error)))
+}
+
+/// Returns a URI with a scheme and an authority, as HTTP/2 requires.
+fn absolute_uri(transport: &Transport, authority: &str, path: &str) -> Result<Uri, ProbeError> {
+    let scheme = if *transport == Transport::Plain {
+        "http"
+    } else {
+        "https"
+    };
+    let uri = Uri::builder().scheme(scheme).authority(authority).path_and_query(path);
+    uri.build().map_err(|error| ProbeError::Own(sanitize_message(error)))
 }
 
 /// Sets the written headers of a check, which replace those that the request has.

@@ -60,19 +60,7 @@ pub(super) async fn check(
     let config = client_config(check);
     // A password is hashed thousands of times, as often as the server demands. This would block a thread that other
     // tasks need.
-    let session = spawn_blocking(move || {
-        let runtime = Builder::new_current_thread()
-            .enable_time()
-            .build()
-            .map_err(|error| local_error(&error))?;
-        runtime.block_on(async {
-            tokio::select! {
-                biased;
-                _ = guard_dropped => Err(ProbeError::TimedOut(ProbePhase::Answer)),
-                answer = run_session(connection, &config) => answer,
-            }
-        })
-    });
+    let session = spawn_blocking(move || block_on_session(connection, &config, guard_dropped));
 
     let answer = with_deadline(deadline, ProbePhase::Answer, async {
         // Data from a server can make the library panic. The server counts as the cause.
@@ -84,15 +72,34 @@ pub(super) async fn check(
     drop(session_guard);
 
     match answer {
-        Ok((found, decided_at)) => {
-            if let PostgresResult::Replicates(replication, position) = found {
+        Ok((result, decided_at)) => {
+            if let PostgresResult::Replicates(replication, position) = result {
                 measurements.replication = Some(replication);
                 measurements.log_position = position;
             }
-            (Ok(found.into()), decided_at)
+            (Ok(result.into()), decided_at)
         }
         Err(error) => (Err(error), sys::now()),
     }
+}
+
+/// Runs [`run_session`] on the current thread, in a runtime of its own. Gives up when `canceled` loses its sender.
+fn block_on_session(
+    connection: ProbeConnection,
+    config: &Config,
+    canceled: oneshot::Receiver<Infallible>,
+) -> Result<(PostgresResult, Instant), ProbeError> {
+    let runtime = Builder::new_current_thread()
+        .enable_time()
+        .build()
+        .map_err(|error| local_error(&error))?;
+    runtime.block_on(async {
+        tokio::select! {
+            biased;
+            _ = canceled => Err(ProbeError::TimedOut(ProbePhase::Answer)),
+            answer = run_session(connection, config) => answer,
+        }
+    })
 }
 
 fn client_config(check: &PostgresCheck) -> Config {
@@ -136,29 +143,31 @@ async fn run_session(connection: ProbeConnection, config: &Config) -> Result<(Po
         Err(error) => return Err(convert_error(&error)),
     };
 
-    // A query notices a broken connection only when that is dropped, which its task does at once. The task ends with
-    // the runtime of this session at the latest.
-    let connection = tokio::spawn(connection);
+    // If the connection breaks, the query fails only once `connection` is dropped. A task of its own drops it at once.
+    // The task cannot leak, because it ends with the runtime of this session.
+    let connection_task = tokio::spawn(connection);
     let answer = client.simple_query(QUESTION).await;
     let decided_at = sys::now();
 
     // Ends the session properly, so that the server logs no lost client.
     drop(client);
-    let _ = timeout(CLOSE_TIME_MAX, connection).await;
+    let _ = timeout(CLOSE_TIME_MAX, connection_task).await;
 
-    let answer = answer.map_err(|error| convert_error(&error))?;
-    let row = answer.iter().find_map(|message| match message {
+    let messages = answer.map_err(|error| convert_error(&error))?;
+    match parse_first_row(&messages) {
+        Some(result) => Ok((result, decided_at)),
+        None => Err(ProbeError::Malformed("it is not from a PostgreSQL server".to_owned())),
+    }
+}
+
+/// Parses the response to [`QUESTION`]. Returns `None` if its row is missing or invalid.
+fn parse_first_row(messages: &[SimpleQueryMessage]) -> Option<PostgresResult> {
+    let row = messages.iter().find_map(|message| match message {
         SimpleQueryMessage::Row(row) => Some(row),
         _ => None,
-    });
-    if let Some(row) = row
-        && let Some(replication) = parse_replication(row)
-    {
-        let found = PostgresResult::Replicates(replication, parse_log_position(row));
-        Ok((found, decided_at))
-    } else {
-        Err(ProbeError::Malformed("it is not from a PostgreSQL server".to_owned()))
-    }
+    })?;
+    let replication = parse_replication(row)?;
+    Some(PostgresResult::Replicates(replication, parse_log_position(row)))
 }
 
 fn parse_replication(row: &SimpleQueryRow) -> Option<ReplicationState> {

@@ -84,26 +84,35 @@ async fn exchange(
         }
 
         let expected = ExpectedText::new(&check.expect, &target.node);
-        let finder = Finder::new(&*expected.text);
-        let mut received = Vec::new();
-        while received.len() < CHECK_ANSWER_BYTES_MAX {
-            // The expected text may be split between two reads, so the end of the earlier bytes is searched again.
-            let search_start = received.len().saturating_sub(expected.text.len() - 1);
-            received.reserve(READ_BYTES);
-            let bytes_read = connection.read_buf(&mut received).await.map_err(broken)?;
-            if bytes_read == 0 {
-                if received.is_empty() {
-                    return Err(ProbeError::Closed(ProbePhase::Answer));
-                }
-                break;
-            }
-            if finder.find(&received[search_start..]).is_some() {
-                return Ok((ProbeSuccess::Expected, connection));
-            }
-        }
-        Err(expected.other_server_error_or(ProbeError::ExpectedMissing {
-            received: received.len(),
-        }))
+        read_until_expected(&mut connection, &expected).await?;
+        Ok((ProbeSuccess::Expected, connection))
     })
     .await
+}
+
+/// Reads until the expected text arrives. Fails if the response ends or reaches its maximum size first.
+async fn read_until_expected(connection: &mut ProbeConnection, expected: &ExpectedText<'_>) -> Result<(), ProbeError> {
+    let finder = Finder::new(&*expected.text);
+    let mut received = Vec::new();
+    while received.len() < CHECK_ANSWER_BYTES_MAX {
+        // The expected text may be split between two reads, so the end of the earlier bytes is searched again.
+        let search_start = received.len().saturating_sub(expected.text.len() - 1);
+        received.reserve(READ_BYTES);
+        let bytes_read = connection
+            .read_buf(&mut received)
+            .await
+            .map_err(|error| ProbeError::from_io(&error, ProbePhase::Answer))?;
+        if bytes_read == 0 && received.is_empty() {
+            return Err(ProbeError::Closed(ProbePhase::Answer));
+        }
+        if bytes_read == 0 {
+            break;
+        }
+        if finder.find(&received[search_start..]).is_some() {
+            return Ok(());
+        }
+    }
+    Err(expected.other_server_error_or(ProbeError::ExpectedMissing {
+        received: received.len(),
+    }))
 }

@@ -59,14 +59,7 @@ pub fn trend(points: &[(f64, f64)]) -> Option<Trend> {
 
     let change = (per_hour * (last_time - first_time)).abs();
     let median_value = median(points.iter().map(|(_, value)| *value).collect())?;
-    let intercept = median(points.iter().map(|(time, value)| value - per_hour * time).collect())?;
-
-    // The mean distance of the values from the line. The median would ignore up to half of them.
-    let distances: f64 = points
-        .iter()
-        .map(|(time, value)| (value - per_hour * time - intercept).abs())
-        .sum();
-    let fluctuation = distances / points.len() as f64;
+    let fluctuation = mean_distance_from_line(&points, per_hour)?;
 
     // A change has a direction only if it stands out against both the typical value and the noise.
     let significant_change = (STEADY_SHARE * median_value.abs()).max(fluctuation);
@@ -78,6 +71,18 @@ pub fn trend(points: &[(f64, f64)]) -> Option<Trend> {
         TrendDirection::Falling
     };
     Some(Trend { direction, per_hour })
+}
+
+/// Fits a line with the slope `per_hour` to the points, and returns their mean distance from that line.
+fn mean_distance_from_line(points: &[(f64, f64)], per_hour: f64) -> Option<f64> {
+    let intercept = median(points.iter().map(|(time, value)| value - per_hour * time).collect())?;
+
+    // The median distance would ignore up to half of the points.
+    let distances: f64 = points
+        .iter()
+        .map(|(time, value)| (value - per_hour * time - intercept).abs())
+        .sum();
+    Some(distances / points.len() as f64)
 }
 
 /// Returns the slopes between all pairs of these sorted points that differ in time.

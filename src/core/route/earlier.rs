@@ -29,32 +29,43 @@ impl MatchFrequency {
             ..
         } = when;
 
-        let always_if = |holds: bool| if holds { Self::Always } else { Self::Never };
-        let most_frequent = |groups: &[Conditions]| groups.iter().map(|group| Self::of_connections(group, facts)).max();
-        let in_region = match facts.region() {
+        let of_region = match facts.region() {
             _ if regions.is_empty() => Self::Always,
-            Some(region) => always_if(regions.contains(region)),
+            Some(region) if regions.contains(region) => Self::Always,
+            Some(_) => Self::Never,
             // The client's region is unknown, so it may be one of `regions`.
             None => Self::Sometimes,
         };
+
+        // These conditions have the same result for every connection of the client.
+        let fixed_conditions = [
+            listeners.is_empty() || listeners.contains(facts.listener()),
+            scheme.is_none_or(|scheme| scheme == facts.scheme()),
+            clients.is_empty() || has_client(clients, facts),
+            !when.needs_destination(),
+        ];
+        let of_fixed = if fixed_conditions.contains(&false) {
+            Self::Never
+        } else {
+            Self::Always
+        };
+
         let varies_by_connection = !times.is_empty() || share.is_some() || !server_names.is_empty();
+        let of_varying = if varies_by_connection {
+            Self::Sometimes
+        } else {
+            Self::Always
+        };
+        let of_any = Self::of_alternatives(any, facts).unwrap_or(Self::Always);
+        let of_not = Self::of_alternatives(not, facts).unwrap_or(Self::Never).negate();
 
         // All conditions have to hold, so the rarest one decides: `Never < Sometimes < Always`.
-        let parts = [
-            always_if(listeners.is_empty() || listeners.contains(facts.listener())),
-            always_if(scheme.is_none_or(|scheme| scheme == facts.scheme())),
-            always_if(clients.is_empty() || has_client(clients, facts)),
-            always_if(!when.needs_destination()),
-            in_region,
-            if varies_by_connection {
-                Self::Sometimes
-            } else {
-                Self::Always
-            },
-            most_frequent(any).unwrap_or(Self::Always),
-            most_frequent(not).map_or(Self::Always, Self::negate),
-        ];
-        parts.into_iter().min().unwrap_or(Self::Always)
+        of_region.min(of_fixed).min(of_varying).min(of_any).min(of_not)
+    }
+
+    /// Returns how often at least one of the groups matches; `None` if there are no groups.
+    fn of_alternatives<F: RequestFacts + ?Sized>(groups: &[Conditions], facts: &F) -> Option<Self> {
+        groups.iter().map(|group| Self::of_connections(group, facts)).max()
     }
 
     /// Returns the frequency of the opposite.

@@ -89,31 +89,29 @@ impl ForestBuilder {
     /// Adds a radix tree for these texts, and returns its id. Nodes are appended in breadth-first order, so that the
     /// children of a node are adjacent.
     pub(super) fn add_tree(&mut self, texts: TrieTexts) -> TreeId {
-        let keys: Vec<TrieEntry> = texts.0.into_iter().collect();
+        let all_keys: Vec<TrieEntry> = texts.0.into_iter().collect();
+        let no_values = TrieValues::default();
         let root = self.nodes.len();
         let mut next_child = root + 1;
 
         // The root stands for the empty text, even if it has no values.
         let mut pending = VecDeque::from([PendingNode {
-            keys: &keys,
+            keys: &all_keys,
             label: 0..0,
         }]);
-        while let Some(PendingNode { mut keys, label }) = pending.pop_front() {
+        while let Some(PendingNode { keys, label }) = pending.pop_front() {
             let depth = label.end;
             let label_bytes = keys.first().map_or(&[][..], |(text, _)| &text[label]);
 
             // The texts are sorted, so only the first one can end at this node.
-            if let Some(((text, values), longer_keys)) = keys.split_first()
-                && text.len() == depth
-            {
-                self.push_node(label_bytes, values, next_child);
-                keys = longer_keys;
-            } else {
-                self.push_node(label_bytes, &TrieValues::default(), next_child);
-            }
+            let (values, longer_keys) = match keys {
+                [(text, values), rest @ ..] if text.len() == depth => (values, rest),
+                _ => (&no_values, keys),
+            };
+            self.push_node(label_bytes, values, next_child);
 
             // Texts with the same next byte share a child, whose label extends as far as these texts are equal.
-            for group in keys.chunk_by(|(a, _), (b, _)| a[depth] == b[depth]) {
+            for group in longer_keys.chunk_by(|(a, _), (b, _)| a[depth] == b[depth]) {
                 pending.push_back(PendingNode {
                     keys: group,
                     label: depth..common_prefix_length(group, depth),
@@ -123,7 +121,7 @@ impl ForestBuilder {
         }
 
         // This additional node marks where the data of the last one ends.
-        self.push_node(&[], &TrieValues::default(), next_child);
+        self.push_node(&[], &no_values, next_child);
         TreeId(index(root))
     }
 
@@ -197,9 +195,9 @@ impl RadixForest {
     pub(super) fn start_walk(&self, tree: TreeId) -> TrieWalk<'_> {
         TrieWalk {
             forest: self,
-            at: tree.0 as usize,
-            is_new: true,
-            label: &[],
+            node: tree.0 as usize,
+            needs_visit: true,
+            unmatched_label: &[],
         }
     }
 
@@ -232,11 +230,11 @@ impl RadixForest {
 /// A walk along a text that is supplied in parts.
 pub(super) struct TrieWalk<'t> {
     forest: &'t RadixForest,
-    at: usize,
+    node: usize,
     /// True if the values of the current node were not reported yet.
-    is_new: bool,
+    needs_visit: bool,
     /// Part of the current node's label that was not matched yet.
-    label: &'t [u8],
+    unmatched_label: &'t [u8],
 }
 
 impl<'t> TrieWalk<'t> {
@@ -247,42 +245,41 @@ impl<'t> TrieWalk<'t> {
         let mut text = text;
         loop {
             // If the text ends within the label of the current node, the next call matches the rest of the label.
-            if text.len() < self.label.len() {
-                let (label_start, label_rest) = self.label.split_at(text.len());
-                self.label = label_rest;
+            if text.len() < self.unmatched_label.len() {
+                let (label_start, label_rest) = self.unmatched_label.split_at(text.len());
+                self.unmatched_label = label_rest;
                 return label_start == text;
             }
-            let (text_start, rest) = text.split_at(self.label.len());
-            if !is_same(self.label, text_start) {
+            let (text_start, after_label) = text.split_at(self.unmatched_label.len());
+            if !is_same(self.unmatched_label, text_start) {
                 return false;
             }
 
-            self.label = &[];
-            text = rest;
-            if self.is_new {
-                self.is_new = false;
-                visit(forest.node_values(self.at));
+            self.unmatched_label = &[];
+            if self.needs_visit {
+                self.needs_visit = false;
+                visit(forest.node_values(self.node));
             }
 
-            let Some((&byte, rest)) = text.split_first() else {
+            let Some((&byte, after_byte)) = after_label.split_first() else {
                 return true;
             };
-            let Some(child) = forest.find_child(self.at, byte) else {
+            let Some(child) = forest.find_child(self.node, byte) else {
                 return false;
             };
 
-            self.at = child;
-            self.is_new = true;
-            text = rest;
+            self.node = child;
+            self.needs_visit = true;
+            text = after_byte;
             // The first byte was already matched when the child was selected.
-            self.label = forest.label_after_first_byte(child);
+            self.unmatched_label = forest.label_after_first_byte(child);
         }
     }
 
     /// Returns the values for exactly the text that was walked.
     pub(super) fn exact_values(&self) -> &'t [u32] {
-        if self.label.is_empty() {
-            self.forest.node_values(self.at).exact_values
+        if self.unmatched_label.is_empty() {
+            self.forest.node_values(self.node).exact_values
         } else {
             &[]
         }

@@ -75,26 +75,49 @@ pub(super) fn detect_format(text: &str) -> Option<&'static str> {
         .map(|line| line.split('#').next().unwrap_or_default().trim());
     let lines: Vec<&str> = code.filter(|line| !line.is_empty()).take(LINES_MAX).collect();
 
-    let has_most = |predicate: fn(&str) -> bool| lines.iter().filter(|line| predicate(line)).count() * 2 > lines.len();
-    let has_word = |words: &[&str]| {
-        let mut first_words = lines.iter().filter_map(|line| line.split([' ', '\t']).next());
-        first_words.any(|word| words.contains(&word))
-    };
-    let has_header = lines.iter().any(|line| line.starts_with('[') && line.ends_with(']'));
-    // A spreadsheet puts a line with quotes in quotes, and doubles those in it: `"name = ""web"""`.
-    let is_cell =
-        |line: &&str| line.starts_with('"') && line.split_once(" = \"\"").is_some_and(|(key, _)| !key.ends_with('"'));
+    if lines.first()?.starts_with('{') && text.contains("\":") {
+        return Some(JSON);
+    }
+    if lines.iter().copied().any(is_spreadsheet_cell) {
+        return Some("a table of a spreadsheet (CSV)");
+    }
 
-    Some(match lines.first()? {
-        first if first.starts_with('{') && text.contains("\":") => JSON,
-        _ if lines.iter().any(is_cell) => "a table of a spreadsheet (CSV)",
-        _ if has_header || has_most(|line| line.contains(" = ")) => return None,
-        _ if has_most(|line| line.ends_with(['{', '}', ';'])) && text.contains(';') => "a configuration file of nginx",
-        _ if has_word(&["global", "defaults", "frontend", "backend", "listen"]) => "a configuration file of HAProxy",
-        _ if has_word(&["reverse_proxy", "file_server", "php_fastcgi", "redir", "respond"]) => "a Caddyfile",
-        _ if has_most(|line| line.ends_with(':') || line.contains(": ") || line.starts_with("- ")) => "YAML",
-        _ => return None,
-    })
+    let has_header = lines.iter().any(|line| line.starts_with('[') && line.ends_with(']'));
+    let is_toml = has_header || most_lines(&lines, |line| line.contains(" = "));
+    if is_toml {
+        return None;
+    }
+
+    if most_lines(&lines, |line| line.ends_with(['{', '}', ';'])) && text.contains(';') {
+        return Some("a configuration file of nginx");
+    }
+    if has_directive(&lines, &["global", "defaults", "frontend", "backend", "listen"]) {
+        return Some("a configuration file of HAProxy");
+    }
+    if has_directive(
+        &lines,
+        &["reverse_proxy", "file_server", "php_fastcgi", "redir", "respond"],
+    ) {
+        return Some("a Caddyfile");
+    }
+    let is_yaml = |line: &str| line.ends_with(':') || line.contains(": ") || line.starts_with("- ");
+    most_lines(&lines, is_yaml).then_some("YAML")
+}
+
+/// Returns whether a spreadsheet has put this setting in quotes and doubled the quotes in it: `"name = ""web"""`.
+fn is_spreadsheet_cell(line: &str) -> bool {
+    line.starts_with('"') && line.split_once(" = \"\"").is_some_and(|(key, _)| !key.ends_with('"'))
+}
+
+/// Returns whether `predicate` holds for more than half of the lines.
+fn most_lines(lines: &[&str], predicate: fn(&str) -> bool) -> bool {
+    lines.iter().filter(|line| predicate(line)).count() * 2 > lines.len()
+}
+
+/// Returns whether the first word of any line is one of `directives`.
+fn has_directive(lines: &[&str], directives: &[&str]) -> bool {
+    let mut first_words = lines.iter().filter_map(|line| line.split([' ', '\t']).next());
+    first_words.any(|word| directives.contains(&word))
 }
 
 /// Returns the name of the format of a file that is valid TOML, if it is one of Traefik.

@@ -149,37 +149,15 @@ impl TomlFile<'_> {
     /// Explains the syntax error at a byte offset, for which the parser has this message.
     fn explain(&self, offset: usize, message: &str) -> DocumentFault {
         let lines: Vec<&str> = self.text.split('\n').take(self.line_number(offset)).collect();
-        let section = last_section_name(&lines);
-        let line = lines.last().unwrap_or(&"").trim_matches([' ', '\t', '\r']);
-        let first_word = line.split([' ', '\t', '=', ':', ';']).next().unwrap_or_default();
-        let is_assignment = line[first_word.len()..].trim_start().starts_with('=');
+        let line = InvalidLine::from_last(&lines);
+        let (why, hint) = line.explain(message);
 
-        let code = line.split('#').next().unwrap_or_default();
-        let lookalike_character = code.chars().find_map(name_lookalike);
-        let (why, hint) = if let Some((why, hint)) = lookalike_character {
-            (why, hint.to_owned())
-        } else if !is_assignment && let Some(advice) = find_advice(section, first_word) {
-            // The line is a directive of another program, such as nginx.
-            ("this line is not TOML, which has key = value".to_owned(), advice)
-        } else {
-            let (why, hint) = explain_message(message, line);
-            (why.to_owned(), hint.to_owned())
-        };
-
-        // Any value may be a secret, so the excerpt shows only the name of a section or key. Inside a multi-line
-        // string, even a line that looks like `key = ...` is part of a value.
-        let is_name = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "[]._- ".contains(c));
-        let may_be_in_multiline_string = lines.iter().any(|line| line.contains("\"\"\"") || line.contains("'''"));
+        // Inside a multi-line string, even a line that looks like `key = ...` is part of a value, which may be secret.
+        let may_be_in_multiline_string = lines.iter().any(|text| text.contains("\"\"\"") || text.contains("'''"));
         let excerpt = if may_be_in_multiline_string {
             None
-        } else if line.starts_with('[') && is_name(line) {
-            Some(shorten(line))
-        } else if is_name(first_word) && is_assignment {
-            Some(format!("{} = ...", shorten(first_word)))
-        } else if find_advice(section, first_word).is_some() {
-            Some(format!("{first_word} ..."))
         } else {
-            None
+            line.excerpt()
         };
 
         let column = format!("an error in column {}", self.column_number(offset));
@@ -197,6 +175,66 @@ impl TomlFile<'_> {
         let before = self.text.get(..offset).unwrap_or_default();
         let line_start = before.rsplit('\n').next().unwrap_or_default();
         line_start.chars().count() + 1
+    }
+}
+
+/// A line with a syntax error.
+struct InvalidLine<'t> {
+    /// Name of the section that contains the line.
+    section: &'t str,
+    text: &'t str,
+    first_word: &'t str,
+    /// True if `=` follows the first word.
+    is_assignment: bool,
+}
+
+impl<'t> InvalidLine<'t> {
+    /// Describes the last of `lines`, which begin at the top of the file.
+    fn from_last(lines: &[&'t str]) -> Self {
+        let text = lines
+            .last()
+            .copied()
+            .unwrap_or_default()
+            .trim_matches([' ', '\t', '\r']);
+        let first_word = text.split([' ', '\t', '=', ':', ';']).next().unwrap_or_default();
+        Self {
+            section: last_section_name(lines),
+            text,
+            first_word,
+            is_assignment: text[first_word.len()..].trim_start().starts_with('='),
+        }
+    }
+
+    /// Returns the message for users and the hint.
+    fn explain(&self, parser_message: &str) -> (String, String) {
+        let code = self.text.split('#').next().unwrap_or_default();
+        if let Some((why, hint)) = code.chars().find_map(name_lookalike) {
+            return (why, hint.to_owned());
+        }
+        if !self.is_assignment
+            && let Some(advice) = find_advice(self.section, self.first_word)
+        {
+            // The line is a directive of another program, such as nginx.
+            return ("this line is not TOML, which has key = value".to_owned(), advice);
+        }
+
+        let (why, hint) = explain_message(parser_message, self.text);
+        (why.to_owned(), hint.to_owned())
+    }
+
+    /// Returns the part that a message may show: only the name of a section, key or directive, because any value may be
+    /// a secret.
+    fn excerpt(&self) -> Option<String> {
+        let is_name = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "[]._- ".contains(c));
+        if self.text.starts_with('[') && is_name(self.text) {
+            Some(shorten(self.text))
+        } else if is_name(self.first_word) && self.is_assignment {
+            Some(format!("{} = ...", shorten(self.first_word)))
+        } else if find_advice(self.section, self.first_word).is_some() {
+            Some(format!("{} ...", self.first_word))
+        } else {
+            None
+        }
     }
 }
 

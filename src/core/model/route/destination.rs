@@ -110,6 +110,11 @@ impl FinalAction {
             return s.reject(second, format!("it cannot be combined with {first}"), hint);
         }
 
+        keys.map(Self::from_keys)
+    }
+
+    /// Returns the action that the keys select; `None` if they select no action.
+    fn from_keys(keys: DestinationKeys) -> Option<Self> {
         let DestinationKeys {
             pool,
             node,
@@ -123,7 +128,7 @@ impl FinalAction {
             files,
             direct,
             allow,
-        } = keys?;
+        } = keys;
 
         let pool_target = pool.map(ForwardTarget::Pool);
         let node_target = node.map(|node| ForwardTarget::Node { node, strict });
@@ -146,9 +151,9 @@ impl FinalAction {
         } else if direct {
             Self::Direct(allow.unwrap_or_default())
         } else {
-            return Some(None);
+            return None;
         };
-        Some(Some(action))
+        Some(action)
     }
 }
 

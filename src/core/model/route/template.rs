@@ -138,26 +138,25 @@ impl FromStr for Template {
         while let Some(index) = rest.find(['{', '}']) {
             plain.push_str(&rest[..index]);
             let brace = &rest[index..=index];
-            let behind = &rest[index + 1..];
+            let after_brace = &rest[index + 1..];
 
             // A doubled brace stands for the brace itself.
-            if let Some(after) = behind.strip_prefix(brace) {
+            if let Some(after_pair) = after_brace.strip_prefix(brace) {
                 plain.push_str(brace);
-                rest = after;
+                rest = after_pair;
                 continue;
             }
             if brace == "}" {
                 return Err(TemplateError::Brace);
             }
 
-            let (word, after) = behind.split_once('}').ok_or(TemplateError::Brace)?;
-            let found = TemplateVariable::ALL.iter().find(|(name, _)| *name == word);
-            let (_, variable) = found.ok_or_else(|| TemplateError::Unknown { word: word.to_owned() })?;
+            let (word, after_variable) = after_brace.split_once('}').ok_or(TemplateError::Brace)?;
+            let variable = parse_variable(word)?;
             if !plain.is_empty() {
                 pieces.push(TemplateSegment::Text(std::mem::take(&mut plain).into()));
             }
-            pieces.push(TemplateSegment::Variable(*variable));
-            rest = after;
+            pieces.push(TemplateSegment::Variable(variable));
+            rest = after_variable;
         }
 
         plain.push_str(rest);
@@ -165,6 +164,14 @@ impl FromStr for Template {
             pieces.push(TemplateSegment::Text(plain.into()));
         }
         Ok(Self(pieces.into()))
+    }
+}
+
+/// Returns the variable that a word in braces names.
+fn parse_variable(word: &str) -> Result<TemplateVariable, TemplateError> {
+    match TemplateVariable::ALL.iter().find(|(name, _)| *name == word) {
+        Some((_, variable)) => Ok(*variable),
+        None => Err(TemplateError::Unknown { word: word.to_owned() }),
     }
 }
 

@@ -647,13 +647,15 @@ impl HostIndex {
         }
 
         // The rest of the key leads to the routes of exactly this host: first by path prefixes, then by the whole path.
-        for key_part in [[HOST_ENDS].as_slice(), path] {
-            let has_walked_part = walk.advance(key_part, &mut |node| visit(node.prefix_values));
-            if !has_walked_part {
-                return;
-            }
+        let mut visit_prefix = |node: NodeValues<'t>| visit(node.prefix_values);
+        let has_exact_host = walk.advance(&[HOST_ENDS], &mut visit_prefix);
+        if !has_exact_host {
+            return;
         }
-        visit(walk.exact_values());
+        let has_walked_path = walk.advance(path, &mut visit_prefix);
+        if has_walked_path {
+            visit(walk.exact_values());
+        }
     }
 }
 

@@ -94,23 +94,18 @@ impl<'t> EndSearch<'t> {
         let mut earlier_routes: Vec<&Route> = Vec::new();
         let mut final_routes = Vec::new();
         for route in routes {
-            let takes_requests = intercepts(route) || (route.then.end.is_some() && !route.then.is_passthrough());
+            let is_final = route.then.end.is_some() && !route.then.is_passthrough();
+            let takes_requests = intercepts(route) || is_final;
             if !takes_requests || self.comparison.excludes(&route.when, when) {
                 continue;
             }
 
-            // The route gets the requests that match both `when` and its conditions, unless an earlier route takes all
-            // of those requests.
-            let common_requests = Conditions {
-                any: vec![route.when.clone()],
-                ..when.clone()
-            };
-            let takes_common_requests = |earlier: &&Route| self.comparison.covers(&earlier.when, &common_requests);
-            if !intercepts(route) && !earlier_routes.iter().any(takes_common_requests) {
+            if !intercepts(route) && self.is_reachable_after(&earlier_routes, route, when) {
                 final_routes.push(Some(route));
             }
 
-            if self.comparison.covers(&route.when, when) {
+            let takes_all_requests = self.comparison.covers(&route.when, when);
+            if takes_all_requests {
                 return final_routes;
             }
             earlier_routes.push(route);
@@ -119,5 +114,16 @@ impl<'t> EndSearch<'t> {
         // No route takes all of the requests, so the rest reaches the listener's pool.
         final_routes.push(None);
         final_routes
+    }
+
+    /// Returns whether requests that match both `when` and `route` may get past the earlier routes. They cannot if a
+    /// single earlier route takes all of them.
+    fn is_reachable_after(&self, earlier_routes: &[&Route], route: &Route, when: &Conditions) -> bool {
+        let common_requests = Conditions {
+            any: vec![route.when.clone()],
+            ..when.clone()
+        };
+        let takes_common_requests = |earlier: &&Route| self.comparison.covers(&earlier.when, &common_requests);
+        !earlier_routes.iter().any(takes_common_requests)
     }
 }

@@ -192,12 +192,20 @@ impl<'a> SectionReader<'a> {
         let is_reported = self.unmet.contains(&text);
         if is_set && !is_reported {
             self.unmet.push(text);
-            let is_listed = self.reader.faults.count() < FAULTS_MAX;
-            let advice = if is_listed { find_advice(&self.name, key) } else { None };
+            let advice = if self.will_show_next_error() {
+                find_advice(&self.name, key)
+            } else {
+                None
+            };
             let hint = advice.unwrap_or_else(|| format!("set {text}, or remove this key"));
             self.error(key, format!("it has an effect only with {text}"), &hint);
         }
         true
+    }
+
+    /// Returns whether users will see the next error. Errors over the limit are only counted, so they need no hint.
+    fn will_show_next_error(&self) -> bool {
+        self.reader.faults.count() < FAULTS_MAX
     }
 }
 
@@ -214,84 +222,90 @@ impl SectionReader<'_> {
                 continue;
             }
             let path = format!("{}{}", self.prefix, shorten(key));
-            if self.reader.keep_if_allowed(&path) {
-                continue;
+            let is_kept = self.reader.keep_if_allowed(&path);
+            if !is_kept {
+                self.reject_unknown_key(key, path, value);
             }
-
-            let is_section = matches!(value.content, ValueContent::Table(_) | ValueContent::List(_));
-            if is_section {
-                // A misspelled section may define names. Marking the intended section as incomplete prevents further
-                // errors about references to those names.
-                let meant = find_nearest(key, self.known_keys.iter().copied());
-                let section = meant.map_or_else(|| self.name.clone(), |meant| self.inner_name(meant));
-                self.reader.names.incomplete.insert(section);
-            }
-
-            let why = if is_section && self.name.is_empty() {
-                "there is no such section"
-            } else {
-                "there is no such key"
-            };
-            // The value is not shown, because it may be a secret under a misspelled name.
-            let mut fault = DocumentFault::new(value.origin.clone(), path, why).with_found(shorten(key));
-            if self.reader.faults.count() < FAULTS_MAX {
-                self.known_keys.sort_unstable();
-                fault.allowed = Some(self.known_keys.join(", "));
-                fault.hint = find_advice(&self.name, key).or_else(|| self.suggest_key(key));
-            }
-            self.reader.faults.push(fault);
         }
 
         self.reader.faults.count() > faults_before
     }
 
-    /// Returns the hint for an unknown key: the section that it belongs to, or else the nearest name.
+    /// Reports the error for an unknown key, whose full name is `path`.
+    fn reject_unknown_key(&mut self, key: &str, path: String, value: &DocumentValue) {
+        let is_section = matches!(value.content, ValueContent::Table(_) | ValueContent::List(_));
+        if is_section {
+            // A misspelled section may define names. Marking the intended section as incomplete prevents further
+            // errors about references to those names.
+            let meant = find_nearest(key, self.known_keys.iter().copied());
+            let section = meant.map_or_else(|| self.name.clone(), |meant| self.inner_name(meant));
+            self.reader.names.incomplete.insert(section);
+        }
+
+        let why = if is_section && self.name.is_empty() {
+            "there is no such section"
+        } else {
+            "there is no such key"
+        };
+        // The value is not shown, because it may be a secret under a misspelled name.
+        let mut fault = DocumentFault::new(value.origin.clone(), path, why).with_found(shorten(key));
+        if self.will_show_next_error() {
+            self.known_keys.sort_unstable();
+            fault.allowed = Some(self.known_keys.join(", "));
+            fault.hint = find_advice(&self.name, key).or_else(|| self.suggest_key(key));
+        }
+        self.reader.faults.push(fault);
+    }
+
+    /// Returns the hint for an unknown key. The best guess is that the key belongs to an enclosing section, then to a
+    /// section under the same top-level section, then that it is a typo, then that it belongs to any other section.
     fn suggest_key(&self, key: &str) -> Option<String> {
-        let has_key = |section: &&SectionDescription| section.keys.iter().any(|known| known.name == key);
-        let is_inside = |inner: &str, outer: &str| inner.strip_prefix(outer).is_some_and(|rest| rest.starts_with('.'));
-        let sections = self.reader.sections;
-
-        // In TOML, all lines below `[[pool.node]]` belong to the node, even those that are meant for the pool.
-        if let Some(outer) = sections
-            .iter()
-            .filter(has_key)
-            .rfind(|outer| is_inside(&self.name, &outer.name))
-        {
-            return Some(format!(
-                "{key} is a key of {}: write it there, above the sections inside it",
-                outer.header
-            ));
-        }
-
-        // The owners are the sections that have this key, or that are named like it, as `pool.node` for `node`.
-        let is_named = |section: &&SectionDescription| section.name.rsplit('.').next() == Some(key);
-        let mut owners: Vec<&SectionDescription> = sections
-            .iter()
-            .filter(|section| has_key(section) || is_named(section))
-            .collect();
-        let typo_hint =
-            || find_nearest(key, self.known_keys.iter().copied()).map(|meant| format!("did you mean {meant}?"));
-        if owners.is_empty() {
-            return typo_hint();
-        }
-
-        // The best guess is a section under the same top-level section, then a typo, then any other section.
+        let all_sections = self.reader.sections.iter();
         let top_section = self.name.split('.').next();
-        let is_related = |section: &&SectionDescription| section.name.split('.').next() == top_section;
-        if owners.iter().any(is_related) {
-            owners.retain(is_related);
-        } else if let Some(hint) = typo_hint() {
-            return Some(hint);
-        }
+        let related_sections = all_sections
+            .clone()
+            .filter(|section| section.name.split('.').next() == top_section);
 
-        let headers: Vec<&str> = owners
-            .iter()
-            .take(LISTED_SECTIONS_MAX)
-            .map(|section| section.header.as_str())
-            .collect();
+        self.suggest_enclosing_section(key)
+            .or_else(|| suggest_sections(key, related_sections))
+            .or_else(|| self.suggest_spelling(key))
+            .or_else(|| suggest_sections(key, all_sections))
+    }
+
+    /// Returns a hint if a section around this section has the key. In TOML, all lines below `[[pool.node]]` belong to
+    /// the node, even those that are meant for the pool.
+    fn suggest_enclosing_section(&self, key: &str) -> Option<String> {
+        let is_inside = |outer: &str| self.name.strip_prefix(outer).is_some_and(|rest| rest.starts_with('.'));
+        let mut sections = self.reader.sections.iter();
+        let outer = sections.rfind(|section| has_key(section, key) && is_inside(&section.name))?;
         Some(format!(
-            "{key} is not in this section, but in {}",
-            headers.join(" and ")
+            "{key} is a key of {}: write it there, above the sections inside it",
+            outer.header
         ))
     }
+
+    fn suggest_spelling(&self, key: &str) -> Option<String> {
+        let meant = find_nearest(key, self.known_keys.iter().copied())?;
+        Some(format!("did you mean {meant}?"))
+    }
+}
+
+/// Returns a hint that lists the `sections` that have this key, or that are named like it, as `pool.node` for `node`.
+fn suggest_sections<'s>(key: &str, sections: impl Iterator<Item = &'s SectionDescription>) -> Option<String> {
+    let headers: Vec<&str> = sections
+        .filter(|section| has_key(section, key) || section.name.rsplit('.').next() == Some(key))
+        .take(LISTED_SECTIONS_MAX)
+        .map(|section| section.header.as_str())
+        .collect();
+    if headers.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "{key} is not in this section, but in {}",
+        headers.join(" and ")
+    ))
+}
+
+fn has_key(section: &SectionDescription, key: &str) -> bool {
+    section.keys.iter().any(|described| described.name == key)
 }
