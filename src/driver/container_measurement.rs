@@ -146,33 +146,10 @@ impl MeasurementRequest {
 
     /// Parses the output of the command. Returns an error if nothing was measured.
     pub fn read(&self, command_output: &str) -> Result<MeasurementResult, String> {
-        let line = command_output.lines().find_map(|line| line.trim().strip_prefix(WORD));
-        let Some(line) = line else {
-            return Err(format!(
-                "speed tests need curl and a shell in the container; the output was {:?}",
-                last_message(command_output).unwrap_or("nothing")
-            ));
-        };
-
-        // The numbers have the order of `--write-out`. The times are seconds since the start.
-        let mut numbers = line
-            .split_ascii_whitespace()
-            .map_while(|word| word.replace(',', ".").parse::<f64>().ok());
-        let mut next_number = || {
-            numbers
-                .next()
-                .ok_or_else(|| format!("unexpected output of curl: {line:?}"))
-        };
-        let resolved_at = next_number()?;
-        let connected_at = next_number()?;
-        let ready_to_send_at = next_number()?;
-        let first_byte_at = next_number()?;
-        let ended_at = next_number()?;
-        let bytes = next_number()?;
-        let status = next_number()?;
+        let report = CurlReport::parse(command_output)?;
 
         let has_timed_out = command_output.contains(TIMED_OUT);
-        if connected_at <= 0.0 {
+        if report.connected_at <= 0.0 {
             if has_timed_out || command_output.contains(NOT_CONNECTED) {
                 return Err(NO_CONNECTION.to_owned());
             }
@@ -181,27 +158,70 @@ impl MeasurementRequest {
         }
 
         let transfer_start = if self.what == MeasurementKind::Upload {
-            ready_to_send_at
+            report.ready_to_send_at
         } else {
-            first_byte_at
+            report.first_byte_at
         };
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
             reason = "it saturates, and nothing is below 0"
         )]
-        let (bytes, status) = (bytes as u64, status as u16);
+        let (bytes, status) = (report.bytes as u64, report.status as u16);
         // The output pipe is closed once all requested bytes have arrived, and curl does not count the last ones.
         let has_received_all = self.what == MeasurementKind::Download && command_output.contains(READ_NO_MORE);
         let bytes = if has_received_all { bytes.max(self.bytes) } else { bytes };
 
         let ms = |seconds: f64| (seconds * 1e3).max(0.0);
         Ok(MeasurementResult {
-            connect_ms: ms(connected_at - resolved_at),
+            connect_ms: ms(report.connected_at - report.resolved_at),
             bytes,
-            moved_ms: ms(ended_at - transfer_start),
+            moved_ms: ms(report.ended_at - transfer_start),
             status,
             is_cut: has_timed_out,
+        })
+    }
+}
+
+/// The numbers that curl prints for `--write-out`. The times are seconds since the start.
+struct CurlReport {
+    resolved_at: f64,
+    connected_at: f64,
+    ready_to_send_at: f64,
+    first_byte_at: f64,
+    ended_at: f64,
+    bytes: f64,
+    status: f64,
+}
+
+impl CurlReport {
+    /// Finds the line that begins with the marker [`WORD`], and parses its numbers.
+    fn parse(command_output: &str) -> Result<Self, String> {
+        let line = command_output.lines().find_map(|line| line.trim().strip_prefix(WORD));
+        let Some(line) = line else {
+            return Err(format!(
+                "speed tests need curl and a shell in the container; the output was {:?}",
+                last_message(command_output).unwrap_or("nothing")
+            ));
+        };
+
+        // The numbers have the order of `--write-out`.
+        let mut numbers = line
+            .split_ascii_whitespace()
+            .map_while(|word| word.replace(',', ".").parse::<f64>().ok());
+        let mut next_number = || {
+            numbers
+                .next()
+                .ok_or_else(|| format!("unexpected output of curl: {line:?}"))
+        };
+        Ok(Self {
+            resolved_at: next_number()?,
+            connected_at: next_number()?,
+            ready_to_send_at: next_number()?,
+            first_byte_at: next_number()?,
+            ended_at: next_number()?,
+            bytes: next_number()?,
+            status: next_number()?,
         })
     }
 }

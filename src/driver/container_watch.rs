@@ -8,6 +8,7 @@ use evenkeel_core::sys;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use super::effect::Drivers;
 use super::executor::Executor;
 use super::location::{ContainerLocation, ContainerLocations};
 
@@ -24,25 +25,11 @@ impl Executor {
         let mut drivers = self.0.drivers.subscribe();
         loop {
             let current_drivers = Arc::clone(&drivers.borrow_and_update());
-            let by_driver = Arc::new(Mutex::new(BTreeMap::<DriverName, Vec<ContainerLocation>>::new()));
+
             // Start empty after each change of the drivers, so that the containers of removed drivers disappear.
             containers.send_replace(Arc::default());
 
-            let mut watchers = JoinSet::new();
-            for (name, driver) in &*current_drivers {
-                let name = name.clone();
-                let driver = Arc::clone(driver);
-                let by_driver = Arc::clone(&by_driver);
-                let containers = containers.clone();
-                watchers.spawn(async move {
-                    let publish = |driver_locations: Vec<ContainerLocation>| {
-                        let mut by_driver = sys::lock(&by_driver);
-                        by_driver.insert(name.clone(), driver_locations);
-                        containers.send_replace(Arc::new(by_driver.values().flatten().cloned().collect()));
-                    };
-                    driver.watch_locations(&publish).await;
-                });
-            }
+            let mut watchers = spawn_watchers(&current_drivers, containers);
 
             if drivers.changed().await.is_err() {
                 // The peer is shutting down. The watchers keep running until this future is dropped.
@@ -51,4 +38,26 @@ impl Executor {
             watchers.shutdown().await;
         }
     }
+}
+
+/// Starts one task for each driver. Whenever a driver reports its containers, its task publishes the containers of all
+/// drivers together.
+fn spawn_watchers(drivers: &Drivers, containers: &watch::Sender<Arc<ContainerLocations>>) -> JoinSet<()> {
+    let by_driver = Arc::new(Mutex::new(BTreeMap::<DriverName, Vec<ContainerLocation>>::new()));
+    let mut watchers = JoinSet::new();
+    for (name, driver) in drivers {
+        let name = name.clone();
+        let driver = Arc::clone(driver);
+        let by_driver = Arc::clone(&by_driver);
+        let containers = containers.clone();
+        watchers.spawn(async move {
+            let publish = |driver_locations: Vec<ContainerLocation>| {
+                let mut by_driver = sys::lock(&by_driver);
+                by_driver.insert(name.clone(), driver_locations);
+                containers.send_replace(Arc::new(by_driver.values().flatten().cloned().collect()));
+            };
+            driver.watch_locations(&publish).await;
+        });
+    }
+    watchers
 }

@@ -85,18 +85,25 @@ impl DriverQueries {
         if let Some(query) = queries.get(name)
             && Arc::ptr_eq(&query.driver, driver)
         {
-            let report = query.report.borrow();
-            let is_reusable = match &*report {
-                Some(report) => now.saturating_duration_since(report.at) < DESCRIBED_FOR,
-                // The query is still running, unless a panic of the driver has closed the channel.
-                None => query.report.has_changed().is_ok(),
-            };
-            if is_reusable {
-                return query.clone();
+            match &*query.report.borrow() {
+                Some(report) if now.saturating_duration_since(report.at) < DESCRIBED_FOR => return query.clone(),
+                Some(outdated) => previous_error = outdated.nodes.as_ref().err().cloned(),
+                // The channel is open, so the query is still running.
+                None if query.report.has_changed().is_ok() => return query.clone(),
+                // A panic of the driver has closed the channel.
+                None => {}
             }
-            previous_error = report.as_ref().and_then(|report| report.nodes.as_ref().err().cloned());
         }
 
+        let query = DriverQuery::start(driver, previous_error, now);
+        queries.insert(name.clone(), query.clone());
+        query
+    }
+}
+
+impl DriverQuery {
+    /// Asks `driver` for its nodes in a new task.
+    fn start(driver: &Arc<dyn Driver>, previous_error: Option<EffectError>, now: Instant) -> Self {
         let (sender, report) = watch::channel(None);
         let queried = Arc::clone(driver);
         sys::spawn(async move {
@@ -112,18 +119,14 @@ impl DriverQueries {
         } else {
             DESCRIBE_TIMEOUT
         };
-        let query = DriverQuery {
+        Self {
             driver: Arc::clone(driver),
             report,
             until: now + max_wait,
             previous_error,
-        };
-        queries.insert(name.clone(), query.clone());
-        query
+        }
     }
-}
 
-impl DriverQuery {
     /// Waits for the query until its deadline, and returns the status of the driver, with its nodes or with an error.
     async fn wait_for_result(mut self, name: &DriverName) -> DriverStatus {
         let result = match timeout_at(self.until.into(), self.report.wait_for(Option::is_some)).await {

@@ -67,32 +67,14 @@ impl LocatedContainers {
             container.failed = Some(now);
         }
 
-        let was_located = std::mem::replace(&mut container.was_located, signs.is_located);
         if signs.is_located {
             container.knowledge = Knowledge::Unchanged;
-            return true;
-        }
-
-        let age = |time: Instant| now.saturating_duration_since(time);
-        let connected_since = signs.connection.unbroken_since;
-
-        // A failure just before the driver lost sight of the container may be a restart that it could not report.
-        let failed_recently = container.failed.is_some_and(|time| age(time) < FAILURE_COUNTS_FOR);
-        let failed_as_driver_lost_it = was_located && failed_recently;
-        // Only an unbroken connection to the container shows that a failure is not a restart.
-        let fails_without_connection = signs.is_failing && connected_since.is_none();
-        let may_have_restarted =
-            signs.is_gone || signs.connection.was_broken || failed_as_driver_lost_it || fails_without_connection;
-
-        // Another peer needs time to report a restart, so its report counts only after `PROOF_TIME`.
-        let is_connected_long_enough = connected_since.is_some_and(|time| age(time) >= PROOF_TIME);
-        let is_confirmed_by_other_peer = signs.is_unchanged_elsewhere && is_connected_long_enough;
-
-        if may_have_restarted {
+        } else if container.may_have_restarted(&signs, now) {
             container.knowledge = Knowledge::Uncertain;
-        } else if is_confirmed_by_other_peer {
+        } else if signs.is_confirmed_by_other_peer(now) {
             container.knowledge = Knowledge::Unchanged;
         }
+        container.was_located = signs.is_located;
 
         match container.knowledge {
             Knowledge::None => signs.is_unchanged_elsewhere,
@@ -118,6 +100,37 @@ impl LocatedContainers {
     /// Forgets the containers of all other nodes.
     pub fn retain(&mut self, is_kept: impl Fn(&NodeKey) -> bool) {
         self.0.retain(|node, _| is_kept(node));
+    }
+}
+
+impl RememberedContainer {
+    /// Returns true if there is a sign that this container, which no driver locates now, has restarted.
+    fn may_have_restarted(&self, signs: &ContainerSigns, now: Instant) -> bool {
+        if signs.is_gone || signs.connection.was_broken {
+            return true;
+        }
+
+        // Only an unbroken connection to the container shows that a failure is not a restart.
+        if signs.is_failing && signs.connection.unbroken_since.is_none() {
+            return true;
+        }
+
+        // A failure just before the driver lost sight of the container may be a restart that it could not report.
+        let failed_recently = self
+            .failed
+            .is_some_and(|time| now.saturating_duration_since(time) < FAILURE_COUNTS_FOR);
+        self.was_located && failed_recently
+    }
+}
+
+impl ContainerSigns {
+    /// Returns true if another peer has seen no restart. That peer needs time to report a restart, so its report counts
+    /// only once this peer has been connected to the container for [`PROOF_TIME`].
+    fn is_confirmed_by_other_peer(&self, now: Instant) -> bool {
+        let Some(connected_since) = self.connection.unbroken_since else {
+            return false;
+        };
+        self.is_unchanged_elsewhere && now.saturating_duration_since(connected_since) >= PROOF_TIME
     }
 }
 

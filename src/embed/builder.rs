@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use axum::Router;
 use evenkeel_cluster::gossip::{PeerRow, Seed};
-use evenkeel_cluster::link::LinkState;
+use evenkeel_cluster::link::{LinkState, LinksSnapshot};
+use evenkeel_cluster::state::State;
 use evenkeel_core::model::{PeerState, Preset};
 use evenkeel_core::sys::{self, SharedSockets};
 use tokio::time::{sleep, timeout};
 
 use crate::api::server::router::router_for_program;
 use crate::config::{self, BuilderValue, LoadedSettings, SettingsError, ValueOrigin, Warning};
-use crate::peer::ClusterHandles;
 use crate::start::{BoundSockets, Peer, StartError, start_on};
 
 /// Maximum time for which a starting peer waits for its seeds, and then for the catalog.
@@ -143,24 +143,19 @@ impl PeerBuilder {
     /// seconds, or no peer has a data folder, it goes on with a [warning](Peer::warnings).
     pub async fn start(self) -> Result<Peer, JoinError> {
         let mut loaded = self.load()?;
-        let (mut peer, mut warning) = start_and_join(&loaded).await?;
+        let (mut peer, mut join_warning) = start_and_join(&loaded).await?;
 
-        // Peers with different timers take each other for dead.
-        let own_preset = peer.handles().cluster.as_ref().map(|cluster| cluster.preset);
-        let may_adopt_preset = loaded.settings.peer.is_transient() && !is_set(&loaded, "cluster.preset");
-        if may_adopt_preset
-            && let Some(preset) = preset_of_others(&peer)
-            && Some(preset) != own_preset
-        {
+        // Peers with different timers take each other for dead, so restart with the timer preset of the cluster.
+        if let Some(preset) = preset_to_adopt(&peer, &loaded) {
             peer.stop().await;
             if let Some(cluster) = &mut loaded.settings.peer.cluster {
                 cluster.preset = preset;
             }
-            (peer, warning) = start_and_join(&loaded).await?;
+            (peer, join_warning) = start_and_join(&loaded).await?;
         }
         wait_for_catalog(&peer).await;
 
-        if let Some(message) = warning {
+        if let Some(message) = join_warning {
             loaded.warnings.push(seeds_warning(message));
         } else if lacks_ordinary_peer(&peer) {
             loaded.warnings.push(seeds_warning(NO_ORDINARY_PEER));
@@ -254,33 +249,30 @@ async fn start_and_join(loaded: &LoadedSettings) -> Result<(Peer, Option<&'stati
 /// Waits up to [`JOIN_TIMEOUT`] until `peer` has met another peer. Returns `peer`, with a warning if no seed responded.
 /// If the seeds refuse `peer`, stops it and returns an error.
 async fn join(peer: Peer, seeds: &[Seed]) -> Result<(Peer, Option<&'static str>), JoinError> {
-    let has_other_seeds =
-        |cluster: &&ClusterHandles| seeds.iter().any(|seed| *seed != Seed::Address(cluster.advertise));
-    let Some(cluster) = peer.handles().cluster.as_ref().filter(has_other_seeds) else {
+    let Some(cluster) = &peer.handles().cluster else {
         return Ok((peer, None));
     };
+    let has_other_seeds = seeds.iter().any(|seed| *seed != Seed::Address(cluster.advertise));
+    if !has_other_seeds {
+        return Ok((peer, None));
+    }
 
     let link = Arc::clone(&cluster.link);
     let deadline = sys::now() + JOIN_TIMEOUT;
     loop {
         let state = peer.handles().state();
         let links = link.known();
-        let live_links = || links.peers.iter().filter(|other| other.state == LinkState::Up);
 
-        // The first peer to be heard of may be transient (without a data folder), like another replica of this program.
-        // So wait for an ordinary peer, or until every connected peer has become a member.
-        let is_ordinary = |row: &PeerRow| row.setup.is_some() && !row.is_transient && row.state != PeerState::Dead;
-        let knows_ordinary_peer = state.peers.iter().any(is_ordinary);
-        let knows_cluster = knows_ordinary_peer || live_links().all(|linked| state.members.contains(&linked.id));
         let has_met_peer = !state.members.is_alone();
-        if has_met_peer && (knows_cluster || sys::now() >= deadline) {
+        if has_met_peer && (knows_cluster(&state, &links) || sys::now() >= deadline) {
             return Ok((peer, None));
         }
 
         // If one seed refuses this peer, another seed may still accept it before the deadline.
         let is_refusal_final = sys::now() >= deadline || links.refusals.len() >= seeds.len();
+        let is_connected = links.peers.iter().any(|linked| linked.state == LinkState::Up);
         if is_refusal_final
-            && live_links().next().is_none()
+            && !is_connected
             && let Some(refusal) = links.refusals.first()
         {
             peer.stop().await;
@@ -295,6 +287,29 @@ async fn join(peer: Peer, seeds: &[Seed]) -> Result<(Peer, Option<&'static str>)
         }
         sleep(LOOK_INTERVAL).await;
     }
+}
+
+/// Returns true if a joining peer knows an ordinary peer (one with a data folder), or if every connected peer has
+/// become a member. Meeting just any peer is not enough: it may be transient, like another replica of this program.
+fn knows_cluster(state: &State, links: &LinksSnapshot) -> bool {
+    let is_ordinary = |row: &PeerRow| row.setup.is_some() && !row.is_transient && row.state != PeerState::Dead;
+    if state.peers.iter().any(is_ordinary) {
+        return true;
+    }
+
+    let mut connected = links.peers.iter().filter(|linked| linked.state == LinkState::Up);
+    connected.all(|linked| state.members.contains(&linked.id))
+}
+
+/// Returns the preset of the other peers if `peer` should switch to it. Only a transient peer switches, and only if the
+/// program has not chosen a preset.
+fn preset_to_adopt(peer: &Peer, loaded: &LoadedSettings) -> Option<Preset> {
+    if !loaded.settings.peer.is_transient() || is_set(loaded, "cluster.preset") {
+        return None;
+    }
+
+    let current_preset = peer.handles().cluster.as_ref().map(|cluster| cluster.preset);
+    preset_of_others(peer).filter(|&preset| current_preset != Some(preset))
 }
 
 /// Returns the preset of another living peer, and of an ordinary one if there is any.

@@ -143,16 +143,19 @@ impl RegistrationBuilder<'_> {
         // Dropping any `Registration` ends the lease. The task owns a second one, so the lease also ends when the peer
         // stops and drops its tasks.
         let task_registration = Registration(Arc::clone(&registration.0));
-        peer.peer().runtime().spawn(async move {
-            loop {
-                let is_still_active = task_registration.0.renew() == Ok(true);
-                if !is_still_active {
-                    break;
-                }
-                sleep(INTERVAL).await;
-            }
-        });
+        peer.peer().runtime().spawn(keep_renewing(task_registration));
         Ok(registration)
+    }
+}
+
+/// Renews a lease every [`INTERVAL`], until the lease has ended or a renewal fails.
+async fn keep_renewing(registration: Registration) {
+    loop {
+        let is_still_active = registration.0.renew() == Ok(true);
+        if !is_still_active {
+            return;
+        }
+        sleep(INTERVAL).await;
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use evenkeel_control::addresses::{ListenerAccess, Service, Vacating};
 use evenkeel_core::sys;
+use evenkeel_core::view::View;
 use evenkeel_proxy::TrafficPhase;
 use tokio::sync::watch;
 
@@ -20,6 +21,7 @@ pub(super) struct AddressTraffic {
 }
 
 impl ListenerAccess for AddressTraffic {
+    /// Returns how many pools this peer can serve at `address`, and how many connections it has accepted there.
     fn service(&self, address: IpAddr) -> Service {
         let Handles {
             listeners, dns, view, ..
@@ -28,25 +30,18 @@ impl ListenerAccess for AddressTraffic {
         let view = view.load();
 
         let receives_at_address = |bound: &SocketAddr| sys::receives_at(bound.ip(), address);
-        let listeners_at_address = || {
-            listeners
-                .iter()
-                .filter(|listener| receives_at_address(&listener.address))
-        };
-        let is_listening = listeners_at_address().next().is_some()
-            || dns.iter().any(|dns| dns.addresses.iter().any(receives_at_address));
+        let listeners_at_address: Vec<_> = listeners
+            .iter()
+            .filter(|listener| receives_at_address(&listener.address))
+            .collect();
+        let is_listening =
+            !listeners_at_address.is_empty() || dns.iter().any(|dns| dns.addresses.iter().any(receives_at_address));
 
-        // Failed requests are ignored here. Only the peer that holds the floating address gets requests, so it would
-        // look worse than the other peers, and the address would move back and forth.
-        let usable_pools = view.pools().filter(|pool| {
-            pool.nodes
-                .iter()
-                .any(|node| node.is_usable() && !node.is_out_of_reach())
-        });
         let can_serve = is_listening && self.handles.ready().is_ok();
         Service {
-            usable_pools: can_serve.then(|| u16::try_from(usable_pools.count()).unwrap_or(u16::MAX)),
-            connections: listeners_at_address()
+            usable_pools: can_serve.then(|| count_usable_pools(&view)),
+            connections: listeners_at_address
+                .iter()
                 .map(|listener| listener.counts.connections_total.load(Relaxed))
                 .sum(),
         }
@@ -77,4 +72,17 @@ impl ListenerAccess for AddressTraffic {
             }
         }
     }
+}
+
+/// Counts the pools that have a usable node which this peer can reach.
+///
+/// Failed requests are ignored here. Only the peer that holds the floating address gets requests, so it would look
+/// worse than the other peers, and the address would move back and forth.
+fn count_usable_pools(view: &View) -> u16 {
+    let usable_pools = view.pools().filter(|pool| {
+        pool.nodes
+            .iter()
+            .any(|node| node.is_usable() && !node.is_out_of_reach())
+    });
+    u16::try_from(usable_pools.count()).unwrap_or(u16::MAX)
 }

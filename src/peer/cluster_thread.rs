@@ -26,14 +26,9 @@ impl ClusterThread {
     pub(super) async fn start(board: ChildStatusBoard) -> Result<(Self, Supervisor), PeerStartError> {
         // The thread runs until `alive` is dropped.
         let (alive, stop_requested) = oneshot::channel::<()>();
-        let start_supervisor = async {
-            Supervisor::start(board, Rng::new())
-                .await
-                .map_err(|error| error.to_string())
-        };
 
         if is_simulated() {
-            let supervisor = start_supervisor.await.map_err(PeerStartError::Supervisor)?;
+            let supervisor = start_supervisor(board).await?;
             let simulated = Self {
                 alive,
                 runtime: runtime::Handle::current(),
@@ -50,6 +45,7 @@ impl ClusterThread {
         let handle = runtime.handle().clone();
 
         let (report_start, start_result) = oneshot::channel();
+        // The thread drops `end_guard` last, so `thread_ended` can be awaited where joining the thread would block.
         let (end_guard, thread_ended) = oneshot::channel::<()>();
         let thread = thread::Builder::new()
             .name("cluster".to_owned())
@@ -57,7 +53,7 @@ impl ClusterThread {
                 sys::raise_priority();
                 runtime.block_on(async {
                     // The caller may have stopped waiting for the start; then `stop_requested` ends the thread.
-                    let _ = report_start.send(start_supervisor.await);
+                    let _ = report_start.send(start_supervisor(board).await);
                     let _ = stop_requested.await;
                 });
                 drop(runtime);
@@ -65,10 +61,10 @@ impl ClusterThread {
             })
             .map_err(PeerStartError::Thread)?;
 
-        let supervisor = start_result
-            .await
-            .unwrap_or_else(|_| Err("its thread ended".to_owned()));
-        let supervisor = supervisor.map_err(PeerStartError::Supervisor)?;
+        let supervisor = match start_result.await {
+            Ok(started) => started?,
+            Err(_) => return Err(PeerStartError::Supervisor("its thread ended".to_owned())),
+        };
         let running = Self {
             alive,
             runtime: handle,
@@ -76,4 +72,11 @@ impl ClusterThread {
         };
         Ok((running, supervisor))
     }
+}
+
+/// Starts a supervisor on the current runtime.
+async fn start_supervisor(board: ChildStatusBoard) -> Result<Supervisor, PeerStartError> {
+    Supervisor::start(board, Rng::new())
+        .await
+        .map_err(|error| PeerStartError::Supervisor(error.to_string()))
 }

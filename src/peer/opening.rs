@@ -34,16 +34,7 @@ pub(super) async fn wait_until_informed(
     preset: Option<Preset>,
     certificates: &CertificateHandle,
 ) {
-    let has_current_catalog = |state: &State| preset.is_none() || state.applied.is_current(&state.election);
-    let mut catalog_and_checks = pin!(async {
-        context.state.wait_for(has_current_catalog).await;
-        context.wait_until_view_has_catalog().await;
-        context.state.wait_for(|state| state.is_checked).await;
-        while !context.view.load().is_checked() {
-            sleep(VIEW_PAUSE).await;
-        }
-    });
-
+    let mut catalog_and_checks = pin!(wait_for_catalog_and_checks(context, preset));
     let limit = if preset == Some(Preset::Wan) {
         WAIT_MAX_WAN
     } else {
@@ -52,10 +43,7 @@ pub(super) async fn wait_until_informed(
     let is_timed_out = timeout(limit, catalog_and_checks.as_mut()).await.is_err();
 
     let state = context.state.load();
-    // With a leader, the catalog can still arrive. A new peer without certificates could only reject handshakes, so it
-    // also waits for a leader.
-    let is_worth_more_time = is_timed_out && (state.leader().is_some() || certificates.lacks_certificates());
-    if is_worth_more_time && !has_current_catalog(&state) {
+    if is_timed_out && needs_more_time_for_catalog(&state, preset, certificates) {
         let _ = timeout(FETCH_MAX, catalog_and_checks).await;
     }
 
@@ -67,6 +55,29 @@ pub(super) async fn wait_until_informed(
         }
     };
     let _ = timeout(TRUNKS_MAX, trunks_opened).await;
+}
+
+/// Waits, without a time limit, until the view has the current catalog and the first results of health checks.
+async fn wait_for_catalog_and_checks(context: &PeerContext, preset: Option<Preset>) {
+    context.state.wait_for(|state| has_current_catalog(state, preset)).await;
+    context.wait_until_view_has_catalog().await;
+    context.state.wait_for(|state| state.is_checked).await;
+    while !context.view.load().is_checked() {
+        sleep(VIEW_PAUSE).await;
+    }
+}
+
+/// Returns true if the catalog is still missing after the first time limit, and is worth a longer wait.
+fn needs_more_time_for_catalog(state: &State, preset: Option<Preset>, certificates: &CertificateHandle) -> bool {
+    // With a leader, the catalog can still arrive. A new peer without certificates could only reject handshakes, so it
+    // waits even if there is no leader yet.
+    let is_worth_waiting = state.leader().is_some() || certificates.lacks_certificates();
+    is_worth_waiting && !has_current_catalog(state, preset)
+}
+
+fn has_current_catalog(state: &State, preset: Option<Preset>) -> bool {
+    let is_cluster_of_one = preset.is_none();
+    is_cluster_of_one || state.applied.is_current(&state.election)
 }
 
 /// Returns true if nodes behind other peers cannot be used yet, and are worth waiting for: their pool has no other

@@ -10,6 +10,7 @@ use evenkeel_cluster::link::PeerCall;
 use evenkeel_cluster::wire::Query;
 use evenkeel_core::model::{Cidr, NodeId, RegionName};
 use evenkeel_core::telemetry::failed_requests::FailedRequest;
+use evenkeel_core::view::View;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -107,6 +108,7 @@ impl Handles {
             .await
     }
 
+    /// Returns the request counters of this peer by site, by region and, if selected, by node.
     pub(super) fn own_counters(&self, selection: CounterSelection) -> RequestCounters {
         let view = self.view.load();
 
@@ -123,15 +125,11 @@ impl Handles {
         }
 
         let regions = self.context().traffic.count_by_region(&view).into_iter();
-        let mut nodes = BTreeMap::new();
-        if selection.nodes {
-            for node in view.pools().flat_map(|pool| &pool.nodes) {
-                let tries = node.traffic().tries;
-                if tries > 0 {
-                    nodes.insert(node.settings().id.clone(), tries);
-                }
-            }
-        }
+        let nodes = if selection.nodes {
+            count_tries_by_node(&view)
+        } else {
+            BTreeMap::new()
+        };
 
         RequestCounters {
             region: self.region.clone(),
@@ -144,4 +142,16 @@ impl Handles {
             nodes,
         }
     }
+}
+
+/// Returns how often this peer has tried each node. Nodes that it never tried are left out.
+fn count_tries_by_node(view: &View) -> BTreeMap<NodeId, u64> {
+    let mut tries_by_node = BTreeMap::new();
+    for node in view.pools().flat_map(|pool| &pool.nodes) {
+        let tries = node.traffic().tries;
+        if tries > 0 {
+            tries_by_node.insert(node.settings().id.clone(), tries);
+        }
+    }
+    tries_by_node
 }

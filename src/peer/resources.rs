@@ -6,6 +6,7 @@
 use std::io;
 use std::sync::Arc;
 
+use evenkeel_cluster::catalog::AppliedCatalog;
 use evenkeel_cluster::context::PeerContext;
 use evenkeel_control::addresses::check_permissions;
 use evenkeel_control::dns::DnsSockets;
@@ -67,20 +68,9 @@ impl PeerResources {
             .transpose()?;
         let tls = NodeTlsCell::from(NodeTls::new(tls::client_configs_with_system_roots()?, &settings.tls)?);
 
-        let to_load = Arc::clone(settings);
-        let load = move || SavedState::load(&to_load);
-        // A transient peer loads in place, because a blocking thread would stay in the runtime of the program for a
-        // while.
-        let (saved, applied_catalog) = if settings.is_transient() {
-            load()?
-        } else {
-            let joined = spawn_blocking(load).await;
-            let loaded = joined.map_err(|error| PeerStartError::Thread(io::Error::other(error)))?;
-            loaded?
-        };
-
+        let (saved, applied_catalog) = load_saved_state(settings).await?;
         let (context, view_queue) = PeerContext::new(this_peer, applied_catalog);
-        // This comes before gossip starts, or another peer could take its turn to restart.
+        // Peers restart in turns. The first gossip must report this restart, or another peer could restart too early.
         context.state.update(|state| state.report.is_restarting = is_restart);
         context
             .state
@@ -103,6 +93,20 @@ impl PeerResources {
             saved,
         };
         Ok((resources, view_queue))
+    }
+}
+
+/// Loads the saved state of a peer, and the catalog with which it starts.
+async fn load_saved_state(settings: &Arc<PeerSettings>) -> Result<(SavedState, AppliedCatalog), PeerStartError> {
+    // A transient peer avoids `spawn_blocking`, whose thread would stay in the embedding program's runtime for a while.
+    if settings.is_transient() {
+        return SavedState::load(settings);
+    }
+
+    let settings = Arc::clone(settings);
+    match spawn_blocking(move || SavedState::load(&settings)).await {
+        Ok(loaded) => loaded,
+        Err(error) => Err(PeerStartError::Thread(io::Error::other(error))),
     }
 }
 

@@ -139,13 +139,9 @@ impl Tiers {
             rules,
         };
 
-        let first_region = nodes.iter().next().map(|node| builder.region_of(node));
-        let has_several_regions = nodes.iter().any(|node| Some(builder.region_of(node)) != first_region);
-        let only_region = if has_several_regions {
-            None
-        } else {
-            first_region.cloned()
-        };
+        let only_region = builder.only_region().cloned();
+        let has_nodes = nodes.iter().next().is_some();
+        let has_several_regions = has_nodes && only_region.is_none();
 
         let has_hashed_sessions =
             matches!(pool.sticky_by(), Some(Sticky::Key(_))) || !pool.sticky_fallback().is_empty();
@@ -203,6 +199,13 @@ impl TierBuilder<'_> {
         node.settings().region.as_ref().unwrap_or(self.regions.own())
     }
 
+    /// Returns the region that all nodes are in. Returns `None` if there are several regions, or no nodes.
+    fn only_region(&self) -> Option<&RegionName> {
+        let mut regions = self.nodes.iter().map(|node| self.region_of(node));
+        let first = regions.next()?;
+        regions.all(|region| region == first).then_some(first)
+    }
+
     /// Returns the tier of the nodes for which the function `belongs` returns true; `previous` itself if nothing has
     /// changed.
     fn build_tier(
@@ -256,14 +259,15 @@ impl TierBuilder<'_> {
             tiers.insert(name.clone(), tier);
         }
 
-        let latency = |name: &RegionName| self.region_latency(name, &tiers[name]);
-        let stats = |name: &RegionName| RegionStats {
-            weight: self.regions.weight(name),
-            latency: latency(name),
-        };
-        let chooser = RegionChooser::new(self.pool.region_strategy, &usable_regions, stats);
+        let chooser = RegionChooser::new(self.pool.region_strategy, &usable_regions, |name: &RegionName| {
+            RegionStats {
+                weight: self.regions.weight(name),
+                latency: self.region_latency(name, &tiers[name]),
+            }
+        });
         let nearest_first = nearer_regions(&usable_regions, |name| {
-            self.regions.distances.get(name).copied().or_else(|| latency(name))
+            let distance = self.regions.distances.get(name).copied();
+            distance.or_else(|| self.region_latency(name, &tiers[name]))
         });
 
         // Capacity limits need to know the first choice of a request even while that region is down.

@@ -37,32 +37,40 @@ pub struct LastVerdict {
 /// Without votes the last verdict remains valid for [`HOLD`]. After that only `local` counts, the result of this peer's
 /// own traffic and probes.
 pub fn combine_votes(votes: &[HealthVote], last: Option<LastVerdict>, local: Option<Health>) -> Verdict {
-    let any_peer_reached = votes.iter().any(|vote| vote.reached_before);
-    let counts = |vote: &&HealthVote| vote.health != Health::Down || vote.reached_before || !any_peer_reached;
-
-    let mut total = 0;
-    let mut up = 0;
-    let mut degraded = 0;
-    for vote in votes.iter().filter(counts) {
-        total += 1;
-        up += usize::from(vote.health == Health::Up);
-        degraded += usize::from(vote.health == Health::Degraded);
-    }
-
-    if total > 0 {
-        let median_index = (total - 1) / 2;
-        return if median_index < up {
-            Verdict::Up
-        } else if median_index < up + degraded {
-            Verdict::Degraded
-        } else {
-            Verdict::Down
-        };
+    if let Some(verdict) = lower_median(votes) {
+        return verdict;
     }
 
     match last {
         Some(last) if last.silent < HOLD => last.verdict,
         _ => local.map_or(Verdict::Unknown, Verdict::from),
+    }
+}
+
+/// Returns the best verdict that at least half of the valid votes support, or `None` if there are no votes.
+fn lower_median(votes: &[HealthVote]) -> Option<Verdict> {
+    let any_peer_reached = votes.iter().any(|vote| vote.reached_before);
+    let mut up = 0;
+    let mut degraded = 0;
+    let mut down = 0;
+    for vote in votes {
+        let may_lack_route = any_peer_reached && !vote.reached_before;
+        match vote.health {
+            Health::Up => up += 1,
+            Health::Degraded => degraded += 1,
+            Health::Down if may_lack_route => {}
+            Health::Down => down += 1,
+        }
+    }
+
+    if up + degraded + down == 0 {
+        None
+    } else if up >= degraded + down {
+        Some(Verdict::Up)
+    } else if up + degraded >= down {
+        Some(Verdict::Degraded)
+    } else {
+        Some(Verdict::Down)
     }
 }
 

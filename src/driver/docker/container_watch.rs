@@ -70,13 +70,13 @@ impl TrackedContainer {
         }
     }
 
-    /// Removes former locations that are too old or too many. `is_listed` is true if the engine still has the
+    /// Removes former locations that are too old or too many. `still_exists` is true if the engine still has the
     /// container.
-    fn expire_locations(&mut self, now: Instant, is_listed: bool) {
+    fn expire_locations(&mut self, now: Instant, still_exists: bool) {
         let is_old = |left: &Instant| now.saturating_duration_since(*left) >= FORMER_ADDRESS_LIFETIME;
         let old = self.left.iter().take_while(|left| is_old(left)).count();
         // The node of a stopped container is still expected at its last location, so that one is kept.
-        let reserved = usize::from(is_listed && !self.runs);
+        let reserved = usize::from(still_exists && !self.runs);
         let removable = self.left.len().saturating_sub(reserved);
         let surplus = self.left.len().saturating_sub(LOCATIONS_MAX);
         let expired = old.min(removable).max(surplus);
@@ -95,46 +95,73 @@ impl TrackedContainer {
 impl TrackedContainers {
     /// Updates the tracked containers from the engine's list, and treats containers that have disappeared as stopped.
     fn apply_list(&mut self, containers: Vec<Container>, now: Instant) {
-        // A list of the maximum length may be truncated. Then a missing container is gone only if an event has reported
-        // its removal.
-        let is_complete = containers.len() < CONTAINERS_MAX;
-        let is_gone_unless_listed = |tracked: &TrackedContainer| is_complete || tracked.is_removed;
-        let mut gone: BTreeSet<String> = self
-            .0
-            .iter()
-            .filter(|(_, tracked)| is_gone_unless_listed(tracked))
-            .map(|(id, _)| id.clone())
-            .collect();
-
+        let gone = self.find_gone(&containers);
         for container in containers {
-            gone.remove(&container.id);
-            let tracked = self
-                .0
-                .entry(container.id)
-                .or_insert_with(|| TrackedContainer::new(container.node, container.shares_network));
-            tracked.runs = container.state == ContainerPhase::Up;
-            tracked.placed.is_current = true;
-
-            // A stopped container has no addresses, even if the list has some.
-            let location = if tracked.runs {
-                container.location
-            } else {
-                ContainerAddresses::default()
-            };
-            tracked.set_location(location, now);
+            self.update_container(container, now);
         }
-
         for id in &gone {
             self.mark_stopped(id, now);
         }
+
         for (id, tracked) in &mut self.0 {
-            let is_listed = !gone.contains(id);
-            tracked.expire_locations(now, is_listed);
+            let still_exists = !gone.contains(id);
+            tracked.expire_locations(now, still_exists);
         }
         self.0.retain(|id, tracked| {
             let has_former_locations = !tracked.left.is_empty();
             !gone.contains(id) || has_former_locations
         });
+    }
+
+    /// Returns the ids of the tracked containers that the engine no longer has, judging by its list.
+    fn find_gone(&self, listed: &[Container]) -> BTreeSet<String> {
+        let listed_ids: BTreeSet<&str> = listed.iter().map(|container| container.id.as_str()).collect();
+        let missing = self.0.iter().filter(|(id, _)| !listed_ids.contains(id.as_str()));
+
+        // A list of the maximum length may be truncated. Then a missing container is gone only if an event has reported
+        // its removal.
+        let is_list_complete = listed.len() < CONTAINERS_MAX;
+        let gone = missing.filter(|(_, tracked)| is_list_complete || tracked.is_removed);
+        gone.map(|(id, _)| id.clone()).collect()
+    }
+
+    /// Records the state and the addresses of a listed container, and starts to track it if it is new.
+    fn update_container(&mut self, container: Container, now: Instant) {
+        let tracked = self
+            .0
+            .entry(container.id)
+            .or_insert_with(|| TrackedContainer::new(container.node, container.shares_network));
+        tracked.runs = container.state == ContainerPhase::Up;
+        tracked.placed.is_current = true;
+
+        // A stopped container has no addresses, even if the list has some.
+        let location = if tracked.runs {
+            container.location
+        } else {
+            ContainerAddresses::default()
+        };
+        tracked.set_location(location, now);
+    }
+
+    /// Applies events until `list_at`, or until an event reports a change that only a new list can show.
+    async fn apply_events_until_list_is_due(
+        &mut self,
+        mut list_at: Instant,
+        mut events: Pin<&mut impl Stream<Item = Result<Option<ContainerEvent>, DockerError>>>,
+        publish: &(dyn Fn(Vec<ContainerLocation>) + Send + Sync),
+    ) -> Result<(), DockerError> {
+        loop {
+            let event = tokio::select! {
+                biased;
+                Some(event) = events.next() => event?,
+                () = sleep_until(list_at.into()) => return Ok(()),
+            };
+            let is_applied = self.try_apply_event(event.as_ref(), publish);
+            if !is_applied {
+                // Events that are already waiting are still applied before the list.
+                list_at = sys::now();
+            }
+        }
     }
 
     /// Applies events until `request` completes. Returns its output and the events that arrived meanwhile, or the error
@@ -239,21 +266,13 @@ impl Docker {
         let client = self.connect().await?;
         let mut events = pin!(client.events());
         let mut next_list_at = sys::now();
+        // Only the first interval is short, to catch up on events that were missed before the first list.
         let mut interval = SECOND_LIST_DELAY;
 
         loop {
-            tokio::select! {
-                biased;
-                Some(event) = events.next() => {
-                    let event = event?;
-                    let is_applied = tracked.try_apply_event(event.as_ref(), publish);
-                    if !is_applied {
-                        next_list_at = sys::now();
-                    }
-                    continue;
-                }
-                () = sleep_until(next_list_at.into()) => {}
-            }
+            tracked
+                .apply_events_until_list_is_due(next_list_at, events.as_mut(), publish)
+                .await?;
 
             // A busy engine needs time for a list, and the end of a container must be noticed meanwhile.
             let (listed, events_during_list) = tracked

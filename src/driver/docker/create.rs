@@ -13,7 +13,7 @@ use super::super::effect::{Effect, EffectError};
 use super::super::location::ContainerAddresses;
 use super::super::owner::ContainerOwner;
 use super::Docker;
-use super::client::DockerClient;
+use super::client::{DockerClient, DockerError};
 use super::container::{self, Container, ContainerPhase, NodeContainers};
 use super::settings::{DockerSettings, DockerSettingsError, PublishMode};
 use super::template::ContainerTemplate;
@@ -111,37 +111,22 @@ impl Docker {
         let body = build_create_request(&self.settings, &self.texts, effect, previous_id, &self.owner)
             .map_err(|why| create_error(&why))?;
 
-        let mut name = preferred_name.clone();
-        let mut created_id = client.create(&name, &body).await;
-
-        let is_image_missing = match &created_id {
-            Err(error) if error.is_not_found() => matches!(client.has_image(&self.settings.image).await, Ok(false)),
-            _ => false,
-        };
-        if is_image_missing {
+        let mut created = client.create(&preferred_name, &body).await;
+        if created.as_ref().is_err_and(DockerError::is_not_found) && self.is_image_missing(client).await {
             self.pull_missing_image(client)
                 .await
                 .map_err(|why| create_error(&why))?;
-            created_id = client.create(&name, &body).await;
+            created = client.create(&preferred_name, &body).await;
         }
 
-        let is_name_taken = matches!(&created_id, Err(error) if error.is_conflict());
-        if is_name_taken {
-            let node_and_plan = (Some(effect.node.id.clone()), Some(effect.plan_id));
-            let name_holder = client.inspect(&name).await.map_err(|error| create_error(&error))?;
-            if let Some(holder) = name_holder
-                && holder.made_for == node_and_plan
-            {
-                // An earlier request has created the container, and its response was lost.
-                created_id = Ok(holder.id);
-            } else {
-                // The name belongs to a container of a user or of another cluster.
-                name = format!("{name}.{}", self.owner.cluster_id());
-                created_id = client.create(&name, &body).await;
-            }
-        }
-
-        let id = created_id.map_err(|error| create_error(&error))?;
+        let (id, name) = match created {
+            Ok(id) => (id, preferred_name.clone()),
+            Err(error) if error.is_conflict() => self
+                .resolve_name_conflict(client, effect, &preferred_name, &body)
+                .await
+                .map_err(|error| create_error(&error))?,
+            Err(error) => return Err(create_error(&error)),
+        };
         Ok(Container {
             id,
             name,
@@ -154,6 +139,35 @@ impl Docker {
             state: ContainerPhase::New,
             is_healthy: None,
         })
+    }
+
+    /// Returns true if the engine confirms that it does not have the image of the settings.
+    async fn is_image_missing(&self, client: &DockerClient<'_>) -> bool {
+        matches!(client.has_image(&self.settings.image).await, Ok(false))
+    }
+
+    /// Reuses the container named `taken_name` if it was made for the same node and plan. Otherwise creates a container
+    /// with a longer name. Returns the id and the name of the container.
+    async fn resolve_name_conflict(
+        &self,
+        client: &DockerClient<'_>,
+        effect: &Effect,
+        taken_name: &str,
+        body: &Value,
+    ) -> Result<(String, String), DockerError> {
+        let node_and_plan = (Some(effect.node.id.clone()), Some(effect.plan_id));
+        let name_holder = client.inspect(taken_name).await?;
+        if let Some(holder) = name_holder
+            && holder.made_for == node_and_plan
+        {
+            // An earlier request has created the container, and its response was lost.
+            return Ok((holder.id, taken_name.to_owned()));
+        }
+
+        // The name belongs to a container of a user or of another cluster.
+        let longer_name = format!("{taken_name}.{}", self.owner.cluster_id());
+        let id = client.create(&longer_name, body).await?;
+        Ok((id, longer_name))
     }
 
     /// Pulls the image of the containers, if the settings permit it.
@@ -271,14 +285,8 @@ fn find_login(text: &[u8], image: &str) -> Result<Option<String>, String> {
         return Ok(None);
     };
 
-    // The field `auth` is "user:password" in Base64.
-    let decoded = login["auth"]
-        .as_str()
-        .and_then(|auth| BASE64_STANDARD.decode(auth).ok());
-    let decoded = decoded
-        .and_then(|auth| String::from_utf8(auth).ok())
-        .unwrap_or_default();
-    let (user, password) = decoded.split_once(':').unwrap_or_default();
+    let credentials = decode_credentials(login).unwrap_or_default();
+    let (user, password) = credentials.split_once(':').unwrap_or_default();
     let token = login["identitytoken"].as_str().unwrap_or_default();
     if password.is_empty() && token.is_empty() {
         return Err(format!(
@@ -289,6 +297,12 @@ fn find_login(text: &[u8], image: &str) -> Result<Option<String>, String> {
 
     let header = json!({ "username": user, "password": password, "identitytoken": token, "serveraddress": address });
     Ok(Some(BASE64_URL_SAFE.encode(header.to_string())))
+}
+
+/// Returns the text "user:password" that the field `auth` of a login holds in Base64.
+fn decode_credentials(login: &Value) -> Option<String> {
+    let bytes = BASE64_STANDARD.decode(login["auth"].as_str()?).ok()?;
+    String::from_utf8(bytes).ok()
 }
 
 /// Returns the registry of an image: `registry.example:5000` for `registry.example:5000/team/exit:1`.

@@ -299,8 +299,21 @@ async fn list_containers(
         }
     }
 
-    // After a tag such as "app:latest" has moved to a newer image, the engine lists older containers with an image
-    // id. Restore the name of the image.
+    restore_image_names(client, &mut containers, previous_list).await?;
+    add_shared_networks(client, &mut containers).await?;
+    if client.is_podman {
+        add_podman_details(client, &mut containers).await?;
+    }
+    Ok(containers)
+}
+
+/// Replaces image ids by image names. After a tag such as "app:latest" has moved to a newer image, the engine lists
+/// older containers with only the id of their image.
+async fn restore_image_names(
+    client: &DockerClient<'_, ()>,
+    containers: &mut Containers,
+    previous_list: &Containers,
+) -> Result<(), DockerError> {
     for container in containers
         .values_mut()
         .filter(|container| container.image.starts_with("sha256:"))
@@ -310,9 +323,12 @@ async fn list_containers(
             None => read_config(client, &container.id, "Image").await?,
         };
     }
+    Ok(())
+}
 
-    // A container with `--network container:OWNER` has the addresses of OWNER. OWNER may be a name, so it is replaced
-    // by the id, which events use.
+/// Gives each running container with `--network container:OWNER` the addresses of OWNER. If OWNER is a name, replaces
+/// the name by the id, which events use.
+async fn add_shared_networks(client: &DockerClient<'_, ()>, containers: &mut Containers) -> Result<(), DockerError> {
     for container in containers.values_mut().filter(|container| container.is_running) {
         let Some(owner) = &container.network_owner else {
             continue;
@@ -323,11 +339,7 @@ async fn list_containers(
         }
         container.add_network(details);
     }
-
-    if client.is_podman {
-        add_podman_details(client, &mut containers).await?;
-    }
-    Ok(containers)
+    Ok(())
 }
 
 /// Updates the state of the running containers, and adds what the list of Podman lacks.

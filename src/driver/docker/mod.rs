@@ -31,6 +31,7 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use tokio::time::{sleep, timeout};
 
+use self::api_types::{ContainerStatsResponse, HostConfig};
 use self::client::{DockerClient, DockerError, NodeScope};
 use self::container::{Container, ContainerDetails, ContainerPhase, NodeContainers, PreviousContainer, StartProgress};
 use self::create::ContainerTexts;
@@ -221,38 +222,48 @@ impl Docker {
             PreviousContainer::Nothing
         };
 
-        for own in containers.own.iter().filter(|own| own.state == ContainerPhase::Up) {
-            client
-                .kill(&own.id)
-                .await
-                .map_err(|error| container_error(own, "stopped", &error))?;
+        let created_by_plan: Vec<&Container> = containers.own.iter().collect();
+        for container in &created_by_plan {
+            if container.state == ContainerPhase::Up {
+                client
+                    .kill(&container.id)
+                    .await
+                    .map_err(|error| container_error(container, "stopped", &error))?;
+            }
         }
 
-        let restored = match &previous {
-            PreviousContainer::Nothing => Ok(EffectResult {
-                address: None,
-                note: "there was no previous container".to_owned(),
-            }),
-            PreviousContainer::Container(container) => {
-                // A container that the plan never stopped is as it was before, even if it is unhealthy.
-                let unhealthy = if container.state == ContainerPhase::Up {
-                    UnhealthyPolicy::Passes
-                } else {
-                    UnhealthyPolicy::Fails
-                };
-                let must_have_address = false;
-                self.start_container(client, container, unhealthy, must_have_address)
-                    .await
-            }
-        };
+        let restored = self.restore_previous(client, &previous).await;
 
-        // The plan's containers are removed last. Until the previous container is running again, their labels name it.
-        let removed = self
-            .remove_all(client, &containers.own.iter().collect::<Vec<_>>())
-            .await;
+        // The plan's containers are removed last, because a repeated undo finds the previous container by their labels.
+        // They are removed even if the previous container has failed to start.
+        let removed = self.remove_all(client, &created_by_plan).await;
         let done = restored?;
         removed?;
         Ok(done)
+    }
+
+    /// Starts the container that a node had before a plan, if there was one, and waits until it is ready.
+    async fn restore_previous(
+        &self,
+        client: &DockerClient<'_>,
+        previous: &PreviousContainer,
+    ) -> Result<EffectResult, EffectError> {
+        let PreviousContainer::Container(container) = previous else {
+            return Ok(EffectResult {
+                address: None,
+                note: "there was no previous container".to_owned(),
+            });
+        };
+
+        // A container that the plan never stopped is as it was before, even if it is unhealthy.
+        let unhealthy = if container.state == ContainerPhase::Up {
+            UnhealthyPolicy::Passes
+        } else {
+            UnhealthyPolicy::Fails
+        };
+        let must_have_address = false;
+        self.start_container(client, container, unhealthy, must_have_address)
+            .await
     }
 
     async fn finish(&self, client: &DockerClient<'_>, effect: &Effect) -> Result<EffectResult, EffectError> {
@@ -328,28 +339,33 @@ impl Docker {
                 .map_err(|error| container_error(container, "started", &error))?;
         }
 
-        let (details, mut note) = self.wait_until_ready(client, container, unhealthy, deadline).await?;
+        let (details, mut readiness) = self.wait_until_ready(client, container, unhealthy, deadline).await?;
         let address = details.node_address(self.settings.publish, &self.settings.networks, self.settings.port);
         if address.is_none() {
             if must_have_address {
-                let end = match self.settings.publish {
-                    PublishMode::Nowhere => "is not reachable on any Docker network".to_owned(),
-                    PublishMode::At(ip) => format!("is not published at {ip}"),
-                };
-                return Err(EffectError::new(format!(
-                    "container {} is running on the Docker engine at {}, but its port {} {end}",
-                    container.name, self.settings.engine, self.settings.port
-                )));
+                return Err(self.unreachable_port_error(container));
             }
             // An operator created the container, and has set the address of the node.
-            note.push_str(", at the previous address of the node");
+            readiness.push_str(", at the previous address of the node");
         }
 
         let how = if was_up { "was already running" } else { "was started" };
         Ok(EffectResult {
             address,
-            note: format!("container {} {how} and {note}", container.name),
+            note: format!("container {} {how} and {readiness}", container.name),
         })
+    }
+
+    /// Returns the error for a running container whose port has no address.
+    fn unreachable_port_error(&self, container: &Container) -> EffectError {
+        let problem = match self.settings.publish {
+            PublishMode::Nowhere => "is not reachable on any Docker network".to_owned(),
+            PublishMode::At(ip) => format!("is not published at {ip}"),
+        };
+        EffectError::new(format!(
+            "container {} is running on the Docker engine at {}, but its port {} {problem}",
+            container.name, self.settings.engine, self.settings.port
+        ))
     }
 
     /// Waits until a container is running and healthy. Returns its details with a short description of its state.
@@ -367,23 +383,10 @@ impl Docker {
                 .max(LAST_CHECK_TIMEOUT_MIN);
             let why_not_ready = match client.inspect_within(&container.id, time_left).await {
                 Ok(None) => return Err(self.unexpected_removal_error(container)),
-                Ok(Some(details)) => match details.start_progress() {
-                    StartProgress::Healthy => return Ok((details, "is healthy".to_owned())),
-                    StartProgress::Runs { since } => {
-                        let running_for = uptime.observe(since, sys::now());
-                        if running_for >= RUNS_FOR_MIN {
-                            return Ok((details, "runs".to_owned()));
-                        }
-                        "it has only just started".to_owned()
-                    }
-                    StartProgress::Unhealthy if unhealthy == UnhealthyPolicy::Passes => {
-                        return Ok((details, "is unhealthy, as before".to_owned()));
-                    }
-                    StartProgress::Unhealthy => {
-                        return Err(self.startup_error(client, container, "it is unhealthy").await);
-                    }
-                    StartProgress::Ended(how) => return Err(self.startup_error(client, container, &how).await),
-                    StartProgress::Waiting(why) => why,
+                Ok(Some(details)) => match judge_start(details.start_progress(), unhealthy, &mut uptime) {
+                    StartVerdict::Ready(description) => return Ok((details, description.to_owned())),
+                    StartVerdict::Failed(why) => return Err(self.startup_error(client, container, &why).await),
+                    StartVerdict::Pending(why) => why,
                 },
                 // If the engine does not respond now, it may do so at the next attempt.
                 Err(error) => error.to_string(),
@@ -462,47 +465,98 @@ impl Docker {
         let mut running = client.list_running().await?;
         keep_one_per_node(&mut running);
 
-        // CPU usage is relative to a container's CPU limit. The limit takes an extra request, so it is cached.
-        let containers_to_query: Vec<_> = {
-            let cpu_samples = sys::lock(&self.cpu_samples);
-            let now = sys::now();
-            running
-                .iter()
-                .map(|container| (container, cpu_samples.needs_cpu_limit(&container.id, now)))
-                .collect()
-        };
-        // All at once, because engines before Docker 24 need up to a second for each response.
-        let requests = containers_to_query
-            .into_iter()
-            .map(async |(container, needs_cpu_limit)| {
-                let host_config = if needs_cpu_limit {
-                    client.host_config(&container.id, deadline).await
-                } else {
-                    None
-                };
-                (client.stats(&container.id, deadline).await, host_config)
-            });
-        let (all_stats, host_configs): (Vec<_>, Vec<_>) = join_all(requests).await.into_iter().unzip();
+        let readings = self.read_usage(&client, &running, deadline).await;
 
         let now = sys::now();
         let mut cpu_samples = sys::lock(&self.cpu_samples);
         cpu_samples.retain_containers(&running.iter().map(|container| container.id.as_str()).collect());
-        for (container, host_config) in running.iter().zip(&host_configs) {
-            if let Some(host_config) = host_config {
+
+        let mut usages = Vec::with_capacity(running.len());
+        for (container, reading) in running.iter().zip(readings) {
+            if let Some(host_config) = &reading.host_config {
                 cpu_samples.set_cpu_limit(&container.id, host_config, now);
             }
+            let stats = reading.stats.as_ref();
+            let cpu_percent = stats.and_then(|stats| cpu_samples.update_cpu_percent(&container.id, stats, now));
+            usages.push(NodeUsage {
+                node: container.node.clone(),
+                cpu_percent,
+                memory_mb: stats.and_then(usage::memory_mb),
+                is_healthy: container.is_healthy,
+                location: Some(container.location.clone()),
+            });
         }
+        Ok(usages)
+    }
 
-        let usages = running.iter().zip(all_stats).map(|(container, stats)| NodeUsage {
-            node: container.node.clone(),
-            cpu_percent: stats
-                .as_ref()
-                .and_then(|stats| cpu_samples.update_cpu_percent(&container.id, stats, now)),
-            memory_mb: stats.as_ref().and_then(usage::memory_mb),
-            is_healthy: container.is_healthy,
-            location: Some(container.location.clone()),
-        });
-        Ok(usages.collect())
+    /// Returns one reading for each container, in the same order. Sends the requests concurrently, because engines
+    /// before Docker 24 need up to a second for each response.
+    async fn read_usage(
+        &self,
+        client: &DockerClient<'_>,
+        containers: &[Container],
+        deadline: Instant,
+    ) -> Vec<UsageReading> {
+        let mut requests = Vec::with_capacity(containers.len());
+        {
+            // CPU usage is relative to a container's CPU limit. The limit takes an extra request, so it is cached.
+            let cpu_samples = sys::lock(&self.cpu_samples);
+            let now = sys::now();
+            for container in containers {
+                let needs_cpu_limit = cpu_samples.needs_cpu_limit(&container.id, now);
+                requests.push(UsageReading::fetch(client, &container.id, needs_cpu_limit, deadline));
+            }
+        }
+        join_all(requests).await
+    }
+}
+
+/// The responses of the engine about the resource usage of one container.
+struct UsageReading {
+    /// The configuration with the CPU limit; `None` if the limit is cached, or if the request failed.
+    host_config: Option<HostConfig>,
+    /// The counters of CPU and memory; `None` if the request failed.
+    stats: Option<ContainerStatsResponse>,
+}
+
+impl UsageReading {
+    async fn fetch(client: &DockerClient<'_>, id: &str, needs_cpu_limit: bool, deadline: Instant) -> Self {
+        let host_config = if needs_cpu_limit {
+            client.host_config(id, deadline).await
+        } else {
+            None
+        };
+        let stats = client.stats(id, deadline).await;
+        Self { host_config, stats }
+    }
+}
+
+/// The result of one check of a starting container, with a text for the operator.
+enum StartVerdict {
+    Ready(&'static str),
+    Pending(String),
+    Failed(String),
+}
+
+/// Decides whether a starting container is ready. A container without a health check is ready once it has run for
+/// [`RUNS_FOR_MIN`], which `uptime` measures across calls.
+fn judge_start(progress: StartProgress, unhealthy: UnhealthyPolicy, uptime: &mut UptimeTracker) -> StartVerdict {
+    match progress {
+        StartProgress::Healthy => StartVerdict::Ready("is healthy"),
+        StartProgress::Runs { since } => {
+            let running_for = uptime.observe(since, sys::now());
+            if running_for >= RUNS_FOR_MIN {
+                StartVerdict::Ready("runs")
+            } else {
+                StartVerdict::Pending("it has only just started".to_owned())
+            }
+        }
+        StartProgress::Unhealthy => match unhealthy {
+            UnhealthyPolicy::Passes => StartVerdict::Ready("is unhealthy, as before"),
+            UnhealthyPolicy::Fails => StartVerdict::Failed("it is unhealthy".to_owned()),
+        },
+        StartProgress::Ended(how) => StartVerdict::Failed(how),
+        StartProgress::Waiting(why) => StartVerdict::Pending(why),
     }
 }
 

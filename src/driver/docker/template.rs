@@ -185,6 +185,7 @@ impl FromStr for ContainerVariable {
 impl FromStr for ContainerTemplate {
     type Err = ContainerTemplateError;
 
+    /// Splits `text` into plain text and placeholders, which are words in braces.
     fn from_str(text: &str) -> Result<Self, ContainerTemplateError> {
         if text.len() > TEMPLATE_BYTES_MAX {
             return Err(ContainerTemplateError::TooLong);
@@ -197,13 +198,9 @@ impl FromStr for ContainerTemplate {
         let mut plain = String::new();
         let mut rest = text;
         while let Some(brace_index) = rest.find(['{', '}']) {
-            plain.push_str(&rest[..brace_index]);
-            let brace = &rest[brace_index..=brace_index];
-            let after_brace = &rest[brace_index + 1..];
-
-            // Errors give the position of the brace in the whole text, in characters and counted from 1.
-            let parsed_bytes = text.len() - after_brace.len();
-            let at = text[..parsed_bytes].chars().count();
+            let (before_brace, from_brace) = rest.split_at(brace_index);
+            let (brace, after_brace) = from_brace.split_at(1);
+            plain.push_str(before_brace);
 
             // A doubled brace stands for a single one.
             if let Some(after_pair) = after_brace.strip_prefix(brace) {
@@ -212,6 +209,9 @@ impl FromStr for ContainerTemplate {
                 continue;
             }
 
+            // Errors give the position of the brace in the whole text, in characters and counted from 1.
+            let parsed_bytes = text.len() - after_brace.len();
+            let at = text[..parsed_bytes].chars().count();
             if brace == "}" {
                 return Err(ContainerTemplateError::Brace { at });
             }

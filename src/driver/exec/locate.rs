@@ -78,31 +78,28 @@ impl Locator {
             timeout: program.timeout.min(TIMEOUT_MAX),
             ..program.clone()
         };
-        let secrets: Vec<String> = program.environment.values().cloned().collect();
         let mut located = LocatedNodes::default();
         let mut last_success_at = None;
-        let mut is_failing = false;
+        let mut has_previous_run_failed = false;
 
         loop {
             let run_began_at = sys::now();
-            let outcome = run_locate_command(&program).await.map_err(|why| {
-                let path = program.command.first().map_or("", String::as_str);
-                let message = format!("command {path}, called to locate nodes: {why}");
-                sanitize_line(&remove_secrets(&message, &secrets))
-            });
+            let outcome = run_locate_command(&program)
+                .await
+                .map_err(|why| describe_locate_error(&program, &why));
 
             match &outcome {
                 Ok(nodes) => {
                     located.apply_addresses(nodes, sys::now());
                     last_success_at = Some(run_began_at);
                 }
-                Err(error) if !is_failing => {
+                Err(error) if !has_previous_run_failed => {
                     tracing::warn!(%error, "Cannot locate the nodes of a driver; until then, it moves and starts none");
                 }
                 Err(error) => tracing::debug!(%error, "Still cannot locate the nodes of a driver"),
             }
 
-            is_failing = outcome.is_err();
+            has_previous_run_failed = outcome.is_err();
             publish(located.list_locations(outcome.is_ok(), last_success_at));
             *sys::lock(&self.latest) = Some(outcome);
 
@@ -131,6 +128,14 @@ impl Locator {
     }
 }
 
+/// Returns the message for a failed run, without the values of the command's environment, which may be secrets.
+fn describe_locate_error(program: &Program, why: &str) -> String {
+    let path = program.command.first().map_or("", String::as_str);
+    let message = format!("command {path}, called to locate nodes: {why}");
+    let secrets: Vec<String> = program.environment.values().cloned().collect();
+    sanitize_line(&remove_secrets(&message, &secrets))
+}
+
 /// Runs the command once.
 async fn run_locate_command(program: &Program) -> Result<NodeAddresses, String> {
     parse_nodes(&program.run_with(INPUT.to_vec(), &[]).await?)
@@ -157,25 +162,32 @@ fn parse_nodes(ended: &CommandResult) -> Result<NodeAddresses, String> {
         ));
     }
 
+    // The address is the key, to detect two nodes at the same address.
     let mut by_address: BTreeMap<SocketAddr, NodeId> = BTreeMap::new();
     for (node, text) in nodes {
-        let address: NodeAddress = text
-            .parse()
-            .map_err(|error| format!("it printed an invalid address for node {node}: {error}"))?;
-        // Host names are rejected: DNS may still return the node's old address, or the address of another node.
-        let address = address.literal().ok_or_else(|| {
-            format!("it printed the host name {text:?} for node {node}; it must print the current IP address")
-        })?;
-        if address.ip().is_unspecified() || address.port() == 0 {
-            return Err(format!(
-                "it printed {address} for node {node}, at which nobody can reach the node"
-            ));
-        }
+        let address = parse_node_address(&node, &text)?;
         if let Some(other) = by_address.insert(address, node.clone()) {
             return Err(format!("it printed the address {address} for both {other} and {node}"));
         }
     }
     Ok(by_address.into_iter().map(|(address, node)| (node, address)).collect())
+}
+
+/// Parses the address that the command printed for `node`. It must be a specific IP address with a port.
+fn parse_node_address(node: &NodeId, text: &str) -> Result<SocketAddr, String> {
+    let address: NodeAddress = text
+        .parse()
+        .map_err(|error| format!("it printed an invalid address for node {node}: {error}"))?;
+    // Host names are rejected: DNS may still return the node's old address, or the address of another node.
+    let address = address.literal().ok_or_else(|| {
+        format!("it printed the host name {text:?} for node {node}; it must print the current IP address")
+    })?;
+    if address.ip().is_unspecified() || address.port() == 0 {
+        return Err(format!(
+            "it printed {address} for node {node}, at which nobody can reach the node"
+        ));
+    }
+    Ok(address)
 }
 
 /// Returns the location of a node that is reachable at a single address.

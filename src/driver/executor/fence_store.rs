@@ -27,31 +27,10 @@ impl ExecutorInner {
         effect_term: Option<Term>,
     ) -> Result<&'a Fence, ExecutorResponse> {
         if matches!(state.memory, FenceState::Unread) {
-            let file = FenceFile::new(&self.folder, id);
-            state.memory = match run_blocking(move || file.read()).await.map_err(unable_response)? {
-                Some(fence) => FenceState::Whole { fence, on_disk: true },
-                None => FenceState::Lost {
-                    challenge: sys::lock(&self.rng).bits(),
-                    challenged_term: None,
-                },
-            };
+            state.memory = self.read_fence_file(id).await?;
         }
-
-        // A later term gets a new challenge, so that the leader of an earlier term can no longer create the fence.
-        if let Some(term) = effect_term
-            && let FenceState::Lost {
-                challenge,
-                challenged_term,
-            } = &mut state.memory
-        {
-            match *challenged_term {
-                None => *challenged_term = Some(term),
-                Some(previous_term) if previous_term < term => {
-                    *challenge = sys::lock(&self.rng).bits();
-                    *challenged_term = Some(term);
-                }
-                Some(_) => {}
-            }
+        if let Some(term) = effect_term {
+            self.update_challenge(&mut state.memory, term);
         }
 
         // Repeats a write that has failed. Its error was already logged then.
@@ -66,6 +45,39 @@ impl ExecutorInner {
             )),
             FenceState::Lost { challenge, .. } => Err(ExecutorResponse::NoFence { challenge: *challenge }),
             FenceState::Whole { fence, .. } => Ok(fence),
+        }
+    }
+
+    /// Reads the fence of a node from disk. If the file is missing or damaged, returns `Lost` with a new challenge.
+    async fn read_fence_file(&self, id: &NodeId) -> Result<FenceState, ExecutorResponse> {
+        let file = FenceFile::new(&self.folder, id);
+        let stored_fence = run_blocking(move || file.read()).await.map_err(unable_response)?;
+        Ok(match stored_fence {
+            Some(fence) => FenceState::Whole { fence, on_disk: true },
+            None => FenceState::Lost {
+                challenge: sys::lock(&self.rng).bits(),
+                challenged_term: None,
+            },
+        })
+    }
+
+    /// Records that the leader of `term` receives the challenge of a lost fence. A later term gets a new challenge, so
+    /// that the leader of an earlier term can no longer create the fence. Does nothing unless the fence is lost.
+    fn update_challenge(&self, fence_state: &mut FenceState, term: Term) {
+        let FenceState::Lost {
+            challenge,
+            challenged_term,
+        } = fence_state
+        else {
+            return;
+        };
+        match *challenged_term {
+            None => *challenged_term = Some(term),
+            Some(previous_term) if previous_term < term => {
+                *challenge = sys::lock(&self.rng).bits();
+                *challenged_term = Some(term);
+            }
+            Some(_) => {}
         }
     }
 

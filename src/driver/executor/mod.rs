@@ -28,7 +28,7 @@ use std::sync::{Arc, Mutex as StdMutex, OnceLock, Weak};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use evenkeel_core::model::{DriverName, NodeId, Term, sanitize_line};
+use evenkeel_core::model::{DriverName, NodeId, PlanId, Term, sanitize_line};
 use evenkeel_core::sys::{self, Rng};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, oneshot, watch};
 use tokio::time::timeout;
@@ -352,15 +352,17 @@ impl ExecutorInner {
             state.current.clone()
         };
 
-        let was_started_before = match fence.decide_effect(effect, in_progress.is_some()) {
+        let decision = fence.decide_effect(effect, in_progress.is_some());
+
+        // A repeated request for the effect in progress waits for the result of that effect.
+        if matches!(decision, FenceDecision::Respond(ExecutorResponse::Running))
+            && let Some(running_effect) = in_progress
+            && running_effect.key == *key
+        {
+            return EffectAdmission::Skip(RequestStep::Await(running_effect));
+        }
+        let was_started_before = match decision {
             FenceDecision::Run { again } => again,
-            FenceDecision::Respond(ExecutorResponse::Running) => {
-                let step = match in_progress {
-                    Some(same_effect) if same_effect.key == *key => RequestStep::Await(same_effect),
-                    _ => RequestStep::Respond(ExecutorResponse::Running),
-                };
-                return EffectAdmission::Skip(step);
-            }
             FenceDecision::Respond(response) => return EffectAdmission::Skip(RequestStep::Respond(response)),
         };
 
@@ -535,24 +537,10 @@ impl ExecutorInner {
             }
         }
 
-        // If this executor is gone, another one may use the folder by now.
+        // If this executor is gone, a new executor may own the fence files by now, so nothing is written.
         let Some(executor) = executor.upgrade() else { return };
         let mut state = state_mutex.lock().await;
-        if let FenceState::Whole { fence: old_fence, .. } = &state.memory {
-            let old_fence = old_fence.clone();
-            let mut fence = old_fence.clone();
-            fence.record_result(plan_id, action, &outcome);
-            if let Err(error) = executor
-                .save_fence_if_changed(&mut state, &old_fence, fence.clone())
-                .await
-            {
-                tracing::error!(
-                    node = %id, intent = %plan_id, %action, error,
-                    "Cannot save the result of a driver action to disk. It is lost if this peer stops."
-                );
-                state.memory = FenceState::Whole { fence, on_disk: false };
-            }
-        }
+        executor.save_result(&mut state, id, plan_id, action, &outcome).await;
 
         match action {
             DriverAction::Probe => state.probes.retain(|probe| !Arc::ptr_eq(probe, running_effect)),
@@ -573,6 +561,34 @@ impl ExecutorInner {
             Ok(done) => ExecutorResponse::Done(done),
             Err(EffectError { why }) => ExecutorResponse::Failed { why },
         }));
+    }
+
+    /// Records the result of an action in the node's fence, and saves the fence. If the write fails, the result stays
+    /// in memory, and [`Self::load_fence`] repeats the write.
+    async fn save_result(
+        &self,
+        state: &mut ExecutorNodeState,
+        id: &NodeId,
+        plan_id: PlanId,
+        action: DriverAction,
+        outcome: &Result<EffectResult, EffectError>,
+    ) {
+        let FenceState::Whole { fence: old_fence, .. } = &state.memory else {
+            return;
+        };
+        let mut fence = old_fence.clone();
+        fence.record_result(plan_id, action, outcome);
+        if fence == *old_fence {
+            return;
+        }
+
+        if let Err(error) = self.save_fence(state, fence.clone()).await {
+            tracing::error!(
+                node = %id, intent = %plan_id, %action, error,
+                "Cannot save the result of a driver action to disk. It is lost if this peer stops."
+            );
+            state.memory = FenceState::Whole { fence, on_disk: false };
+        }
     }
 }
 

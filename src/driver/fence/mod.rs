@@ -406,19 +406,16 @@ fn checksum(body: &[u8]) -> [u8; 8] {
 /// removes their command files in `command_folders`. Returns the number of nodes. This blocks.
 pub(crate) fn remove_files_of_gone_nodes(folder: &Path, older_than: Duration, command_folders: &[PathBuf]) -> usize {
     let Ok(entries) = fs::read_dir(folder) else { return 0 };
-    let is_old = |path: &Path| {
-        let modified = fs::metadata(path).and_then(|metadata| metadata.modified());
-        modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age >= older_than))
-    };
-    let old_fence_files = entries.filter_map(|entry| {
-        let path = entry.ok()?.path();
-        let name = path.file_name()?.to_str()?;
-        let node: NodeId = name.strip_prefix("fence-")?.strip_suffix(".record")?.parse().ok()?;
-        is_old(&path).then_some((path, node))
-    });
 
     let mut removed = 0;
-    for (path, node) in old_fence_files {
+    for entry in entries.filter_map(Result::ok) {
+        let path = entry.path();
+        let Some(node) = node_of_fence_file(&path) else {
+            continue;
+        };
+        if !is_unmodified_for(&path, older_than) {
+            continue;
+        }
         let is_removable = matches!(FenceFile::new(folder, &node).read(), Ok(Some(fence)) if fence.is_removable());
         if !is_removable {
             continue;
@@ -432,6 +429,18 @@ pub(crate) fn remove_files_of_gone_nodes(folder: &Path, older_than: Duration, co
         }
     }
     removed
+}
+
+/// Returns the node of a file named `fence-NODE.record`, or `None` for any other file.
+fn node_of_fence_file(path: &Path) -> Option<NodeId> {
+    let name = path.file_name()?.to_str()?;
+    name.strip_prefix("fence-")?.strip_suffix(".record")?.parse().ok()
+}
+
+/// Returns true if the file was last modified at least `min_age` ago, and false if its age is unknown.
+fn is_unmodified_for(path: &Path, min_age: Duration) -> bool {
+    let modified = fs::metadata(path).and_then(|metadata| metadata.modified());
+    modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age >= min_age))
 }
 
 #[cfg(test)]

@@ -103,27 +103,33 @@ impl PoolView {
             return no_node;
         }
 
-        let picked = match self.pick_node(&request.ask, attempted, rng) {
-            // A region without usable nodes has a capacity of zero, so backups and last resorts are exempt from it.
-            Ok(picked) if node_rank(picked.node()) != NodeRank::Usable => Ok(picked),
-            Ok(picked) => {
-                let is_guest = false;
-                let is_admitted = regions.try_admit(region, is_guest, request.ask.now);
-                if is_admitted {
-                    Ok(picked)
-                } else {
-                    picked.release_unused();
-                    Err(UnavailableError::OverCapacity)
-                }
-            }
-            Err(error) => Err(error),
-        };
-
+        let picked = self.pick_node(&request.ask, attempted, rng);
         RegionPick {
             first_choice: Some(region),
             was_guest: false,
-            picked,
+            picked: picked.and_then(|picked| Self::admit_or_release(picked, region, regions, request.ask.now)),
         }
+    }
+
+    /// Takes capacity for `picked` from the pool's only region. If no capacity is left, releases the node and fails.
+    fn admit_or_release(
+        picked: PickedNode,
+        region: &RegionName,
+        regions: &Regions,
+        now: Instant,
+    ) -> Result<PickedNode, UnavailableError> {
+        // A region without usable nodes has a capacity of zero, so backups and last resorts are exempt from it.
+        if node_rank(picked.node()) != NodeRank::Usable {
+            return Ok(picked);
+        }
+
+        let is_guest = false;
+        let is_admitted = regions.try_admit(region, is_guest, now);
+        if !is_admitted {
+            picked.release_unused();
+            return Err(UnavailableError::OverCapacity);
+        }
+        Ok(picked)
     }
 
     /// Returns the regions that a request tries: those that it names and, unless it is restricted to them, those of the
@@ -135,26 +141,22 @@ impl PoolView {
         request: &PickRequest<'a>,
         rng: &mut Rng,
     ) -> impl Iterator<Item = &'a RegionName> + use<'a> {
-        let preferred = request.regions.map(|choice| &choice.prefer[..]).unwrap_or_default();
-        let may_use_other_regions = request.regions.is_none_or(|choice| !choice.strict);
-
-        let is_nearest = self.settings().region_strategy == RegionStrategy::Nearest;
-        let nearest_first = is_nearest.then(|| by_region.nearest_first(regions, request.client_region));
-        // The other strategies choose one region, even if it is down. In that case a substitute follows, which admits
-        // the request only within its spare capacity.
-        let chosen_and_substitute = if is_nearest {
-            [None; 2]
+        let by_strategy = if self.settings().region_strategy == RegionStrategy::Nearest {
+            Either::Left(by_region.nearest_first(regions, request.client_region))
         } else {
-            by_region.choose_region_and_substitute(rng)
+            // The other strategies choose one region, even if it is down. In that case a substitute follows, which
+            // admits the request only within its spare capacity.
+            let [chosen, substitute] = by_region.choose_region_and_substitute(rng);
+            Either::Right(chosen.into_iter().chain(substitute))
         };
 
-        let by_distance = nearest_first.into_iter().flatten();
-        let by_choice = chosen_and_substitute.into_iter().flatten();
-        let all_usable = &by_region.names;
-        let other_regions = by_distance.chain(by_choice).chain(all_usable);
-
-        let allowed_others = may_use_other_regions.then_some(other_regions);
-        preferred.iter().chain(allowed_others.into_iter().flatten())
+        let preferred = request.regions.map(|choice| &choice.prefer[..]).unwrap_or_default();
+        if request.regions.is_some_and(|choice| choice.strict) {
+            Either::Left(preferred.iter())
+        } else {
+            let all_usable = &by_region.names;
+            Either::Right(preferred.iter().chain(by_strategy).chain(all_usable))
+        }
     }
 
     /// Picks a node in the first region that has both a free node and capacity left. In every region after its first
@@ -172,8 +174,8 @@ impl PoolView {
 
         let mut first_choice = None;
         let mut was_guest = false;
-        let mut is_any_full = false;
-        let mut is_any_over_capacity = false;
+        let mut has_region_with_full_nodes = false;
+        let mut has_region_over_capacity = false;
         for name in self.regions_to_try(by_region, regions, request, rng) {
             let Some(tier) = by_region.tiers.get(name) else {
                 continue;
@@ -181,16 +183,18 @@ impl PoolView {
             if first_choice.is_none() {
                 first_choice = Some(name);
             }
+
+            let picked = match self.pick_in_tier(tier, hash, rng, is_allowed) {
+                Some(Ok(picked)) => picked,
+                Some(Err(_all_nodes_full)) => {
+                    has_region_with_full_nodes = true;
+                    continue;
+                }
+                // This region has no node that the request may use.
+                None => continue,
+            };
+
             let is_guest = first_choice != Some(name);
-
-            let Some(picked_or_full) = self.pick_in_tier(tier, hash, rng, is_allowed) else {
-                continue;
-            };
-            let Ok(picked) = picked_or_full else {
-                is_any_full = true;
-                continue;
-            };
-
             was_guest |= is_guest;
             let is_admitted = regions.try_admit(name, is_guest, request.ask.now);
             if is_admitted {
@@ -201,13 +205,14 @@ impl PoolView {
                 };
             }
             picked.release_unused();
-            is_any_over_capacity = true;
+            has_region_over_capacity = true;
         }
 
+        // `Full` comes first, because the request can then wait in the queue for a node.
         // Backup nodes and last resorts are tried only if no region has a usable node for this request.
-        let picked = if is_any_full {
+        let picked = if has_region_with_full_nodes {
             Err(UnavailableError::Full)
-        } else if is_any_over_capacity {
+        } else if has_region_over_capacity {
             Err(UnavailableError::OverCapacity)
         } else if let Some(choice) = request.regions.filter(|choice| choice.strict) {
             self.pick_fallback_in_regions(choice, hash, attempted, rng)
@@ -241,6 +246,23 @@ impl PoolView {
     pub(super) fn count_guest_request(home: Option<&RegionName>, regions: &Regions, is_retry: bool) {
         count_region_request(home, regions, is_retry);
         regions.guest_meter().count_request();
+    }
+}
+
+/// One of two iterators. Lets the branches of an `if` return different iterators without an allocation.
+enum Either<L, R> {
+    Left(L),
+    Right(R),
+}
+
+impl<L: Iterator, R: Iterator<Item = L::Item>> Iterator for Either<L, R> {
+    type Item = L::Item;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        match self {
+            Self::Left(left) => left.next(),
+            Self::Right(right) => right.next(),
+        }
     }
 }
 
