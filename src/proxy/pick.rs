@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicU64, fence};
 use std::time::Duration;
 
 use evenkeel_core::balance::{PoolActivity, QueueFullError, QueuePosition};
+use evenkeel_core::model::NodeKey;
 use evenkeel_core::sys;
-use evenkeel_core::view::{AttemptedNodes, PickRequest, PickedNode, PoolView, UnavailableError, View};
+use evenkeel_core::view::{AttemptedNodes, NodeView, PickRequest, PickedNode, PoolView, UnavailableError, View};
 use tokio::time::{sleep_until, timeout, timeout_at};
 
 use super::listen::OpenListener;
@@ -228,25 +229,8 @@ async fn wait_for_node(
 
     let deadline = sys::now() + pool.settings().queue_timeout;
     loop {
-        let (queue, rejections) = if lacking == UnavailableError::NoPrimary {
-            (&pool.live.writers, &pool.live.turned_away_no_primary)
-        } else {
-            (&pool.live.queue, &pool.live.turned_away_queue_full)
-        };
-        let reject_as_queue_full = || {
-            count_rejection(&pool.live, rejections);
-            Err(NoNodeError::QueueFull)
-        };
-
-        let length_max = pool.settings().queue;
-        let (joined, turns) = match queue.wait(length_max) {
-            // The queued requests may all wait for one full node, because their sessions belong to it. So the new
-            // request may exceed the length of the queue for a single turn, in which it can find the free slot.
-            Err(QueueFullError) if has_free_slot(&pool) => (queue.wait(length_max.saturating_mul(2)), Turns::Single),
-            joined => (joined, Turns::Unlimited),
-        };
-        let Ok(position) = joined else {
-            return reject_as_queue_full();
+        let Ok((position, turns)) = join_queue(&pool, lacking) else {
+            return Err(reject_as_queue_full(&pool.live, lacking));
         };
 
         let picking = pick_in_turn(source, pick_request, attempted, position, lacking, turns);
@@ -260,8 +244,8 @@ async fn wait_for_node(
 
         match pick_result {
             Ok(picked) => return Ok(picked),
-            // The request has had its single turn.
-            Err(error) if error == lacking => return reject_as_queue_full(),
+            // Only a request with `Turns::Single` stops waiting for what it lacks. The queue has no room for it.
+            Err(error) if error == lacking => return Err(reject_as_queue_full(&pool.live, lacking)),
             Err(UnavailableError::NoNode) => return Err(NoNodeError::Unusable),
             Err(UnavailableError::OverCapacity) => {
                 count_rejection(&pool.live, &pool.live.turned_away_over_capacity);
@@ -270,6 +254,37 @@ async fn wait_for_node(
             Err(now_lacking @ (UnavailableError::Full | UnavailableError::NoPrimary)) => lacking = now_lacking,
         }
     }
+}
+
+/// Adds a request to the queue for what it is `lacking`. Returns its position, and how often it may try to pick a node.
+fn join_queue(pool: &PoolView, lacking: UnavailableError) -> Result<(QueuePosition, Turns), QueueFullError> {
+    let queue = if lacking == UnavailableError::NoPrimary {
+        &pool.live.writers
+    } else {
+        &pool.live.queue
+    };
+    let length_max = pool.settings().queue;
+    match queue.wait(length_max) {
+        Ok(position) => Ok((position, Turns::Unlimited)),
+        // The queued requests may all wait for one full node, because their sessions belong to it. So the new request
+        // may exceed the length of the queue for a single turn, in which it can find the free slot.
+        Err(QueueFullError) if has_free_slot(pool) => {
+            let position = queue.wait(length_max.saturating_mul(2))?;
+            Ok((position, Turns::Single))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Counts that the queue for what a request is `lacking` has no room, and returns the error for the request.
+fn reject_as_queue_full(pool: &PoolActivity, lacking: UnavailableError) -> NoNodeError {
+    let rejections = if lacking == UnavailableError::NoPrimary {
+        &pool.turned_away_no_primary
+    } else {
+        &pool.turned_away_queue_full
+    };
+    count_rejection(pool, rejections);
+    NoNodeError::QueueFull
 }
 
 /// The number of times that a queued request may try to pick a node.
@@ -289,25 +304,11 @@ async fn pick_in_turn(
     lacking: UnavailableError,
     turns: Turns,
 ) -> Result<PickedNode, UnavailableError> {
-    let full_session_node = || source.with_view(|view| view.full_session_node(pick_request, attempted).map(Arc::clone));
     // The key of the full node to which the request's session was bound in its last turn.
     let mut awaited_node = None;
 
     loop {
-        // Awaiting `position` waits for the turn. But nothing notifies the queue when a session moves to another node,
-        // or when a region has capacity again.
-        let needs_periodic_check = awaited_node.is_some() || source.with_view(View::limits_regions);
-        if needs_periodic_check {
-            while timeout(CHECK_INTERVAL, &mut position).await.is_err() {
-                let has_session_moved =
-                    awaited_node.is_some_and(|key| full_session_node().is_none_or(|node| node.key != key));
-                if has_session_moved || source.with_view(View::limits_regions) {
-                    position.request_another_turn();
-                }
-            }
-        } else {
-            (&mut position).await;
-        }
+        wait_for_turn(source, pick_request, attempted, &mut position, awaited_node).await;
 
         // The view may have changed meanwhile, and the state of this pool with it.
         match pick_next_now(source, pick_request, attempted) {
@@ -316,7 +317,7 @@ async fn pick_in_turn(
                 return Ok(picked);
             }
             Err(error) if error == lacking && turns == Turns::Unlimited => {
-                let node = full_session_node();
+                let node = full_session_node(source, pick_request, attempted);
                 awaited_node = node.as_ref().map(|node| node.key);
                 match node {
                     Some(node) => position.keep_waiting_for(&node.live, node.settings().max_connections.get()),
@@ -326,6 +327,40 @@ async fn pick_in_turn(
             Err(error) => return Err(error),
         }
     }
+}
+
+/// Waits until a queued request may try to pick a node. `awaited_node` is the full node to which its session is bound.
+async fn wait_for_turn(
+    source: &impl PickSource,
+    pick_request: &PickRequest<'_>,
+    attempted: &AttemptedNodes,
+    position: &mut QueuePosition,
+    awaited_node: Option<NodeKey>,
+) {
+    // Nothing notifies the queue when a session moves to another node, or when a region has capacity again.
+    let needs_periodic_check = awaited_node.is_some() || source.with_view(View::limits_regions);
+    if !needs_periodic_check {
+        position.await;
+        return;
+    }
+
+    while timeout(CHECK_INTERVAL, &mut *position).await.is_err() {
+        let is_still_awaited =
+            |key: NodeKey| full_session_node(source, pick_request, attempted).is_some_and(|node| node.key == key);
+        let has_session_moved = awaited_node.is_some_and(|key| !is_still_awaited(key));
+        if has_session_moved || source.with_view(View::limits_regions) {
+            position.request_another_turn();
+        }
+    }
+}
+
+/// Returns the node of the request's session, if that node is full and the request has to wait for it.
+fn full_session_node(
+    source: &impl PickSource,
+    pick_request: &PickRequest<'_>,
+    attempted: &AttemptedNodes,
+) -> Option<Arc<NodeView>> {
+    source.with_view(|view| view.full_session_node(pick_request, attempted).map(Arc::clone))
 }
 
 /// Returns true if a healthy node of the pool has a free slot.

@@ -253,15 +253,11 @@ pub(crate) async fn relay(
     let mut is_first_poll = true;
     let mut idle_detector = IdleDetector::start(timer, idle);
 
-    poll_fn(|cx| {
+    let end = poll_fn(|cx| {
         if let Some(end) = closing_reason() {
             return Poll::Ready(end);
         }
-        let RelayedPair {
-            client,
-            node,
-            resets_on_drop,
-        } = &mut pair;
+        let RelayedPair { client, node, .. } = &mut pair;
 
         if let Some(must_withhold) = first_bytes_check
             && let Poll::Ready(read) = poll_first_bytes(cx, client, buffers)
@@ -270,7 +266,6 @@ pub(crate) async fn relay(
                 return Poll::Ready(RelayEnd::Broken);
             }
             if must_withhold(client.input.filled()) {
-                *resets_on_drop = false;
                 return Poll::Ready(RelayEnd::Withheld);
             }
             first_bytes_check = None;
@@ -291,22 +286,28 @@ pub(crate) async fn relay(
             return Poll::Ready(RelayEnd::Broken);
         }
 
-        // A side may send data and then reset its connection, for example a node that rejects a long request. So after
-        // a reset, the opposite direction continues, but only while its receiver takes the data without blocking.
-        let is_reset =
-            (to_node.is_rejected() && !to_client.awaits_data()) || (to_client.is_rejected() && !to_node.awaits_data());
-        if is_reset {
+        if has_ended_by_reset(&to_node, &to_client) {
             return Poll::Ready(RelayEnd::Broken);
         }
         if to_node.state == DirectionState::Closed && to_client.state == DirectionState::Closed {
-            *resets_on_drop = false;
             return Poll::Ready(RelayEnd::Closed);
         }
 
         ready!(idle_detector.poll_idle(cx, to_node.pump.progress() + to_client.pump.progress()));
         Poll::Ready(RelayEnd::Idle)
     })
-    .await
+    .await;
+
+    pair.resets_on_drop = !matches!(end, RelayEnd::Closed | RelayEnd::Withheld);
+    end
+}
+
+/// Returns true if one side has reset its connection, and no more of its data can be delivered.
+///
+/// A side may send data and then reset its connection, for example a node that rejects a long request. So after a
+/// reset, the opposite direction continues, but only while its receiver takes the data without blocking.
+fn has_ended_by_reset(to_node: &RelayDirection, to_client: &RelayDirection) -> bool {
+    (to_node.is_rejected() && !to_client.awaits_data()) || (to_client.is_rejected() && !to_node.awaits_data())
 }
 
 /// Detects the idle timeout of a relay by checking its progress at regular ticks.

@@ -213,6 +213,22 @@ impl TlsStream {
         Ok(bytes.len() - left.len())
     }
 
+    /// Decrypts into `buf` until it is full, it has all data that was received, or the other side has closed. Waits
+    /// only while there is no data. `buf` may have new data even after an error.
+    fn poll_decrypt(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let filled_at_start = buf.filled().len();
+        loop {
+            let has_ended = self.read_decrypted(buf)?;
+            let has_data = buf.filled().len() > filled_at_start;
+            let has_all_received_data = has_data && self.leftover.is_empty();
+            if has_ended || buf.remaining() == 0 || has_all_received_data {
+                return Poll::Ready(Ok(()));
+            }
+
+            ready!(self.poll_receive(cx, |this, cx, bytes| this.decrypt_into(cx, bytes, buf)))?;
+        }
+    }
+
     /// Decrypts `bytes` until the reader is full or the other side has closed. Returns the number of bytes used.
     fn decrypt_into(&mut self, cx: &mut Context<'_>, bytes: &[u8], buf: &mut ReadBuf<'_>) -> io::Result<usize> {
         let mut used = 0;
@@ -249,29 +265,11 @@ impl AsyncRead for TlsStream {
         }
 
         let filled_at_start = buf.filled().len();
-        let error = loop {
-            let has_ended = match this.read_decrypted(buf) {
-                Ok(has_ended) => has_ended,
-                Err(error) => break error,
-            };
-            let has_data = buf.filled().len() > filled_at_start;
-            let has_all_received_data = has_data && this.leftover.is_empty();
-            if has_ended || buf.remaining() == 0 || has_all_received_data {
-                return Poll::Ready(Ok(()));
-            }
+        let result = ready!(this.poll_decrypt(cx, buf));
 
-            let received = this.poll_receive(cx, |this, cx, bytes| this.decrypt_into(cx, bytes, buf));
-            if let Err(error) = ready!(received) {
-                break error;
-            }
-        };
-
-        // Data that was decrypted before the error goes to the reader first. The next read returns the error.
-        if buf.filled().len() > filled_at_start {
-            Poll::Ready(Ok(()))
-        } else {
-            Poll::Ready(Err(error))
-        }
+        // Data that was decrypted before an error goes to the reader first. The next read returns the error.
+        let has_data = buf.filled().len() > filled_at_start;
+        Poll::Ready(if has_data { Ok(()) } else { result })
     }
 }
 

@@ -115,6 +115,25 @@ struct IdleConnection {
     may_receive_more: bool,
 }
 
+impl IdleConnection {
+    /// Returns true if the node has closed the connection or sent unexpected data. Asks the kernel only if a retry
+    /// could not repair a wrong answer.
+    fn is_stale(&mut self, is_replayable: bool) -> bool {
+        let stream = &mut self.connection.stream;
+        let needs_kernel_check = !is_replayable || self.may_receive_more;
+        stream.is_stale() || (needs_kernel_check && stream.kernel_reports_stale())
+    }
+
+    /// Returns true if a request may use this open connection after `idle_time`. See [`FRESH`] and [`STRAY_BODY_MAX`].
+    fn is_safe_to_use(&self, idle_time: Duration, is_replayable: bool) -> bool {
+        let is_carried = matches!(self.connection.stream, Stream::Carried(_));
+        let fresh_time_max = if is_carried { FRESH_CARRIED } else { FRESH };
+        let is_fresh_enough = is_replayable || idle_time < fresh_time_max;
+        let may_get_stray_body = self.may_receive_more && idle_time < STRAY_BODY_MAX;
+        is_fresh_enough && !may_get_stray_body
+    }
+}
+
 impl NodeConnections {
     /// Checks whether a node that has closed a connection early keeps an old one open now.
     fn update_closes_early(&mut self, now: Instant) {
@@ -154,42 +173,22 @@ impl ConnectionPool {
         while is_replayable || !pooled.closes_early {
             let has_same_header = |idle: &IdleConnection| idle.connection.setup.proxy_header.as_deref() == proxy_header;
             let position = pooled.connections.iter().rposition(has_same_header)?;
-            let mut idle_connection = pooled.connections.remove(position)?;
-            let IdleConnection {
-                connection,
-                since,
-                may_receive_more,
-            } = &mut idle_connection;
+            let mut idle = pooled.connections.remove(position)?;
+            let idle_time = now.saturating_duration_since(idle.since);
 
-            let idle_time = now.saturating_duration_since(*since);
-            if !connection.is_in_time(*since, now, settings) || !connection.leads_to(node, tls) {
+            if !idle.connection.is_in_time(idle.since, now, settings) || !idle.connection.leads_to(node, tls) {
                 continue;
             }
-
-            let needs_kernel_check = !is_replayable || *may_receive_more;
-            let is_stale =
-                connection.stream.is_stale() || (needs_kernel_check && connection.stream.kernel_reports_stale());
-            if is_stale {
-                if idle_time < FRESH {
-                    pooled.closes_early = true;
-                }
+            if idle.is_stale(is_replayable) {
+                pooled.closes_early |= idle_time < FRESH;
                 continue;
             }
-
-            let fresh_time_max = if matches!(connection.stream, Stream::Carried(_)) {
-                FRESH_CARRIED
-            } else {
-                FRESH
-            };
-            let is_fresh_enough = is_replayable || idle_time < fresh_time_max;
-            let may_get_stray_body = *may_receive_more && idle_time < STRAY_BODY_MAX;
-            if is_fresh_enough && !may_get_stray_body {
-                return Some((idle_connection.connection, idle_time));
+            if !idle.is_safe_to_use(idle_time, is_replayable) {
+                // The connection is still open, so a later or replayable request may use it.
+                pooled.connections.insert(position, idle);
+                return None;
             }
-
-            // The connection is still open, so a later or replayable request may use it.
-            pooled.connections.insert(position, idle_connection);
-            return None;
+            return Some((idle.connection, idle_time));
         }
         None
     }

@@ -67,6 +67,18 @@ impl Subrequest {
             proxy_header: context.own_connections.proxy_header(picked, client),
         }
     }
+
+    /// Returns the properties of this request that decide which connection it can use.
+    fn connection_needs(&self, fresh_only: bool) -> ConnectionNeeds {
+        ConnectionNeeds {
+            node_version: self.node_version,
+            head_bytes: self.encoded.head().len(),
+            is_replayable: self.request.method.is_idempotent(),
+            fresh_only,
+            may_go_ahead: false,
+            proxy_header: self.proxy_header.clone(),
+        }
+    }
 }
 
 /// The treatment of the response body of a subrequest.
@@ -100,16 +112,7 @@ pub(super) async fn send(
     until: Instant,
 ) -> Result<SubrequestResponse, AttemptError> {
     let live = &picked.node().live;
-    let method = &message.request.method;
-    let head_bytes = message.encoded.head().len();
-    let needs = ConnectionNeeds {
-        node_version: message.node_version,
-        head_bytes,
-        is_replayable: method.is_idempotent(),
-        fresh_only,
-        may_go_ahead: false,
-        proxy_header: message.proxy_header.clone(),
-    };
+    let needs = message.connection_needs(fresh_only);
     let opened = timeout_at(until.into(), reuse_or_connect(worker, picked, needs, alternatives))
         .await
         .map_err(|_timed_out| AttemptError::Connect)?;
@@ -126,14 +129,16 @@ pub(super) async fn send(
     let exchanging = exchange(worker, picked, &mut connection, message, body_handling);
     let response_or_timeout = timeout_at(until.into(), exchanging).await;
     let now = sys::now();
-    let UpstreamConnection {
-        has_received,
-        idle_time,
-        ..
-    } = connection;
+    let exchanged = match response_or_timeout {
+        Ok(exchanged) => exchanged,
+        Err(_timed_out) => {
+            record_timeout(worker, picked, began, now, connection.has_received);
+            Err(AttemptError::Timeout)
+        }
+    };
 
-    let failure = match response_or_timeout {
-        Ok(Ok((response, is_whole))) => {
+    let failure = match exchanged {
+        Ok((response, is_whole)) => {
             live.record_response_time(response.head.status, now.saturating_duration_since(began));
             live.note_response(began, now);
             count_response(response.head.status, picked);
@@ -144,22 +149,29 @@ pub(super) async fn send(
             return Ok(response);
         }
         // With `fresh_only`, this was the second attempt at this node. `Connect` makes the caller try another node.
-        Ok(Err(AttemptError::Unprocessed)) if fresh_only => AttemptError::Connect,
-        Ok(Err(failure)) => failure,
-        Err(_timed_out) => {
-            record_timeout(worker, picked, began, now, has_received);
-            AttemptError::Timeout
-        }
+        Err(AttemptError::Unprocessed) if fresh_only => AttemptError::Connect,
+        Err(failure) => failure,
     };
+    record_failure(worker, picked, &connection, message, failure);
+    Err(failure)
+}
 
+/// Counts a failed exchange if the node is to blame. Requests a health check if the connection broke before any
+/// response.
+fn record_failure(
+    worker: &Worker,
+    picked: &PickedNode,
+    connection: &UpstreamConnection,
+    message: &Subrequest,
+    failure: AttemptError,
+) {
     let is_replayable = true;
-    if failure.is_node_failure(&message.request.method, is_replayable, idle_time) {
-        increment(&live.counts.exchange_failures);
+    if failure.is_node_failure(&message.request.method, is_replayable, connection.idle_time) {
+        increment(&picked.node().live.counts.exchange_failures);
     }
-    if failure == AttemptError::Broken && !has_received {
+    if failure == AttemptError::Broken && !connection.has_received {
         worker.request_health_check(picked.node());
     }
-    Err(failure)
 }
 
 /// Counts the timeout of a subrequest, and reports the node if it has responded to nothing since `began`.
@@ -190,25 +202,32 @@ async fn exchange(
     let SubrequestResponse { mut head, mut body } = SubrequestResponse::default();
     for interim_count in 0.. {
         poll_fn(|cx| connection.poll_head(cx, picked, &worker.buffers, &message.request, &mut head)).await?;
-        match head.status {
-            // The request did not ask for a change of protocol.
-            101 => return Err(reject_response(picked, ProtocolError::UnexpectedUpgrade)),
-            200.. => break,
-            _ if interim_count < INTERIM_ANSWERS_MAX => {}
-            _ => return Err(reject_response(picked, ProtocolError::TooManyInterimResponses)),
+        let is_final = head.status >= 200;
+        if is_final {
+            break;
+        }
+        // A subrequest never asks for a change of protocol.
+        if head.status == 101 {
+            return Err(reject_response(picked, ProtocolError::UnexpectedUpgrade));
+        }
+        if interim_count >= INTERIM_ANSWERS_MAX {
+            return Err(reject_response(picked, ProtocolError::TooManyInterimResponses));
         }
     }
 
     let with_trailers = false;
     let mut decoder = connection.body_decoder(picked, &head, with_trailers);
     let collect = |data: &[u8]| collect_if_fits(&mut body, data, body_handling);
-    let is_whole = match body_handling {
-        BodyHandling::Unread => false,
-        _ => match read_body(&mut connection.stream, &worker.buffers, &mut decoder, collect).await {
-            Ok(is_whole) => is_whole,
-            Err(ProtocolError::Incomplete) => return Err(connection.report_loss(picked)),
-            Err(error) => return Err(reject_response(picked, error)),
-        },
+    let body_result = match body_handling {
+        BodyHandling::Unread => Ok(false),
+        BodyHandling::Bytes(_) | BodyHandling::Nothing => {
+            read_body(&mut connection.stream, &worker.buffers, &mut decoder, collect).await
+        }
+    };
+    let is_whole = match body_result {
+        Ok(is_whole) => is_whole,
+        Err(ProtocolError::Incomplete) => return Err(connection.report_loss(picked)),
+        Err(error) => return Err(reject_response(picked, error)),
     };
 
     if let Some(error) = connection.tolerated_error().or(decoder.tolerated_error()) {

@@ -389,24 +389,29 @@ pub fn retire(previous: &[Arc<OpenListener>], current: &[Arc<OpenListener>]) {
             continue;
         }
 
-        // This is set only once, because a listener with a successor is in no list any more.
+        // This cannot fail: `old` is not in `current`, so no later call sees it again.
         let _ = old.successor.set(Arc::clone(new));
 
-        // A changed certificate is no reason to close connections that use the earlier one. But a client must not go on
-        // without TLS, or with a certificate that is not accepted any more.
-        let accepts_same_clients = match (&old.listener.tls, &new.listener.tls) {
-            (None, None) => true,
-            (Some(old), Some(new)) => old.server.accepts_same_clients(&new.server),
-            (None, Some(_)) | (Some(_), None) => false,
-        };
-        let without_tls = |open: &OpenListener| ListenerSettings {
-            tls: None,
-            ..open.listener.clone()
-        };
-        if !accepts_same_clients || without_tls(old) != without_tls(new) {
+        if !may_keep_connections(&old.listener, &new.listener) {
             old.is_retired.store(true, Relaxed);
         }
     }
+}
+
+/// Returns true if open connections may stay when the settings of their listener change from `old` to `new`.
+fn may_keep_connections(old: &ListenerSettings, new: &ListenerSettings) -> bool {
+    // A new server certificate is no reason to close connections. But a client must not go on without TLS, or with a
+    // client certificate that is not accepted any more.
+    let accepts_same_clients = match (&old.tls, &new.tls) {
+        (None, None) => true,
+        (Some(old_tls), Some(new_tls)) => old_tls.server.accepts_same_clients(&new_tls.server),
+        (None, Some(_)) | (Some(_), None) => false,
+    };
+    let without_tls = |settings: &ListenerSettings| ListenerSettings {
+        tls: None,
+        ..settings.clone()
+    };
+    accepts_same_clients && without_tls(old) == without_tls(new)
 }
 
 /// TCP ports that are in use, but not by another program. They can be bound at other addresses.

@@ -18,6 +18,7 @@ use self::cancel_requests::handle_cancel_request;
 use self::setup::{ConnectedNode, route_and_connect};
 use self::upstream::WaitingClient;
 use super::access_log::ExchangeEnd;
+use super::buffer::BufferPool;
 use super::deadline_timer::DeadlineTimer;
 use super::drains::count_closed_by_drain;
 use super::first_bytes::Arrival;
@@ -85,27 +86,24 @@ pub(crate) async fn serve(
         over: &closing_reason,
         withholds: None,
     };
-    let buffers = &worker.buffers;
-
     let limits_with_first_bytes_check = RelayLimits {
         withholds: (!has_sent_first_bytes).then_some(&withholds),
         ..limits
     };
-    let mut ended = relay(
-        &mut client,
-        &mut node_stream,
-        &mut timer,
-        limits_with_first_bytes_check,
-        buffers,
-        &count_up,
-        &count_down,
-    )
-    .await;
+    let mut tcp_relay = TcpRelay {
+        client: &mut client,
+        node: &mut node_stream,
+        timer: &mut timer,
+        buffers: &worker.buffers,
+        count_from_client: &count_up,
+        count_to_client: &count_down,
+    };
+    let mut ended = tcp_relay.run(limits_with_first_bytes_check).await;
 
     // Withheld bytes are still in the client's input buffer. They are forbidden, or a cancel request, or harmless.
     if matches!(ended, RelayEnd::Withheld) {
         let is_rejected = forbidden
-            .reject(worker, listener, info.client, &mut client, &mut timer)
+            .reject(worker, listener, info.client, tcp_relay.client, tcp_relay.timer)
             .await;
         if is_rejected {
             log_guard.record_end(&relayed, ExchangeEnd::Refused);
@@ -113,18 +111,7 @@ pub(crate) async fn serve(
             return;
         }
 
-        let mut first_message = parse_first_message(client.input.filled());
-        if first_message == Some(FirstMessage::EncryptionRequest) {
-            first_message = relay_encryption_requests(
-                &mut client,
-                &mut node_stream,
-                &mut timer,
-                buffers,
-                &count_up,
-                &count_down,
-            )
-            .await;
-        }
+        let first_message = tcp_relay.negotiate_postgres_encryption().await;
         if let Some(FirstMessage::CancelRequest { .. }) = first_message {
             // A cancel request opens its own connections, and needs neither a slot nor permits.
             drop((picked, node_stream, permits, server));
@@ -135,20 +122,54 @@ pub(crate) async fn serve(
         }
 
         // The bytes were harmless, so the relay continues without the check.
-        ended = relay(
-            &mut client,
-            &mut node_stream,
-            &mut timer,
-            limits,
-            buffers,
-            &count_up,
-            &count_down,
-        )
-        .await;
+        ended = tcp_relay.run(limits).await;
     }
 
     log_guard.record_end(&relayed, ended.into());
     count_relay_end(listener, Some(&node.live), ended);
+}
+
+/// The two sides of a TCP connection, with what is needed to move bytes between them.
+struct TcpRelay<'a> {
+    client: &'a mut BufferedStream<Stream>,
+    node: &'a mut BufferedStream<Stream>,
+    timer: &'a mut DeadlineTimer,
+    buffers: &'a BufferPool,
+    count_from_client: &'a dyn Fn(u64),
+    count_to_client: &'a dyn Fn(u64),
+}
+
+impl TcpRelay<'_> {
+    /// Relays bytes until both sides have ended, one of them fails, or a limit applies.
+    fn run(&mut self, limits: RelayLimits<'_>) -> impl Future<Output = RelayEnd> {
+        relay(
+            self.client,
+            self.node,
+            self.timer,
+            limits,
+            self.buffers,
+            self.count_from_client,
+            self.count_to_client,
+        )
+    }
+
+    /// Relays the PostgreSQL encryption requests with which the client begins, if any. Returns the message that is then
+    /// in the client's input buffer, or `None` if there is no readable message.
+    async fn negotiate_postgres_encryption(&mut self) -> Option<FirstMessage> {
+        let first_message = parse_first_message(self.client.input.filled());
+        if first_message != Some(FirstMessage::EncryptionRequest) {
+            return first_message;
+        }
+        relay_encryption_requests(
+            self.client,
+            self.node,
+            self.timer,
+            self.buffers,
+            self.count_from_client,
+            self.count_to_client,
+        )
+        .await
+    }
 }
 
 /// Counts a relay that the peer has ended, with its node if it has one.

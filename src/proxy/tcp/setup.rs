@@ -19,7 +19,7 @@ use crate::listen::OpenListener;
 use crate::listener_counters::increment;
 use crate::postgres::{self, FirstMessage, ServerConnection, parse_first_message, relay_encryption_requests};
 use crate::relay::RelayedBytes;
-use crate::request_limits::try_limits;
+use crate::request_limits::{UncountedRejection, try_limits};
 use crate::settings::TcpSettings;
 use crate::stream::{BufferedStream, Stream};
 use crate::upstream_target::{RouteAction, UpstreamTarget};
@@ -49,16 +49,11 @@ pub(super) async fn route_and_connect(
     listener: &OpenListener,
     settings: &TcpSettings,
     info: &ConnectionInfo,
-    WaitingClient {
-        stream: client,
-        timer,
-        withholds,
-    }: WaitingClient<'_>,
+    mut client: WaitingClient<'_>,
     relayed: &RelayedBytes<'_>,
 ) -> Result<ConnectedNode, ExchangeEnd> {
     let ip = info.client.ip();
-    let server_name = info.server_name.as_deref().map(str::as_bytes);
-    let is_decrypted = matches!(client.io, Stream::Tls(_));
+    let is_decrypted = matches!(client.stream.io, Stream::Tls(_));
     if worker.is_banned(ip) {
         increment(&listener.counts.connections_refused);
         return Err(ExchangeEnd::Refused);
@@ -67,12 +62,8 @@ pub(super) async fn route_and_connect(
     // The loop repeats only if the pool is replaced while connecting. The permits are carried over, so that the limits
     // count the connection once. A cancel request is handled after the loop, when its node and permits are released.
     let mut earlier_permits = None;
-    let decision_for_cancel = loop {
-        let decision = worker.with_view(|view| {
-            let rng = &mut worker.rng.borrow_mut();
-            match_routes(view, listener, is_decrypted, ip, server_name, &worker.shared.geo, rng)
-        });
-
+    let decision_for_cancel = 'until_cancel: loop {
+        let decision = match_current_routes(worker, listener, info, is_decrypted);
         let admitted = match earlier_permits.take() {
             Some(permits) => Ok(permits),
             None => try_limits(&worker.shared.limiter, &decision, ip, |_| None, sys::now()),
@@ -80,10 +71,7 @@ pub(super) async fn route_and_connect(
         let permits = match admitted {
             Ok(permits) => permits,
             Err(rejection) => {
-                let end =
-                    reject_unless_cancel_request(worker, listener, info, client, timer, &decision, Some(rejection))
-                        .await;
-                return Err(end);
+                return Err(turn_away(worker, listener, info, &mut client, &decision, Some(rejection)).await);
             }
         };
 
@@ -91,31 +79,21 @@ pub(super) async fn route_and_connect(
         let target = match action {
             RouteAction::Forward(target) if fits_decryption(listener, &target, is_decrypted) => target,
             // TCP has no redirects or error responses, so every other action rejects the client.
-            _ => {
-                return Err(reject_unless_cancel_request(worker, listener, info, client, timer, &decision, None).await);
-            }
+            _ => return Err(turn_away(worker, listener, info, &mut client, &decision, None).await),
         };
 
         let is_postgres = settings.role.is_some() || worker.with_view(|view| target.leads_to_postgres(view));
         let first_message = if is_postgres {
-            let timeout = postgres::FIRST_MESSAGE_TIMEOUT;
-            read_ahead(client, timer, &worker.buffers, timeout, parse_first_message)
-                .await
-                .ok()
+            read_postgres_message(worker, &mut client).await
         } else {
             None
         };
         if let Some(FirstMessage::CancelRequest { .. }) = first_message {
-            break decision;
+            break 'until_cancel decision;
         }
 
-        let inputs = TcpPickInputs::from_client(worker, &target, ip, settings.role, client, timer).await;
-        let waiting = WaitingClient {
-            stream: client,
-            timer,
-            withholds,
-        };
-        let reached = connect_with_fallback(worker, listener, &target, inputs, info, waiting).await;
+        let inputs = TcpPickInputs::from_client(worker, &target, ip, settings.role, client.stream, client.timer).await;
+        let reached = connect_with_fallback(worker, listener, &target, inputs, info, &mut client).await;
         let (picked, connection, bytes_sent) = match reached {
             Ok(reached) => reached,
             // The pool may be renamed or removed while the first bytes of the client arrive, together with the
@@ -131,7 +109,7 @@ pub(super) async fn route_and_connect(
             Err(end) => return Err(end),
         };
         if bytes_sent > 0 {
-            client.input.consume(bytes_sent);
+            client.stream.input.consume(bytes_sent);
             relayed.count_from_client(&picked.node().live, bytes_sent as u64);
         }
 
@@ -142,14 +120,10 @@ pub(super) async fn route_and_connect(
         };
         let mut stream = BufferedStream::new(connection.stream);
         if first_message == Some(FirstMessage::EncryptionRequest) {
-            let live = &picked.node().live;
-            let count_up = |bytes| relayed.count_from_client(live, bytes);
-            let count_down = |bytes| relayed.count_to_client(live, bytes);
             // If the server refuses encryption, the client may continue with a cancel request in plain text.
-            let next_message =
-                relay_encryption_requests(client, &mut stream, timer, &worker.buffers, &count_up, &count_down).await;
+            let next_message = negotiate_encryption(worker, &mut client, &mut stream, &picked, relayed).await;
             if let Some(FirstMessage::CancelRequest { .. }) = next_message {
-                break decision;
+                break 'until_cancel decision;
             }
         }
 
@@ -164,8 +138,60 @@ pub(super) async fn route_and_connect(
         });
     };
 
-    let request = client.input.filled();
+    let request = client.stream.input.filled();
     Err(handle_cancel_request(worker, listener, settings, info, &decision_for_cancel, request).await)
+}
+
+/// Returns the routes of the current view that apply to a connection.
+fn match_current_routes(
+    worker: &Worker,
+    listener: &OpenListener,
+    info: &ConnectionInfo,
+    is_decrypted: bool,
+) -> RouteDecision {
+    let ip = info.client.ip();
+    let server_name = info.server_name.as_deref().map(str::as_bytes);
+    worker.with_view(|view| {
+        let rng = &mut worker.rng.borrow_mut();
+        match_routes(view, listener, is_decrypted, ip, server_name, &worker.shared.geo, rng)
+    })
+}
+
+/// Ends the connection of a client that its routes or their limits do not admit. See [`reject_unless_cancel_request`].
+async fn turn_away(
+    worker: &Worker,
+    listener: &OpenListener,
+    info: &ConnectionInfo,
+    client: &mut WaitingClient<'_>,
+    decision: &RouteDecision,
+    rejection: Option<UncountedRejection<'_>>,
+) -> ExchangeEnd {
+    reject_unless_cancel_request(worker, listener, info, client.stream, client.timer, decision, rejection).await
+}
+
+/// Waits for the first message of a PostgreSQL client, and leaves it in the input buffer. Returns `None` if no complete
+/// message arrives in time.
+async fn read_postgres_message(worker: &Worker, client: &mut WaitingClient<'_>) -> Option<FirstMessage> {
+    let WaitingClient { stream, timer, .. } = client;
+    let timeout = postgres::FIRST_MESSAGE_TIMEOUT;
+    read_ahead(stream, timer, &worker.buffers, timeout, parse_first_message)
+        .await
+        .ok()
+}
+
+/// Relays the encryption requests of a PostgreSQL client. Returns the client's next message if the server refuses.
+async fn negotiate_encryption(
+    worker: &Worker,
+    client: &mut WaitingClient<'_>,
+    server: &mut BufferedStream<Stream>,
+    picked: &PickedNode,
+    relayed: &RelayedBytes<'_>,
+) -> Option<FirstMessage> {
+    let WaitingClient { stream, timer, .. } = client;
+    let live = &picked.node().live;
+    let count_up = |bytes| relayed.count_from_client(live, bytes);
+    let count_down = |bytes| relayed.count_to_client(live, bytes);
+    relay_encryption_requests(stream, server, timer, &worker.buffers, &count_up, &count_down).await
 }
 
 /// Returns what the matched routes do with a connection; `None`: they forward it to a node that no longer exists.

@@ -3,7 +3,7 @@
 use std::pin::{Pin, pin};
 
 use evenkeel_core::model::{ConnectionInfo, PoolName};
-use evenkeel_core::peer_trunk::CarryError;
+use evenkeel_core::peer_trunk::{CarriedStream, CarryError};
 use evenkeel_core::sys;
 use evenkeel_core::view::{PickRequest, PickedNode};
 
@@ -68,7 +68,7 @@ pub(super) async fn connect_with_fallback(
     target: &UpstreamTarget<'_>,
     inputs: TcpPickInputs,
     info: &ConnectionInfo,
-    mut client: WaitingClient<'_>,
+    client: &mut WaitingClient<'_>,
 ) -> Result<ReachedNode, ExchangeEnd> {
     let region = worker.with_view(|view| client_region(view, &worker.shared.geo, inputs.client));
     let pick_context = |pool: &PoolName| worker.with_view(|view| inputs.pick_context(pool, view));
@@ -83,10 +83,13 @@ pub(super) async fn connect_with_fallback(
         role,
         ..target.pick_request(pick_context(&target.pool), region.as_ref())
     };
-    match connect_to_pool(worker, listener, &pick_request, info, mode, &mut client).await {
-        // Only this case goes on to the fallback. If the pool was replaced, the caller matches the routes again.
-        Err(ExchangeEnd::NoNode) if !worker.was_pool_replaced(listener, &target.pool) => {}
+    match connect_to_pool(worker, listener, &pick_request, info, mode, client).await {
+        Err(ExchangeEnd::NoNode) => {}
         reached => return reached,
+    }
+    if worker.was_pool_replaced(listener, &target.pool) {
+        // The caller matches the routes again, which may lead to the new pool.
+        return Err(ExchangeEnd::NoNode);
     }
 
     // The HTTP statuses that trigger a fallback do not apply to TCP.
@@ -96,7 +99,7 @@ pub(super) async fn connect_with_fallback(
         client_region: region.as_ref(),
         ..PickRequest::one_of(&fallback.pool, pick_context(&fallback.pool))
     };
-    connect_to_pool(worker, listener, &pick_request, info, mode, &mut client).await
+    connect_to_pool(worker, listener, &pick_request, info, mode, client).await
 }
 
 /// Opens a connection to a node of one pool, with as many attempts as the pool permits.
@@ -134,18 +137,12 @@ async fn connect_to_pool(
                 let Stream::Carried(stream) = &mut connection.stream else {
                     return Ok((picked, connection, 0));
                 };
-                let sending = send_until_connected(client.stream, stream, &worker.buffers, client.withholds);
-                let (confirmation, bytes_sent) = sending.await.ok_or(ExchangeEnd::ClientGone)?;
-                let error = match confirmation {
-                    Ok(()) => return Ok((picked, connection, bytes_sent)),
-                    // The node may have received these bytes, so they must not be sent to another node.
-                    Err(CarryError::Lost) if bytes_sent > 0 => return Err(ExchangeEnd::Broken),
-                    Err(error) => ConnectError::from_carrier(error, picked.pool().settings().connect_timeout),
-                };
-                report_connect_failure(worker, listener, &picked, &error);
-                error
+                match wait_for_carrier(worker, listener, &picked, client, stream).await {
+                    CarrierOutcome::Connected { bytes_sent } => return Ok((picked, connection, bytes_sent)),
+                    CarrierOutcome::Ended(end) => return Err(end),
+                    CarrierOutcome::NotConnected(error) => error,
+                }
             }
-            // `connect_to_node` has already reported this error.
             Err(error) => error,
         };
 
@@ -162,6 +159,41 @@ async fn connect_to_pool(
         let may_retry = attempts.record_failure_and_check_retry(&picked, failure, pick_request, sys::now());
         if !may_retry {
             return Err(ExchangeEnd::NoNode);
+        }
+    }
+}
+
+/// The result of connecting to a node through another peer, the carrier.
+enum CarrierOutcome {
+    /// The node is connected, and was sent this many bytes of the client's input buffer.
+    Connected { bytes_sent: usize },
+    /// The node has received nothing, so another attempt may follow.
+    NotConnected(ConnectError),
+    /// The connection of the client ends without another attempt.
+    Ended(ExchangeEnd),
+}
+
+/// Sends the first bytes of the client ahead until the carrier has connected to the node. Reports a connect error.
+async fn wait_for_carrier(
+    worker: &Worker,
+    listener: &OpenListener,
+    picked: &PickedNode,
+    client: &mut WaitingClient<'_>,
+    stream: &mut Box<dyn CarriedStream>,
+) -> CarrierOutcome {
+    let sending = send_until_connected(client.stream, stream, &worker.buffers, client.withholds);
+    let Some((confirmation, bytes_sent)) = sending.await else {
+        return CarrierOutcome::Ended(ExchangeEnd::ClientGone);
+    };
+
+    match confirmation {
+        Ok(()) => CarrierOutcome::Connected { bytes_sent },
+        // The node may have received these bytes, so they must not be sent to another node.
+        Err(CarryError::Lost) if bytes_sent > 0 => CarrierOutcome::Ended(ExchangeEnd::Broken),
+        Err(carry_error) => {
+            let error = ConnectError::from_carrier(carry_error, picked.pool().settings().connect_timeout);
+            report_connect_failure(worker, listener, picked, &error);
+            CarrierOutcome::NotConnected(error)
         }
     }
 }

@@ -136,6 +136,7 @@ impl WorkerListeners {
     }
 }
 
+/// Accepts and serves connections from one socket until its listener is closed.
 async fn accept_connections(worker: Rc<Worker>, acceptor: Rc<WorkerListener>, socket: TcpListener) {
     let mut closed = pin!(acceptor.closed.notified());
     loop {
@@ -156,13 +157,17 @@ async fn accept_connections(worker: Rc<Worker>, acceptor: Rc<WorkerListener>, so
         }
     }
 
-    // The kernel has already completed these connections for their clients.
+    serve_backlog(&worker, &acceptor, socket);
+}
+
+/// Serves the connections that wait in the kernel, because their clients are already connected. Then drops the socket.
+fn serve_backlog(worker: &Rc<Worker>, acceptor: &WorkerListener, socket: TcpListener) {
     let Ok(socket) = socket.into_std() else { return };
     while let Ok((stream, client)) = socket.accept() {
         if stream.set_nonblocking(true).is_ok()
             && let Ok(stream) = TcpStream::from_std(stream)
         {
-            serve_connection(&worker, &acceptor.listener.borrow(), stream, client);
+            serve_connection(worker, &acceptor.listener.borrow(), stream, client);
         }
     }
 }
@@ -225,14 +230,24 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
     let needs_local = listener.address.ip().is_unspecified() || has_floating_addresses;
     let local = if needs_local { stream.local_addr().ok() } else { None };
     let info = ConnectionInfo::new(client, local.unwrap_or(listener.address));
-    let mut arrival = Arrival {
+    let arrival = Arrival {
         client: BufferedStream::new(Stream::Plain(stream)),
         info,
         forbidden: ForbiddenBytes::default(),
     };
 
+    let task = spawn_connection_task(guard, arrival);
+
+    // The task is aborted if its local address moves to another peer.
+    if has_floating_addresses && let Some(local) = local {
+        worker.connection_tasks.add(local.ip(), task.abort_handle());
+    }
+}
+
+/// Starts the task that reads the first bytes of a connection, and then serves it with the protocol of its listener.
+fn spawn_connection_task(mut guard: ConnectionGuard, mut arrival: Arrival) -> JoinHandle<()> {
     // Boxed here, because a future is moved several times on its way into a task, and this one has several KiB.
-    let task = spawn_local(Box::pin(async move {
+    spawn_local(Box::pin(async move {
         let ConnectionGuard {
             worker,
             listener,
@@ -266,12 +281,7 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
             // Boxed, so that other connections do not need its memory.
             Protocol::Proxy(settings) => Box::pin(forward_proxy::serve(worker, listener, settings, arrival)).await,
         }
-    }));
-
-    // The task is aborted if its local address moves to another peer.
-    if has_floating_addresses && let Some(local) = local {
-        worker.connection_tasks.add(local.ip(), task.abort_handle());
-    }
+    }))
 }
 
 /// Counts a connection against the limits of its client and of the process.

@@ -94,14 +94,8 @@ async fn serve(index: usize, shared: WorkerContext) -> io::Result<()> {
                 // HTTP/2 connections notify their clients immediately, and idle ones close if the peer drains.
                 worker.wake_tasks();
 
-                let connections_ended = async {
-                    acceptors.wait_for_closing_accept_loops().await;
-                    while worker.connections.get() > 0 {
-                        worker.connection_ended.notified().await;
-                    }
-                };
                 tokio::select! {
-                    () = connections_ended => return Ok(()),
+                    () = wait_until_drained(&worker, &mut acceptors) => return Ok(()),
                     changed = phases.changed() => match changed {
                         Ok(()) => continue,
                         Err(_) => return Ok(()),
@@ -122,6 +116,14 @@ async fn serve(index: usize, shared: WorkerContext) -> io::Result<()> {
             Ok(()) = listeners.changed() => worker.wake_tasks(),
             failed = acceptors.wait_for_failure() => return Err(io::Error::other(failed)),
         }
+    }
+}
+
+/// Waits until the closed accept loops and all connections of the worker have ended.
+async fn wait_until_drained(worker: &Worker, acceptors: &mut WorkerListeners) {
+    acceptors.wait_for_closing_accept_loops().await;
+    while worker.connections.get() > 0 {
+        worker.connection_ended.notified().await;
     }
 }
 

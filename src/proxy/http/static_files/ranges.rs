@@ -24,8 +24,9 @@ pub(super) fn parse_ranges(value: &[u8], length: u64) -> Option<Vec<Range<u64>>>
     let mut ranges = Vec::new();
     for element in elements() {
         let range = parse_range(std::str::from_utf8(element).ok()?, length)?;
-        // `Content-Range` cannot describe all of an empty file.
-        if length == 0 && range.start == 0 {
+        // `Content-Range` cannot describe zero bytes, so `bytes=0-` for an empty file gets an ordinary response.
+        let is_all_of_empty_file = length == 0 && range.start == 0;
+        if is_all_of_empty_file {
             return None;
         }
         if !range.is_empty() {

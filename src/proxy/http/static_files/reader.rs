@@ -82,25 +82,18 @@ impl FileReader {
         offset: u64,
         into: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        if self.buffered.is_empty() {
-            // Bytes that are in memory are read at once. Only a disk thread may wait for the others.
+        if self.buffered.is_empty() && self.disk_read.is_none() {
+            // Bytes that the kernel has cached are read at once. Only a disk thread may wait for the disk.
             let may_wait = false;
-            if self.disk_read.is_none()
-                && let Ok(count) = read_at(file, offset, into, may_wait)
-            {
-                return Poll::Ready(Ok(count));
+            match read_at(file, offset, into, may_wait) {
+                Ok(count) => return Poll::Ready(Ok(count)),
+                Err(_) => self.start_disk_read(Arc::clone(file), offset, into.len()),
             }
+        }
 
-            let disk_read = self.disk_read.get_or_insert_with(|| {
-                let file = Arc::clone(file);
-                let length = into.len();
-                Box::pin(on_disk_thread(Arc::clone(&self.threads), move || {
-                    let mut bytes = vec![0; length];
-                    let may_wait = true;
-                    let count = read_at(&file, offset, &mut bytes, may_wait)?;
-                    Ok(Bytes::from(bytes).slice(..count))
-                }))
-            });
+        if self.buffered.is_empty()
+            && let Some(disk_read) = &mut self.disk_read
+        {
             let result = ready!(disk_read.as_mut().poll(cx));
             self.disk_read = None;
             self.buffered = result?;
@@ -109,6 +102,17 @@ impl FileReader {
         let piece = self.buffered.split_to(self.buffered.len().min(into.len()));
         into[..piece.len()].copy_from_slice(&piece);
         Poll::Ready(Ok(piece.len()))
+    }
+
+    /// Sets `disk_read` to a read of up to `length` bytes from `offset` on.
+    fn start_disk_read(&mut self, file: Arc<StaticFile>, offset: u64, length: usize) {
+        let reading = on_disk_thread(Arc::clone(&self.threads), move || {
+            let mut bytes = vec![0; length];
+            let may_wait = true;
+            let count = read_at(&file, offset, &mut bytes, may_wait)?;
+            Ok(Bytes::from(bytes).slice(..count))
+        });
+        self.disk_read = Some(Box::pin(reading));
     }
 }
 

@@ -15,8 +15,9 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use evenkeel_core::balance::NodeActivity;
 use evenkeel_core::peer_trunk::CarryError;
 use evenkeel_core::sys;
 use evenkeel_core::view::{PickRequest, PickedNode};
@@ -30,7 +31,7 @@ use super::body_reader::drain_body;
 use super::client_connection::{ClientConnection, ConnectionContext};
 use super::exchange::{Exchange, UpstreamRequest};
 use super::failure_record;
-use super::hedging::HedgedRequests;
+use super::hedging::{HedgedRequest, HedgedRequests};
 use super::message::{Length, Method, ResponseHead};
 use super::pick_inputs::PickInputs;
 use super::reply::Reply;
@@ -43,6 +44,7 @@ use crate::client_disconnect::run_until_disconnect;
 use crate::connect::{ConnectError, ConnectionNeeds, reuse_or_connect};
 use crate::pick::NoNodeError;
 use crate::upstream_target::UpstreamTarget;
+use crate::worker::Worker;
 
 /// Maximum time that a client waits for a silent node after another node has failed its request. Pauses for garbage
 /// collection are shorter, and a node that is silent for longer is probably dead.
@@ -72,22 +74,11 @@ pub(super) async fn forward_with_retries(
 
     let mut picked = match first {
         Some(picked) => picked,
-        None => {
-            let pick = request.pick_node(connection).await;
-            let timeline = &mut connection.exchange.timeline;
-            let Some(pick) = pick else {
-                timeline.record_no_node(&target.pool, "the request waited in the queue");
-                return PoolOutcome::Reply(Reply::ClientGone);
-            };
-            match pick {
-                Ok(picked) => picked,
-                Err(error) => {
-                    timeline.record_no_node(&target.pool, error.describe());
-                    // Nothing was sent, as after a failed attempt to connect.
-                    return PoolOutcome::Failed(AttemptError::Connect, reply_for_pick_error(error));
-                }
-            }
-        }
+        None => match request.pick_node(connection).await {
+            Some(Ok(picked)) => picked,
+            Some(Err(error)) => return end_without_node(&mut connection.exchange, target, error),
+            None => return end_after_disconnect_in_queue(&mut connection.exchange, target),
+        },
     };
 
     if picked.pool().live.has_hanging_nodes() {
@@ -110,6 +101,21 @@ pub(super) async fn forward_with_retries(
             Break(outcome) => return outcome,
         };
     }
+}
+
+/// Ends the request at this pool because no node could be picked for its first attempt.
+fn end_without_node(exchange: &mut Exchange, target: &UpstreamTarget<'_>, error: NoNodeError) -> PoolOutcome {
+    exchange.timeline.record_no_node(&target.pool, error.describe());
+    // Nothing was sent, as after a failed attempt to connect.
+    PoolOutcome::Failed(AttemptError::Connect, reply_for_pick_error(error))
+}
+
+/// Ends a request whose client has disconnected while the request waited for its first node.
+fn end_after_disconnect_in_queue(exchange: &mut Exchange, target: &UpstreamTarget<'_>) -> PoolOutcome {
+    exchange
+        .timeline
+        .record_no_node(&target.pool, "the request waited in the queue");
+    PoolOutcome::Reply(Reply::ClientGone)
 }
 
 /// Sends a request to one node. Returns `Continue` with the node for the next attempt, or `Break` with the outcome at
@@ -157,10 +163,7 @@ async fn try_node(
                 return Break(end_with_response(connection, request, upstream, action));
             };
 
-            request.discard_response(connection, upstream);
-            request.attempts.count_retry();
-            request.fresh_only = false;
-            Box::pin(pause_before_retry(&connection.context)).await;
+            Box::pin(prepare_retry_after_response(connection, request, upstream)).await;
             Continue(next)
         }
         SendResult::Silent(received_at, next, permit) => {
@@ -171,23 +174,7 @@ async fn try_node(
             Continue(next)
         }
         SendResult::Failed(failure, reply) => {
-            connection.exchange.stop_upload(&mut connection.client);
-            let carry_error = upstream.connection.setup.carry_error();
-            drop(upstream.connection);
-
-            // The connection may lead through another peer, the carrier. If the carrier has not connected to the node,
-            // the node has received nothing, so the failure counts as a connect error.
-            if let Some(refusal) = carry_error
-                && refusal != CarryError::Lost
-                && connection.exchange.replay.is_replayable()
-            {
-                let error = ConnectError::from_carrier(refusal, upstream.picked.pool().settings().connect_timeout);
-                return Box::pin(request.decide_after_connect_error(connection, upstream.picked, error)).await;
-            }
-
-            let timeline = &mut connection.exchange.timeline;
-            timeline.record_failure(&upstream.picked, reply.reason);
-            Box::pin(request.decide_after_failure(connection, upstream.picked, failure, reply)).await
+            Box::pin(decide_after_failed_send(connection, request, upstream, failure, reply)).await
         }
         SendResult::Switched => {
             request.update_sticky_session(&connection.context, &mut connection.exchange, &upstream.picked);
@@ -199,6 +186,49 @@ async fn try_node(
             Break(PoolOutcome::Reply(Reply::ClientGone))
         }
     }
+}
+
+/// Discards the error response of a node, counts a retry, and pauses before another node gets the request.
+async fn prepare_retry_after_response(
+    connection: &mut ClientConnection<'_>,
+    request: &mut PendingRequest<'_>,
+    upstream: UpstreamRequest,
+) {
+    request.discard_response(connection, upstream);
+    request.attempts.count_retry();
+    request.fresh_only = false;
+    pause_before_retry(&connection.context).await;
+}
+
+/// Closes the connection to the node on which a request has failed, and decides whether another attempt follows.
+async fn decide_after_failed_send(
+    connection: &mut ClientConnection<'_>,
+    request: &mut PendingRequest<'_>,
+    upstream: UpstreamRequest,
+    failure: AttemptError,
+    reply: StatusReply,
+) -> NextAttempt {
+    connection.exchange.stop_upload(&mut connection.client);
+    let carry_error = upstream.connection.setup.carry_error();
+    drop(upstream.connection);
+
+    // The connection may lead through another peer, the carrier. If the carrier has not connected to the node,
+    // the node has received nothing, so the failure counts as a connect error.
+    if let Some(refusal) = carry_error
+        && refusal != CarryError::Lost
+        && connection.exchange.replay.is_replayable()
+    {
+        let error = ConnectError::from_carrier(refusal, upstream.picked.pool().settings().connect_timeout);
+        return request
+            .decide_after_connect_error(connection, upstream.picked, error)
+            .await;
+    }
+
+    let timeline = &mut connection.exchange.timeline;
+    timeline.record_failure(&upstream.picked, reply.reason);
+    request
+        .decide_after_failure(connection, upstream.picked, failure, reply)
+        .await
 }
 
 /// Records a failed attempt at a silent node, and stops the upload so that another node can get the request.
@@ -262,35 +292,13 @@ async fn await_silent_nodes(
 ) -> Option<PoolOutcome> {
     let deadline = hedged.last_deadline()?.min(sys::now() + WAIT_AFTER_ERROR_MAX);
     let mut response = ResponseHead::default();
-    let waited = {
-        let ClientConnection {
-            context,
-            client,
-            timer,
-            exchange,
-        } = &mut *connection;
-        let worker = context.worker;
-        let first_response = poll_fn(|cx| match hedged.poll(cx, worker, &exchange.request, &mut response) {
-            Some(winner) => Poll::Ready(Some(winner)),
-            None if hedged.is_empty() => Poll::Ready(None),
-            None => Poll::Pending,
-        });
-        run_until_disconnect(
-            client,
-            timer,
-            &worker.buffers,
-            pin!(timeout_at(deadline.into(), first_response)),
-        )
-        .await
-    };
+    let waited = wait_for_hedged_response(connection, hedged, &mut response, deadline).await;
     hedged.cancel_all();
 
-    let Some(winner_or_timeout) = waited else {
-        return Some(PoolOutcome::Reply(Reply::ClientGone));
-    };
-    let Ok(Some(winner)) = winner_or_timeout else {
-        // The time is up, or all silent nodes have failed too.
-        return None;
+    let winner = match waited {
+        HedgedOutcome::Responded(winner) => winner,
+        HedgedOutcome::NoResponse => return None,
+        HedgedOutcome::ClientGone => return Some(PoolOutcome::Reply(Reply::ClientGone)),
     };
     if let Some(failed) = failed {
         connection.exchange.record_discarded_response(&failed.picked);
@@ -300,6 +308,41 @@ async fn await_silent_nodes(
     let upstream = winner.resume(&mut connection.exchange, &mut connection.client);
     let action = request.handle_response_head(connection, &upstream);
     Some(end_with_response(connection, request, upstream, action))
+}
+
+/// The result of waiting for the attempts at silent nodes.
+enum HedgedOutcome {
+    Responded(Box<HedgedRequest>),
+    /// The time is up, or all attempts have failed.
+    NoResponse,
+    ClientGone,
+}
+
+/// Waits for the first usable response to a hedged attempt, and reads its head into `response`.
+async fn wait_for_hedged_response(
+    connection: &mut ClientConnection<'_>,
+    hedged: &mut HedgedRequests,
+    response: &mut ResponseHead,
+    deadline: Instant,
+) -> HedgedOutcome {
+    let ClientConnection {
+        context,
+        client,
+        timer,
+        exchange,
+    } = connection;
+    let worker = context.worker;
+    let first_response = poll_fn(|cx| match hedged.poll(cx, worker, &exchange.request, response) {
+        Some(winner) => Poll::Ready(HedgedOutcome::Responded(winner)),
+        None if hedged.is_empty() => Poll::Ready(HedgedOutcome::NoResponse),
+        None => Poll::Pending,
+    });
+
+    let waiting = pin!(timeout_at(deadline.into(), first_response));
+    let Some(outcome_or_timeout) = run_until_disconnect(client, timer, &worker.buffers, waiting).await else {
+        return HedgedOutcome::ClientGone;
+    };
+    outcome_or_timeout.unwrap_or(HedgedOutcome::NoResponse)
 }
 
 /// Reads and discards the response whose head was received, if it is short, and keeps the connection to the node for
@@ -367,26 +410,36 @@ fn probe_hanging_node(
 
     let worker = Rc::clone(worker);
     let picked_live = Arc::clone(&picked.node().live);
-    spawn_local(async move {
-        let until = probed_at + PROBE_TIMEOUT;
-        let fresh_only = true;
-        // The body is not needed: `send` records the response head, and then the node no longer counts as hanging.
-        let response = subrequest::send(
-            &worker,
-            &hanging,
-            &message,
-            fresh_only,
-            None,
-            BodyHandling::Unread,
-            until,
-        )
-        .await;
+    spawn_local(send_probe(worker, hanging, message, picked_live, probed_at));
+}
 
-        // A failure counts only if the picked node has answered a request that is as new as the probe. Otherwise all
-        // nodes may be slow. The time of that request is in whole milliseconds, rounded down.
-        let is_as_new_as_probe = |latest| probed_at.saturating_duration_since(latest) < Duration::from_millis(1);
-        if response.is_err() && picked_live.latest_answered_request().is_some_and(is_as_new_as_probe) {
-            hanging.node().live.record_failed_probe(sys::now());
-        }
-    });
+/// Sends the copy of a request to a hanging node, and records a failure. `picked_live` belongs to the node that gets
+/// the original request.
+async fn send_probe(
+    worker: Rc<Worker>,
+    hanging: PickedNode,
+    message: Subrequest,
+    picked_live: Arc<NodeActivity>,
+    probed_at: Instant,
+) {
+    let until = probed_at + PROBE_TIMEOUT;
+    let fresh_only = true;
+    // The body is not needed: `send` records the response head, and then the node no longer counts as hanging.
+    let response = subrequest::send(
+        &worker,
+        &hanging,
+        &message,
+        fresh_only,
+        None,
+        BodyHandling::Unread,
+        until,
+    )
+    .await;
+
+    // A failure counts only if the picked node has answered a request that is as new as the probe. Otherwise all
+    // nodes may be slow. The time of that request is in whole milliseconds, rounded down.
+    let is_as_new_as_probe = |latest| probed_at.saturating_duration_since(latest) < Duration::from_millis(1);
+    if response.is_err() && picked_live.latest_answered_request().is_some_and(is_as_new_as_probe) {
+        hanging.node().live.record_failed_probe(sys::now());
+    }
 }

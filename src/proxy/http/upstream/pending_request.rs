@@ -148,27 +148,37 @@ impl<'w> PendingRequest<'w> {
             return None;
         }
 
-        let pool = upstream.picked.pool();
-        if is_unavailable && self.attempts.has_retry_left(pool) {
-            let mut attempted = self.attempts.nodes().clone();
-            attempted.add(&upstream.picked);
-            if let Ok(next) = pick_next_now(context.worker, &self.pick_request, &attempted)
-                && self.attempts.take_retry_permit(pool)
-            {
-                return Some(ResponseAction::Retry(next));
-            }
+        if is_unavailable && let Some(next) = self.reserve_retry_in_pool(context, &upstream.picked) {
+            return Some(ResponseAction::Retry(next));
         }
+        if has_fallback {
+            return self.pick_fallback_node(context, exchange).map(ResponseAction::FallBack);
+        }
+        None
+    }
 
-        if !has_fallback {
+    /// Picks another node in the pool of `failed` without waiting, and takes a retry permit. Returns `None` if the
+    /// request has no retry left, or there is no such node or no permit.
+    fn reserve_retry_in_pool(&mut self, context: &ConnectionContext<'_>, failed: &PickedNode) -> Option<PickedNode> {
+        let pool = failed.pool();
+        if !self.attempts.has_retry_left(pool) {
             return None;
         }
+
+        let mut attempted = self.attempts.nodes().clone();
+        attempted.add(failed);
+        let next = pick_next_now(context.worker, &self.pick_request, &attempted).ok()?;
+        let has_permit = self.attempts.take_retry_permit(pool);
+        has_permit.then_some(next)
+    }
+
+    /// Picks a node of the fallback pool without waiting.
+    fn pick_fallback_node(&self, context: &ConnectionContext<'_>, exchange: &Exchange) -> Option<PickedNode> {
         let fallback = self.target.fallback?;
         let fallback_target = UpstreamTarget::new(&fallback.pool);
         let inputs = PickInputs::from_request(context, exchange, &fallback_target);
         let pick_request = inputs.pick_request(&fallback_target);
-        pick_now(context.worker, &pick_request, &AttemptedNodes::default())
-            .ok()
-            .map(ResponseAction::FallBack)
+        pick_now(context.worker, &pick_request, &AttemptedNodes::default()).ok()
     }
 
     /// Returns true if a fallback pool gets the requests that end with this status.
@@ -234,29 +244,40 @@ impl<'w> PendingRequest<'w> {
         }
         exchange.record(|note| note.record_failed_attempt(reply.reason));
 
-        let give_up = Break(PoolOutcome::Failed(failure, reply));
+        let give_up = PoolOutcome::Failed(failure, reply);
         match failure.permitted_retry(&exchange.request.method, exchange.replay.is_replayable()) {
-            RetryTarget::No => return give_up,
+            RetryTarget::No => Break(give_up),
             RetryTarget::SameNode if failure == AttemptError::Trunk => {
                 self.count_lost_trunk();
                 if self.may_use_other_trunk(&picked) {
                     return Continue(self.pick_for_reconnect(&connection.context, picked));
                 }
                 // The node is out of reach but not to blame, so another node is tried as after a connect error.
-                failure = AttemptError::Connect;
-                self.fresh_only = false;
+                self.move_to_other_node(connection, picked, AttemptError::Connect, give_up)
+                    .await
             }
-            RetryTarget::SameNode => return Continue(self.pick_for_reconnect(&connection.context, picked)),
-            RetryTarget::OtherNode => self.fresh_only = false,
+            RetryTarget::SameNode => Continue(self.pick_for_reconnect(&connection.context, picked)),
+            RetryTarget::OtherNode => self.move_to_other_node(connection, picked, failure, give_up).await,
         }
+    }
 
+    /// Records the failure at the node `failed`, and picks another node for the next attempt. Ends the request with
+    /// `give_up` if no retry is permitted or no node is available.
+    async fn move_to_other_node(
+        &mut self,
+        connection: &mut ClientConnection<'_>,
+        failed: PickedNode,
+        failure: AttemptError,
+        give_up: PoolOutcome,
+    ) -> NextAttempt {
+        self.fresh_only = false;
         let worker = connection.context.worker;
         let may_retry = self
             .attempts
-            .record_failure_and_wait_for_retry(worker, picked, failure, &self.pick_request)
+            .record_failure_and_wait_for_retry(worker, failed, failure, &self.pick_request)
             .await;
         if !may_retry {
-            return give_up;
+            return Break(give_up);
         }
 
         // If there is no other node, the client gets the reply without a pause.
@@ -269,13 +290,13 @@ impl<'w> PendingRequest<'w> {
             },
             Err(_) => None,
         };
-        let Some(next) = next else { return give_up };
+        let Some(next) = next else { return Break(give_up) };
 
         let decision = self
             .attempts
             .decide_and_count_retry(&next, failure, &self.pick_request, sys::now());
         match decision {
-            RetryDecision::No => return give_up,
+            RetryDecision::No => return Break(give_up),
             RetryDecision::AtOnce => {}
             RetryDecision::AfterPause => pause_before_retry(&connection.context).await,
         }
