@@ -27,27 +27,25 @@ impl Machine {
     pub(super) fn stop_copies(&mut self, facts: &Facts<'_>, now: Instant, out: &mut Vec<Output>) {
         // The loop refills `stop_orders`, so copies that have disappeared are forgotten.
         let previous_due_times = std::mem::take(&mut self.stop_orders);
-        let recent = self.containers.find_recent_plans(facts, now);
-        let duplicates = facts
-            .managed
-            .containers
-            .iter()
-            .filter(|(_, container)| !container.former.is_empty());
-        for (id, container) in duplicates {
+        let recent_plans = self.containers.find_recent_plans(facts, now);
+        for (id, container) in &facts.managed.containers {
+            if container.former.is_empty() {
+                continue;
+            }
             let Some((pool, node)) = facts.node(id) else { continue };
             if !was_moved_to(&container.executor, id, facts) {
                 continue;
             }
 
             // Just after a plan, the report of a peer may still have the container that the plan has replaced.
-            let may_be_outdated = had_recent_plan(node, &recent, facts);
+            let may_report_be_outdated = had_recent_plan(node, &recent_plans, facts);
             for (peer, driver) in &container.former {
                 let key = (id.clone(), peer.clone());
                 let Some(copy) = find_copy(id, peer, facts) else {
                     continue;
                 };
                 let due_at = previous_due_times.get(&key).copied().unwrap_or(now + COPY_AGE_MIN);
-                if now < due_at || may_be_outdated {
+                if now < due_at || may_report_be_outdated {
                     self.stop_orders.insert(key, due_at);
                     continue;
                 }

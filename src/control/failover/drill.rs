@@ -137,8 +137,7 @@ fn drill_obstacle(name: &RegionName, to: Option<&RegionName>, begun: Option<u64>
         return Some(format!("fewer than half of the nodes of region \"{weak}\" are usable"));
     }
 
-    let mut other_regions = facts.regions.iter().filter(|(other, _)| *other != name).peekable();
-    if other_regions.peek().is_none() {
+    if facts.regions.keys().all(|region| region == name) {
         return Some("there is no other region".to_owned());
     }
     if !can_shift(name, facts.catalog.pools(), &facts.peer_regions) {
@@ -146,6 +145,10 @@ fn drill_obstacle(name: &RegionName, to: Option<&RegionName>, begun: Option<u64>
             "no pool has nodes both in region \"{name}\" and in another one"
         ));
     }
-    let lost = other_regions.find(|(_, region)| has_failed(**region));
-    lost.map(|(lost, _)| format!("no node of region \"{lost}\" is usable"))
+
+    let mut other_regions = facts.regions.iter().filter(|(other, _)| *other != name);
+    if let Some((failed, _)) = other_regions.find(|(_, region)| has_failed(**region)) {
+        return Some(format!("no node of region \"{failed}\" is usable"));
+    }
+    None
 }

@@ -281,9 +281,10 @@ impl EffectRunner {
             probing.spawn(async move {
                 let _permit = permits.acquire().await;
                 let probe = runner.run_effect(&executor, &driver, &effect, term);
-                let answered = timeout(EFFECT_LIMIT, probe).await;
-                let answer = answered.unwrap_or_else(|_| Some(Err("the driver did not finish in time".to_owned())));
-                (rank, answer)
+                match timeout(EFFECT_LIMIT, probe).await {
+                    Ok(response) => (rank, response),
+                    Err(_elapsed) => (rank, Some(Err("the driver did not finish in time".to_owned()))),
+                }
             });
         }
 
@@ -291,8 +292,9 @@ impl EffectRunner {
         while is_best_server_undecided(&results_by_rank)
             && let Some(joined) = probing.join_next().await
         {
-            let Ok((rank, answer)) = joined else { continue };
-            let Some(result) = answer else {
+            let Ok((rank, response)) = joined else { continue };
+            let Some(result) = response else {
+                // The executor does not respond, so the other probes cannot finish either.
                 return Err(executor);
             };
             results_by_rank[rank] = Some(result);
@@ -467,13 +469,14 @@ impl FailoverHandle {
         address: &NodeAddress,
         resolved: SocketAddr,
     ) -> Result<String, String> {
+        // Nodes can override the port of the first check. If any node does, the right port for `address` is unknown,
+        // so the first check is skipped.
         let check_port = pool.nodes.iter().find_map(|node| node.check_port);
         let node = Node::new("probed".parse().map_err(|_| String::new())?, address.clone());
         let node = Node { check_port, ..node };
 
         let mut reports = Vec::new();
         for check in &pool.checks_of(&node) {
-            // Nodes can override the port of the first check. If any node does, the port to use here is unknown.
             let is_port_known = check_port.is_none() || check.name != pool.checks.first().name;
             let should_run = check.critical && check.kind.connects() && is_port_known;
             if !should_run {

@@ -92,44 +92,45 @@ impl Machine {
     /// If the node is the only usable one in a scaled region, an extra node is started first and the request is
     /// refused. A later request finds that start among the ended plans, and goes ahead.
     fn move_as_remedy(&mut self, mut request: PlanRequest<'_>, facts: &Facts<'_>, now: Instant, out: &mut Vec<Output>) {
-        let PlanRequest {
-            node,
-            pool,
-            region,
-            ticket,
-            ..
-        } = request;
-        let scaling = pool.scaling.as_ref().filter(|scaling| scaling.enabled);
-        let is_scaled = scaling.is_some_and(|scaling| scaled_regions(pool, scaling, facts).contains(region));
-
-        match find_start_for_alert(&request.reason, facts) {
-            Some(start) => {
-                let was_started_by_scaling = node.is_some_and(|node| facts.managed.started.contains_key(&node.id));
-                if was_started_by_scaling && start.outcome == PlanOutcome::Done {
-                    // The extra node replaces the node of the alert, so no move is needed.
-                    request.plan = PlanKind::Stop;
-                    request.mode = Some(FailoverMode::Graceful);
-                }
+        if let Some(extra_start) = find_start_for_alert(&request.reason, facts) {
+            let was_started_by_scaling = request
+                .node
+                .is_some_and(|node| facts.managed.started.contains_key(&node.id));
+            if was_started_by_scaling && extra_start.outcome == PlanOutcome::Done {
+                // The extra node replaces the node of the alert, so no move is needed.
+                request.plan = PlanKind::Stop;
+                request.mode = Some(FailoverMode::Graceful);
             }
-            None if is_scaled && node.is_some_and(|node| is_only_usable_node(&node.id, pool, region, facts)) => {
-                let mut start = scaling_request(PlanKind::Start, None, pool, region, request.reason.clone());
-                start.by.clone_from(&request.by);
-                self.request_plan(&start, facts, now, out);
-
-                // If the start was rejected and the region is idle, the move goes ahead without an extra node.
-                if let Some(ticket) = ticket
-                    && self.has_plan_in(region, facts)
-                {
-                    let reason = format!("another node starts first in region \"{region}\"");
-                    let error = OperationError::against(ONE_PLAN_IN_A_REGION, reason);
-                    out.push(Output::refusal(ticket, error));
-                    return;
-                }
-            }
-            None => {}
+            return self.request_plan(&request, facts, now, out);
         }
-        self.request_plan(&request, facts, now, out);
+        if !needs_extra_node(&request, facts) {
+            return self.request_plan(&request, facts, now, out);
+        }
+
+        let region = request.region;
+        let mut extra_start = scaling_request(PlanKind::Start, None, request.pool, region, request.reason.clone());
+        extra_start.by.clone_from(&request.by);
+        self.request_plan(&extra_start, facts, now, out);
+
+        if let Some(ticket) = request.ticket
+            && self.has_plan_in(region, facts)
+        {
+            let reason = format!("another node starts first in region \"{region}\"");
+            let error = OperationError::against(ONE_PLAN_IN_A_REGION, reason);
+            out.push(Output::refusal(ticket, error));
+        } else {
+            // The start was rejected, so the move goes ahead without an extra node.
+            self.request_plan(&request, facts, now, out);
+        }
     }
+}
+
+/// Returns whether `request` moves the only usable node of a region in which scaling can start another node.
+fn needs_extra_node(request: &PlanRequest<'_>, facts: &Facts<'_>) -> bool {
+    let PlanRequest { node, pool, region, .. } = *request;
+    let scaling = pool.scaling.as_ref().filter(|scaling| scaling.enabled);
+    let is_scaled = scaling.is_some_and(|scaling| scaled_regions(pool, scaling, facts).contains(region));
+    is_scaled && node.is_some_and(|node| is_only_usable_node(&node.id, pool, region, facts))
 }
 
 /// Returns the latest plan of the past hour that tried to start a node for an alert. The evidence identifies the alert.

@@ -51,17 +51,11 @@ impl Machine {
             };
 
             let executor = find_owner(id, driver, facts).unwrap_or_else(|| started.executor.clone());
-            let is_planned = facts.managed.plans.values().any(|plan| plan.node == *id);
             let has_driver = facts
                 .executors
                 .get(&executor)
                 .is_some_and(|peer| peer.drivers.contains_key(driver));
-            let must_wait = is_planned
-                || !has_driver
-                || self.has_plan_in(region, facts)
-                || self.is_retry_delayed(PlanKind::Stop, Some(id), &started.pool, region)
-                || has_failed_to_stop(id, facts);
-            if must_wait {
+            if !has_driver || self.must_orphan_wait(id, started, region, facts) {
                 continue;
             }
 
@@ -78,6 +72,15 @@ impl Machine {
             };
             self.plan_stop(plan, facts, now, out);
         }
+    }
+
+    /// Returns whether another plan or an earlier failure delays the stop of an orphaned node.
+    fn must_orphan_wait(&self, id: &NodeId, started: &StartedNode, region: &RegionName, facts: &Facts<'_>) -> bool {
+        let has_own_plan = facts.managed.plans.values().any(|plan| plan.node == *id);
+        has_own_plan
+            || self.has_plan_in(region, facts)
+            || self.is_retry_delayed(PlanKind::Stop, Some(id), &started.pool, region)
+            || has_failed_to_stop(id, facts)
     }
 
     /// Removes a started node that is down, and whose peer does not respond, for an operator.

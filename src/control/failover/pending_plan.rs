@@ -120,33 +120,20 @@ impl PendingPlan {
         facts: &Facts<'_>,
     ) -> Plan {
         let failover = pool.failover.clone().unwrap_or_default();
-        let mode = match self.plan {
-            PlanKind::Stop => self.mode.unwrap_or(FailoverMode::Graceful),
-            _ => self.mode.unwrap_or(failover.mode),
-        };
-        let scaling = pool.scaling.as_ref();
+        let mode = self.mode.unwrap_or(match self.plan {
+            PlanKind::Stop => FailoverMode::Graceful,
+            _ => failover.mode,
+        });
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let (drain_ms, verify_timeout) = match (self.plan, scaling) {
+        let (drain_ms, verify_timeout) = match (self.plan, &pool.scaling) {
             (PlanKind::Stop, Some(scaling)) => (ms(scaling.drain_timeout), scaling.verify_timeout),
             (PlanKind::Start, Some(scaling)) => (0, scaling.verify_timeout),
             _ => (drain_timeout_ms(&failover, mode), failover.verify_timeout),
         };
 
-        // A driver reports the new address later. Without a driver, the address follows from the chosen server.
-        let server = to.and_then(|to| facts.catalog.server(to));
-        let address = match (&self.driver, server, node) {
-            (None, Some(server), Some(node)) => Some(address_on_server(&server.address, node, facts).to_string()),
-            _ => None,
-        };
         let from = node.and_then(|node| self.find_current_server(node, facts));
         let snapshot = |id: &ServerId| facts.catalog.server(id).map(ServerSnapshot::of);
 
-        let first_step = match (self.plan, mode, &self.driver) {
-            (PlanKind::Move | PlanKind::Stop, FailoverMode::Graceful, _) => PlanStep::Drain,
-            // Without a driver, the same write also moves the node.
-            (PlanKind::Move, FailoverMode::Immediate, None) => PlanStep::Verify,
-            _ => PlanStep::Act,
-        };
         Plan {
             kind: self.plan,
             // The catalog names a new node after the revision of its plan.
@@ -162,8 +149,8 @@ impl PendingPlan {
             from_server: from.as_ref().and_then(snapshot),
             to_server: to.and_then(snapshot),
             written: None,
-            step: first_step,
-            address,
+            step: self.first_step(mode),
+            address: self.new_address(node, to, facts),
             drain_timeout_ms: drain_ms,
             verify_timeout_ms: ms(verify_timeout),
             trigger: self.reason.trigger.to_owned(),
@@ -174,6 +161,26 @@ impl PendingPlan {
             failure: None,
             other: JsonObject::new(),
         }
+    }
+
+    /// Returns the step at which the plan begins.
+    fn first_step(&self, mode: FailoverMode) -> PlanStep {
+        match (self.plan, mode, &self.driver) {
+            (PlanKind::Move | PlanKind::Stop, FailoverMode::Graceful, _) => PlanStep::Drain,
+            // Without a driver, the same write also moves the node.
+            (PlanKind::Move, FailoverMode::Immediate, None) => PlanStep::Verify,
+            _ => PlanStep::Act,
+        }
+    }
+
+    /// Returns the address that `node` gets on server `to`, if that is known before the plan runs.
+    fn new_address(&self, node: Option<&Node>, to: Option<&ServerId>, facts: &Facts<'_>) -> Option<String> {
+        if self.driver.is_some() {
+            // The driver reports the address later.
+            return None;
+        }
+        let server = facts.catalog.server(to?)?;
+        Some(address_on_server(&server.address, node?, facts).to_string())
     }
 }
 

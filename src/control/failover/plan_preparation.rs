@@ -2,9 +2,10 @@
 
 use std::time::Instant;
 
+use evenkeel_cluster::catalog::Plan;
 use evenkeel_core::model::bounds::CANDIDATES_TOLD_MAX;
 use evenkeel_core::model::{
-    DriverName, FailoverDriver, FailoverPolicy, Node, PlanKind, Pool, RegionName, ServerCandidate, ServerId,
+    DriverName, FailoverDriver, FailoverPolicy, Node, PlanKind, Pool, RegionName, Server, ServerCandidate, ServerId,
 };
 
 use super::constraint::{
@@ -170,40 +171,52 @@ impl Machine {
         now: Instant,
         out: &mut Vec<Output>,
     ) {
-        for (server, result) in results.iter().flatten() {
+        for (server, result) in results.as_deref().unwrap_or_default() {
             self.failed_probes.record_result(server, result.is_ok(), now);
         }
 
         let pending = match self.preparations.get(&preparation) {
-            Some(pending) if pending.proposed.is_none() => pending,
+            Some(pending) if pending.proposed.is_none() => pending.clone(),
             // The plan was dropped during the probes, or is already being written.
             _ => return,
         };
-        let node = pending
-            .node
-            .as_ref()
-            .and_then(|id| facts.node(id))
-            .map(|(_, node)| node);
-        let is_node_gone = pending.node.is_some() && node.is_none();
-        let pool = match facts.catalog.pool(&pending.pool) {
-            Some(pool) if !is_node_gone => pool,
-            _ => {
-                let rejection = Rejection::new("gone", "the node no longer exists".to_owned());
-                return self.reject_pending_plan(preparation, rejection, facts, now, out);
-            }
+        let Some((pool, node)) = find_pool_and_node(&pending, facts) else {
+            let rejection = Rejection::new("gone", "the node no longer exists".to_owned());
+            return self.reject_pending_plan(preparation, rejection, facts, now, out);
         };
 
         let Ok(results) = results else {
             return self.prepare_again(preparation, node, pool, facts, now, out);
         };
         // The peer that runs the node may have come back during the probes. Only that peer may move the node then.
-        if has_other_owner(pending, facts) {
+        if has_other_owner(&pending, facts) {
             return self.prepare_again(preparation, node, pool, facts, now, out);
         }
 
+        match self.plan_on_best_server(&pending, node, pool, &results, facts, now) {
+            Ok(plan) => {
+                if let Some(pending) = self.preparations.get_mut(&preparation) {
+                    out.push(pending.begin_write(preparation, plan, facts));
+                }
+            }
+            Err(rejection) => self.reject_pending_plan(preparation, rejection, facts, now, out),
+        }
+    }
+
+    /// Returns the plan for the best server that passed its probe, or the reason to reject the plan. If no server can
+    /// be used, also delays the next attempt.
+    fn plan_on_best_server(
+        &mut self,
+        pending: &PendingPlan,
+        node: Option<&Node>,
+        pool: &Pool,
+        results: &[(ServerId, Result<String, String>)],
+        facts: &Facts<'_>,
+        now: Instant,
+    ) -> Result<Plan, Rejection> {
         // Users may have put the node in another region while its servers were probed.
         let region = node.and_then(Node::target_region).unwrap_or(&pending.region);
-        let (chosen, candidates) = choose_server(pending, node, pool, region, &results, facts);
+        let (chosen, candidates) = choose_server(pending, node, pool, region, results, facts);
         let Some(server) = chosen else {
             let has_any_responded = results.iter().any(|(_, result)| result.is_ok());
             if !has_any_responded {
@@ -211,27 +224,19 @@ impl Machine {
                 let servers = facts.catalog.servers().iter().filter(|server| server.region == *region);
                 self.failed_probes.extend(servers.map(|server| &server.id), now);
             }
-            let key = pending.plan_key();
-            self.delay_retry(key, now);
-            let rejection = failed_probes_rejection(has_any_responded, candidates);
-            return self.reject_pending_plan(preparation, rejection, facts, now, out);
+            self.delay_retry(pending.plan_key(), now);
+            return Err(failed_probes_rejection(has_any_responded, candidates));
         };
 
         // The cluster may have changed during the probes, so the constraints are checked again.
-        let violation = self.find_pending_violation(pending, pool, facts);
-        if let Some(ConstraintViolation { constraint, reason }) = violation {
-            let rejection = Rejection {
+        if let Some(ConstraintViolation { constraint, reason }) = self.find_pending_violation(pending, pool, facts) {
+            return Err(Rejection {
                 constraint,
                 reason,
                 candidates,
-            };
-            return self.reject_pending_plan(preparation, rejection, facts, now, out);
+            });
         }
-
-        let plan = pending.make_plan(node, pool, Some(&server), candidates, facts);
-        if let Some(pending) = self.preparations.get_mut(&preparation) {
-            out.push(pending.begin_write(preparation, plan, facts));
-        }
+        Ok(pending.make_plan(node, pool, Some(&server), candidates, facts))
     }
 
     /// Returns the first constraint that a plan in preparation violates now.
@@ -253,6 +258,17 @@ impl Machine {
         };
         find_violation(&proposal, facts)
     }
+}
+
+/// Returns the pool of a pending plan, and its node unless the plan starts a new node. Returns `None` if the pool or
+/// the node has left the catalog.
+fn find_pool_and_node<'a>(pending: &PendingPlan, facts: &Facts<'a>) -> Option<(&'a Pool, Option<&'a Node>)> {
+    let pool = facts.catalog.pool(&pending.pool)?;
+    let Some(id) = &pending.node else {
+        return Some((pool, None));
+    };
+    let (_, node) = facts.node(id)?;
+    Some((pool, Some(node)))
 }
 
 /// Explains why no server is left to probe for a request.
@@ -337,23 +353,13 @@ fn choose_server(
     let mut candidates = Vec::new();
     let mut chosen = None;
     for server in &pending.ranked.best {
-        let probe = probes.iter().find(|(id, _)| *id == server.id).map(|(_, result)| result);
-        // The probes took time, so the servers are checked again.
-        let excluded = exclusion_reason(server, &placement, facts).or_else(|| {
-            // The probe says nothing about another address, and the server may be in another region now.
-            let is_changed = facts.catalog.server(&server.id) != Some(server);
-            is_changed.then(|| "it was changed in the catalog during its probe".to_owned())
-        });
-
-        let found = match (excluded, probe) {
-            (Some(why), _) => why,
-            (None, Some(Ok(text))) if chosen.is_none() => {
+        let found = match assess_probed_server(server, probes, &placement, facts) {
+            Ok(report) if chosen.is_none() => {
                 chosen = Some(server.id.clone());
-                format!("chosen: {}", sanitize_text(text))
+                format!("chosen: {report}")
             }
-            (None, Some(Ok(text) | Err(text))) => sanitize_text(text),
-            // The answers of servers behind the best one are not waited for.
-            (None, None) => "its probe was not finished, because a better server had responded".to_owned(),
+            Ok(report) => report,
+            Err(why_unusable) => why_unusable,
         };
         candidates.push(ServerCandidate {
             server: server.id.clone(),
@@ -364,6 +370,31 @@ fn choose_server(
     candidates.extend(pending.ranked.excluded.iter().cloned());
     candidates.truncate(CANDIDATES_TOLD_MAX);
     (chosen, candidates)
+}
+
+/// Returns the report of the server's probe if the server can be used, or else the reason why it cannot.
+fn assess_probed_server(
+    server: &Server,
+    probes: &[(ServerId, Result<String, String>)],
+    placement: &PlacementRequest<'_>,
+    facts: &Facts<'_>,
+) -> Result<String, String> {
+    // The catalog may have changed during the probes.
+    if let Some(why) = exclusion_reason(server, placement, facts) {
+        return Err(why);
+    }
+    if facts.catalog.server(&server.id) != Some(server) {
+        // The probe says nothing about a new address or region of the server.
+        return Err("it was changed in the catalog during its probe".to_owned());
+    }
+
+    let Some((_, result)) = probes.iter().find(|(id, _)| *id == server.id) else {
+        return Err("its probe was not finished, because a better server had responded".to_owned());
+    };
+    match result {
+        Ok(report) => Ok(sanitize_text(report)),
+        Err(failure) => Err(sanitize_text(failure)),
+    }
 }
 
 /// Returns the driver that carries out a requested plan; [`FailoverDriver::Static`] if the plan only changes the

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use evenkeel_cluster::catalog::{Plan, PlanChange};
-use evenkeel_core::model::{EventKind, PlanId, PlanKind, PlanOutcome, ServerCandidate};
+use evenkeel_core::model::{EventKind, PlanId, PlanKind, PlanOutcome, Pool, RegionName, ServerCandidate};
 
 use super::constraint::ONE_PLAN_IN_A_REGION;
 use super::facts::Facts;
@@ -48,19 +48,10 @@ impl Machine {
                     return;
                 };
                 self.recorded_violations.remove(&pending.plan_key());
-                let id = PlanId::of_revision(revision);
-                let committed = facts.managed.plans.get(&id);
                 if let Some(ticket) = pending.ticket
                     && let Some(proposed) = pending.proposed
                 {
-                    // The catalog assigns the id of a new node, so the proposed plan has only a placeholder.
-                    let node = committed.map_or_else(|| proposed.node.clone(), |committed| committed.node.clone());
-                    let answered = OperationResponse::Planned {
-                        plan_id: id,
-                        node,
-                        to: proposed.to.clone(),
-                        candidates: proposed.candidates,
-                    };
+                    let answered = planned_response(PlanId::of_revision(revision), *proposed, facts);
                     out.push(Output::Reply { ticket, answered });
                 }
             }
@@ -194,6 +185,21 @@ impl Machine {
     }
 }
 
+/// Returns the response that tells an operator that the `proposed` plan was committed as `plan_id`.
+fn planned_response(plan_id: PlanId, proposed: Plan, facts: &Facts<'_>) -> OperationResponse {
+    // The catalog assigns the id of a new node, so the proposed plan has only a placeholder.
+    let node = match facts.managed.plans.get(&plan_id) {
+        Some(committed) => committed.node.clone(),
+        None => proposed.node,
+    };
+    OperationResponse::Planned {
+        plan_id,
+        node,
+        to: proposed.to,
+        candidates: proposed.candidates,
+    }
+}
+
 impl Machine {
     /// If `output` successfully ends a plan that started a node for high load or an alert, adds the load per node that
     /// the region would have without the new node. Leaves any other output unchanged.
@@ -209,33 +215,41 @@ impl Machine {
         else {
             return;
         };
-        if plan.kind != PlanKind::Start {
+        let is_start_for_load = plan.kind == PlanKind::Start && [LOAD_HIGH, REMEDY].contains(&plan.trigger.as_str());
+        if !is_start_for_load {
             return;
         }
         let Some(pool) = facts.catalog.pool(&plan.pool) else {
             return;
         };
 
-        let ended_nodes = self
-            .scaling
-            .down
-            .count_ended_nodes(pool, &plan.region, &self.lost, facts, now);
-        let running_nodes = self
-            .lost
-            .count_remaining(pool, &plan.region, facts)
-            .saturating_sub(ended_nodes);
-        let count_without_new_node = running_nodes.saturating_sub(1);
-
         // If the new node was needed to reach `min_nodes`, the other nodes may have no load at all.
-        let had_min_nodes = pool
-            .scaling
-            .as_ref()
-            .is_some_and(|scaling| count_without_new_node >= scaling.min_nodes);
-        if had_min_nodes && [LOAD_HIGH, REMEDY].contains(&plan.trigger.as_str()) {
+        if self.has_min_nodes_without_new_node(pool, &plan.region, facts, now) {
             *load = self
                 .scaling
                 .loads
                 .load_per_node_without(&plan.node, pool, &plan.region, facts);
         }
+    }
+
+    /// Returns whether `pool` has `min_nodes` running nodes in `region` besides the node that has just started.
+    fn has_min_nodes_without_new_node(
+        &self,
+        pool: &Pool,
+        region: &RegionName,
+        facts: &Facts<'_>,
+        now: Instant,
+    ) -> bool {
+        let Some(scaling) = &pool.scaling else { return false };
+        let ended_nodes = self
+            .scaling
+            .down
+            .count_ended_nodes(pool, region, &self.lost, facts, now);
+        let running_nodes = self
+            .lost
+            .count_remaining(pool, region, facts)
+            .saturating_sub(ended_nodes);
+        let count_without_new_node = running_nodes.saturating_sub(1);
+        count_without_new_node >= scaling.min_nodes
     }
 }

@@ -253,11 +253,34 @@ impl PlanExecution {
         }
 
         self.update_gone_since(node, facts, now);
+        if let Some(failure) = self.find_verify_failure(plan, &address, node, facts, now) {
+            return self.enter_step(id, PlanStep::Undo, facts, None, Some(failure));
+        }
+
+        self.not_before = now + VERIFY_EVERY;
+        let server = plan.to.as_ref().and_then(|to| facts.catalog.server(to));
+        let region = server.map_or(&plan.region, |server| &server.region).clone();
+        Some(self.wait_for_result_of(Output::Verify {
+            plan_id: id,
+            pool: plan.pool.clone(),
+            address,
+            region,
+        }))
+    }
+
+    /// Returns the reason to stop waiting for the node at `address`: its container has exited, or the time is over.
+    fn find_verify_failure(
+        &self,
+        plan: &Plan,
+        address: &NodeAddress,
+        node: Option<&NodeFacts>,
+        facts: &Facts<'_>,
+        now: Instant,
+    ) -> Option<String> {
         if let Some(gone_since) = self.gone_since
             && now.saturating_duration_since(gone_since) >= GONE_MAX
         {
-            let failure = format!("the container at {address} has exited");
-            return self.enter_step(id, PlanStep::Undo, facts, None, Some(failure));
+            return Some(format!("the container at {address} has exited"));
         }
 
         let limit = Duration::from_millis(plan.verify_timeout_ms);
@@ -268,26 +291,12 @@ impl PlanExecution {
             && let Some(last_check) = &self.found
         {
             let verdict = node.map_or("unknown", |node| node.verdict.name());
-            let failure = format!(
+            return Some(format!(
                 "the node was not up at {address} within {} s: {last_check}; its health status is {verdict}",
                 limit.as_secs()
-            );
-            return self.enter_step(id, PlanStep::Undo, facts, None, Some(failure));
+            ));
         }
-
-        self.not_before = now + VERIFY_EVERY;
-        let server = facts
-            .catalog
-            .servers()
-            .iter()
-            .find(|server| Some(&server.id) == plan.to.as_ref());
-        let region = server.map_or(&plan.region, |server| &server.region).clone();
-        Some(self.wait_for_result_of(Output::Verify {
-            plan_id: id,
-            pool: plan.pool.clone(),
-            address,
-            region,
-        }))
+        None
     }
 
     /// Starts the timer `gone_since` when the container of the node has exited, and clears it otherwise.
@@ -377,13 +386,12 @@ impl PlanExecution {
 
         self.silent_since = None;
         let interrupted_step = plan.last_active_step()?;
-        let is_region_idle = facts.managed.plan_in(&plan.region).is_none();
-        let is_due = is_region_idle && now.saturating_duration_since(self.entered) >= resume_pause(plan);
-        if is_due {
-            self.enter_step(id, interrupted_step, facts, None, None)
-        } else {
-            None
+        let is_region_busy = facts.managed.plan_in(&plan.region).is_some();
+        let abandoned_for = now.saturating_duration_since(self.entered);
+        if is_region_busy || abandoned_for < resume_pause(plan) {
+            return None;
         }
+        self.enter_step(id, interrupted_step, facts, None, None)
     }
 
     /// Handles the response of an executor to the order for `action`; `answer` is `None` if it did not respond. Returns

@@ -129,19 +129,23 @@ impl LoadHistory {
     /// Records a sample, and drops the samples that the average over `period` no longer needs. `connections` is the
     /// current number of connections; `requests` is the running total of requests, if it is known.
     fn add(&mut self, connections: f64, requests: Option<u64>, period: Duration, now: Instant) {
-        let last = self.counters.back().copied();
-        let elapsed = last.map_or(Duration::ZERO, |last| now.saturating_duration_since(last.at));
-        let connection_seconds_so_far = last.map_or(0.0, |last| last.connection_seconds);
-        let has_no_new_requests = requests.is_some() && last.is_some_and(|last| last.requests == requests);
-        self.is_unused = connections == 0.0 && has_no_new_requests;
-        let latest = LoadCounters {
+        let mut latest = LoadCounters {
             at: now,
             requests,
-            connection_seconds: connection_seconds_so_far + connections * elapsed.as_secs_f64(),
+            connection_seconds: 0.0,
         };
+        let previous = self.counters.back().copied();
+        if let Some(previous) = previous {
+            let elapsed = now.saturating_duration_since(previous.at);
+            latest.connection_seconds = previous.connection_seconds + connections * elapsed.as_secs_f64();
+        }
+
+        let previous_requests = previous.and_then(|previous| previous.requests);
+        let has_no_new_requests = requests.is_some() && requests == previous_requests;
+        self.is_unused = connections == 0.0 && has_no_new_requests;
 
         // A request rate needs a total at both ends of the history, so start over once the total is known.
-        if requests.is_some() && last.is_some_and(|last| last.requests.is_none()) {
+        if requests.is_some() && previous_requests.is_none() {
             self.counters.clear();
         }
 

@@ -8,7 +8,7 @@ use evenkeel_cluster::link::PeerCall;
 use evenkeel_cluster::wire::Query;
 use evenkeel_core::model::{AdminState, Members, Node, NodeId, PeerId, Pool, RegionName, ResourceUsage, Verdict};
 use evenkeel_core::report::{Counters, Traffic};
-use evenkeel_core::view::View;
+use evenkeel_core::view::{NodeView, PoolView, View};
 use evenkeel_driver::{ContainerAddresses, DriverList, NodeUsage};
 use serde::{Deserialize, Serialize};
 
@@ -102,36 +102,44 @@ pub(super) fn node_facts(
     let mut nodes = BTreeMap::new();
     for pool in pools {
         for node in &pool.nodes {
-            let driver_usage = usage.get(&node.settings().id);
-            let verdict = pool.cluster_verdict(node);
-            let facts = NodeFacts {
-                address: node.settings().address.clone(),
-                verdict,
-                is_usable: node.is_usable(),
-                has_address: !node.addresses.is_empty(),
-                connections: node.live.in_flight_everywhere(),
-                // The values of the driver are newer than those from gossip.
-                cpu_percent: driver_usage
-                    .and_then(|usage| usage.cpu_percent)
-                    .or(node.usage.cpu_percent),
-                memory_mb: driver_usage.and_then(|usage| usage.memory_mb).or(node.usage.memory_mb),
-                score: (node.usage != ResourceUsage::default()).then(|| node.measured_score()),
-                // If speed tests were turned off for the pool, the last result is stale and must not count.
-                reaches_endpoints: pool
-                    .settings()
-                    .speed_test
-                    .as_ref()
-                    .and_then(|_| reaches(node.settings())),
-                down_because: if verdict == Verdict::Down {
-                    view.verdict_reason(pool, node)
-                } else {
-                    String::new()
-                },
-            };
-            nodes.insert(node.settings().id.clone(), facts);
+            let id = &node.settings().id;
+            let driver_usage = usage.get(id).copied();
+            nodes.insert(id.clone(), facts_of_node(view, pool, node, driver_usage, reaches));
         }
     }
     nodes
+}
+
+/// Returns the facts about one node. `driver_usage` is preferred to the usage from gossip, because it is newer.
+fn facts_of_node(
+    view: &View,
+    pool: &PoolView,
+    node: &NodeView,
+    driver_usage: Option<&NodeUsage>,
+    reaches: &dyn Fn(&Node) -> Option<bool>,
+) -> NodeFacts {
+    let verdict = pool.cluster_verdict(node);
+    let has_measurements = node.usage != ResourceUsage::default();
+    let has_speed_test = pool.settings().speed_test.is_some();
+    NodeFacts {
+        address: node.settings().address.clone(),
+        verdict,
+        is_usable: node.is_usable(),
+        has_address: !node.addresses.is_empty(),
+        connections: node.live.in_flight_everywhere(),
+        cpu_percent: driver_usage
+            .and_then(|usage| usage.cpu_percent)
+            .or(node.usage.cpu_percent),
+        memory_mb: driver_usage.and_then(|usage| usage.memory_mb).or(node.usage.memory_mb),
+        score: has_measurements.then(|| node.measured_score()),
+        // If speed tests were turned off for the pool, the last result is stale and must not count.
+        reaches_endpoints: if has_speed_test { reaches(node.settings()) } else { None },
+        down_because: if verdict == Verdict::Down {
+            view.verdict_reason(pool, node)
+        } else {
+            String::new()
+        },
+    }
 }
 
 pub(super) fn container_locations(

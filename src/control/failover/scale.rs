@@ -191,26 +191,34 @@ impl Machine {
                 count,
                 ended,
             };
+            self.scale_pool(scaled, facts, now, out);
+        }
+    }
 
-            let is_held = facts.managed.shifts.contains_key(region) || self.has_plan_in(region, facts);
-            match self.scaling.evaluate_load(scaled, is_held, facts, now) {
-                (ScalingDemand::More(evidence), _) => {
-                    self.start_node_if_due(scaled, evidence, facts, now, out);
-                }
-                (ScalingDemand::Less(evidence), Some(low_since)) => {
-                    let lasted = now.saturating_duration_since(low_since);
-                    if lasted >= scaling.down_for {
-                        let evidence = format!("{evidence}, for {} s", lasted.as_secs());
-                        self.stop_idle_node(scaled, evidence, facts, now, out);
-                    }
-                }
-                (ScalingDemand::Less(_) | ScalingDemand::Unknown | ScalingDemand::Nothing, _) => {}
-            }
+    /// Starts or stops a node of one pool in one region, if the load or `max_nodes` requires it.
+    fn scale_pool(&mut self, scaled: ScaledPool<'_>, facts: &Facts<'_>, now: Instant, out: &mut Vec<Output>) {
+        let ScaledPool { region, scaling, .. } = scaled;
+        // During a traffic shift or a plan, the load may be low only for a while.
+        let must_keep_nodes = facts.managed.shifts.contains_key(region) || self.has_plan_in(region, facts);
+        let (demand, low_since) = self.scaling.evaluate_load(scaled, must_keep_nodes, facts, now);
+        let low_for = low_since.map(|since| now.saturating_duration_since(since));
 
-            // Look for a plan again, because the scaling above may just have requested one.
-            if !is_held && !self.has_plan_in(region, facts) {
-                self.stop_surplus_node(scaled, facts, now, out);
+        match demand {
+            ScalingDemand::More(evidence) => self.start_node_if_due(scaled, evidence, facts, now, out),
+            ScalingDemand::Less(evidence) => {
+                if let Some(low_for) = low_for
+                    && low_for >= scaling.down_for
+                {
+                    let evidence = format!("{evidence}, for {} s", low_for.as_secs());
+                    self.stop_idle_node(scaled, evidence, facts, now, out);
+                }
             }
+            ScalingDemand::Unknown | ScalingDemand::Nothing => {}
+        }
+
+        // Look for a plan again, because the scaling above may just have requested one.
+        if !must_keep_nodes && !self.has_plan_in(region, facts) {
+            self.stop_surplus_node(scaled, facts, now, out);
         }
     }
 
@@ -251,9 +259,11 @@ impl Machine {
             ..
         } = scaled;
         let plans = [PlanKind::Start, PlanKind::Stop];
-        // At the minimum number of nodes nothing is requested, so nothing is rejected.
-        let is_due = is_cooldown_over(pool, region, scaling.cooldown_in, &plans, facts) && count > scaling.min_nodes;
-        if !is_due {
+        if !is_cooldown_over(pool, region, scaling.cooldown_in, &plans, facts) {
+            return;
+        }
+        // A stop below `min_nodes` is not even requested, because its rejection would be reported to users.
+        if count <= scaling.min_nodes {
             return;
         }
         let Some(node) = select_node_to_stop(pool, region, facts) else {
@@ -411,33 +421,40 @@ fn demand_by_thresholds(forecast: &StopForecast<'_>, scaling: &Scaling) -> Scali
         (LoadMetric::Cpu, scaling.cpu),
         (LoadMetric::Memory, scaling.memory),
     ];
-    let mut evidence = Vec::new();
-    let mut are_all_low = true;
-    let mut are_all_known = true;
+    let mut low_findings = Vec::new();
+    let mut is_node_needed = false;
+    let mut is_measurement_missing = false;
     for (metric, band) in bands {
         let Some(LoadThresholds { up, down }) = band else {
             continue;
         };
         // A missing measurement is no reason to start a node, and none to stop one.
         let Some(mean) = forecast.current_mean(metric) else {
-            are_all_known = false;
+            is_measurement_missing = true;
             continue;
         };
         if mean > up {
             return ScalingDemand::More(format!("{}: {mean:.1} per node, more than {up}", metric.name()));
         }
         // Stopping one node may raise the load of the others so much that it would be started again at once.
-        are_all_low &= mean < down && !forecast.would_exceed(metric, up);
-        evidence.push(format!("{}: {mean:.1} per node, less than {down}", metric.name()));
+        if mean < down && !forecast.would_exceed(metric, up) {
+            low_findings.push(format!("{}: {mean:.1} per node, less than {down}", metric.name()));
+        } else {
+            is_node_needed = true;
+        }
     }
 
-    if are_all_low && !are_all_known {
-        ScalingDemand::Unknown
-    } else if are_all_low && !evidence.is_empty() {
-        ScalingDemand::Less(evidence.join(", "))
-    } else {
-        ScalingDemand::Nothing
+    if is_node_needed {
+        return ScalingDemand::Nothing;
     }
+    if is_measurement_missing {
+        return ScalingDemand::Unknown;
+    }
+    if low_findings.is_empty() {
+        // The pool has no thresholds.
+        return ScalingDemand::Nothing;
+    }
+    ScalingDemand::Less(low_findings.join(", "))
 }
 
 /// Returns whether `cooldown` has passed, by the wall clock, since a plan of any kind in `plans` last ended for a pool

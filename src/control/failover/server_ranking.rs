@@ -1,7 +1,7 @@
 //! Ranks the servers to which a node can move, and explains why others are excluded.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use evenkeel_cluster::catalog::{PlanAttempt, ServerFailures};
 use evenkeel_core::model::bounds::CANDIDATES_TOLD_MAX;
@@ -47,6 +47,16 @@ pub(super) struct PlacementRequest<'a> {
     pub reason: &'a PlanReason,
 }
 
+/// Sort key of a usable server. The fields are compared from top to bottom, and the lowest rank is the best.
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+struct ServerRank {
+    has_failed: bool,
+    /// Servers without a failed probe come first, then the server whose probe failed longest ago.
+    probe_failed_at: Option<Instant>,
+    node_count: usize,
+    failure_count: u32,
+}
+
 /// Ranks the servers to which the node can move.
 ///
 /// Servers that did not fail within the last hour come first: no node left them because of a failure, no plan failed
@@ -58,43 +68,45 @@ pub(super) fn rank_servers(
     failed_probes: &FailedProbes,
     facts: &Facts<'_>,
 ) -> ServerRanking {
-    let mut ranked = ServerRanking::default();
-    let mut usable = Vec::new();
-    let node_counts = count_nodes_by_server(facts);
-    for (position, server) in facts.catalog.servers().iter().enumerate() {
-        let is_considered = match placement.only {
-            Some(only) => *only == server.id,
-            // Servers of other regions are not even listed as excluded.
-            None => server.region == *placement.region,
-        };
-        if !is_considered {
-            continue;
-        }
+    let is_considered = |server: &&Server| match placement.only {
+        Some(only) => *only == server.id,
+        // Servers of other regions are not even listed as excluded.
+        None => server.region == *placement.region,
+    };
 
+    let node_counts = count_nodes_by_server(facts);
+    let mut usable = Vec::new();
+    let mut excluded = Vec::new();
+    for server in facts.catalog.servers().iter().filter(is_considered) {
         match exclusion_reason(server, placement, facts) {
-            Some(found) if ranked.excluded.len() < CANDIDATES_TOLD_MAX => {
-                ranked.excluded.push(ServerCandidate {
-                    server: server.id.clone(),
-                    found,
-                });
-            }
-            // The list of excluded servers is full.
-            Some(_) => {}
-            None => {
-                let failures = facts.managed.server_failures(&server.id);
-                let probe_failed_at = failed_probes.failed_at(&server.id);
-                let has_failed = probe_failed_at.is_some() || has_failed_recently(failures, facts);
-                let node_count = node_counts.get(&server.id).copied().unwrap_or_default();
-                // The lowest rank is the best: `false` sorts before `true`, and `None` before the oldest failure.
-                let rank = (has_failed, probe_failed_at, node_count, failures.count, position);
-                usable.push((rank, server));
-            }
+            Some(reason) => excluded.push(ServerCandidate {
+                server: server.id.clone(),
+                found: reason,
+            }),
+            None => usable.push((rank_of(server, &node_counts, failed_probes, facts), server)),
         }
     }
+    excluded.truncate(CANDIDATES_TOLD_MAX);
 
     usable.stable_sort_by_key(|(rank, _)| *rank);
-    ranked.best = usable.into_iter().map(|(_, server)| server.clone()).collect();
-    ranked
+    let best = usable.into_iter().map(|(_, server)| server.clone()).collect();
+    ServerRanking { best, excluded }
+}
+
+fn rank_of(
+    server: &Server,
+    node_counts: &BTreeMap<&ServerId, usize>,
+    failed_probes: &FailedProbes,
+    facts: &Facts<'_>,
+) -> ServerRank {
+    let failures = facts.managed.server_failures(&server.id);
+    let probe_failed_at = failed_probes.failed_at(&server.id);
+    ServerRank {
+        has_failed: probe_failed_at.is_some() || has_failed_recently(failures, facts),
+        probe_failed_at,
+        node_count: node_counts.get(&server.id).copied().unwrap_or_default(),
+        failure_count: failures.count,
+    }
 }
 
 /// Returns the reason why a node cannot move to a server, if there is one.
@@ -106,16 +118,9 @@ pub(super) fn exclusion_reason(server: &Server, placement: &PlacementRequest<'_>
         return Some(format!("it is in region \"{}\"", server.region));
     }
     if facts.managed.is_blacklisted(&server.id, facts.wall_now_ms) {
-        let reason = facts
-            .managed
-            .servers
-            .get(&server.id)
-            .map(|entry| entry.reason.as_str())
-            .unwrap_or_default();
-        return Some(if reason.is_empty() {
-            "blacklisted".to_owned()
-        } else {
-            format!("blacklisted: {reason}")
+        return Some(match facts.managed.servers.get(&server.id) {
+            Some(entry) if !entry.reason.is_empty() => format!("blacklisted: {}", entry.reason),
+            _ => "blacklisted".to_owned(),
         });
     }
 
@@ -128,20 +133,20 @@ pub(super) fn exclusion_reason(server: &Server, placement: &PlacementRequest<'_>
     }
 
     if *placement.by == FailoverDriver::Static {
-        let address = address_on_server(&server.address, node, facts);
-        if address == node.address {
-            return Some("the node already has the address of this server".to_owned());
-        }
-        if let Some(neighbor) = placement
-            .pool
-            .nodes
-            .iter()
-            .find(|neighbor| neighbor.id != node.id && neighbor.address == address)
-        {
-            return Some(format!("node \"{}\" already uses {address}", neighbor.id));
-        }
+        return find_address_conflict(server, node, placement.pool, facts);
     }
     None
+}
+
+/// Returns an explanation if a node of `pool` already has the address that `node` would get on `server`.
+fn find_address_conflict(server: &Server, node: &Node, pool: &Pool, facts: &Facts<'_>) -> Option<String> {
+    let address = address_on_server(&server.address, node, facts);
+    if address == node.address {
+        return Some("the node already has the address of this server".to_owned());
+    }
+    let mut neighbors = pool.nodes.iter().filter(|neighbor| neighbor.id != node.id);
+    let neighbor = neighbors.find(|neighbor| neighbor.address == address)?;
+    Some(format!("node \"{}\" already uses {address}", neighbor.id))
 }
 
 /// Returns whether the node left this server within the last day because of its load, and has brought the load along to

@@ -243,30 +243,27 @@ impl ShiftTracker {
         let step = self.steps.get(name)?;
 
         let has_expired = shift.until_ms.is_some_and(|until_ms| until_ms <= facts.wall_now_ms);
-        let mut nodes = facts.catalog.nodes().map(|(_, node)| node).filter(|node| !node.backup);
-        let has_nodes = nodes.any(|node| facts.region_of(node) == name);
+        let has_nodes = facts
+            .catalog
+            .nodes()
+            .any(|(_, node)| !node.backup && facts.region_of(node) == name);
         if !has_nodes && (has_expired || shift.kind == ShiftKind::Lost) {
             // No traffic can return step by step: the region has no nodes any more, or only backup nodes.
             return Some(end_shift(name, shift));
         }
 
         let time_at_step = now.saturating_duration_since(step.entered);
+        let can_withdraw_more = !shift.is_returning && policy.enabled && shift.stays_percent > 0;
         match shift.kind {
             // `drill.rs` ends drills, because the end includes a result.
             ShiftKind::Unknown | ShiftKind::Drill => None,
-            ShiftKind::Operator if !shift.is_returning => {
-                // The operator may have left some traffic in the region. If the region fails, that traffic leaves too.
-                let must_withdraw =
-                    policy.enabled && shift.stays_percent > 0 && self.has_failed_for_long(name, policy, facts, now);
-                if must_withdraw {
-                    let why = format!("none of its nodes was usable for {} s", policy.after.as_secs());
-                    Some(withdraw_traffic(name, shift, why))
-                } else if has_expired {
-                    self.next_return_change(name, shift, time_at_step, policy, facts, now)
-                } else {
-                    None
-                }
+            // The operator has left some traffic in the region. The region has failed, so that traffic leaves too.
+            ShiftKind::Operator if can_withdraw_more && self.has_failed_for_long(name, policy, facts, now) => {
+                let why = format!("none of its nodes was usable for {} s", policy.after.as_secs());
+                Some(withdraw_traffic(name, shift, why))
             }
+            // The shift of an operator stays in place until it expires.
+            ShiftKind::Operator if !shift.is_returning && !has_expired => None,
             // Only the network to the region had failed, not its nodes, so all traffic can return at once.
             ShiftKind::Lost if self.well_since.contains_key(name) && was_only_cut_off(name, shift, facts, now) => {
                 Some(end_shift(name, shift))

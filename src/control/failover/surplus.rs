@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use evenkeel_core::model::{FailoverMode, PlanKind, Verdict};
+use evenkeel_core::model::{FailoverMode, Node, PlanKind, Pool, RegionName, Verdict};
 
 use super::facts::Facts;
 use super::machine::Machine;
@@ -29,13 +29,7 @@ impl Machine {
             return;
         }
 
-        let stoppable = started_nodes(pool, region, facts).filter(|(node, _)| {
-            !self.lost.contains(&node.id)
-                && is_stoppable(node, pool, facts)
-                && !self.is_stop_delayed(&node.id, pool, region, facts)
-        });
-        // Prefer a node that is not usable, and then the node that was started last.
-        let Some((node, _)) = stoppable.max_by_key(|(node, plan_id)| (!is_usable(node, facts), *plan_id)) else {
+        let Some(node) = self.select_surplus_node(pool, region, facts) else {
             return;
         };
 
@@ -61,5 +55,16 @@ impl Machine {
         let mut request = scaling_request(PlanKind::Stop, Some(node), pool, region, reason);
         request.mode = Some(mode);
         self.request_plan(&request, facts, now, out);
+    }
+
+    /// Selects a started node that can be stopped now. Prefers an unusable node, and then the node that started last.
+    fn select_surplus_node<'a>(&self, pool: &'a Pool, region: &RegionName, facts: &Facts<'_>) -> Option<&'a Node> {
+        let stoppable = started_nodes(pool, region, facts).filter(|(node, _)| {
+            !self.lost.contains(&node.id)
+                && is_stoppable(node, pool, facts)
+                && !self.is_stop_delayed(&node.id, pool, region, facts)
+        });
+        let (node, _) = stoppable.max_by_key(|(node, start_plan_id)| (!is_usable(node, facts), *start_plan_id))?;
+        Some(node)
     }
 }

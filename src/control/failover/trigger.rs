@@ -26,6 +26,32 @@ struct TriggerTimer {
     seen: Instant,
 }
 
+impl TriggerTimer {
+    /// Returns the reason for a move if `trigger` has held for at least `delay`.
+    fn reason_if_due(
+        self,
+        trigger: &'static str,
+        finding: String,
+        delay: Duration,
+        now: Instant,
+    ) -> Option<PlanReason> {
+        let lasted = now.saturating_duration_since(self.since);
+        if lasted < delay {
+            return None;
+        }
+        let evidence = if delay.is_zero() {
+            finding
+        } else {
+            format!("{finding}, for {} s", lasted.as_secs())
+        };
+        Some(PlanReason {
+            trigger,
+            evidence,
+            lasted,
+        })
+    }
+}
+
 /// Current state of a trigger that can move a node.
 #[derive(Debug)]
 enum TriggerState {
@@ -39,6 +65,19 @@ impl TriggerState {
     /// Creates the state from an explanation: the trigger holds if there is one.
     fn from_explanation(words: Option<String>) -> Self {
         words.map_or(Self::No, Self::Holds)
+    }
+
+    /// Starts, continues or stops the timer of a trigger that is in this state. `None` is a timer that does not run.
+    fn next_timer(&self, previous: Option<TriggerTimer>, now: Instant) -> Option<TriggerTimer> {
+        match self {
+            Self::Holds(_) => Some(TriggerTimer {
+                since: previous.map_or(now, |timer| timer.since),
+                seen: now,
+            }),
+            Self::No => None,
+            // A short gap in the measurements does not reset the timer.
+            Self::NotKnown => previous.filter(|timer| now.saturating_duration_since(timer.seen) < MISSING_MAX),
+        }
     }
 }
 
@@ -168,47 +207,27 @@ impl TriggerTimers {
         }
     }
 
-    /// Evaluates all triggers for a node, and returns the reason to move it, if there is one.
+    /// Evaluates all triggers for a node, and returns the reason to move it from the first trigger that is due.
     pub(super) fn find_move_reason(
         &mut self,
         node: &NodeFacts,
         failover: &FailoverPolicy,
         now: Instant,
     ) -> Option<PlanReason> {
-        let mut reason = None;
+        let mut first_reason = None;
+        // The loop never ends early, because every timer must be updated.
         for (row, timer) in ROWS.iter().zip(&mut self.timers) {
-            let finding = match (row.sees)(node, failover) {
-                TriggerState::Holds(finding) => finding,
-                TriggerState::No => {
-                    *timer = None;
-                    continue;
-                }
-                // A short gap in the measurements does not reset the timer.
-                TriggerState::NotKnown => {
-                    *timer = timer.filter(|timer| now.saturating_duration_since(timer.seen) < MISSING_MAX);
-                    continue;
-                }
-            };
+            let state = (row.sees)(node, failover);
+            *timer = state.next_timer(*timer, now);
 
-            let timer = timer.get_or_insert(TriggerTimer { since: now, seen: now });
-            timer.seen = now;
-            let required_duration = (row.lasts)(failover);
-            let duration = now.saturating_duration_since(timer.since);
-            // The first trigger that is due gives the reason. The loop goes on to update the remaining timers.
-            if reason.is_none() && duration >= required_duration {
-                let evidence = if required_duration.is_zero() {
-                    finding
-                } else {
-                    format!("{finding}, for {} s", duration.as_secs())
-                };
-                reason = Some(PlanReason {
-                    trigger: row.name,
-                    evidence,
-                    lasted: duration,
-                });
+            if first_reason.is_none()
+                && let TriggerState::Holds(finding) = state
+                && let Some(running) = *timer
+            {
+                first_reason = running.reason_if_due(row.name, finding, (row.lasts)(failover), now);
             }
         }
-        reason
+        first_reason
     }
 
     /// Returns whether no trigger holds for the node.

@@ -23,32 +23,40 @@ impl Machine {
         now: Instant,
         out: &mut Vec<Output>,
     ) {
-        let regions = pool
-            .scaling
-            .as_ref()
-            .and_then(|scaling| scaling.regions.as_deref())
-            .unwrap_or_default();
-
-        // The cooldown between starts does not apply, but the pause after a failed one does.
-        let may_start = |region: &&RegionName| {
-            is_cooldown_over(pool, region, Duration::ZERO, &[PlanKind::Start], facts)
-                && !self.is_retry_delayed(PlanKind::Start, None, &pool.name, region)
-        };
-        // The lowest rank wins: regions that are not shifted come first, and among equals the preferred region.
-        let rank = |region: &&RegionName| (facts.managed.shifts.contains_key(*region), *region != preferred);
-        let is_waking = regions.iter().any(|region| self.has_plan_in(region, facts));
-
-        if pool.is_asleep()
-            && !is_waking
-            && let Some(region) = regions.iter().filter(may_start).min_by_key(rank)
-        {
-            let reason = PlanReason::new("request_waits", "a request waits, and the pool has no node".to_owned());
-            let mut request = scaling_request(PlanKind::Start, None, pool, region, reason);
-            request.ticket = Some(ticket);
-            self.request_plan(&request, facts, now, out);
-        } else {
+        let Some(region) = self.select_region_to_wake(pool, preferred, facts) else {
             let message = format!("pool \"{}\" has a node, or has to wait for another plan", pool.name);
             out.push(Output::refusal(ticket, OperationError::Unavailable { message }));
+            return;
+        };
+
+        let reason = PlanReason::new("request_waits", "a request waits, and the pool has no node".to_owned());
+        let mut request = scaling_request(PlanKind::Start, None, pool, region, reason);
+        request.ticket = Some(ticket);
+        self.request_plan(&request, facts, now, out);
+    }
+
+    /// Returns the region for the first node of a sleeping pool, or `None` if the pool is awake or has to wait.
+    fn select_region_to_wake<'a>(
+        &self,
+        pool: &'a Pool,
+        preferred: &RegionName,
+        facts: &Facts<'_>,
+    ) -> Option<&'a RegionName> {
+        let regions = pool.scaling.as_ref()?.regions.as_deref()?;
+        let has_plan = regions.iter().any(|region| self.has_plan_in(region, facts));
+        if has_plan || !pool.is_asleep() {
+            return None;
         }
+
+        // The cooldown between starts does not apply, but the pause after a failed start does.
+        let ready_regions = regions.iter().filter(|region| {
+            is_cooldown_over(pool, region, Duration::ZERO, &[PlanKind::Start], facts)
+                && !self.is_retry_delayed(PlanKind::Start, None, &pool.name, region)
+        });
+        // `false` sorts first: regions that are not shifted win, and among equals the preferred region.
+        ready_regions.min_by_key(|&region| {
+            let is_shifted = facts.managed.shifts.contains_key(region);
+            (is_shifted, region != preferred)
+        })
     }
 }

@@ -40,14 +40,7 @@ pub(super) fn combine_observations(mut parts: Vec<CheckObservation<'_>>) -> Obse
         };
     }
 
-    let has_same_vote = |part: &&CheckObservation<'_>| part.vote() == vote;
-    // A check that has run has a more useful text than one that has not.
-    let deciding = parts
-        .iter()
-        .filter(has_same_vote)
-        .find(|part| part.has_current_result())
-        .or_else(|| parts.iter().find(has_same_vote))
-        .or(parts.first());
+    let deciding = find_deciding_check(&parts, vote);
     let last_result = deciding.map_or_else(String::new, |deciding| match vote {
         Some(_) => format!("{}: {}", deciding.check.name, deciding.observation.last_result),
         None => deciding.observation.last_result.clone(),
@@ -55,10 +48,8 @@ pub(super) fn combine_observations(mut parts: Vec<CheckObservation<'_>>) -> Obse
 
     let reached_before = if vote == Some(Health::Down) {
         // For a node that is down, it matters only whether the failing checks have ever reached the node.
-        parts
-            .iter()
-            .filter(has_same_vote)
-            .any(|part| part.observation.reached_before)
+        let mut failing = parts.iter().filter(|part| part.vote() == Some(Health::Down));
+        failing.any(|part| part.observation.reached_before)
     } else {
         parts.iter().any(|part| part.observation.reached_before)
     };
@@ -78,6 +69,21 @@ pub(super) fn combine_observations(mut parts: Vec<CheckObservation<'_>>) -> Obse
         checks_failed: observed().map(|observation| observation.checks_failed).sum(),
         streak: deciding.map_or(0, |deciding| deciding.observation.streak),
     }
+}
+
+/// Returns the check that best explains the combined `vote`, or the first check if no check has that vote.
+fn find_deciding_check<'p, 'c>(
+    parts: &'p [CheckObservation<'c>],
+    vote: Option<Health>,
+) -> Option<&'p CheckObservation<'c>> {
+    // A check with a current result has the most useful text.
+    if let Some(part) = parts
+        .iter()
+        .find(|part| part.vote() == vote && part.has_current_result())
+    {
+        return Some(part);
+    }
+    parts.iter().find(|part| part.vote() == vote).or(parts.first())
 }
 
 /// Returns the worst vote of the checks. Returns `None` while a critical check without a vote could make it worse.

@@ -13,7 +13,7 @@ use evenkeel_core::model::{NodeKey, Verdict};
 use evenkeel_core::peer_trunk::{Carrier, CarryError};
 use evenkeel_core::probe::ProbeError;
 use evenkeel_core::sys;
-use evenkeel_core::view::{NodeView, ViewCell};
+use evenkeel_core::view::{NodeView, PoolView, ViewCell};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -29,49 +29,77 @@ const RESPONSE_PAUSE: Duration = Duration::from_secs(60);
 /// Returns the child that closes the connections to dead nodes.
 pub fn dead_nodes_child(view: ViewCell) -> ChildSpec {
     ChildSpec::task("dead-nodes", view, |view| async move {
-        let mut down: HashSet<NodeKey> = HashSet::new();
-        let mut watched: HashSet<NodeKey> = HashSet::new();
-        let mut watchers = JoinSet::new();
+        let mut search = DeadNodeSearch::default();
         loop {
-            let current_view = view.load();
-            let down_before = std::mem::take(&mut down);
-            for pool in current_view.pools() {
-                let cut_when_down = pool.settings().cut_when_down;
-                // While all nodes are down, clients may connect to any of them. Once a node works again, those
-                // connections are closed too, so that the clients move to the working node.
-                let can_move_clients =
-                    cut_when_down && pool.instances.iter().any(|node| node.is_usable() && works(node));
-
-                for node in pool.instances.iter().filter(|node| !works(node)) {
-                    let is_down = node.state.verdict == Verdict::Down;
-                    let is_newly_down = is_down && !down_before.contains(&node.key) && !down.contains(&node.key);
-                    if is_down {
-                        down.insert(node.key);
-                    }
-
-                    if node.live.in_flight() == 0 {
-                        continue;
-                    }
-                    let must_close_now = cut_when_down && is_down && (is_newly_down || can_move_clients);
-                    if must_close_now {
-                        sys::spawn(close_connections(view.clone(), Arc::clone(node)));
-                    } else if !watched.contains(&node.key) {
-                        // The watcher closes the connections only if the machine stops responding.
-                        watched.insert(node.key);
-                        watchers.spawn(watch(view.clone(), Arc::clone(node)));
-                    }
-                }
-            }
-
-            drop(current_view);
+            search.search_pools(&view);
             sleep(SEARCH_INTERVAL).await;
-            while let Some(ended) = watchers.try_join_next() {
-                if let Ok(key) = ended {
-                    watched.remove(&key);
-                }
-            }
+            search.forget_ended_watchers();
         }
     })
+}
+
+/// State of the periodic search for nodes that do not work.
+#[derive(Default)]
+struct DeadNodeSearch {
+    /// Nodes that the current search has found down.
+    down: HashSet<NodeKey>,
+    /// Nodes that the previous search found down.
+    previously_down: HashSet<NodeKey>,
+    /// Nodes that have a task in `watchers`.
+    watched: HashSet<NodeKey>,
+    watchers: JoinSet<NodeKey>,
+}
+
+impl DeadNodeSearch {
+    fn search_pools(&mut self, view: &ViewCell) {
+        let current_view = view.load();
+        self.previously_down = std::mem::take(&mut self.down);
+        for pool in current_view.pools() {
+            self.search_pool(pool, view);
+        }
+    }
+
+    /// Closes the connections to each node of `pool` that does not work, or starts to watch its machine.
+    fn search_pool(&mut self, pool: &PoolView, view: &ViewCell) {
+        let cut_when_down = pool.settings().cut_when_down;
+        // While all nodes are down, clients may connect to any of them. Once a node works again, those connections are
+        // closed too, so that the clients move to the working node.
+        let can_move_clients = cut_when_down && pool.instances.iter().any(|node| node.is_usable() && works(node));
+
+        for node in pool.instances.iter().filter(|node| !works(node)) {
+            let must_close_now = if node.state.verdict == Verdict::Down {
+                let is_newly_down = self.record_down(node.key);
+                can_move_clients || (cut_when_down && is_newly_down)
+            } else {
+                false
+            };
+
+            if node.live.in_flight() == 0 {
+                continue;
+            }
+            if must_close_now {
+                sys::spawn(close_connections(view.clone(), Arc::clone(node)));
+            } else if !self.watched.contains(&node.key) {
+                // The watcher closes the connections only if the machine stops responding.
+                self.watched.insert(node.key);
+                self.watchers.spawn(watch(view.clone(), Arc::clone(node)));
+            }
+        }
+    }
+
+    /// Records that a node is down. Returns true if neither this search nor the previous one knew that.
+    fn record_down(&mut self, key: NodeKey) -> bool {
+        let is_new_in_this_search = self.down.insert(key);
+        is_new_in_this_search && !self.previously_down.contains(&key)
+    }
+
+    fn forget_ended_watchers(&mut self) {
+        while let Some(ended) = self.watchers.try_join_next() {
+            if let Ok(key) = ended {
+                self.watched.remove(&key);
+            }
+        }
+    }
 }
 
 /// Returns false if the node is down, or cannot be reached from here.
@@ -118,14 +146,14 @@ async fn responds(node: &NodeView) -> bool {
 
     for address in &node.addresses {
         let connecting = sys::connect_to_node(&node.settings().address.host, *address);
-        let is_silent = match timeout(CONNECT_TIMEOUT, connecting).await {
-            Ok(Ok(_stream)) => false,
-            Ok(Err(error)) => matches!(
-                ProbeError::of_connect(&error),
-                ProbeError::TimedOut(_) | ProbeError::Unreachable(_)
-            ),
-            Err(_elapsed) => true,
+        let Ok(connect_result) = timeout(CONNECT_TIMEOUT, connecting).await else {
+            continue;
         };
+        let Err(error) = connect_result else { return true };
+        let is_silent = matches!(
+            ProbeError::of_connect(&error),
+            ProbeError::TimedOut(_) | ProbeError::Unreachable(_)
+        );
         if !is_silent {
             return true;
         }

@@ -17,7 +17,7 @@ use evenkeel_cluster::state::State;
 use evenkeel_cluster::supervise::{ChildSpec, next_change};
 use evenkeel_core::model::{Event, Node, Term};
 use evenkeel_core::sys;
-use evenkeel_core::view::View;
+use evenkeel_core::view::{PoolView, View};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -149,17 +149,9 @@ impl Part for Failover {
             leading.evaluate_at = now + EVALUATION_INTERVAL;
         }
 
-        // An operation is dropped if its operator no longer waits for the response.
-        leading
-            .waiting
-            .retain(|(ticket, _)| leading.tickets.get(ticket).is_some_and(|reply| !reply.is_closed()));
-        // Operations wait until every peer was asked for its report, because drivers may be unknown before that.
-        if self.reports.has_asked(&state.members) {
-            for (ticket, operation) in std::mem::take(&mut leading.waiting) {
-                self.run_machine(Some(Input::Operate { ticket, operation }), step);
-            }
-        }
-        if is_evaluation_due {
+        self.run_waiting_operations(&state, step);
+        // An evaluation needs an up-to-date catalog.
+        if is_evaluation_due && self.has_work() && !state.lags() {
             self.run_machine(None, step);
         }
         self.leading.as_ref().map(|leading| leading.evaluate_at)
@@ -222,6 +214,22 @@ impl Failover {
         self.tickets_given += 1;
         leading.tickets.insert(self.tickets_given, reply);
         leading.waiting.push((self.tickets_given, operation));
+    }
+
+    /// Passes the queued requests of operators to the machine.
+    fn run_waiting_operations(&mut self, state: &State, step: &mut FailoverStep) {
+        let Some(leading) = &mut self.leading else { return };
+        // An operation is dropped if its operator no longer waits for the response.
+        leading
+            .waiting
+            .retain(|(ticket, _)| leading.tickets.get(ticket).is_some_and(|reply| !reply.is_closed()));
+
+        // Operations wait until every peer was asked for its report, because drivers may be unknown before that.
+        if self.reports.has_asked(&state.members) {
+            for (ticket, operation) in std::mem::take(&mut leading.waiting) {
+                self.run_machine(Some(Input::Operate { ticket, operation }), step);
+            }
+        }
     }
 
     /// Returns the interval at which this peer requests the reports of all peers; `None`: it does not need them.
@@ -298,20 +306,15 @@ impl Failover {
         })
     }
 
-    /// Runs the machine with the current facts, and carries out its outputs.
+    /// Lets the machine handle `input`, if any, and evaluate the current facts. Then carries out its outputs.
     fn run_machine(&mut self, input: Option<Input>, step: &mut FailoverStep) {
         let state = Arc::clone(&step.state);
         let now = step.now;
-        // An input is always handled. A periodic evaluation needs work to do and an up-to-date catalog.
-        if input.is_none() && (!self.has_work() || state.lags()) {
-            return;
-        }
-
         let view = self.context.view.load();
         let Some(common_facts) = self.facts(&state, &view) else {
             return;
         };
-        let Some(leading) = &mut self.leading else { return };
+        let Some(leading) = &self.leading else { return };
         let facts = Facts {
             term: leading.term,
             executors: executor_facts(&self.reports.latest, &state.members),
@@ -327,28 +330,35 @@ impl Failover {
         outputs.extend(self.machine.tick(&facts, now));
 
         for output in outputs {
-            match output {
-                Output::Tell(happened) => {
-                    self.rejections_recorded += 1;
-                    let own = self.context.own.id.clone();
-                    let id = format!("{own}-{}-{}", facts.term, self.rejections_recorded);
-                    self.context.events.push(Event {
-                        id,
-                        at_ms: facts.wall_now_ms,
-                        peer: own,
-                        happened,
-                    });
+            self.carry_out(output, &facts, step);
+        }
+    }
+
+    /// Records an event or replies to an operator at once. Any other output runs in a task of its own.
+    fn carry_out(&mut self, output: Output, facts: &Facts<'_>, step: &mut FailoverStep) {
+        match output {
+            Output::Tell(happened) => {
+                self.rejections_recorded += 1;
+                let own = self.context.own.id.clone();
+                let id = format!("{own}-{}-{}", facts.term, self.rejections_recorded);
+                self.context.events.push(Event {
+                    id,
+                    at_ms: facts.wall_now_ms,
+                    peer: own,
+                    happened,
+                });
+            }
+            Output::Reply { ticket, answered } => {
+                if let Some(leading) = &mut self.leading
+                    && let Some(reply) = leading.tickets.remove(&ticket)
+                {
+                    // The operator may have disconnected.
+                    let _ = reply.send(answered);
                 }
-                Output::Reply { ticket, answered } => {
-                    if let Some(reply) = leading.tickets.remove(&ticket) {
-                        // The operator may have disconnected.
-                        let _ = reply.send(answered);
-                    }
-                }
-                output => {
-                    let performing = self.runner.clone().perform(output, leading.term);
-                    step.spawn_as_leader(async { performing.await.map(FailoverEvent::Done) });
-                }
+            }
+            output => {
+                let performing = self.runner.clone().perform(output, facts.term);
+                step.spawn_as_leader(async { performing.await.map(FailoverEvent::Done) });
             }
         }
     }
@@ -385,7 +395,6 @@ const WAKE_INTERVAL: Duration = Duration::from_millis(100);
 pub fn wake_child(handle: &FailoverHandle) -> ChildSpec {
     ChildSpec::task("wake-pools", handle.clone(), |handle| async move {
         let view = &handle.context().view;
-        let region = &handle.context().own.region;
         let mut catalogs = view.catalogs();
         loop {
             let asleep: Vec<_> = view
@@ -395,26 +404,7 @@ pub fn wake_child(handle: &FailoverHandle) -> ChildSpec {
                 .cloned()
                 .collect();
 
-            let mut wake_calls = JoinSet::new();
-            for pool in &asleep {
-                let was_wanted = pool.live.is_wanted.swap(false, Relaxed);
-                if !was_wanted {
-                    continue;
-                }
-                let what = OperationAction::Wake {
-                    pool: pool.settings().name.clone(),
-                    region: region.clone(),
-                };
-                let operation = ManualOperation {
-                    what,
-                    by: String::new(),
-                    evidence: None,
-                };
-                let handle = handle.clone();
-                // A refusal needs no handling: client requests that still wait set `is_wanted` again.
-                wake_calls.spawn(async move { handle.operate(operation).await });
-            }
-            wake_calls.join_all().await;
+            wake_wanted_pools(&handle, &asleep).await;
 
             if asleep.is_empty() {
                 next_change(&mut catalogs).await;
@@ -423,4 +413,28 @@ pub fn wake_child(handle: &FailoverHandle) -> ChildSpec {
             }
         }
     })
+}
+
+/// Asks the leader to wake each sleeping pool for which a request has waited since the last call.
+async fn wake_wanted_pools(handle: &FailoverHandle, asleep: &[Arc<PoolView>]) {
+    let mut wake_calls = JoinSet::new();
+    for pool in asleep {
+        let was_wanted = pool.live.is_wanted.swap(false, Relaxed);
+        if !was_wanted {
+            continue;
+        }
+        let what = OperationAction::Wake {
+            pool: pool.settings().name.clone(),
+            region: handle.context().own.region.clone(),
+        };
+        let operation = ManualOperation {
+            what,
+            by: String::new(),
+            evidence: None,
+        };
+        let handle = handle.clone();
+        // A refusal needs no handling: client requests that still wait set `is_wanted` again.
+        wake_calls.spawn(async move { handle.operate(operation).await });
+    }
+    wake_calls.join_all().await;
 }
