@@ -254,19 +254,21 @@ impl TrafficWindow {
         }
 
         // If a pool has rejected no client within `ROOM_AFTER`, its older rejections no longer count.
-        let recent = self
-            .parts
-            .iter()
-            .filter(|(started, _)| now.saturating_duration_since(*started) <= ROOM_AFTER);
         for (name, traffic) in &mut pools {
-            let mut recent_traffic = recent.clone().filter_map(|(_, part)| part.get(name));
-            let has_room_again = recent_traffic.all(|traffic| traffic.turned_away == 0);
-            if has_room_again {
+            if !self.has_recent_rejections(name, now) {
                 traffic.turned_away = 0;
                 traffic.turned_away_by = RejectionCauses::default();
             }
         }
         pools
+    }
+
+    fn has_recent_rejections(&self, pool: &PoolName, now: Instant) -> bool {
+        self.parts
+            .iter()
+            .filter(|(started, _)| now.saturating_duration_since(*started) <= ROOM_AFTER)
+            .filter_map(|(_, part)| part.get(pool))
+            .any(|traffic| traffic.turned_away > 0)
     }
 }
 

@@ -135,8 +135,9 @@ impl Webhook {
             (None, true) => Transport::Tls,
             (None, false) => Transport::Plain,
         };
-        let tls = tls.of(&transport, InnerProtocol::Http, &address.host);
-        let tls = tls.map_err(|error| PostError::Tls(redact(&error)))?;
+        let tls_setup = tls
+            .of(&transport, InnerProtocol::Http, &address.host)
+            .map_err(|error| PostError::Tls(redact(&error)))?;
 
         let stream = http_client::connect(&address.host, address.port, names).await;
         let stream = stream.map_err(|error| match error.ip {
@@ -148,22 +149,24 @@ impl Webhook {
             .map(|peer| peer.ip().to_canonical().to_string())
             .unwrap_or_default();
 
-        let stream: BoxedStream = match tls {
+        let stream: BoxedStream = match tls_setup {
             None => Box::new(stream),
-            Some((config, name)) => match TlsConnector::from(config).connect(name.clone(), stream).await {
-                Ok(encrypted) => Box::new(encrypted),
-                Err(error) => return Err(handshake_error(&ClientHandshakeError::new(error, name), redactor)),
-            },
+            Some((config, name)) => {
+                let handshake = TlsConnector::from(config).connect(name.clone(), stream).await;
+                let encrypted =
+                    handshake.map_err(|error| handshake_error(&ClientHandshakeError::new(error, name), redactor))?;
+                Box::new(encrypted)
+            }
         };
 
         let request = self
             .build_request(id, body)
             .map_err(|error| PostError::Exchange(redact(&error)))?;
 
-        let response = http_client::send_request(stream, request).await;
-        response
-            .map(|response| (response, ip))
-            .map_err(|error| PostError::Exchange(redact(&error)))
+        let response = http_client::send_request(stream, request)
+            .await
+            .map_err(|error| PostError::Exchange(redact(&error)))?;
+        Ok((response, ip))
     }
 
     /// Builds the POST request. Configured headers replace default headers of the same name.

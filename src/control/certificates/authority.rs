@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use evenkeel_cluster::shared_entries::EntryScope;
+use evenkeel_cluster::shared_entries::{EntryScope, EntryTable};
 use evenkeel_core::http_client::{self, BoxError};
 use evenkeel_core::model::{AcmeAuthority, NodeAddress, Transport};
 use evenkeel_core::sys::{self, NameResolver};
@@ -88,22 +88,25 @@ impl AuthorityClient {
             only_return_existing: false,
         };
 
-        // Send the external account binding only if it is required: its key may be from another authority, and this
-        // authority may reject it.
-        let needs_binding = self.description().await?["externalAccountRequired"] == true;
-        let binding = if needs_binding {
-            store::read::<AccountBinding>(&table, store::BINDING)
-        } else {
-            None
-        };
-        let binding = binding.map(|binding| ExternalAccountKey::new(binding.key_id, &binding.key));
-
+        let binding = self.required_binding(&table).await?;
         let (account, credentials) = builder
             .create(&new_account, self.acme.directory.to_string(), binding.as_ref())
             .await?;
         let never_expires = u64::MAX;
         store::write(shared_entries, &name, &credentials, EntryScope::Saved, never_expires).await;
         Ok(account)
+    }
+
+    /// Returns the stored external account binding, but only if the authority requires a binding. The stored key may be
+    /// from another authority, and this authority may reject it.
+    async fn required_binding(&self, table: &EntryTable) -> Result<Option<ExternalAccountKey>, Error> {
+        let is_required = self.description().await?["externalAccountRequired"] == true;
+        if !is_required {
+            return Ok(None);
+        }
+
+        let binding = store::read::<AccountBinding>(table, store::BINDING);
+        Ok(binding.map(|binding| ExternalAccountKey::new(binding.key_id, &binding.key)))
     }
 
     /// Forgets an account that the authority no longer knows, so that the next order creates one.

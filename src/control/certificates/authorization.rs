@@ -1,11 +1,13 @@
 //! Proves the names of an order to the authority, and finds out which of them fail.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use evenkeel_core::model::{ChallengeKind, WantedCertificate};
 use evenkeel_core::sys;
 use evenkeel_core::tls::Challenge;
-use instant_acme::{AuthorizationState, AuthorizationStatus, ChallengeType, Error, Order, OrderStatus, RetryPolicy};
+use instant_acme::{
+    AuthorizationHandle, AuthorizationState, AuthorizationStatus, ChallengeType, Error, Order, OrderStatus, RetryPolicy,
+};
 use tokio::time::sleep;
 
 use super::challenges::PublishedAnswers;
@@ -67,21 +69,28 @@ impl<'a> Authorizer<'a> {
 
         self.start_validations(order).await?;
 
-        // This error is returned only if the order fails although no name has an error.
-        let mut order_error = Error::Other("the order is invalid".into());
-        if self.failed_names.is_empty() {
-            match order.poll_ready(&POLLING).await {
-                Ok(OrderStatus::Ready) => return Ok(()),
-                Ok(_) => {}
-                Err(error) => order_error = error,
-            }
-        }
+        let Err(order_error) = self.wait_until_ready(order).await else {
+            return Ok(());
+        };
 
         // The order itself does not say which names have failed, and why.
         self.collect_failures(order).await?;
         match self.first_error.take() {
             Some(name_error) => Err(silent_peer_error.unwrap_or(name_error)),
             None => Err(order_error.into()),
+        }
+    }
+
+    /// Waits until the authority has validated all names of the order. Fails at once if a name has already failed.
+    async fn wait_until_ready(&self, order: &mut Order) -> Result<(), Error> {
+        let invalid_order = || Error::Other("the order is invalid".into());
+        if !self.failed_names.is_empty() {
+            return Err(invalid_order());
+        }
+
+        match order.poll_ready(&POLLING).await? {
+            OrderStatus::Ready => Ok(()),
+            _ => Err(invalid_order()),
         }
     }
 
@@ -156,24 +165,37 @@ impl<'a> Authorizer<'a> {
 
         while let Some(mut authorization) = authorizations.next().await.transpose()? {
             let name = authorization.identifier().to_string();
+            if self.has_failed(&name) {
+                continue;
+            }
 
-            while !self.has_failed(&name) {
-                let state = authorization.refresh().await?;
-                if state.status == AuthorizationStatus::Valid {
-                    break;
-                }
-
-                if let Some(problem) = state.challenges.iter().find_map(|challenge| challenge.error.clone()) {
-                    let error = OrderError::Challenge(self.kind_for(state), problem.into());
-                    self.record_failure(name.clone(), error);
-                } else if state.status == AuthorizationStatus::Pending && sys::now() < deadline {
-                    sleep(SETTLE_PAUSE).await;
-                } else {
-                    break;
-                }
+            if let Some(error) = self.poll_for_challenge_error(&mut authorization, deadline).await? {
+                self.record_failure(name, error);
             }
         }
         Ok(())
+    }
+
+    /// Waits for the validation of one name, and returns the error of its challenge. Returns `None` if the validation
+    /// ends without such an error, or is still pending at `deadline`. Fails if a request to the authority fails.
+    async fn poll_for_challenge_error(
+        &self,
+        authorization: &mut AuthorizationHandle<'_>,
+        deadline: Instant,
+    ) -> Result<Option<OrderError>, Error> {
+        loop {
+            let state = authorization.refresh().await?;
+            if state.status == AuthorizationStatus::Valid {
+                return Ok(None);
+            }
+            if let Some(problem) = state.challenges.iter().find_map(|challenge| challenge.error.clone()) {
+                return Ok(Some(OrderError::Challenge(self.kind_for(state), problem.into())));
+            }
+            if state.status != AuthorizationStatus::Pending || sys::now() >= deadline {
+                return Ok(None);
+            }
+            sleep(SETTLE_PAUSE).await;
+        }
     }
 
     fn record_missing_records(&mut self, hosts: &[String]) {

@@ -180,7 +180,7 @@ async fn check_authority(
     let client = AuthorityClient::new(handle, acme);
     let (description, caa_records) = tokio::join!(
         timeout(REQUEST_TIMEOUT, client.description()),
-        allowed_authorities(name, resolver)
+        find_caa_restriction(name, resolver)
     );
     let cannot_reach = |why: &str| failed(format!("The authority {} cannot be reached: {why}.", acme.directory));
     let description = match description {
@@ -200,11 +200,12 @@ async fn check_authority(
         .flatten()
         .filter_map(|id| id.as_str())
         .collect();
-    let is_authority = |allowed: &String| identities.iter().any(|id| id.eq_ignore_ascii_case(allowed));
-    if let Some((domain, allowed)) = restriction
-        && let Some(id) = identities.first()
-        && !allowed.iter().any(is_authority)
+    // If the authority publishes no such name, the records cannot be checked.
+    if let Some(id) = identities.first()
+        && let Some(restriction) = restriction
+        && !restriction.allows_any(&identities)
     {
+        let domain = restriction.domain;
         return failed(format!(
             "The CAA records of {domain} do not allow the authority. Add one for \"{id}\"."
         ));
@@ -212,11 +213,22 @@ async fn check_authority(
     passed("The authority responds, and no CAA record is known to forbid it.".to_owned())
 }
 
-/// Returns the nearest domain with CAA records and the authorities that they allow; `None`: all are allowed (RFC 8659).
-async fn allowed_authorities(
-    name: &SiteName,
-    resolver: &NameResolver,
-) -> Result<Option<(String, Vec<String>)>, String> {
+/// The authorities that may issue certificates, according to the CAA records of a domain.
+struct CaaRestriction {
+    domain: String,
+    allowed: Vec<String>,
+}
+
+impl CaaRestriction {
+    fn allows_any(&self, identities: &[&str]) -> bool {
+        self.allowed
+            .iter()
+            .any(|allowed| identities.iter().any(|id| id.eq_ignore_ascii_case(allowed)))
+    }
+}
+
+/// Returns the restriction of the nearest domain with CAA records; `None`: all authorities are allowed (RFC 8659).
+async fn find_caa_restriction(name: &SiteName, resolver: &NameResolver) -> Result<Option<CaaRestriction>, String> {
     let host_and_parents = std::iter::successors(Some(name.host()), |domain| {
         domain.split_once('.').map(|(_, parent)| parent)
     });
@@ -226,18 +238,27 @@ async fn allowed_authorities(
             continue;
         }
 
-        let tag = if name.is_wildcard() && records.iter().any(|(tag, _)| tag == "issuewild") {
-            "issuewild"
-        } else {
-            "issue"
-        };
-        // Parameters may follow the authority: "letsencrypt.org; validationmethods=dns-01".
-        let values = records
-            .iter()
-            .filter(|(record_tag, _)| record_tag == tag)
-            .filter_map(|(_, value)| value.split(';').next());
-        let allowed: Vec<String> = values.map(|value| value.trim().to_owned()).collect();
-        return Ok((!allowed.is_empty()).then(|| (domain.to_owned(), allowed)));
+        let allowed = allowed_authorities(name, &records);
+        if allowed.is_empty() {
+            return Ok(None);
+        }
+        let domain = domain.to_owned();
+        return Ok(Some(CaaRestriction { domain, allowed }));
     }
     Ok(None)
+}
+
+/// Returns the authorities that CAA records list for a name. Each record is a tag and a value.
+fn allowed_authorities(name: &SiteName, records: &[(String, String)]) -> Vec<String> {
+    let tag = if name.is_wildcard() && records.iter().any(|(tag, _)| tag == "issuewild") {
+        "issuewild"
+    } else {
+        "issue"
+    };
+    // Parameters may follow the authority: "letsencrypt.org; validationmethods=dns-01".
+    let values = records
+        .iter()
+        .filter(|(record_tag, _)| record_tag == tag)
+        .filter_map(|(_, value)| value.split(';').next());
+    values.map(|value| value.trim().to_owned()).collect()
 }

@@ -193,18 +193,15 @@ fn waiting_certificates(table: &EntryTable) -> Vec<CompromisedCertificate> {
 async fn confirm_replacements(handle: &CertificateHandle, table: &EntryTable) -> Result<(), CompromiseError> {
     let shared_entries = &handle.shared_entries;
     let Some(in_use) = handle.installer.install(shared_entries).await else {
-        return Err(CompromiseError::NotConfirmed(
-            [shared_entries.context().own.id.clone()].into(),
-        ));
+        // The installation has failed, so this peer itself may still serve a compromised certificate.
+        let own_id = shared_entries.context().own.id.clone();
+        return Err(CompromiseError::NotConfirmed([own_id].into()));
     };
 
     let mut entries_to_confirm = Vec::new();
     let mut not_replaced = Vec::new();
     for (entry, certificate) in in_use {
-        let compromised_copy = table
-            .get(&entry)
-            .and_then(|secret| table.get(&compromised_name(&secret.value)));
-        if compromised_copy.is_some() {
+        if awaits_revocation(table, &entry) {
             not_replaced.extend(certificate.names().iter().map(ToString::to_string));
         }
         entries_to_confirm.push(entry);
@@ -224,6 +221,12 @@ async fn confirm_replacements(handle: &CertificateHandle, table: &EntryTable) ->
     } else {
         Err(CompromiseError::NotConfirmed(unconfirmed))
     }
+}
+
+/// Returns true if [`retire_certificates`] has saved a copy of the certificate in `entry`, for revoking it.
+fn awaits_revocation(table: &EntryTable, entry: &str) -> bool {
+    let Some(secret) = table.get(entry) else { return false };
+    table.get(&compromised_name(&secret.value)).is_some()
 }
 
 /// Returns the changes that remove a revoked certificate.

@@ -27,6 +27,13 @@ pub struct OrderedCertificate {
     pub(super) reduced: Option<Box<Self>>,
 }
 
+/// The reason why a certificate is late, and what users can do about it.
+struct Delay<'a> {
+    error: &'a str,
+    advice: &'a str,
+    since_ms: u64,
+}
+
 /// Lists the certificates of the catalog that have to be ordered.
 pub(super) fn list(catalog: &Catalog, table: &EntryTable, imports: &Imports) -> Vec<OrderedCertificate> {
     let Some(acme) = catalog.acme() else { return Vec::new() };
@@ -114,23 +121,13 @@ impl OrderedCertificate {
     /// Returns a problem if the orders of this certificate fail, or if its renewal is overdue. `is_served`: clients
     /// still get a valid certificate for its names.
     fn problem(&self, is_served: bool, now_ms: u64) -> Option<Problem> {
-        let overdue_since = self.status.overdue_since(now_ms);
-        let has_serious_failure = self.status.late(&self.directory, now_ms).is_some();
-        if !has_serious_failure && overdue_since.is_none() {
-            return None;
-        }
+        let Delay {
+            error,
+            advice,
+            since_ms,
+        } = self.find_delay(now_ms)?;
 
-        let failure = self.failure();
-        let (error, advice, since_ms) = match failure {
-            Some(failure) => (failure.error.as_str(), failure.advice.as_str(), failure.since_ms),
-            None => (
-                "no peer has ordered it",
-                "Check the peers with listeners, and their clocks.",
-                overdue_since?,
-            ),
-        };
-
-        let affected = match failure {
+        let affected = match self.failure() {
             Some(failure) if !failure.left_out.is_empty() => failure.left_out.clone(),
             _ => vec![self.wanted.name().to_owned()],
         };
@@ -153,5 +150,25 @@ impl OrderedCertificate {
             since_ms: Some(since_ms),
             ..Problem::new(ProblemCode::CertificateLate, message, advice)
         })
+    }
+
+    /// Returns why this certificate is late; `None` if it has no serious failure and its renewal is not overdue.
+    fn find_delay(&self, now_ms: u64) -> Option<Delay<'_>> {
+        let overdue_since = self.status.overdue_since(now_ms);
+        let has_serious_failure = self.status.late(&self.directory, now_ms).is_some();
+
+        match self.failure() {
+            Some(failure) if has_serious_failure || overdue_since.is_some() => Some(Delay {
+                error: failure.error.as_str(),
+                advice: failure.advice.as_str(),
+                since_ms: failure.since_ms,
+            }),
+            Some(_) => None,
+            None => overdue_since.map(|since_ms| Delay {
+                error: "no peer has ordered it",
+                advice: "Check the peers with listeners, and their clocks.",
+                since_ms,
+            }),
+        }
     }
 }

@@ -58,6 +58,7 @@ impl Part for Orders {
         self.look_at = self.look_at.min(step.now + Duration::from_millis(100));
     }
 
+    /// Starts tasks for certificates after each change and at an interval. Returns when to run again.
     fn advance(&mut self, step: &mut Step<TaskDone>) -> Option<Instant> {
         let catalog = Arc::clone(&step.state.applied.catalog);
         if self.slots.is_full() {
@@ -69,13 +70,20 @@ impl Part for Orders {
         let table = self.handle.shared_entries.table();
         let has_new_catalog = follow(&mut self.seen_catalog, &catalog);
         let has_new_secrets = follow(&mut self.seen_secrets, &table);
-        if !has_new_catalog && !has_new_secrets && step.now < self.look_at {
-            return Some(self.look_at);
+        if has_new_catalog || has_new_secrets || self.look_at <= step.now {
+            self.look_at = step.now + LOOK_INTERVAL;
+            self.start_tasks(acme, step);
         }
-        self.look_at = step.now + LOOK_INTERVAL;
+        Some(self.look_at)
+    }
+}
 
+impl Orders {
+    /// Adopts the certificate files of this peer. If this peer orders for the cluster, also starts the due steps.
+    fn start_tasks(&mut self, acme: &AcmeAuthority, step: &mut Step<TaskDone>) {
         let Some(is_orderer) = self.is_orderer(step) else {
-            return Some(self.look_at);
+            // This peer is not ready, or does not know enough of the cluster yet.
+            return;
         };
 
         let certificates = self.handle.list();
@@ -83,11 +91,8 @@ impl Part for Orders {
         if is_orderer {
             self.start_due_steps(&certificates, acme, step);
         }
-        Some(self.look_at)
     }
-}
 
-impl Orders {
     /// Returns whether this peer orders; `None` while it does not know enough of the cluster to do anything.
     fn is_orderer(&self, step: &Step<TaskDone>) -> Option<bool> {
         let shared_entries = &self.handle.shared_entries;

@@ -148,15 +148,7 @@ impl CertificateStatus {
             failure.left_out.clone_from(&previous.left_out);
         }
 
-        let valid_for_ms = self
-            .issued
-            .as_ref()
-            .and_then(|issued| issued.expires_ms.checked_sub(now_ms));
-        let longest_wait_ms = match valid_for_ms {
-            Some(valid_for_ms) if failure.left_out.is_empty() => (valid_for_ms / 4).clamp(RETRY_FIRST_MS, RETRY_MAX_MS),
-            // More attempts for a refused name would only exceed the limit for failed validations.
-            _ => RETRY_MAX_MS,
-        };
+        let longest_wait_ms = self.longest_retry_wait_ms(&failure, now_ms);
         let wait_ms = RETRY_FIRST_MS
             .saturating_mul(RETRY_FACTOR.saturating_pow(count))
             .min(longest_wait_ms);
@@ -170,6 +162,24 @@ impl CertificateStatus {
             not_before_ms: failure.not_before_ms.min(now_ms + RETRY_AFTER_MAX_MS),
             ..failure
         });
+    }
+
+    /// Returns the limit for the wait after a failure. The limit shrinks as the current certificate nears its expiry.
+    fn longest_retry_wait_ms(&self, failure: &OrderFailure, now_ms: u64) -> u64 {
+        let has_refused_names = !failure.left_out.is_empty();
+        if has_refused_names {
+            // More attempts for a refused name would only exceed the authority's limit for failed validations.
+            return RETRY_MAX_MS;
+        }
+
+        let valid_for_ms = self
+            .issued
+            .as_ref()
+            .and_then(|issued| issued.expires_ms.checked_sub(now_ms));
+        match valid_for_ms {
+            Some(valid_for_ms) => (valid_for_ms / 4).clamp(RETRY_FIRST_MS, RETRY_MAX_MS),
+            None => RETRY_MAX_MS,
+        }
     }
 
     /// Returns this status, corrected to match the certificate that this peer really has. The two are shared

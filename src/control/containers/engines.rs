@@ -189,7 +189,7 @@ impl ContainerEngines {
     }
 
     /// Queries the drivers of other peers. There is one query at a time: later callers share it, and it continues if
-    /// the first caller is gone.
+    /// the first caller is gone. Returns `None` if this peer has no link to other peers.
     fn query_remote_drivers(&self) -> Option<watch::Receiver<RemoteDrivers>> {
         self.context.link.as_ref()?;
 
@@ -205,6 +205,13 @@ impl ContainerEngines {
             }
         }
 
+        let receiver = self.start_remote_query();
+        *cached = Some(receiver.clone());
+        Some(receiver)
+    }
+
+    /// Asks all living peers for their drivers in the background. The receiver gets each response as it arrives.
+    fn start_remote_query(&self) -> watch::Receiver<RemoteDrivers> {
         let mut calls = self.context.call_each(
             &ReportRequest,
             living_peers(&self.context.state.load().peers),
@@ -221,8 +228,7 @@ impl ContainerEngines {
             }
             sender.send_modify(|state| state.completed_at = Some(sys::now()));
         });
-        *cached = Some(receiver.clone());
-        Some(receiver)
+        receiver
     }
 }
 

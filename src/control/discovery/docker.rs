@@ -188,6 +188,24 @@ impl DockerSource {
         own: &OwnPeer,
         choose: impl FnOnce(Vec<SocketAddr>) -> Option<SocketAddr>,
     ) -> Result<Place, String> {
+        let place = self.read_place_without_address(container, own)?;
+        if !container.is_running || container.is_healthy == Some(false) {
+            return Ok(place);
+        }
+
+        let CandidateAddresses { addresses, is_local } = self.find_addresses(container, own)?;
+        let address = choose(addresses).ok_or("it has neither an address nor a published port")?;
+        let through_peer = self.through_peer;
+        Ok(Place {
+            address: Some(address.into()),
+            is_local: is_local || through_peer,
+            through_peer,
+            ..place
+        })
+    }
+
+    /// Reads and validates the labels for the pool, site and weight of a container.
+    fn read_place_without_address(&self, container: &LabeledContainer, own: &OwnPeer) -> Result<Place, String> {
         let label = |name: &str| container.labels.get(name).map(|text| text.trim());
         let site = label(HOST).map(|hosts| self.read_site(hosts, container)).transpose()?;
         let pool = match (label(POOL), &site) {
@@ -206,23 +224,10 @@ impl DockerSource {
             None => Some(Weight::DEFAULT),
         };
         let weight = weight.ok_or_else(|| format!("its label {WEIGHT} is not a number from 1 to {}", Weight::MAX))?;
-        let place = Place {
+        Ok(Place {
             site,
             weight: weight.get(),
             ..Place::new(pool, None, own.region.clone())
-        };
-
-        if !container.is_running || container.is_healthy == Some(false) {
-            return Ok(place);
-        }
-        let CandidateAddresses { addresses, is_local } = self.find_addresses(container, own)?;
-        let address = choose(addresses).ok_or("it has neither an address nor a published port")?;
-        let through_peer = self.through_peer;
-        Ok(Place {
-            address: Some(address.into()),
-            is_local: is_local || through_peer,
-            through_peer,
-            ..place
         })
     }
 
@@ -284,15 +289,10 @@ impl DockerSource {
         }
 
         let published = published_addresses(container, port, external_ip.unwrap_or(loopback));
-        let network_ips = match container.labels.get(NETWORK) {
-            Some(name) => {
-                let ip = container.networks.get(name);
-                vec![ip.ok_or_else(|| format!("it is not on the network in {NETWORK}"))?]
-            }
-            None => container.networks.values().collect(),
-        };
+        let mut local_addresses = network_addresses(container, port)?;
 
-        // A peer without a cluster may run in a container itself, where the ports of the machine are not on loopback.
+        // Without an external IP, a published port would be reached over loopback, which fails if this peer runs in a
+        // container itself. With `through_peer`, other peers connect through this peer and need no published port.
         let prefers_published = external_ip.is_some() && !self.through_peer;
         if prefers_published
             && let Some(address) = published.iter().copied().find(|address| !own.is_local(address.ip()))
@@ -303,15 +303,25 @@ impl DockerSource {
             });
         }
 
-        let local_addresses = network_ips
-            .into_iter()
-            .map(|ip| SocketAddr::new(*ip, port))
-            .chain(published.first().copied());
+        local_addresses.extend(published.first().copied());
         let is_in_cluster = own.address.is_some();
         Ok(CandidateAddresses {
-            addresses: local_addresses.collect(),
+            addresses: local_addresses,
             is_local: is_in_cluster,
         })
+    }
+}
+
+/// Returns the address of a container in the network that its label names, or else its addresses in all networks.
+fn network_addresses(container: &LabeledContainer, port: u16) -> Result<Vec<SocketAddr>, String> {
+    let with_port = |ip: &IpAddr| SocketAddr::new(*ip, port);
+    let Some(name) = container.labels.get(NETWORK) else {
+        return Ok(container.networks.values().map(with_port).collect());
+    };
+
+    match container.networks.get(name) {
+        Some(ip) => Ok(vec![with_port(ip)]),
+        None => Err(format!("it is not on the network in {NETWORK}")),
     }
 }
 

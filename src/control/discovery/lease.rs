@@ -124,13 +124,7 @@ impl LeaseTable {
     fn set_report(&mut self, peer: PeerId, mut listings: Vec<Listing>, now: Instant) {
         listings.retain(|listing| !is_ended(&self.ended, listing));
         let old_leases = self.peers.remove(&peer).map(|entry| entry.leases).unwrap_or_default();
-        let is_unchanged = |new: &Listing| {
-            old_leases
-                .get(&new.source)
-                .is_some_and(|(old, _)| old.has_same_content(new))
-        };
-
-        if listings.len() != old_leases.len() || !listings.iter().all(is_unchanged) {
+        if !has_same_listings(&old_leases, &listings) {
             self.count_change(peer == self.own);
         }
 
@@ -154,25 +148,30 @@ impl LeaseTable {
     /// Adds listings of the silent `peer` that a third peer has passed on. Listings that the table already has stay as
     /// they are. Does nothing if `peer` still reports to this peer.
     pub(super) fn adopt(&mut self, peer: &PeerId, mut listings: Vec<Listing>, now: Instant) {
-        let entry = self.peers.get(peer);
-        let heard = match entry {
-            Some(entry) => Some(entry.heard),
-            // An unknown peer counts as having just become silent.
-            None => now.checked_sub(SILENCE_MAX),
-        };
-        let Some(heard) = heard else { return };
-        if *peer == self.own || now < heard + SILENCE_MAX {
+        if *peer == self.own {
             return;
         }
+        let Some(silent_since) = self.silent_since(peer, now) else {
+            return;
+        };
 
-        if let Some(entry) = entry {
+        if let Some(entry) = self.peers.get(peer) {
             listings.retain(|listing| !entry.leases.contains_key(&listing.source));
         }
         let existing_listings = self.report_of(peer);
         self.set_report(peer.clone(), [existing_listings, listings].concat(), now);
         // `set_report` has marked the peer as heard now, but it is still silent.
         if let Some(entry) = self.peers.get_mut(peer) {
-            entry.heard = heard;
+            entry.heard = silent_since;
+        }
+    }
+
+    /// Returns when a silent peer was last heard; `None` if it still reports.
+    fn silent_since(&self, peer: &PeerId, now: Instant) -> Option<Instant> {
+        match self.peers.get(peer) {
+            Some(entry) => (now >= entry.heard + SILENCE_MAX).then_some(entry.heard),
+            // An unknown peer counts as having just become silent.
+            None => now.checked_sub(SILENCE_MAX),
         }
     }
 
@@ -272,51 +271,22 @@ impl LeaseTable {
     /// Removes the instances and servers whose leases have ended, from the listings of this peer and of silent peers.
     /// The other peers expire their own listings. `passes_checks` says whether this peer reaches a node.
     pub(super) fn expire(&mut self, passes_checks: impl Fn(&NodeId) -> bool, now: Instant) {
-        let mut changed = Vec::new();
-        for (peer, PeerLeases { heard, leases }) in &mut self.peers {
-            let is_own = *peer == self.own;
-            let is_silent = !is_own && now >= *heard + SILENCE_MAX;
-            if !is_own && !is_silent {
-                continue;
-            }
-
-            let silent_since = is_silent.then_some(*heard);
-            let mut emptied_sources = Vec::new();
-            for (source, (listing, renewed)) in leases.iter_mut() {
-                let has_ended = lease_end(listing, *renewed, silent_since).is_some_and(|end| end <= now);
-                if !has_ended {
-                    continue;
-                }
-
-                let size_before = listing.size();
+        for (peer, entry) in &mut self.peers {
+            if *peer == self.own {
+                let expiry = entry.expire(None, |_| false, now);
+                self.changes += expiry.changed_listings;
+                self.own_changes += expiry.changed_listings;
+            } else if now >= entry.heard + SILENCE_MAX {
                 // Instances that still work outlive the silent peer that listed them.
-                listing
-                    .instances
-                    .retain(|instance| is_silent && passes_checks(&instance.id));
-                listing.servers.clear();
-                if listing.size() < size_before {
-                    changed.push(is_own);
-                }
-                if listing.size() > 0 {
-                    continue;
-                }
-
-                emptied_sources.push(source.clone());
-                // Remember the expiry, so that the silent peer cannot bring the registration back when it returns.
-                if is_silent && let Source::Registered(id) = &listing.source {
-                    self.expired.insert(id.clone(), listing.renewed_ms);
-                }
-            }
-            for source in &emptied_sources {
-                leases.remove(source);
+                let expiry = entry.expire(Some(entry.heard), &passes_checks, now);
+                self.changes += expiry.changed_listings;
+                // Remember the expiry, so that the silent peer cannot bring the registrations back when it returns.
+                self.expired.extend(expiry.removed_registrations);
             }
         }
 
         self.forget_oldest_expired();
         self.peers.retain(|_, entry| !entry.leases.is_empty());
-        for is_own in changed {
-            self.count_change(is_own);
-        }
     }
 
     /// Limits the number of expired registrations that are remembered.
@@ -391,6 +361,69 @@ impl LeaseTable {
         self.changes += 1;
         self.own_changes += u64::from(is_own);
     }
+}
+
+/// The result of expiring the leases of one peer.
+#[derive(Default)]
+struct Expiry {
+    /// Number of listings that have lost instances or servers.
+    changed_listings: u64,
+    /// Each removed registration, with the time of its last renewal.
+    removed_registrations: Vec<(NodeId, u64)>,
+}
+
+impl PeerLeases {
+    /// Expires the listings whose leases have ended, and removes those that become empty.
+    fn expire(
+        &mut self,
+        silent_since: Option<Instant>,
+        outlives_lease: impl Fn(&NodeId) -> bool,
+        now: Instant,
+    ) -> Expiry {
+        let mut expiry = Expiry::default();
+        let mut emptied_sources = Vec::new();
+        for (source, (listing, renewed)) in &mut self.leases {
+            let has_ended = lease_end(listing, *renewed, silent_since).is_some_and(|end| end <= now);
+            if !has_ended {
+                continue;
+            }
+
+            let has_changed = expire_listing(listing, &outlives_lease);
+            if has_changed {
+                expiry.changed_listings += 1;
+            }
+            if listing.size() == 0 {
+                emptied_sources.push((source.clone(), listing.renewed_ms));
+            }
+        }
+
+        for (source, renewed_ms) in emptied_sources {
+            self.leases.remove(&source);
+            if let Source::Registered(id) = source {
+                expiry.removed_registrations.push((id, renewed_ms));
+            }
+        }
+        expiry
+    }
+}
+
+/// Returns true if `listings` differ from the listings in `old_leases` at most by renewals.
+fn has_same_listings(old_leases: &BTreeMap<Source, (Listing, Instant)>, listings: &[Listing]) -> bool {
+    let is_unchanged = |new: &Listing| {
+        old_leases
+            .get(&new.source)
+            .is_some_and(|(old, _)| old.has_same_content(new))
+    };
+    listings.len() == old_leases.len() && listings.iter().all(is_unchanged)
+}
+
+/// Removes all servers from a listing whose lease has ended, and the instances that do not outlive the lease. Returns
+/// true if it has removed anything.
+fn expire_listing(listing: &mut Listing, outlives_lease: impl Fn(&NodeId) -> bool) -> bool {
+    let size_before = listing.size();
+    listing.instances.retain(|instance| outlives_lease(&instance.id));
+    listing.servers.clear();
+    listing.size() < size_before
 }
 
 fn is_ended(ended: &BTreeMap<Source, u64>, listing: &Listing) -> bool {

@@ -64,22 +64,31 @@ pub(super) fn merge(own: &PeerId, leases: &[Lease<'_>]) -> Discovered {
         }
     }
 
-    for (host, (_, place, site)) in &host_owners {
+    add_sites(&host_owners, &mut discovered);
+    for (name, http2) in speaks_http2 {
+        discovered.pools.push(undeclared_pool(name.clone(), http2));
+    }
+    add_servers(leases, &mut discovered);
+    discovered
+}
+
+/// Adds the pools and routes for the hosts that containers have claimed.
+fn add_sites(host_owners: &Owners<'_>, discovered: &mut Discovered) {
+    for (host, (_, place, site)) in host_owners {
         let Ok(catalog) = site.to_catalog(host, &place.pool) else {
             continue;
         };
         discovered.pools.extend_from_slice(catalog.pools());
         discovered.routes.extend_from_slice(catalog.routes());
     }
-    for (name, http2) in speaks_http2 {
-        discovered.pools.push(undeclared_pool(name.clone(), http2));
-    }
+}
 
+/// Adds the servers of all listings. Skips a listing whose servers are invalid.
+fn add_servers(leases: &[Lease<'_>], discovered: &mut Discovered) {
     let with_servers = leases.iter().filter(|lease| !lease.listing.servers.is_empty());
     for catalog in with_servers.filter_map(|lease| read_parts(json!({ "server": lease.listing.servers })).ok()) {
         discovered.servers.extend_from_slice(catalog.servers());
     }
-    discovered
 }
 
 /// Returns all instances that run, in the order of their creation.
@@ -100,17 +109,18 @@ fn decide<'a>(
 ) -> Vec<(InstanceStatus, Option<&'a Place>)> {
     let mut statuses = Vec::new();
     for (lease, instance) in distinct_instances(own, leases) {
-        let place = instance.place.as_ref();
-        let claimed = match place {
+        let claimed = match &instance.place {
             Ok(place) => claim_hosts(&instance.id, place, owners),
             Err(reason) => Err(reason.clone()),
         };
+
+        let place = instance.place.as_ref().ok();
         // An instance without an address gets no status, but keeps the hosts that it has just claimed.
-        if place.is_ok_and(|place| place.address.is_none()) {
+        if place.is_some_and(|place| place.address.is_none()) {
             continue;
         }
 
-        let is_local = place.is_ok_and(|place| place.is_local && !place.through_peer);
+        let is_local = place.is_some_and(|place| place.is_local && !place.through_peer);
         let refusal = match claimed {
             Err(reason) => Some(reason),
             Ok(()) if is_local && lease.peer != own => {
@@ -122,15 +132,15 @@ fn decide<'a>(
 
         let status = InstanceStatus {
             id: instance.id.clone(),
-            pool: place.ok().map(|place| place.pool.clone()),
-            address: place.ok().and_then(|place| place.address.clone()),
+            pool: place.map(|place| place.pool.clone()),
+            address: place.and_then(|place| place.address.clone()),
             source: lease.listing.source.clone(),
             peer: lease.peer.clone(),
             is_local,
             until: lease.until,
             refusal,
         };
-        statuses.push((status, place.ok()));
+        statuses.push((status, place));
     }
     statuses
 }

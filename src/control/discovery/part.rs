@@ -51,6 +51,15 @@ struct SentListings {
     is_in_flight: bool,
 }
 
+impl SentListings {
+    fn is_next_report_due(&self, current_version: (u64, u64), now: Instant) -> bool {
+        if self.is_in_flight {
+            return false;
+        }
+        self.version != current_version || self.repeats_at.is_some_and(|at| at <= now)
+    }
+}
+
 impl Part for DiscoveryPart {
     const NAME: &'static str = "discovery";
     type Setup = DiscoveryHandle;
@@ -87,7 +96,8 @@ impl Part for DiscoveryPart {
         let mut table = handle.lock_table();
 
         self.end_revived_registrations(&mut table, step);
-        if follow(&mut self.shared_entries, &handle.shared_entries.table()) {
+        let has_new_entries = follow(&mut self.shared_entries, &handle.shared_entries.table());
+        if has_new_entries {
             table.set_ended(read_ended(&self.shared_entries));
         }
 
@@ -103,14 +113,9 @@ impl Part for DiscoveryPart {
             self.follow_up_silent_peers(&table, step);
         }
 
-        let has_changed = self.merged_changes != Some(table.changes);
         let next_merge_at = self.merged_at + MERGE_PAUSE;
-        // If peers have rival listings of one source, a mere renewal can change which listing counts.
-        if next_merge_at <= now && (has_changed || (is_tick && table.has_rivals())) {
-            self.merge_into_catalog(&table, step);
-            if has_changed && table.changes > 0 {
-                handle.saved.send_replace(Arc::new(table.reports()));
-            }
+        if next_merge_at <= now {
+            self.merge_and_save_changes(&table, is_tick, step);
         }
 
         let is_merged = self.merged_changes == Some(table.changes);
@@ -123,10 +128,8 @@ impl Part for DiscoveryPart {
             self.send_reports(own_changes, step);
         }
 
-        let is_repeating = self.sent.values().any(|sent| sent.repeats_at.is_some());
-        let needs_tick = has_leases || is_repeating;
         if is_merged {
-            needs_tick.then_some(self.next_tick_at)
+            self.next_needed_tick(has_leases)
         } else {
             Some(next_merge_at)
         }
@@ -170,6 +173,26 @@ impl DiscoveryPart {
         }
     }
 
+    /// Returns the time of the next tick; `None` if there is no lease to check and no report to repeat.
+    fn next_needed_tick(&self, has_leases: bool) -> Option<Instant> {
+        let is_repeating = self.sent.values().any(|sent| sent.repeats_at.is_some());
+        (has_leases || is_repeating).then_some(self.next_tick_at)
+    }
+
+    /// Updates the catalog if it may be outdated, and saves the listings if they have changed.
+    fn merge_and_save_changes(&mut self, table: &LeaseTable, is_tick: bool, step: &Step<Event>) {
+        let has_changed = self.merged_changes != Some(table.changes);
+        if has_changed {
+            self.merge_into_catalog(table, step);
+            if table.changes > 0 {
+                self.handle.saved.send_replace(Arc::new(table.reports()));
+            }
+        } else if is_tick && table.has_rivals() {
+            // If peers have different listings of one source, a mere renewal can change which listing counts.
+            self.merge_into_catalog(table, step);
+        }
+    }
+
     /// Replaces the discovered parts of the catalog with the current listings.
     fn merge_into_catalog(&mut self, table: &LeaseTable, step: &Step<Event>) {
         let now = step.now;
@@ -196,31 +219,31 @@ impl DiscoveryPart {
 
         for row in living() {
             let version = (row.incarnation, changes);
-            let is_due = |sent: &SentListings| sent.version != version || sent.repeats_at.is_some_and(|at| at <= now);
             let last_report = self.sent.get(&row.id);
-            let should_send = last_report.is_none_or(|sent| !sent.is_in_flight && is_due(sent));
-            if !should_send {
-                continue;
+            if last_report.is_none_or(|sent| sent.is_next_report_due(version, now)) {
+                self.send_report(row.id.clone(), version, step);
             }
-
-            let listings = self.handle.lock_table().report_of(&self.handle.own.peer);
-            let repeats_at = (!listings.is_empty()).then_some(now + REPORT_INTERVAL);
-            self.sent.insert(
-                row.id.clone(),
-                SentListings {
-                    version,
-                    repeats_at,
-                    is_in_flight: true,
-                },
-            );
-
-            let response = self
-                .handle
-                .context
-                .call(&row.id, DiscoveryRequest::Report(listings), REPORT_TIMEOUT);
-            let peer = row.id.clone();
-            step.spawn(async { Event::Sent(peer, response.await.is_some()) });
         }
+    }
+
+    /// Sends the listings of this peer to `peer`, and records the report as in flight.
+    fn send_report(&mut self, peer: PeerId, version: (u64, u64), step: &mut Step<Event>) {
+        let listings = self.handle.lock_table().report_of(&self.handle.own.peer);
+        let repeats_at = (!listings.is_empty()).then_some(step.now + REPORT_INTERVAL);
+        self.sent.insert(
+            peer.clone(),
+            SentListings {
+                version,
+                repeats_at,
+                is_in_flight: true,
+            },
+        );
+
+        let response = self
+            .handle
+            .context
+            .call(&peer, DiscoveryRequest::Report(listings), REPORT_TIMEOUT);
+        step.spawn(async { Event::Sent(peer, response.await.is_some()) });
     }
 }
 

@@ -213,26 +213,15 @@ impl Directory {
         family: AddressFamily,
         region: &RegionName,
     ) -> RegionOutcome {
-        let has_address = |addresses: &[IpAddr]| match family {
-            AddressFamily::V4 => addresses.iter().any(IpAddr::is_ipv4),
-            // The IPv6 table also counts the nodes and peers that have only IPv4 addresses.
-            AddressFamily::V6 => !addresses.is_empty(),
-        };
-
-        let Some(pool_name) = &name.settings.pool else {
+        match &name.settings.pool {
+            Some(pool_name) => self.explain_missing_nodes(pool_name, family, region),
             // A name without a pool stands for the peers.
-            let has_peer = self
-                .peers
-                .iter()
-                .any(|peer| peer.region == *region && has_address(&peer.addresses));
-            return if !has_peer {
-                RegionOutcome::NoAddress
-            } else if self.dead.contains(region) {
-                RegionOutcome::Lost
-            } else {
-                RegionOutcome::LowerRank
-            };
-        };
+            None => self.explain_missing_peers(family, region),
+        }
+    }
+
+    /// Returns why answers have no node of a pool in `region`.
+    fn explain_missing_nodes(&self, pool_name: &PoolName, family: AddressFamily, region: &RegionName) -> RegionOutcome {
         let Some(pool) = self.view.pool(pool_name) else {
             return RegionOutcome::NoAddress;
         };
@@ -241,7 +230,7 @@ impl Directory {
         let mut outcome = RegionOutcome::NoAddress;
         for node in pool.instances.iter() {
             let is_in_region = node.settings().region.as_ref().unwrap_or(own_region) == region;
-            if is_in_region && has_address(first_address(node).as_slice()) {
+            if is_in_region && is_eligible_for_table(family, first_address(node).as_slice()) {
                 let (_, lost_reason) = self.rank_node(node, region);
                 if lost_reason.is_some() {
                     return RegionOutcome::Lost;
@@ -250,6 +239,21 @@ impl Directory {
             }
         }
         outcome
+    }
+
+    /// Returns why answers have no peer in `region`.
+    fn explain_missing_peers(&self, family: AddressFamily, region: &RegionName) -> RegionOutcome {
+        let has_peer = self
+            .peers
+            .iter()
+            .any(|peer| peer.region == *region && is_eligible_for_table(family, &peer.addresses));
+        if !has_peer {
+            RegionOutcome::NoAddress
+        } else if self.dead.contains(region) {
+            RegionOutcome::Lost
+        } else {
+            RegionOutcome::LowerRank
+        }
     }
 }
 
@@ -266,6 +270,15 @@ fn parent_names(settings: &DnsSettings) -> HashMap<Vec<u8>, Duration> {
         }
     }
     parents
+}
+
+/// Returns true if a node or peer with these addresses can be in the address table of `family`.
+fn is_eligible_for_table(family: AddressFamily, addresses: &[IpAddr]) -> bool {
+    match family {
+        AddressFamily::V4 => addresses.iter().any(IpAddr::is_ipv4),
+        // The IPv6 table also counts the nodes and peers that have only IPv4 addresses.
+        AddressFamily::V6 => !addresses.is_empty(),
+    }
 }
 
 /// Returns the address of a node that answers can have. A check succeeds if one address responds, and that one becomes

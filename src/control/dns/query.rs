@@ -385,11 +385,7 @@ fn find_client_subnet(mut options: &[u8]) -> Option<Option<QuerySubnet>> {
 fn read_subnet(option: &[u8]) -> Option<QuerySubnet> {
     let (&[family_high, family, prefix, scope], address) = option.split_first_chunk::<4>()?;
     let bits = usize::from(prefix);
-    let bits_in_last_byte = bits % 8;
-    let is_padded_with_zeros =
-        bits_in_last_byte == 0 || address.last().is_some_and(|last| last << bits_in_last_byte == 0);
-    let is_truncated = address.len() == bits.div_ceil(8) && is_padded_with_zeros;
-    if family_high != 0 || scope != 0 || !is_truncated {
+    if family_high != 0 || scope != 0 || !is_truncated_to_prefix(address, bits) {
         return None;
     }
 
@@ -406,6 +402,17 @@ fn read_subnet(option: &[u8]) -> Option<QuerySubnet> {
         option: option.to_vec(),
         address,
     })
+}
+
+/// Returns true if `address` has just enough bytes for the prefix, and all bits after the prefix are zero.
+fn is_truncated_to_prefix(address: &[u8], prefix_bits: usize) -> bool {
+    if address.len() != prefix_bits.div_ceil(8) {
+        return false;
+    }
+
+    // The shift drops the bits of the prefix and leaves the padding.
+    let bits_in_last_byte = prefix_bits % 8;
+    bits_in_last_byte == 0 || address.last().is_some_and(|last| last << bits_in_last_byte == 0)
 }
 
 #[cfg(test)]

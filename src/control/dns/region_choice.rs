@@ -133,28 +133,17 @@ pub(super) fn choose_region<'r>(
             continue;
         };
 
-        let shift = conditions.regions.shifts().iter().find(|shift| shift.region == *name);
-        // A shift affects only a share of the clients, which is drawn at random.
-        let applied_shift = shift.filter(|shift| rng.fraction() >= shift.stays.part());
-        // There is a fallback as soon as one region has turned the client away.
+        // A guest is a client that an earlier region has turned away.
         let is_guest = fallback.is_some();
-        let is_full = draw_is_full(conditions.loads.get(name), is_guest, rng);
-
-        let outcome = if conditions.lost.contains(name) {
-            RegionOutcome::Lost
-        } else if let Some(shift) = applied_shift {
-            if let Some(target) = &shift.to {
-                waiting.push_front(target);
-            }
-            RegionOutcome::Shifted
-        } else if is_full {
-            RegionOutcome::AtCapacity
-        } else {
-            note(name, RegionOutcome::Chosen);
-            return Some(addresses);
-        };
-
+        let (outcome, shift_target) = draw_outcome(name, conditions, is_guest, rng);
         note(name, outcome);
+        if outcome == RegionOutcome::Chosen {
+            return Some(addresses);
+        }
+
+        if let Some(target) = shift_target {
+            waiting.push_front(target);
+        }
         let is_least_serious = fallback.is_none_or(|(fallback_outcome, ..)| outcome < fallback_outcome);
         if is_least_serious {
             fallback = Some((outcome, name, addresses));
@@ -164,6 +153,30 @@ pub(super) fn choose_region<'r>(
     let (_, name, addresses) = fallback?;
     note(name, RegionOutcome::Chosen);
     Some(addresses)
+}
+
+/// Decides whether a region takes one client. If a shift sends the client to a specific region, also returns that
+/// region.
+fn draw_outcome<'r>(
+    name: &RegionName,
+    conditions: RegionConditions<'r>,
+    is_guest: bool,
+    rng: &mut Rng,
+) -> (RegionOutcome, Option<&'r RegionName>) {
+    let shift = conditions.regions.shifts().iter().find(|shift| shift.region == *name);
+    // A shift affects only a share of the clients, which is drawn at random.
+    let applied_shift = shift.filter(|shift| rng.fraction() >= shift.stays.part());
+    let is_full = draw_is_full(conditions.loads.get(name), is_guest, rng);
+
+    if conditions.lost.contains(name) {
+        (RegionOutcome::Lost, None)
+    } else if let Some(shift) = applied_shift {
+        (RegionOutcome::Shifted, shift.to.as_ref())
+    } else if is_full {
+        (RegionOutcome::AtCapacity, None)
+    } else {
+        (RegionOutcome::Chosen, None)
+    }
 }
 
 /// Decides whether a region is too full for one client. A guest is a client that an earlier region has turned away: a

@@ -68,12 +68,7 @@ impl Responder {
         let directory = self.directory.load();
         let checked = RawQuery::check_header(bytes);
         if transport == DnsTransport::Udp && self.limits.exceeds_rate_after_counting(from, directory.rate_limit, now) {
-            // Every second query gets a short response that makes real clients repeat it over TCP.
-            let is_answered = self.counters.increment_rate_limited().is_multiple_of(2);
-            return match checked {
-                Ok(query) if is_answered => query.write_truncated_response(out),
-                _ => false,
-            };
+            return self.respond_over_rate_limit(checked.as_ref().ok(), out);
         }
 
         let query = match checked.and_then(|query| query.decode()) {
@@ -94,6 +89,16 @@ impl Responder {
         });
         write_response(&query, &answer, out);
         true
+    }
+
+    /// Counts a query over the rate limit; `query` is `None` if it is invalid. Every second query gets a short response
+    /// that makes real clients repeat the query over TCP. Returns true if it has written a response into `out`.
+    fn respond_over_rate_limit(&self, query: Option<&RawQuery<'_>>, out: &mut Vec<u8>) -> bool {
+        let earlier_queries = self.counters.increment_rate_limited();
+        match query {
+            Some(query) if earlier_queries.is_multiple_of(2) => query.write_truncated_response(out),
+            _ => false,
+        }
     }
 
     fn find_answer(

@@ -117,12 +117,22 @@ pub(super) fn write_response(query: &DnsQuery<'_>, answer: &DnsAnswer, out: &mut
     };
     write_empty_response(query.message, Some(query.question_end), flags, code, out);
 
+    write_answer_records(query, answer, out);
+    if let Some(edns) = &query.edns {
+        write_answer_edns(edns, answer, out);
+    }
+}
+
+/// Adds the answer and authority records to a response, and sets their counts in its header.
+fn write_answer_records(query: &DnsQuery<'_>, answer: &DnsAnswer, out: &mut Vec<u8>) {
+    // The name in the question follows the header.
+    let name_at = HEADER_BYTES;
     let (answer_count, authority_count) = match answer {
         DnsAnswer::Addresses(addresses, ttl, _) => {
             for address in addresses {
                 match address {
-                    IpAddr::V4(address) => write_record(HEADER_BYTES, A, *ttl, &address.octets(), out),
-                    IpAddr::V6(address) => write_record(HEADER_BYTES, AAAA, *ttl, &address.octets(), out),
+                    IpAddr::V4(address) => write_record(name_at, A, *ttl, &address.octets(), out),
+                    IpAddr::V6(address) => write_record(name_at, AAAA, *ttl, &address.octets(), out),
                 }
             }
             (addresses.len(), 0)
@@ -130,7 +140,7 @@ pub(super) fn write_response(query: &DnsQuery<'_>, answer: &DnsAnswer, out: &mut
         DnsAnswer::Texts(texts, ttl) => {
             for text in texts {
                 let length = u8::try_from(text.len()).unwrap_or_default();
-                write_record(HEADER_BYTES, TXT, *ttl, &[&[length], text.as_bytes()].concat(), out);
+                write_record(name_at, TXT, *ttl, &[&[length], text.as_bytes()].concat(), out);
             }
             (texts.len(), 0)
         }
@@ -147,24 +157,25 @@ pub(super) fn write_response(query: &DnsQuery<'_>, answer: &DnsAnswer, out: &mut
 
     out[ANSWER_COUNT_BYTES].copy_from_slice(&u16::try_from(answer_count).unwrap_or(u16::MAX).to_be_bytes());
     out[AUTHORITY_COUNT_LOW_BYTE] = authority_count;
+}
 
-    if let Some(edns) = &query.edns {
-        let subnet_scope = match answer {
-            DnsAnswer::Addresses(_, _, client_bits) => *client_bits,
-            _ => 0,
-        };
-        let extended_code = if matches!(answer, DnsAnswer::BadVersion) {
-            BAD_VERSION_HIGH
-        } else {
-            0
-        };
-        write_edns_record(
-            extended_code,
-            edns.dnssec_ok,
-            &response_options(edns, subnet_scope),
-            out,
-        );
-    }
+/// Adds the EDNS record that responds to the EDNS record of the query.
+fn write_answer_edns(edns: &QueryEdns, answer: &DnsAnswer, out: &mut Vec<u8>) {
+    let subnet_scope = match answer {
+        DnsAnswer::Addresses(_, _, client_bits) => *client_bits,
+        _ => 0,
+    };
+    let extended_code = if matches!(answer, DnsAnswer::BadVersion) {
+        BAD_VERSION_HIGH
+    } else {
+        0
+    };
+    write_edns_record(
+        extended_code,
+        edns.dnssec_ok,
+        &response_options(edns, subnet_scope),
+        out,
+    );
 }
 
 /// Adds a record to a response. `name_at`: the position of its name in the message.

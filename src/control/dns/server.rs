@@ -115,14 +115,8 @@ impl DnsServer {
     async fn serve(self) -> io::Error {
         let tls = self.sources.context.tls.clone();
         let mut updater = DirectoryUpdater::new(self.sources, sys::now());
-        let mut update = || {
-            let current = self.directory.load_full();
-            if let Some(directory) = updater.rebuild_if_changed(&current, sys::now()) {
-                self.directory.store(Arc::new(directory));
-            }
-        };
         // Nodes and peers may have changed since the server was created.
-        update();
+        update_directory(&mut updater, &self.directory);
 
         let responder = Responder::new(
             Arc::clone(&self.directory),
@@ -149,13 +143,21 @@ impl DnsServer {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
-                _ = ticks.tick() => update(),
+                _ = ticks.tick() => update_directory(&mut updater, &self.directory),
                 Some(ended) = tasks.join_next() => match ended {
                     Ok(error) => return error,
                     Err(error) => return io::Error::other(error),
                 },
             }
         }
+    }
+}
+
+/// Replaces the directory if its sources have changed.
+fn update_directory(updater: &mut DirectoryUpdater, directory: &ArcSwap<Directory>) {
+    let current = directory.load_full();
+    if let Some(rebuilt) = updater.rebuild_if_changed(&current, sys::now()) {
+        directory.store(Arc::new(rebuilt));
     }
 }
 
@@ -186,30 +188,38 @@ async fn serve_udp(socket: std::net::UdpSocket, responder: Arc<Responder>) -> io
 
         let now = sys::now();
         for (received, buffer) in metadata.iter().zip(&buffers).take(count) {
-            // The kernel may put several datagrams of one sender into a buffer, each `stride` bytes long.
-            for bytes in buffer[..received.len].chunks(received.stride.max(1)) {
-                let message = ReceivedQuery {
-                    bytes,
-                    from: received.addr.ip().to_canonical(),
-                    transport: DnsTransport::Udp,
-                };
+            for message in split_datagrams(received, buffer) {
                 let has_response = responder.respond(message, now, &mut rng, &mut response);
-                if !has_response {
-                    continue;
+                if has_response {
+                    send_udp_response(&state, &socket, received, &response);
                 }
-
-                let transmit = Transmit {
-                    destination: received.addr,
-                    ecn: None,
-                    contents: &response,
-                    segment_size: None,
-                    src_ip: received.dst_ip,
-                };
-                // A lost response is nothing new to a resolver: it asks again.
-                let _ = state.try_send((&socket).into(), &transmit);
             }
         }
     }
+}
+
+/// Returns the queries in a receive buffer. The kernel may put several datagrams of one sender into a buffer, each
+/// `stride` bytes long.
+fn split_datagrams<'b>(received: &RecvMeta, buffer: &'b [u8]) -> impl Iterator<Item = ReceivedQuery<'b>> {
+    let from = received.addr.ip().to_canonical();
+    let datagrams = buffer[..received.len].chunks(received.stride.max(1));
+    datagrams.map(move |bytes| ReceivedQuery {
+        bytes,
+        from,
+        transport: DnsTransport::Udp,
+    })
+}
+
+fn send_udp_response(state: &UdpSocketState, socket: &UdpSocket, received: &RecvMeta, response: &[u8]) {
+    let transmit = Transmit {
+        destination: received.addr,
+        ecn: None,
+        contents: response,
+        segment_size: None,
+        src_ip: received.dst_ip,
+    };
+    // If the response is lost, the resolver asks again.
+    let _ = state.try_send(socket.into(), &transmit);
 }
 
 /// Accepts TCP connections and answers their queries. `connection_slots` limits the connections of all clients.
@@ -225,26 +235,28 @@ async fn serve_tcp(
 
     loop {
         let Ok(slot) = Arc::clone(&connection_slots).acquire_owned().await else {
+            // Only a closed semaphore fails, and nothing closes this semaphore.
             return pending().await;
         };
 
-        match listener.accept().await {
-            Ok((stream, from)) => {
-                let Some(client_permit) = responder.limits.admit_connection(from.ip()) else {
-                    continue;
-                };
-                let responder = Arc::clone(&responder);
-                tokio::spawn(async move {
-                    let _held_until_closed = (slot, client_permit);
-                    // An error only means that the client has closed the connection, was too slow, or sent no query.
-                    let _ = serve_connection(stream, from, &responder).await;
-                });
-            }
+        let (stream, from) = match listener.accept().await {
+            Ok(accepted) => accepted,
             Err(error) => {
                 tracing::debug!(%error, "Cannot accept a TCP connection for DNS");
                 sleep(ERROR_PAUSE).await;
+                continue;
             }
-        }
+        };
+
+        let Some(client_permit) = responder.limits.admit_connection(from.ip()) else {
+            continue;
+        };
+        let responder = Arc::clone(&responder);
+        tokio::spawn(async move {
+            let _held_until_closed = (slot, client_permit);
+            // An error only means that the client has closed the connection, was too slow, or sent no query.
+            let _ = serve_connection(stream, from, &responder).await;
+        });
     }
 }
 
@@ -257,22 +269,15 @@ async fn serve_connection(mut stream: TcpStream, from: SocketAddr, responder: &R
     let mut framed = Vec::new();
 
     loop {
-        timeout(TCP_TIMEOUT, async {
-            let length = usize::from(stream.read_u16().await?);
-            if length > TCP_QUERY_BYTES_MAX {
-                return Err(io::ErrorKind::InvalidData.into());
-            }
-            query.resize(length, 0);
-            stream.read_exact(&mut query).await
-        })
-        .await??;
+        timeout(TCP_TIMEOUT, read_tcp_query(&mut stream, &mut query)).await??;
 
         let message = ReceivedQuery {
             bytes: &query,
             from: from.ip().to_canonical(),
             transport: DnsTransport::Tcp,
         };
-        if !responder.respond(message, sys::now(), &mut rng, &mut response) {
+        let has_response = responder.respond(message, sys::now(), &mut rng, &mut response);
+        if !has_response {
             return Ok(());
         }
 
@@ -281,6 +286,18 @@ async fn serve_connection(mut stream: TcpStream, from: SocketAddr, responder: &R
         framed.extend_from_slice(&response);
         timeout(TCP_TIMEOUT, stream.write_all(&framed)).await??;
     }
+}
+
+/// Reads the length of the next query, and then replaces `query` with that many bytes.
+async fn read_tcp_query(stream: &mut TcpStream, query: &mut Vec<u8>) -> io::Result<()> {
+    let length = usize::from(stream.read_u16().await?);
+    if length > TCP_QUERY_BYTES_MAX {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+
+    query.resize(length, 0);
+    stream.read_exact(query).await?;
+    Ok(())
 }
 
 #[cfg(test)]

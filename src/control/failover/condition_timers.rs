@@ -39,7 +39,7 @@ impl Machine {
         facts: &Facts<'a>,
         now: Instant,
     ) -> Vec<(&'a Pool, &'a Node, PlanReason)> {
-        let mut watched = BTreeSet::new();
+        let mut evaluated = BTreeSet::new();
         let mut due = Vec::new();
         let planned: BTreeSet<&NodeId> = facts.managed.plans.values().map(|plan| &plan.node).collect();
         for pool in facts.catalog.pools() {
@@ -50,7 +50,7 @@ impl Machine {
                 };
 
                 let watch = self.watches.entry(node.id.clone()).or_default();
-                // A move that is rolled back does not restart the timers.
+                // A change of server restarts the timers. Ignore it during a plan, which may still be rolled back.
                 if !planned.contains(&node.id) {
                     watch.set_server(node.server.as_ref());
                 }
@@ -58,12 +58,14 @@ impl Machine {
                 if let Some(reason) = leave_reason(node, facts).or(problem) {
                     due.push((pool, node, reason));
                 }
-                if !watch.has_no_active_trigger() {
-                    watched.insert(node.id.clone());
-                }
+                evaluated.insert(&node.id);
             }
         }
-        self.watches.retain(|node, _| watched.contains(node));
+
+        self.watches.retain(|node, watch| {
+            let is_idle = watch.has_no_active_trigger();
+            evaluated.contains(node) && !is_idle
+        });
         due
     }
 }

@@ -116,20 +116,10 @@ impl ContainerTracker {
             .filter(|(id, container)| is_record_outdated(id, container, facts));
         let mut changes: BTreeMap<NodeId, Option<NodeContainer>> = outdated.map(|(id, _)| (id.clone(), None)).collect();
 
-        let mut records_per_peer: BTreeMap<&PeerId, usize> = BTreeMap::new();
-        for container in records.values() {
-            *records_per_peer.entry(&container.executor).or_default() += 1;
-        }
-
+        let mut records_per_peer = count_records_per_peer(records);
         for (id, (container, since)) in &self.unrecorded {
             let old_record = records.get(id);
-            let drops_former_peer = old_record.is_some_and(|old| old.former.len() > container.former.len());
-            let delay = if drops_former_peer {
-                FORMER_RECORDED_FOR
-            } else {
-                RECORDED_AFTER
-            };
-            if now.saturating_duration_since(*since) < delay {
+            if now.saturating_duration_since(*since) < recording_delay(old_record, container) {
                 continue;
             }
 
@@ -144,6 +134,24 @@ impl ContainerTracker {
             changes.insert(id.clone(), Some(container.clone()));
         }
         changes
+    }
+}
+
+fn count_records_per_peer(records: &BTreeMap<NodeId, NodeContainer>) -> BTreeMap<&PeerId, usize> {
+    let mut records_per_peer: BTreeMap<&PeerId, usize> = BTreeMap::new();
+    for container in records.values() {
+        *records_per_peer.entry(&container.executor).or_default() += 1;
+    }
+    records_per_peer
+}
+
+/// Returns how long a new record has to wait before it is written to the catalog.
+fn recording_delay(old_record: Option<&NodeContainer>, new_record: &NodeContainer) -> Duration {
+    let drops_former_peer = old_record.is_some_and(|old| old.former.len() > new_record.former.len());
+    if drops_former_peer {
+        FORMER_RECORDED_FOR
+    } else {
+        RECORDED_AFTER
     }
 }
 
@@ -233,22 +241,15 @@ pub(super) fn had_recent_plan(node: &Node, recent: &BTreeSet<PlanId>, facts: &Fa
 
 /// Returns the change of address that a node needs if its container is no longer at the address in the catalog.
 fn find_new_address(node: &Node, facts: &Facts<'_>) -> Option<ContainerAddressChange> {
-    let moved = facts
-        .managed
-        .nodes
-        .get(&node.id)
-        .and_then(|managed| managed.moved.as_ref());
-    let was_moved_without_driver = moved.is_some_and(|moved| moved.executor.is_none());
-    if was_moved_without_driver {
-        // Such a move points the node away from its container on purpose.
-        return None;
-    }
-
-    let old_address = node.address.literal()?;
-    let planned_executor = match moved {
+    let managed = facts.managed.nodes.get(&node.id);
+    let planned_executor = match managed.and_then(|managed| managed.moved.as_ref()) {
+        // A move without a driver points the node away from its container on purpose.
+        Some(moved) if moved.executor.is_none() => return None,
         Some(moved) => moved.executor.as_ref(),
         None => facts.managed.started.get(&node.id).map(|started| &started.executor),
     };
+    let old_address = node.address.literal()?;
+
     // Several peers may have a container of the node. After a move or start, only the peer of that plan counts.
     let locations: Vec<_> = facts
         .locations
@@ -256,24 +257,19 @@ fn find_new_address(node: &Node, facts: &Facts<'_>) -> Option<ContainerAddressCh
         .iter()
         .filter(|(peer, _)| planned_executor.is_none_or(|planned| planned == peer))
         .collect();
-    // If one of the containers is at the known address, the node has not moved.
-    if locations
+    let is_still_there = locations
         .iter()
-        .any(|(_, location)| location.is_reachable_at(old_address))
-    {
+        .any(|(_, location)| location.is_reachable_at(old_address));
+    if is_still_there {
         return None;
     }
 
-    // An address that a user wrote may differ from the container's on purpose, for example that of a proxy. The node
-    // follows its container anywhere only if the old address was the container's, or now leads to another node.
-    let is_from_driver = moved.is_some() || facts.managed.started.contains_key(&node.id);
-    let record = facts.managed.containers.get(&node.id);
-    let is_recorded = record.is_some_and(|record| record.is_at(&node.address));
-    let follows_container = is_from_driver || is_recorded || is_taken_by_other_node(old_address, &node.id, facts);
-
+    let is_address_from_driver = planned_executor.is_some();
+    let follows_container = is_address_from_driver || may_replace_user_address(node, old_address, facts);
     let (executor, new_address) = locations
         .iter()
         .find_map(|(peer, location)| Some((peer, location.find_new_address(old_address, follows_container)?)))?;
+
     let mut address = node.address.clone();
     address.host = Host::Ip(new_address.ip());
     address.port = new_address.port();
@@ -283,6 +279,15 @@ fn find_new_address(node: &Node, facts: &Facts<'_>) -> Option<ContainerAddressCh
         to: address.to_string(),
         executor: executor.clone(),
     })
+}
+
+/// Returns true if any new address of a node's container may replace the address that a user wrote. The user's address
+/// may differ on purpose, for example to point to a proxy. So this requires that the address was the container's, or
+/// that it now leads to another node.
+fn may_replace_user_address(node: &Node, address: SocketAddr, facts: &Facts<'_>) -> bool {
+    let record = facts.managed.containers.get(&node.id);
+    let was_container_address = record.is_some_and(|record| record.is_at(&node.address));
+    was_container_address || is_taken_by_other_node(address, &node.id, facts)
 }
 
 /// Returns whether a driver reports `address` as published by another node that has no container network.

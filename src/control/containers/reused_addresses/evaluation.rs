@@ -84,35 +84,27 @@ impl KnownContainers<'_> {
 
         let mut findings = AddressFindings::default();
         let mut to_remember = BTreeSet::new();
-        let mut located_with_record = Vec::new();
-        let mut located_without_record = Vec::new();
+        let mut located = LocatedNodes::default();
         let polled = self.own.polled_nodes();
         for pool in view.pools() {
             let checks_identify_nodes = pool.settings().checks.identify_nodes();
             let has_driver = uses_driver(pool.settings());
 
-            // A carried node is reached through another peer, which checks it. Here its address means another machine.
+            // A carried node is reached through another peer. Only that peer can use and check the node's address.
             for node in pool.nodes.iter().filter(|node| !node.settings().is_carried) {
                 let Some(address) = node.settings().address.literal() else {
                     continue;
                 };
                 let evidence = self.examine_node(node, address, has_driver, &polled, &mut findings);
 
-                let record = self
-                    .recorded
-                    .get(&node.settings().id)
-                    .filter(|record| record.is_at(&node.settings().address));
-                if evidence.is_located_here && record.is_some() {
-                    located_with_record.push(node.key);
-                } else if evidence.is_located_here {
-                    located_without_record.push(node.key);
+                let record = self.current_record(node);
+                if evidence.is_located_here {
+                    located.add(node.key, record);
                 }
 
-                // A disabled node gets no requests. When it is enabled again, its container has to be located first.
-                let is_disabled = node.settings().admin == AdminState::Disabled;
-                // A check that compares the id of the node needs no driver.
-                let must_be_located = !checks_identify_nodes && !is_disabled;
-                if must_be_located && let Some(record) = record {
+                if let Some(record) = record
+                    && must_be_located(node, checks_identify_nodes)
+                {
                     to_remember.insert(node.key);
                     self.check_recorded_address(node, record, &evidence, memory, now, &mut findings);
                 } else if evidence.is_gone {
@@ -122,8 +114,16 @@ impl KnownContainers<'_> {
         }
 
         memory.retain(|node| to_remember.contains(node));
-        findings.report.located = select_reported(located_with_record, located_without_record);
+        findings.report.located = located.select_reported();
         findings
+    }
+
+    /// Returns the catalog's record of a node's container, unless the record is for another address.
+    fn current_record(&self, node: &NodeView) -> Option<&NodeContainer> {
+        let settings = node.settings();
+        self.recorded
+            .get(&settings.id)
+            .filter(|record| record.is_at(&settings.address))
     }
 
     /// Returns what the drivers, the connections and other peers show about the container of a node. Notes in
@@ -242,15 +242,42 @@ fn uses_driver(pool: &Pool) -> bool {
             .is_some_and(|policy| policy.by.driver().is_some())
 }
 
-/// Returns the located containers that fit into a report. Other peers need the recorded ones, so they come first.
-fn select_reported(mut recorded: Vec<NodeKey>, mut unrecorded: Vec<NodeKey>) -> BTreeSet<NodeKey> {
-    recorded.sort_unstable();
-    unrecorded.sort_unstable();
-    recorded
-        .into_iter()
-        .chain(unrecorded)
-        .take(LOCATED_CONTAINERS_MAX)
-        .collect()
+/// Returns true if a driver has to locate the recorded container of a node before the node's address can be trusted.
+fn must_be_located(node: &NodeView, checks_identify_nodes: bool) -> bool {
+    // A health check that compares the id of the node detects a reused address without a driver.
+    if checks_identify_nodes {
+        return false;
+    }
+
+    // A disabled node gets no requests. When it is enabled again, its container has to be located first.
+    node.settings().admin != AdminState::Disabled
+}
+
+/// The nodes whose containers the drivers of this peer have located, with and without a record in the catalog.
+#[derive(Default)]
+struct LocatedNodes {
+    recorded: Vec<NodeKey>,
+    unrecorded: Vec<NodeKey>,
+}
+
+impl LocatedNodes {
+    fn add(&mut self, node: NodeKey, record: Option<&NodeContainer>) {
+        match record {
+            Some(_) => self.recorded.push(node),
+            None => self.unrecorded.push(node),
+        }
+    }
+
+    /// Returns the nodes that fit into a report. Other peers need the recorded nodes, so these come first.
+    fn select_reported(mut self) -> BTreeSet<NodeKey> {
+        self.recorded.sort_unstable();
+        self.unrecorded.sort_unstable();
+        self.recorded
+            .into_iter()
+            .chain(self.unrecorded)
+            .take(LOCATED_CONTAINERS_MAX)
+            .collect()
+    }
 }
 
 /// Returns why the address of a node that runs in a container must not be used.

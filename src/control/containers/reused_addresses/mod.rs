@@ -146,35 +146,31 @@ async fn watch_address_problems(
     loop {
         catalogs_in_view.borrow_and_update();
         let state = Arc::clone(&states.borrow_and_update());
+
+        // A peer that has just left may only be restarting, so its reports of gone containers count a little longer.
         let now = sys::now();
         let living = &state.members;
         recently_alive.extend(living.iter().map(|member| (member.id.clone(), now)));
         recently_alive.retain(|_, alive_at| now.saturating_duration_since(*alive_at) < REPORT_LIFETIME);
-
         let reports = merge_reports(
             state.containers.reports_of(|peer| living.contains(peer)),
             state.containers.reports_of(|peer| recently_alive.contains_key(peer)),
         );
+
         let own_containers = Arc::clone(&containers.borrow_and_update());
         let old_problems = Arc::clone(&problems.borrow());
         let findings = sources.mark_address_problems(&own_containers, reports, &connections, &old_problems);
-        let AddressFindings {
-            problems: new_problems,
-            report,
-            watched,
-            is_location_outdated,
-        } = findings;
 
-        connections.set_nodes(&watched);
-        if is_location_outdated {
+        connections.set_nodes(&findings.watched);
+        if findings.is_location_outdated {
             sources.executor.locate_nodes_soon();
         }
-        if new_problems != *old_problems {
-            problems.send_replace(Arc::new(new_problems));
+        if findings.problems != *old_problems {
+            problems.send_replace(Arc::new(findings.problems));
             shared_state.wake_parts();
         }
-        if report != *state.report.containers {
-            shared_state.update(|state| state.report.containers = Arc::new(report));
+        if findings.report != *state.report.containers {
+            shared_state.update(|state| state.report.containers = Arc::new(findings.report));
         }
 
         tokio::select! {
