@@ -26,40 +26,42 @@ const AT_ONCE_MAX: usize = 32;
 
 /// Returns the child that marks the nodes of regions that this peer cannot reach.
 pub fn far_regions_child(view: ViewCell, backend: CheckBackend) -> ChildSpec {
-    ChildSpec::task(
-        "far-regions",
-        (view, ManualChecker::new(backend)),
-        |(cell, checker)| async move {
-            let mut far_keys_before = HashSet::new();
-            for round in (0..ROUNDS).cycle() {
-                sleep(RETRY_INTERVAL).await;
-                let view = cell.load();
-                let groups = far_nodes(&view);
-                let far_keys: HashSet<_> = groups.iter().flatten().map(|node| node.key).collect();
+    ChildSpec::task("far-regions", (view, ManualChecker::new(backend)), |(view, checker)| {
+        test_far_regions(view, checker)
+    })
+}
 
-                clear_stale_marks(&view, &far_keys);
+/// Tests the nodes of other regions in rounds, for as long as the peer runs.
+async fn test_far_regions(cell: ViewCell, checker: ManualChecker) {
+    let mut previous_far_keys = HashSet::new();
+    for round in (0..ROUNDS).cycle() {
+        sleep(RETRY_INTERVAL).await;
+        let view = cell.load();
+        let groups = far_nodes(&view);
+        let far_keys: HashSet<_> = groups.iter().flatten().map(|node| node.key).collect();
+        clear_stale_marks(&view, &far_keys);
 
-                let are_all_due = round == 0;
-                let mut tests = JoinSet::new();
-                for nodes in groups {
-                    let is_unreachable = nodes.iter().any(|node| node.live.lacks_trunk());
-                    // A region that is new or back is tested at once.
-                    let is_new = !nodes.iter().any(|node| far_keys_before.contains(&node.key));
-                    let is_due = are_all_due || is_unreachable || is_new;
-                    if !is_due {
-                        continue;
-                    }
-
-                    if tests.len() >= AT_ONCE_MAX {
-                        tests.join_next().await;
-                    }
-                    tests.spawn(test_nodes(checker.clone(), Arc::clone(&view), nodes));
-                }
-                tests.join_all().await;
-                far_keys_before = far_keys;
+        let mut tests = JoinSet::new();
+        for nodes in groups {
+            if !is_test_due(&nodes, round, &previous_far_keys) {
+                continue;
             }
-        },
-    )
+            if tests.len() >= AT_ONCE_MAX {
+                tests.join_next().await;
+            }
+            tests.spawn(test_nodes(checker.clone(), Arc::clone(&view), nodes));
+        }
+        tests.join_all().await;
+        previous_far_keys = far_keys;
+    }
+}
+
+/// Returns whether to test a group of nodes now. Round 0 tests all groups. The other rounds test only the groups that
+/// are unreachable, or that have appeared since the previous round.
+fn is_test_due(nodes: &[Arc<NodeView>], round: u32, previous_far_keys: &HashSet<NodeKey>) -> bool {
+    let is_unreachable = nodes.iter().any(|node| node.live.lacks_trunk());
+    let is_new = !nodes.iter().any(|node| previous_far_keys.contains(&node.key));
+    round == 0 || is_unreachable || is_new
 }
 
 /// Clears the mark "unreachable" of all nodes that are not in `far_keys`, and so are not tested. Nodes that another

@@ -33,25 +33,17 @@ pub(super) fn machines_of_host(ips: &[IpAddr], port: u16, uses_ipv6: bool) -> Ve
 /// are backups.
 pub(super) fn machines_of_service(instances: &[ServiceInstance], uses_ipv6: bool) -> Vec<Instance> {
     let best_priority = instances.iter().map(|instance| instance.priority).min();
-    // Weights are scaled down only if one exceeds the maximum.
-    let full_scale = instances
+    let highest_weight = instances
         .iter()
         .map(|instance| instance.weight)
         .max()
-        .unwrap_or_default()
-        .max(Weight::MAX);
+        .unwrap_or_default();
 
     let mut machines = Vec::new();
     let mut lowest_addresses = HashSet::new();
     for instance in instances {
-        let scaled = u32::from(instance.weight) * u32::from(Weight::MAX) / u32::from(full_scale);
-        // In SRV records, 0 means few requests rather than none, so it becomes the default weight of 1.
-        let weight = u16::try_from(scaled)
-            .ok()
-            .and_then(Weight::new)
-            .unwrap_or(Weight::DEFAULT);
         let rank = ServiceRank {
-            weight,
+            weight: scale_weight(instance.weight, highest_weight),
             backup: Some(instance.priority) != best_priority,
         };
 
@@ -70,6 +62,18 @@ pub(super) fn machines_of_service(instances: &[ServiceInstance], uses_ipv6: bool
     // All hosts together may have more machines than the view accepts for one node.
     machines.truncate(ADDRESSES_PER_NODE_MAX);
     machines
+}
+
+/// Converts the weight of an SRV record to the weight of a machine. If the highest weight of the service exceeds
+/// [`Weight::MAX`], all weights are scaled down in proportion.
+fn scale_weight(weight: u16, highest_weight: u16) -> Weight {
+    let full_scale = highest_weight.max(Weight::MAX);
+    let scaled = u32::from(weight) * u32::from(Weight::MAX) / u32::from(full_scale);
+    // In SRV records, 0 means few requests rather than none, so it becomes the default weight of 1.
+    u16::try_from(scaled)
+        .ok()
+        .and_then(Weight::new)
+        .unwrap_or(Weight::DEFAULT)
 }
 
 /// Returns whether a name has addresses of both families, of which only one counts.

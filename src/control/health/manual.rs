@@ -203,21 +203,27 @@ impl ManualChecker {
     async fn check_node(&self, job: &ManualCheck) -> Vec<ManualCheckResult> {
         let address = &job.node.address;
         let began = sys::now();
-        let (ips, resolve_ms) = if !job.addresses.is_empty() {
-            (job.addresses.iter().map(SocketAddr::ip).collect::<Vec<IpAddr>>(), None)
-        } else if let Host::Name(name) = &address.host
-            && address.literal().is_none()
-        {
-            let resolved = self.names.resolve(name).await;
-            let took = Some(to_ms(sys::now() - began));
-            match resolved {
-                Ok(resolved) => (resolved.addresses, took),
-                Err(error) => return vec![job.unresolved_result(took, &error.to_string())],
-            }
-        } else {
-            (address.literal().iter().map(SocketAddr::ip).collect(), None)
+        if !job.addresses.is_empty() {
+            let ips = job.addresses.iter().map(SocketAddr::ip).collect();
+            return self.check_ips(job, ips, None).await;
+        }
+        if let Some(literal) = address.literal() {
+            return self.check_ips(job, vec![literal.ip()], None).await;
+        }
+        let Host::Name(name) = &address.host else {
+            return Vec::new();
         };
 
+        let lookup = self.names.resolve(name).await;
+        let resolve_ms = Some(to_ms(sys::now() - began));
+        match lookup {
+            Ok(resolved) => self.check_ips(job, resolved.addresses, resolve_ms).await,
+            Err(error) => vec![job.unresolved_result(resolve_ms, &error.to_string())],
+        }
+    }
+
+    /// Runs a check at each address in turn, and returns a row for each. `resolve_ms`: the duration of the DNS lookup.
+    async fn check_ips(&self, job: &ManualCheck, ips: Vec<IpAddr>, resolve_ms: Option<f64>) -> Vec<ManualCheckResult> {
         let mut rows = Vec::new();
         for ip in ips.into_iter().take(ADDRESSES_MAX) {
             let target = job.check_target(ip);

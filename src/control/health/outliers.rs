@@ -10,7 +10,8 @@ use evenkeel_cluster::supervise::ChildSpec;
 use evenkeel_core::balance::{NodeStats, OutlierDetector};
 use evenkeel_core::model::{NodeKey, Pool, PoolName};
 use evenkeel_core::sys;
-use evenkeel_core::view::{self, PoolView};
+use evenkeel_core::view::{self, NodeView, PoolView, ViewCell};
+use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 /// Interval at which the request counters of the nodes in each pool are compared.
@@ -33,39 +34,42 @@ struct SeenTraffic {
 
 /// Returns the child that finds nodes which perform worse than the others in their pool.
 pub fn outliers_child(context: &PeerContext) -> ChildSpec {
-    ChildSpec::task(
-        "outliers",
-        context.clone(),
-        |PeerContext { view, view_events, .. }| async move {
-            let mut detectors: HashMap<PoolName, OutlierDetector> = HashMap::new();
-            let mut hanging: HashSet<NodeKey> = HashSet::new();
-            let mut traffic: HashMap<PoolName, SeenTraffic> = HashMap::new();
-            loop {
-                let current_view = view.load();
-                detectors.retain(|pool, _| current_view.pool(pool).is_some());
-                traffic.retain(|pool, _| current_view.pool(pool).is_some());
-                hanging.retain(|node| current_view.node_by_key(*node).is_some());
+    ChildSpec::task("outliers", context.clone(), |context| {
+        watch_for_outliers(context.view, context.view_events)
+    })
+}
 
-                for pool in current_view.pools() {
-                    let has_outliers = detectors
-                        .get(&pool.settings().name)
-                        .is_some_and(|detector| !detector.is_at_rest());
-                    // `is_quiet` also records the traffic, so it has to run for every pool.
-                    let is_pool_quiet = is_quiet(pool, &mut traffic);
-                    if is_pool_quiet && !has_outliers && !pool.live.has_hanging_nodes() {
-                        continue;
-                    }
-                    update_hanging_nodes(pool, &mut hanging, sys::now());
-                    for share_change in update_excluded_nodes(pool, &current_view, &mut detectors) {
-                        let _ = view_events.send(share_change).await;
-                    }
-                }
+/// Updates the hanging and the excluded nodes of each pool regularly, for as long as the peer runs.
+async fn watch_for_outliers(view: ViewCell, view_events: mpsc::Sender<view::Event>) {
+    let mut detectors: HashMap<PoolName, OutlierDetector> = HashMap::new();
+    let mut hanging: HashSet<NodeKey> = HashSet::new();
+    let mut traffic: HashMap<PoolName, SeenTraffic> = HashMap::new();
+    loop {
+        let current_view = view.load();
+        detectors.retain(|pool, _| current_view.pool(pool).is_some());
+        traffic.retain(|pool, _| current_view.pool(pool).is_some());
+        hanging.retain(|node| current_view.node_by_key(*node).is_some());
 
-                drop(current_view);
-                sleep(CHECK_INTERVAL).await;
+        for pool in current_view.pools() {
+            let has_outliers = detectors
+                .get(&pool.settings().name)
+                .is_some_and(|detector| !detector.is_at_rest());
+            // `is_quiet` also records the traffic, so it has to run for every pool.
+            let is_pool_quiet = is_quiet(pool, &mut traffic);
+            let needs_update = !is_pool_quiet || has_outliers || pool.live.has_hanging_nodes();
+            if !needs_update {
+                continue;
             }
-        },
-    )
+
+            update_hanging_nodes(pool, &mut hanging, sys::now());
+            for share_change in update_excluded_nodes(pool, &current_view, &mut detectors) {
+                let _ = view_events.send(share_change).await;
+            }
+        }
+
+        drop(current_view);
+        sleep(CHECK_INTERVAL).await;
+    }
 }
 
 /// Records the traffic of a pool. Returns whether the pool is quiet: it has had no requests and no change of settings
@@ -153,21 +157,7 @@ fn update_excluded_nodes(
 
     let mut share_changes = Vec::new();
     for (node, decision) in pool.instances.iter().zip(decisions) {
-        let has_exclusion_changed = node.live.set_excluded(decision.excluded_until.is_some());
-        if has_exclusion_changed {
-            let id = &node.settings().id;
-            let address = node.instance_address().map(tracing::field::display);
-            match decision.excluded_until {
-                Some(until) => tracing::warn!(
-                    node = %id, address, pool = %name, seconds = until.saturating_duration_since(now).as_secs(),
-                    "Node excluded from load balancing: it fails far more requests than the other nodes of its pool"
-                ),
-                None => {
-                    tracing::info!(node = %id, address, pool = %name, "Node no longer excluded from load balancing");
-                    pool.live.wake_all();
-                }
-            }
-        }
+        apply_exclusion(pool, node, decision.excluded_until, now);
 
         // With hashing, the node keeps its full share: a changed weight would move clients to other nodes.
         let is_by_hash = pool
@@ -180,6 +170,28 @@ fn update_excluded_nodes(
         }
     }
     share_changes
+}
+
+/// Excludes a node from load balancing, or includes it if `excluded_until` is `None`. Logs each change.
+fn apply_exclusion(pool: &PoolView, node: &NodeView, excluded_until: Option<Instant>, now: Instant) {
+    let has_changed = node.live.set_excluded(excluded_until.is_some());
+    if !has_changed {
+        return;
+    }
+
+    let id = &node.settings().id;
+    let name = &pool.settings().name;
+    let address = node.instance_address().map(tracing::field::display);
+    match excluded_until {
+        Some(until) => tracing::warn!(
+            node = %id, address, pool = %name, seconds = until.saturating_duration_since(now).as_secs(),
+            "Node excluded from load balancing: it fails far more requests than the other nodes of its pool"
+        ),
+        None => {
+            tracing::info!(node = %id, address, pool = %name, "Node no longer excluded from load balancing");
+            pool.live.wake_all();
+        }
+    }
 }
 
 /// Ends all exclusions in a pool. Returns the events that give each node its full share of the requests again.

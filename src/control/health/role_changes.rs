@@ -6,7 +6,7 @@ use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::supervise::{ChildSpec, next_change};
 use evenkeel_core::model::{Event, EventKind, NodeId, PoolName};
 use evenkeel_core::sys;
-use evenkeel_core::view::View;
+use evenkeel_core::view::{PoolView, View};
 
 /// The last reported primary of each PostgreSQL pool, and the last reported servers that all claimed to be primary.
 #[derive(Debug, Default)]
@@ -24,45 +24,63 @@ impl ReportedRoles {
         self.rivals.retain(|pool, _| view.pool(pool).is_some());
 
         for pool_view in view.pools() {
-            let pool = &pool_view.settings().name;
-            let timeline = pool_view.timeline().unwrap_or_default();
-            if let Some(primary) = pool_view.primary() {
-                let node = &primary.settings().id;
-                let previous_primary = self.primaries.insert(pool.clone(), node.clone());
-                if let Some(previous_primary) = previous_primary
-                    && previous_primary != *node
-                {
-                    let event = EventKind::PrimaryChanged {
-                        pool: pool.clone(),
-                        node: node.clone(),
-                        timeline,
-                        before: previous_primary,
-                    };
-                    changes.push((format!("primary-{pool}-{timeline}-{node}"), event));
-                }
+            if let Some(change) = self.record_primary(pool_view) {
+                changes.push(change);
             }
-
-            // Rivals are servers that all claim to be the primary. They are reported again only if they change.
-            let rivals: Vec<NodeId> = pool_view
-                .rival_primaries()
-                .iter()
-                .map(|node| node.settings().id.clone())
-                .collect();
-            if rivals.is_empty() {
-                self.rivals.remove(pool);
-            } else if self.rivals.get(pool) != Some(&rivals) {
-                self.rivals.insert(pool.clone(), rivals.clone());
-                let names: Vec<&str> = rivals.iter().map(NodeId::as_str).collect();
-                let id = format!("rivals-{pool}-{timeline}-{}", names.join("-"));
-                let event = EventKind::PrimariesRival {
-                    pool: pool.clone(),
-                    nodes: rivals,
-                    timeline,
-                };
-                changes.push((id, event));
+            if let Some(change) = self.record_rivals(pool_view) {
+                changes.push(change);
             }
         }
         changes
+    }
+
+    /// Remembers the primary of a pool. Returns an event with its ID if the pool had another primary before.
+    fn record_primary(&mut self, pool_view: &PoolView) -> Option<(String, EventKind)> {
+        let pool = &pool_view.settings().name;
+        let primary = pool_view.primary()?;
+        let node = &primary.settings().id;
+        let previous_primary = self.primaries.insert(pool.clone(), node.clone())?;
+        if previous_primary == *node {
+            return None;
+        }
+
+        let timeline = pool_view.timeline().unwrap_or_default();
+        let event = EventKind::PrimaryChanged {
+            pool: pool.clone(),
+            node: node.clone(),
+            timeline,
+            before: previous_primary,
+        };
+        Some((format!("primary-{pool}-{timeline}-{node}"), event))
+    }
+
+    /// Remembers the servers of a pool that all claim to be the primary. Returns an event with its ID if there are such
+    /// rivals, and they differ from those of the last call.
+    fn record_rivals(&mut self, pool_view: &PoolView) -> Option<(String, EventKind)> {
+        let pool = &pool_view.settings().name;
+        let rivals: Vec<NodeId> = pool_view
+            .rival_primaries()
+            .iter()
+            .map(|node| node.settings().id.clone())
+            .collect();
+        if rivals.is_empty() {
+            self.rivals.remove(pool);
+            return None;
+        }
+        if self.rivals.get(pool) == Some(&rivals) {
+            return None;
+        }
+        self.rivals.insert(pool.clone(), rivals.clone());
+
+        let timeline = pool_view.timeline().unwrap_or_default();
+        let names: Vec<&str> = rivals.iter().map(NodeId::as_str).collect();
+        let id = format!("rivals-{pool}-{timeline}-{}", names.join("-"));
+        let event = EventKind::PrimariesRival {
+            pool: pool.clone(),
+            nodes: rivals,
+            timeline,
+        };
+        Some((id, event))
     }
 }
 

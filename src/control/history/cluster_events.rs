@@ -123,38 +123,55 @@ impl ClusterEventDetector {
         };
         let seems_lost = !current.lives && !current.has_stopped;
 
-        // A peer has a new incarnation after each start.
-        let previous = match self.peers.get(id) {
-            Some(previous) if previous.incarnation == current.incarnation => *previous,
-            // The peer has just restarted and has not responded yet; its state is from before the restart.
-            Some(_) if seems_lost => return,
-            // The peer has restarted, or is new.
-            Some(_) | None => {
-                // Transient peers come and go all day, so their starts and stops are no events.
-                if current.lives && !row.is_transient {
-                    events.push(self.start_event(id, region, current.incarnation, now_ms));
-                }
-                ObservedPeer {
-                    has_stopped: false,
-                    ..current
+        let previous = self.peers.get(id).copied();
+        match previous {
+            // A peer keeps its incarnation until it restarts.
+            Some(previous) if previous.incarnation == current.incarnation => {
+                if let Some(event) = self.peer_change_event(row, previous, current, now_ms) {
+                    events.push(event);
                 }
             }
-        };
-
-        let peer_event = || PeerEvent {
-            member: id.clone(),
-            region: region.cloned(),
-        };
-        if current.has_stopped && !previous.has_stopped && !row.is_transient {
-            events.push(self.stop_event(id, region, current.incarnation, now_ms));
-        } else if previous.lives && seems_lost {
-            let event_id = self.next_event_id("lost", now_ms);
-            events.push(self.new_event(event_id, now_ms, EventKind::PeerLost(peer_event())));
-        } else if !previous.lives && current.lives {
-            let event_id = self.next_event_id("back", now_ms);
-            events.push(self.new_event(event_id, now_ms, EventKind::PeerBack(peer_event())));
+            // The peer has just restarted and has not responded yet; its state is from before the restart.
+            Some(_) if seems_lost => return,
+            // Transient peers come and go all day, so their starts and stops are no events.
+            _ if row.is_transient => {}
+            // The peer has restarted, or is new.
+            _ => {
+                if current.lives {
+                    events.push(self.start_event(id, region, current.incarnation, now_ms));
+                }
+                if current.has_stopped {
+                    events.push(self.stop_event(id, region, current.incarnation, now_ms));
+                }
+            }
         }
         self.peers.insert(id.clone(), current);
+    }
+
+    /// Compares two states of one run of a peer. Returns an event if the peer has stopped, is lost or is back.
+    fn peer_change_event(
+        &mut self,
+        row: &PeerRow,
+        previous: ObservedPeer,
+        current: ObservedPeer,
+        now_ms: u64,
+    ) -> Option<Event> {
+        let has_just_stopped = current.has_stopped && !previous.has_stopped;
+        if has_just_stopped && !row.is_transient {
+            return Some(self.stop_event(&row.id, row.region.as_ref(), current.incarnation, now_ms));
+        }
+
+        let peer_event = || PeerEvent {
+            member: row.id.clone(),
+            region: row.region.clone(),
+        };
+        let (label, happened) = match (previous.lives, current.lives) {
+            (true, false) if !current.has_stopped => ("lost", EventKind::PeerLost(peer_event())),
+            (false, true) => ("back", EventKind::PeerBack(peer_event())),
+            _ => return None,
+        };
+        let event_id = self.next_event_id(label, now_ms);
+        Some(self.new_event(event_id, now_ms, happened))
     }
 
     /// Returns an event for each new revision of the applied catalog.

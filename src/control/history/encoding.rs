@@ -154,55 +154,70 @@ impl<'r> SampleColumns<'r> {
         names: NodeNameMode,
         is_wanted: impl Fn(&str, &PoolName, &RegionName) -> bool,
     ) -> Result<Vec<NodeSample>, RecordError> {
-        let too_short = || RecordError::new(&"a column is too short");
         let pools: Vec<PoolName> = parse_names(&self.pools)?;
         let regions: Vec<RegionName> = parse_names(&self.regions)?;
 
-        let mut id_for_all_rows: Option<NodeId> = None;
-        let mut samples = Vec::new();
+        let mut samples: Vec<NodeSample> = Vec::new();
         for (row, node_name) in self.nodes.iter().enumerate() {
-            let pool_index = *self.pool.get(row).ok_or_else(too_short)?;
-            let pool = pools.get(usize::from(pool_index)).ok_or_else(too_short)?;
-            let region_index = *self.region.get(row).ok_or_else(too_short)?;
-            let region = regions.get(usize::from(region_index)).ok_or_else(too_short)?;
+            let pool_index = *column_value(&self.pool, row)?;
+            let pool = column_value(&pools, usize::from(pool_index))?;
+            let region_index = *column_value(&self.region, row)?;
+            let region = column_value(&regions, usize::from(region_index))?;
             if !is_wanted(node_name, pool, region) {
                 continue;
             }
 
-            let node: NodeId = match &id_for_all_rows {
-                Some(id) => id.clone(),
-                None => node_name.parse().map_err(|error| RecordError::new(&error))?,
+            let node: NodeId = match samples.first() {
+                // In this mode the caller ignores the ids, so only the first name is parsed.
+                Some(first) if names == NodeNameMode::First => first.node.clone(),
+                _ => node_name.parse().map_err(|error| RecordError::new(&error))?,
             };
-            // In this mode the caller ignores the ids, so only the first name is parsed.
-            if names == NodeNameMode::First && id_for_all_rows.is_none() {
-                id_for_all_rows = Some(node.clone());
-            }
-
-            let count = |column: &[u64]| column.get(row).copied().ok_or_else(too_short);
-            let number = |column: &[Option<u32>]| column.get(row).copied().ok_or_else(too_short);
-            let fraction =
-                |column| Ok::<_, RecordError>(number(column)?.map(|hundredths| f64::from(hundredths) / 100.0));
-            samples.push(NodeSample {
-                node,
-                pool: pool.clone(),
-                region: region.clone(),
-                at_ms,
-                interval_s: self.interval_s,
-                requests: count(&self.requests)?,
-                errors: count(&self.errors)?,
-                bytes: count(&self.bytes)?,
-                connections_mean: fraction(&self.connections_mean)?,
-                connections_max: number(&self.connections_max)?,
-                latency_ms: fraction(&self.latency_ms)?,
-                response_ms: fraction(&self.response_ms)?,
-                health_score: fraction(&self.health_score)?,
-                cpu_percent: fraction(&self.cpu_percent)?,
-                memory_mb: fraction(&self.memory_mb)?,
-                up_percent: fraction(&self.up_percent)?,
-            });
+            samples.push(self.read_sample(row, node, pool, region, at_ms)?);
         }
         Ok(samples)
     }
+
+    /// Returns a sample with the measurements in one row.
+    fn read_sample(
+        &self,
+        row: usize,
+        node: NodeId,
+        pool: &PoolName,
+        region: &RegionName,
+        at_ms: u64,
+    ) -> Result<NodeSample, RecordError> {
+        Ok(NodeSample {
+            node,
+            pool: pool.clone(),
+            region: region.clone(),
+            at_ms,
+            interval_s: self.interval_s,
+            requests: *column_value(&self.requests, row)?,
+            errors: *column_value(&self.errors, row)?,
+            bytes: *column_value(&self.bytes, row)?,
+            connections_mean: column_fraction(&self.connections_mean, row)?,
+            connections_max: *column_value(&self.connections_max, row)?,
+            latency_ms: column_fraction(&self.latency_ms, row)?,
+            response_ms: column_fraction(&self.response_ms, row)?,
+            health_score: column_fraction(&self.health_score, row)?,
+            cpu_percent: column_fraction(&self.cpu_percent, row)?,
+            memory_mb: column_fraction(&self.memory_mb, row)?,
+            up_percent: column_fraction(&self.up_percent, row)?,
+        })
+    }
+}
+
+/// Returns a value of a column, or an error if the column is too short.
+fn column_value<T>(column: &[T], row: usize) -> Result<&T, RecordError> {
+    column
+        .get(row)
+        .ok_or_else(|| RecordError::new(&"a column is too short"))
+}
+
+/// Returns a value of a column that stores hundredths; `None`: nothing was measured.
+fn column_fraction(column: &[Option<u32>], row: usize) -> Result<Option<f64>, RecordError> {
+    let hundredths = *column_value(column, row)?;
+    Ok(hundredths.map(|hundredths| f64::from(hundredths) / 100.0))
 }
 
 fn parse_names<T: FromStr<Err = IdError>>(names: &[&str]) -> Result<Vec<T>, RecordError> {

@@ -161,28 +161,15 @@ fn read_range_totals(
     query: &HistoryQuery,
     now_ms: u64,
 ) -> Result<HistoryPage<NodeSample>, DbError> {
-    let after: Option<NodeId> = query.after.as_ref().and_then(|after| after.name.parse().ok());
-    let preferred_interval = Resolution::Whole.sample_interval(query.range_ms());
-    let interval = store
-        .keep
-        .stored_interval(preferred_interval, now_ms.saturating_sub(query.from_ms));
-
-    // An old range may only have coarser samples left, so it is widened to whole intervals: with hourly samples, the
-    // totals for 10:20 to 10:40 cover 10:00 to 11:00.
-    let mut from_ms = query.from_ms;
-    let mut until_ms = query.until_ms;
-    if interval != preferred_interval
-        && let Some(interval_ms) = interval.interval_ms()
-    {
-        from_ms = from_ms / interval_ms * interval_ms;
-        until_ms = until_ms.checked_next_multiple_of(interval_ms).unwrap_or(until_ms);
-    }
-    let interval_s = u32::try_from(until_ms.saturating_sub(from_ms) / 1_000).unwrap_or(u32::MAX);
+    let previous_page_end: Option<NodeId> = query.after.as_ref().and_then(|after| after.name.parse().ok());
+    let (interval, range) = choose_samples_for_totals(store, query, now_ms);
+    let from_ms = range.start;
+    let interval_s = u32::try_from(range.end.saturating_sub(from_ms) / 1_000).unwrap_or(u32::MAX);
 
     let mut nodes: BTreeMap<NodeId, SampleMerger> = BTreeMap::new();
     let mut has_more = false;
     scan_samples(store, query, interval, NodeNameMode::Each, from_ms, &mut |sample| {
-        if after.as_ref().is_some_and(|after| sample.node <= *after) {
+        if previous_page_end.as_ref().is_some_and(|end| sample.node <= *end) {
             return ControlFlow::Continue(());
         }
         if let Some(merger) = nodes.get_mut(&sample.node) {
@@ -207,6 +194,26 @@ fn read_range_totals(
         None
     };
     Ok(HistoryPage { items, next })
+}
+
+/// Returns the interval of the samples from which totals are computed, and the time range that the totals cover.
+fn choose_samples_for_totals(store: &HistoryStore, query: &HistoryQuery, now_ms: u64) -> (SampleInterval, Range<u64>) {
+    let preferred_interval = Resolution::Whole.sample_interval(query.range_ms());
+    let interval = store
+        .keep
+        .stored_interval(preferred_interval, now_ms.saturating_sub(query.from_ms));
+
+    // An old range may only have coarser samples left, so it is widened to whole intervals: with hourly samples, the
+    // totals for 10:20 to 10:40 cover 10:00 to 11:00.
+    let mut from_ms = query.from_ms;
+    let mut until_ms = query.until_ms;
+    if interval != preferred_interval
+        && let Some(interval_ms) = interval.interval_ms()
+    {
+        from_ms = from_ms / interval_ms * interval_ms;
+        until_ms = until_ms.checked_next_multiple_of(interval_ms).unwrap_or(until_ms);
+    }
+    (interval, from_ms..until_ms)
 }
 
 /// Reads samples of regions.

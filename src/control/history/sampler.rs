@@ -59,7 +59,6 @@ impl Sampler {
 
     /// Reads every node. Returns the samples of an interval once it has ended, sorted by node.
     pub(super) fn collect_finished_samples(&mut self, view: &View, now_ms: u64) -> Vec<NodeSample> {
-        let begin_ms = now_ms / self.interval_ms * self.interval_ms;
         self.readings += 1;
         for pool in view.pools() {
             for node in &pool.nodes {
@@ -67,28 +66,33 @@ impl Sampler {
             }
         }
 
-        // If the clock was set back a little, the interval goes on. Otherwise the previous interval would get a second
-        // sample, which replaces the first one on disk.
-        let is_clock_set_back = begin_ms + self.interval_ms == self.begin_ms;
-        if begin_ms == self.begin_ms || is_clock_set_back {
+        let now_rounded_down_ms = now_ms / self.interval_ms * self.interval_ms;
+        let is_same_interval = now_rounded_down_ms == self.begin_ms;
+        // If the clock was set back into the previous interval, the current interval goes on. Starting the previous
+        // interval again would overwrite its samples on disk.
+        let is_clock_set_back = now_rounded_down_ms + self.interval_ms == self.begin_ms;
+        if is_same_interval || is_clock_set_back {
             return Vec::new();
         }
 
-        // The increase since the last reading belongs to the previous interval.
+        let samples = self.finish_interval(view, now_rounded_down_ms);
+        self.begin_interval(now_rounded_down_ms);
+        samples
+    }
+
+    /// Ends the current interval at `end_ms`, and returns its samples. There are none at the very first reading.
+    fn finish_interval(&mut self, view: &View, end_ms: u64) -> Vec<NodeSample> {
         for sampled in self.nodes.values_mut() {
             sampled.add_traffic();
         }
         let is_first_reading = self.begin_ms == 0;
-        // After a delay, a sample covers more than one interval.
-        let length_ms = begin_ms.saturating_sub(self.begin_ms).max(self.interval_ms);
-        let samples = if is_first_reading {
-            Vec::new()
-        } else {
-            self.build_samples(view, length_ms)
-        };
+        if is_first_reading {
+            return Vec::new();
+        }
 
-        self.begin_interval(begin_ms);
-        samples
+        // After a delay, a sample covers more than one interval.
+        let length_ms = end_ms.saturating_sub(self.begin_ms).max(self.interval_ms);
+        self.build_samples(view, length_ms)
     }
 
     /// Resets the values for a new interval, and forgets the nodes that were absent for the whole last interval.
@@ -160,18 +164,7 @@ impl Sampler {
 impl SampledNode {
     /// Adds the current measurements of the node to the values of the interval. Each reading has the weight 1.
     fn read(&mut self, pool: &Arc<Pool>, node: &Arc<NodeView>) {
-        // Most nodes have not changed since the last reading, so comparing saves the clones.
-        if !Arc::ptr_eq(&self.node, node) {
-            if !Arc::ptr_eq(&self.node.live, &node.live) {
-                // A node that changes its address gets new counters, which start at zero. The old ones are read first.
-                self.add_traffic();
-                self.counted = (Traffic::default(), 0);
-            }
-            self.node = Arc::clone(node);
-        }
-        if !Arc::ptr_eq(&self.pool, pool) {
-            self.pool = Arc::clone(pool);
-        }
+        self.follow_view(pool, node);
 
         let values = &mut self.values;
         let connections = node.live.in_flight_everywhere();
@@ -189,6 +182,22 @@ impl SampledNode {
         values.up.add(is_known.then_some(up_percent), 1.0);
         // A node that is down gets no requests. Its score means nothing, and would improve the one of its region.
         values.score.add(is_up.then(|| node.health_score()), 1.0);
+    }
+
+    /// Replaces the stored node and pool with their versions from the current view.
+    fn follow_view(&mut self, pool: &Arc<Pool>, node: &Arc<NodeView>) {
+        // Most nodes have not changed since the last reading, so comparing saves the clones.
+        if !Arc::ptr_eq(&self.node, node) {
+            if !Arc::ptr_eq(&self.node.live, &node.live) {
+                // A node that changes its address gets new counters, which start at zero. The old ones are read first.
+                self.add_traffic();
+                self.counted = (Traffic::default(), 0);
+            }
+            self.node = Arc::clone(node);
+        }
+        if !Arc::ptr_eq(&self.pool, pool) {
+            self.pool = Arc::clone(pool);
+        }
     }
 
     /// Returns whether the node was read at least once in the current interval.

@@ -212,20 +212,22 @@ impl ClientTable {
 
     /// Stores a list, unless the table has a later version. `change` is above 0 if this peer distributes the list.
     fn add_list(&mut self, mut list: ClientList, change: u64) {
-        let stored_version = self
-            .lists
-            .get(&list.name)
-            .map(|(stored, _)| (stored.value.read_ms, stored.hash));
+        let stored = self.lists.get(&list.name).map(|(entry, _)| entry);
         // A change made here replaces the stored list even if this clock is behind.
-        let is_own = change > 0;
-        if is_own && let Some((stored_ms, _)) = stored_version {
-            list.read_ms = list.read_ms.max(stored_ms + 1);
+        let is_changed_here = change > 0;
+        if is_changed_here && let Some(stored) = stored {
+            list.read_ms = list.read_ms.max(stored.value.read_ms + 1);
         }
 
-        // The time 0 marks a provisional copy that a peer read for itself. With the hash 0, it never replaces a list.
-        let hash = if list.read_ms == 0 { 0 } else { hash(&list) };
-        // The later time wins. The hash breaks a tie, so that all peers choose the same version.
-        let is_newer = stored_version.is_none_or(|stored| stored < (list.read_ms, hash));
+        // A provisional copy, which a peer read only for itself, has the lowest time and hash, so it replaces no list.
+        let is_provisional = list.read_ms == 0;
+        let hash = if is_provisional { 0 } else { hash(&list) };
+        let is_newer = match stored {
+            None => true,
+            // The hash breaks a tie, so that all peers choose the same version.
+            Some(stored) if list.read_ms == stored.value.read_ms => hash > stored.hash,
+            Some(stored) => list.read_ms > stored.value.read_ms,
+        };
         if is_newer {
             let ranges = Arc::new(list.ranges.iter().copied().collect());
             let name = list.name.clone();

@@ -53,6 +53,23 @@ impl SavedClients {
             .iter()
             .any(|update| matches!(update, ClientUpdate::Bans(bans) if !bans.is_empty()))
     }
+
+    /// Returns a table with the saved bans and lists.
+    fn into_table(self) -> ClientTable {
+        let mut table = ClientTable::default();
+        let is_own = false;
+        for update in self.updates {
+            table.add(update, is_own);
+        }
+
+        // After a boot, the wall clock may show 1970 until it is synchronized. So the table's clock starts no earlier
+        // than the time of saving. The table then sees one jump back to 1970 and one jump forward, and moves the ends
+        // of the bans with both, so that each ban keeps its remaining time.
+        let now = now_with_suspends();
+        let start_ms = self.saved_ms.max(sys::wall_now_ms());
+        table.follow_clock(now, start_ms);
+        table
+    }
 }
 
 /// A message of another peer, in bincode.
@@ -120,18 +137,11 @@ impl LimitsHandle {
         context: &PeerContext,
         protected: ProtectedRanges,
         folder: &DataFolder,
-        SavedClients { updates, saved_ms }: SavedClients,
+        saved_clients: SavedClients,
         wake: mpsc::Sender<()>,
     ) -> Self {
         let saved = watch::Sender::default();
-        let mut table = ClientTable::default();
-        let is_own = false;
-        for update in updates {
-            table.add(update, is_own);
-        }
-        // After a boot, the wall clock may be unset and earlier than `saved_ms`. Starting from `saved_ms` makes the
-        // table see that as a jump of the clock, so each ban keeps its remaining time, also when the clock is set.
-        table.follow_clock(now_with_suspends(), saved_ms.max(sys::wall_now_ms()));
+        let table = saved_clients.into_table();
 
         Self {
             limiter: Arc::new(Limiter::new(RandomState::new(), sys::now())),

@@ -76,7 +76,7 @@ impl HealthMonitor {
     pub(super) fn set_addresses(&mut self, index: usize, ips: &[IpAddr], now: Instant) {
         let former = self.find_addresses_to_keep(index, ips, now);
         let node = &mut self.nodes[index];
-        // A claim records an address of this node that another node has got since.
+        // A node that has lost its addresses to other nodes still has a claim for each of them.
         let had_address = !node.addresses.is_empty() || !node.claims.is_empty();
         node.claims.retain(|claim| ips.contains(&claim.address.ip()));
 
@@ -87,13 +87,7 @@ impl HealthMonitor {
             .filter(|address| !node.has_lost_address_to_other_node(*address))
             .collect();
         if usable.is_empty() {
-            // Other nodes have taken over all resolved addresses. `remove_lost_addresses` finds that none is left, and
-            // marks the node as down. A node without addresses is down already.
-            if !node.addresses.is_empty() {
-                node.addresses = resolved;
-                node.former = None;
-                self.remove_lost_addresses(index, now);
-            }
+            self.handle_all_addresses_lost(index, resolved, now);
             return;
         }
 
@@ -101,18 +95,26 @@ impl HealthMonitor {
             !node.addresses.contains(address) && node.claims.iter().all(|claim| claim.address != *address)
         };
         let added: Vec<SocketAddr> = usable.iter().copied().filter(is_new).collect();
-        // The address that responded last stays the first, so that traffic does not move each time a DNS server
-        // shuffles its response.
-        if let Some(first) = node.addresses.first()
-            && let Some(position) = usable.iter().position(|address| address == first)
-        {
-            usable[..=position].rotate_right(1);
-        }
+        keep_first_address(&node.addresses, &mut usable);
 
         let is_elsewhere = self.replace_addresses(index, usable, former);
         self.restart_checks(index, is_elsewhere, now);
         self.queue_observation(index);
         self.contest_addresses(index, &added, had_address, now);
+    }
+
+    /// Takes a node down because other nodes have taken over all of its `resolved` addresses.
+    fn handle_all_addresses_lost(&mut self, index: usize, resolved: Vec<SocketAddr>, now: Instant) {
+        let node = &mut self.nodes[index];
+        let is_down_already = node.addresses.is_empty();
+        if is_down_already {
+            return;
+        }
+
+        // `remove_lost_addresses` removes all of these again, and marks the node as down with the reason.
+        node.addresses = resolved;
+        node.former = None;
+        self.remove_lost_addresses(index, now);
     }
 
     /// Checks a node at once after its addresses have changed. `is_elsewhere`: none of its earlier ones is left.
@@ -147,5 +149,15 @@ impl HealthMonitor {
             self.schedule.clear_due_time(number);
         }
         self.queue_observation(index);
+    }
+}
+
+/// Moves the first of the `current` addresses, which responded last, to the front of `resolved`. Otherwise traffic
+/// would move each time a DNS server shuffles its response.
+fn keep_first_address(current: &[SocketAddr], resolved: &mut [SocketAddr]) {
+    if let Some(first) = current.first()
+        && let Some(position) = resolved.iter().position(|address| address == first)
+    {
+        resolved[..=position].rotate_right(1);
     }
 }

@@ -133,26 +133,25 @@ impl HealthMonitor {
 
     /// Begins to monitor a node of the catalog, starting from its `saved` addresses and observation.
     fn add_node(&mut self, node: &Node, pool: &Pool, saved: SavedNodeState, now: Instant) {
-        let has_saved_addresses = !saved.addresses.is_empty();
         let observed = ObservedNode::new(node, pool.observe);
         let index = self.insert_node(MonitoredNode::new(&node.id, &pool.name, observed, node.address.clone()));
         self.numbers.insert(node.id.clone(), index);
 
         // If the node had several machines, `restore_machines` below restores them with their addresses.
-        let saved_addresses = if saved.machines.is_empty() {
+        let was_single_machine = saved.machines.is_empty();
+        let saved_addresses = if was_single_machine {
             saved.addresses
         } else {
             Vec::new()
         };
         let (name, addresses) = self.register_host_name(index, node, saved_addresses, now);
         let monitored = &mut self.nodes[index];
-        monitored.addresses_changed = name.is_some() && !has_saved_addresses && !addresses.is_empty();
         monitored.name = name;
         monitored.addresses = addresses;
 
         self.add_checks(index, checks_with_transport(node, pool), &saved.observation, now);
         self.queue_observation(index);
-        if saved.machines.is_empty() && self.nodes[index].addresses.is_empty() {
+        if was_single_machine && self.nodes[index].addresses.is_empty() {
             // The name may have been resolved for another node already.
             self.apply_dns_response(index, now);
         }
@@ -286,27 +285,33 @@ impl HealthMonitor {
         gone.extend_from_slice(nodes);
 
         for &index in &gone {
-            let node = &mut self.nodes[index];
-            node.is_gone = true;
-            self.keys.remove(&node.key);
-            if node.expansion.machine.is_some() {
-                self.machine_count -= 1;
-            } else {
-                self.numbers.remove(&node.id);
-            }
-            if let Some(number) = node.name {
-                self.named[number].retain(|other| *other != index);
-                if self.named[number].is_empty() {
-                    self.names.remove_name(number);
-                }
-            }
-            self.hints.remove_node(index);
-            self.remove_checks(index);
-            self.free.push(index);
+            self.unregister_node(index);
         }
 
         let gone: HashSet<usize> = gone.into_iter().collect();
         self.unsent.retain(|index| !gone.contains(index));
+    }
+
+    /// Marks a node or machine as gone, removes its checks and hints, and frees its index. Its host name is removed too
+    /// if no other node uses the name.
+    fn unregister_node(&mut self, index: usize) {
+        let node = &mut self.nodes[index];
+        node.is_gone = true;
+        self.keys.remove(&node.key);
+        if node.expansion.machine.is_some() {
+            self.machine_count -= 1;
+        } else {
+            self.numbers.remove(&node.id);
+        }
+        if let Some(name) = node.name {
+            self.named[name].retain(|node_index| *node_index != index);
+            if self.named[name].is_empty() {
+                self.names.remove_name(name);
+            }
+        }
+        self.hints.remove_node(index);
+        self.remove_checks(index);
+        self.free.push(index);
     }
 
     /// Applies new settings to a node that keeps its address.
@@ -320,25 +325,7 @@ impl HealthMonitor {
     ) {
         self.nodes[index].pool.clone_from(&pool.name);
         self.end_address_family_trial(index);
-
-        let checks = pool.checks_of(settings);
-        let check_numbers = self.nodes[index].checks.clone();
-        let current_ports = check_numbers.iter().map(|&number| self.checks[number].check.port);
-        let has_same_ports = current_ports.eq(checks.iter().map(|check| check.port));
-        // Checks are updated in place if their ports are unchanged. Otherwise all of them are replaced.
-        if has_same_ports {
-            for (number, check) in check_numbers.into_iter().zip(checks) {
-                self.apply_check_settings(number, settings, pool, check, now);
-            }
-        } else {
-            let observation = self.combined_observation(index);
-            self.remove_checks(index);
-            self.add_checks(index, checks_with_transport(settings, pool), &observation, now);
-            if self.nodes[index].is_group() {
-                self.suspend_checks(index);
-            }
-            self.queue_observation(index);
-        }
+        self.update_or_replace_checks(index, settings, pool, now);
 
         let node = &mut self.nodes[index];
         let observed = ObservedNode {
@@ -353,6 +340,28 @@ impl HealthMonitor {
         for machine in self.nodes[index].machines.clone() {
             let machine_settings = self.nodes[machine].to_instance().settings(settings);
             self.apply_node_settings(machine, &machine_settings, pool, is_known, now);
+        }
+    }
+
+    /// Updates the checks of a node in place if their ports are unchanged, and otherwise replaces all of them.
+    fn update_or_replace_checks(&mut self, index: usize, settings: &Node, pool: &Pool, now: Instant) {
+        let checks = pool.checks_of(settings);
+        let check_numbers = self.nodes[index].checks.clone();
+        let current_ports = check_numbers.iter().map(|&number| self.checks[number].check.port);
+        let has_same_ports = current_ports.eq(checks.iter().map(|check| check.port));
+
+        if has_same_ports {
+            for (number, check) in check_numbers.into_iter().zip(checks) {
+                self.apply_check_settings(number, settings, pool, check, now);
+            }
+        } else {
+            let observation = self.combined_observation(index);
+            self.remove_checks(index);
+            self.add_checks(index, checks_with_transport(settings, pool), &observation, now);
+            if self.nodes[index].is_group() {
+                self.suspend_checks(index);
+            }
+            self.queue_observation(index);
         }
     }
 

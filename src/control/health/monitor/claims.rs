@@ -53,6 +53,23 @@ impl MonitoredNode {
     pub(super) fn has_open_claim(&self) -> bool {
         self.claims.iter().any(|claim| claim.state != State::Shared)
     }
+
+    /// Records a claim by the node `claimant` to each address of this node that is in `claimed`. This replaces earlier
+    /// claims to the same addresses.
+    fn record_claims(&mut self, claimed: &[SocketAddr], claimant: &str, state: State, confirmed_from: Instant) {
+        let mut contested = self.addresses.clone();
+        contested.retain(|address| claimed.contains(address));
+
+        self.claims.retain(|claim| !contested.contains(&claim.address));
+        for address in contested {
+            self.claims.push(AddressClaim {
+                address,
+                by: claimant.to_owned(),
+                confirmed_from,
+                state,
+            });
+        }
+    }
 }
 
 impl HealthMonitor {
@@ -78,24 +95,9 @@ impl HealthMonitor {
                 Some(until) if takes_over => until.max(now) + CACHED_LONGER,
                 _ => now,
             };
-            let contested = self.nodes[rival]
-                .addresses
-                .iter()
-                .filter(|address| addresses.contains(address));
-            let claims: Vec<AddressClaim> = contested
-                .map(|&address| AddressClaim {
-                    address,
-                    by: self.nodes[index].id.to_string(),
-                    confirmed_from,
-                    state: if rival_loses { State::Lost } else { State::Doubted },
-                })
-                .collect();
-
-            let rival_node = &mut self.nodes[rival];
-            rival_node
-                .claims
-                .retain(|existing| claims.iter().all(|claim| claim.address != existing.address));
-            rival_node.claims.extend(claims);
+            let state = if rival_loses { State::Lost } else { State::Doubted };
+            let claimant = self.nodes[index].id.to_string();
+            self.nodes[rival].record_claims(addresses, &claimant, state, confirmed_from);
 
             self.names.resolve_now(rival_name, now);
             if rival_loses {

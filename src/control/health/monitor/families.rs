@@ -88,12 +88,7 @@ impl HealthMonitor {
     pub(super) fn update_address_family(&mut self, index: usize, name: usize, now: Instant) {
         if !self.names.has_unused_family(name) {
             self.end_address_family_trial(index);
-            let is_ipv4 = |number: &usize| self.nodes[*number].addresses.iter().all(SocketAddr::is_ipv4);
-            let machines = &self.nodes[index].machines;
-            if !machines.is_empty() && machines.iter().all(is_ipv4) {
-                // These machines stay in use if the name gets IPv6 addresses again.
-                self.nodes[index].expansion.family.uses_ipv6 = false;
-            }
+            self.keep_ipv4_if_in_use(index);
             return;
         }
 
@@ -115,6 +110,15 @@ impl HealthMonitor {
             self.advance_address_family_trial(index, name, are_all_down, now);
         } else {
             self.end_address_family_trial(index);
+        }
+    }
+
+    /// Chooses IPv4 for a node whose machines all use IPv4, so that they stay in use if its name gets IPv6 addresses.
+    fn keep_ipv4_if_in_use(&mut self, index: usize) {
+        let is_ipv4 = |number: &usize| self.nodes[*number].addresses.iter().all(SocketAddr::is_ipv4);
+        let machines = &self.nodes[index].machines;
+        if !machines.is_empty() && machines.iter().all(is_ipv4) {
+            self.nodes[index].expansion.family.uses_ipv6 = false;
         }
     }
 
@@ -195,7 +199,13 @@ impl HealthMonitor {
         family.candidates = trial_count.wrapping_add(1);
         family.tried_at = Some(now);
 
-        let Some(candidate) = candidate else { return };
+        if let Some(candidate) = candidate {
+            self.start_candidate_checks(candidate, now);
+        }
+    }
+
+    /// Starts the checks of the machine that is on trial, including the checks that this peer does not run regularly.
+    fn start_candidate_checks(&mut self, candidate: usize, now: Instant) {
         self.observe_machine(self.nodes[candidate].key, now);
         for number in self.nodes[candidate].checks.clone() {
             let checked = &mut self.checks[number];

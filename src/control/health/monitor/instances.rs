@@ -318,40 +318,45 @@ impl HealthMonitor {
         }
     }
 
-    /// Removes the machines that DNS responses lack, as soon as another one is up.
+    /// Removes the machines that DNS responses lack, once they are down or expired, or a replacement is up.
     pub(super) fn remove_missing_machines(&mut self, index: usize, now: Instant) {
-        let missing_since = |number: &usize| {
-            let machine = self.nodes[*number].expansion.machine.as_ref()?;
-            machine.missing_since
-        };
-        let machines = &self.nodes[index].machines;
-        if machines.iter().all(|number| missing_since(number).is_none()) {
+        let gone = self.find_machines_to_remove(index, now);
+        if gone.is_empty() {
             return;
         }
 
-        let is_up = |number: &usize| matches!(self.vote(*number), Some(Health::Up | Health::Degraded));
-        let has_replacement = machines
-            .iter()
-            .any(|number| missing_since(number).is_none() && is_up(number));
-        let is_observed = self.nodes[index].observed.is_observed_here(&self.members);
-        let stays_for = missing_address_lifetime(is_observed);
-        let has_to_go = |number: &usize| {
-            let Some(since) = missing_since(number) else {
-                return false;
-            };
-            let has_expired = now.saturating_duration_since(since) >= stays_for;
-            has_replacement || has_expired || self.vote(*number) == Some(Health::Down)
-        };
-        let (gone, remaining): (Vec<usize>, Vec<usize>) = machines.iter().copied().partition(has_to_go);
+        self.nodes[index].machines.retain(|number| !gone.contains(number));
+        self.nodes[index].addresses_changed = true;
+        self.remove_nodes(&gone);
+        self.queue_observation(index);
+        self.merge_last_machine(index, now);
+        self.count_first_round_checks();
+    }
 
-        if !gone.is_empty() {
-            self.nodes[index].machines = remaining;
-            self.nodes[index].addresses_changed = true;
-            self.remove_nodes(&gone);
-            self.queue_observation(index);
-            self.merge_last_machine(index, now);
-            self.count_first_round_checks();
+    /// Returns the machines of a node that DNS responses lack, and that are down, expired or replaced.
+    fn find_machines_to_remove(&self, index: usize, now: Instant) -> Vec<usize> {
+        let node = &self.nodes[index];
+        let is_in_dns = |number: &usize| !self.nodes[*number].is_missing_in_dns();
+        if node.machines.iter().all(is_in_dns) {
+            return Vec::new();
         }
+
+        let is_up = |number: &usize| matches!(self.vote(*number), Some(Health::Up | Health::Degraded));
+        let has_replacement = node.machines.iter().any(|number| is_in_dns(number) && is_up(number));
+        let lifetime = missing_address_lifetime(node.observed.is_observed_here(&self.members));
+
+        let mut to_remove = Vec::new();
+        for &number in &node.machines {
+            let machine = self.nodes[number].expansion.machine.as_ref();
+            let Some(missing_since) = machine.and_then(|machine| machine.missing_since) else {
+                continue;
+            };
+            let has_expired = now.saturating_duration_since(missing_since) >= lifetime;
+            if has_replacement || has_expired || self.vote(number) == Some(Health::Down) {
+                to_remove.push(number);
+            }
+        }
+        to_remove
     }
 
     /// Changes what only time changes: machines that are missing for too long are removed, and those of the other

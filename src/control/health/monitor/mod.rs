@@ -219,37 +219,53 @@ impl HealthMonitor {
     fn update_observing(&mut self, index: usize, is_known: impl Fn(&NodeId) -> bool, now: Instant) {
         let node = &self.nodes[index];
         let observing = node.observed.is_observed_here(&self.members);
-        let has_address = !node.addresses.is_empty();
 
         let mut has_any_changed = false;
-        for &number in &node.checks {
-            let checked = &mut self.checks[number];
-            let has_changed = checked.machine.set_observing(observing);
+        for number in node.checks.clone() {
+            let has_changed = self.checks[number].machine.set_observing(observing);
             if !has_changed {
                 continue;
             }
             has_any_changed = true;
-            if observing && checked.machine.needs_checks(now) {
-                // Spread the checks of known nodes over the interval, and check the other nodes at once.
-                let spread = if is_known(&node.id) { self.rng.fraction() } else { 0.0 };
-                let due = now + checked.check.interval.mul_f64(spread);
-                if has_address {
-                    self.schedule.bring_forward(number, due);
-                }
-            } else if !observing {
-                // The first round of checks must not wait for a check that this peer no longer runs.
-                if checked.round != FirstRoundStatus::Done && has_address {
-                    checked.round = FirstRoundStatus::Done;
-                    self.round_left -= 1;
-                }
-                if !checked.has_reason_to_run() {
-                    self.schedule.clear_due_time(number);
-                }
+            if observing {
+                self.on_observing_started(number, &is_known, now);
+            } else {
+                self.on_observing_stopped(number);
             }
         }
 
         if has_any_changed {
             self.queue_observation(index);
+        }
+    }
+
+    /// Schedules a check of a node that this peer has begun to observe.
+    fn on_observing_started(&mut self, number: usize, is_known: &dyn Fn(&NodeId) -> bool, now: Instant) {
+        let checked = &self.checks[number];
+        if !checked.machine.needs_checks(now) {
+            return;
+        }
+
+        // Check at once if no peer knows the state of the node. Otherwise spread the checks over the interval.
+        let node = &self.nodes[checked.node];
+        let spread = if is_known(&node.id) { self.rng.fraction() } else { 0.0 };
+        let due = now + checked.check.interval.mul_f64(spread);
+        if !node.addresses.is_empty() {
+            self.schedule.bring_forward(number, due);
+        }
+    }
+
+    /// Cancels a check of a node that this peer no longer observes, unless the check has another reason to run.
+    fn on_observing_stopped(&mut self, number: usize) {
+        let checked = &mut self.checks[number];
+        let has_address = !self.nodes[checked.node].addresses.is_empty();
+        // The first round of checks must not wait for a check that this peer no longer runs.
+        if checked.round != FirstRoundStatus::Done && has_address {
+            checked.round = FirstRoundStatus::Done;
+            self.round_left -= 1;
+        }
+        if !checked.has_reason_to_run() {
+            self.schedule.clear_due_time(number);
         }
     }
 
@@ -270,18 +286,20 @@ impl HealthMonitor {
             return None;
         }
 
-        // Find the next due check that has to connect. Checks of nodes with an address problem end right here.
-        let number = loop {
-            let number = self.schedule.take_due(now)?;
+        while let Some(number) = self.schedule.take_due(now) {
             let checked = &mut self.checks[number];
             let node = &self.nodes[checked.node];
             checked.begin(node.addresses_to_check());
             match node.address_problem.clone() {
                 Some(problem) => self.finish_without_connecting(number, &problem, now),
-                None => break number,
+                None => return Some(self.prepare_check_request(number)),
             }
-        };
+        }
+        None
+    }
 
+    /// Chooses the settings of a check that has just begun, and returns the request with a target for each address.
+    fn prepare_check_request(&mut self, number: usize) -> CheckRequest {
         let checked = &mut self.checks[number];
         // If the node accepts connections but does not respond, a check that only connects would prove nothing.
         let is_silent = checked.machine.is_silent() || checked.is_for_silence;
@@ -298,26 +316,22 @@ impl HealthMonitor {
             authority: Arc::clone(&checked.authority),
         };
         let targets = checked.checked_addresses.iter().map(target).collect();
-        Some(CheckRequest {
+        CheckRequest {
             index: number,
             targets,
             check,
-        })
+        }
     }
 
-    /// Applies the result of a check. Returns the node if the result changes its suspicion.
+    /// Ends a check, and applies its result unless that is outdated. Returns the node if its suspicion changes.
     pub(super) fn on_check_result(
         &mut self,
         number: usize,
-        check_result: CheckResult,
+        mut check_result: CheckResult,
         now: Instant,
     ) -> Option<(NodeKey, SuspicionChange)> {
-        let CheckResult {
-            began,
-            mut finding,
-            responding,
-        } = check_result;
-        if finding.result.is_err() && self.punctuality.was_late_since(began) {
+        let finding = &mut check_result.finding;
+        if finding.result.is_err() && self.punctuality.was_late_since(check_result.began) {
             finding.result = Err(CheckFailure::Ours);
             finding.text = format!("not counted, because this peer itself was delayed: {}", finding.text);
         }
@@ -329,9 +343,8 @@ impl HealthMonitor {
             return None;
         }
 
-        let index = checked.node;
-        let node = &self.nodes[index];
-        node.correct_finding(&mut finding);
+        let node = &self.nodes[checked.node];
+        node.correct_finding(finding);
         checked.finished = Some(now);
         let is_current = checked
             .checked_addresses
@@ -342,6 +355,25 @@ impl HealthMonitor {
             return None;
         }
 
+        self.apply_current_result(number, check_result, now)
+    }
+
+    /// Updates the vote and the addresses of a node from a result, and schedules the next run of the check. Returns the
+    /// change of the node's suspicion, for which only its main check counts.
+    fn apply_current_result(
+        &mut self,
+        number: usize,
+        check_result: CheckResult,
+        now: Instant,
+    ) -> Option<(NodeKey, SuspicionChange)> {
+        let CheckResult {
+            began,
+            mut finding,
+            responding,
+        } = check_result;
+        let checked = &self.checks[number];
+        let index = checked.node;
+        let node = &self.nodes[index];
         let key = node.key;
         let is_main_check = node.checks[0] == number;
         // Another peer reported that the node does not respond, and the quick check that followed has failed too.
@@ -388,46 +420,57 @@ impl HealthMonitor {
         failed_quick_check: bool,
         now: Instant,
     ) -> Option<SuspicionChange> {
-        let checked = &mut self.checks[number];
         let is_soft_failure = finding.result == Err(CheckFailure::Soft);
-        if failed_quick_check || (checked.is_for_response && is_soft_failure) {
-            // Only the regular check with its usual timeout may take the node down. `Ours` does not count against it.
+        if failed_quick_check || (self.checks[number].is_for_response && is_soft_failure) {
+            // This check was stricter than the configured check, so it must not take the node down. A failure of the
+            // kind `Ours` does not count against the node.
             finding.result = Err(CheckFailure::Ours);
         }
+        let is_news = self.would_finding_be_news(number, &finding);
 
+        let checked = &mut self.checks[number];
         let reason = checked.reason();
-        // Whether the finding is news depends on the state before it is applied.
-        let is_news_if_bad = checked.machine.would_failure_be_news() && checked.check.critical;
-        // A recovery needs a hint only in a large outage. Otherwise all peers check the failed nodes often anyway.
-        let is_news_if_good = checked.machine.would_success_be_news() && self.outage.is_limiting();
-
         let mut suspicion = checked.machine.apply_finding(&finding, reason, now);
         if failed_quick_check {
             checked.machine.note_silence();
-        }
-        let confirms_silence = is_soft_failure && reason.suspicion && checked.machine.is_silent();
-        if confirms_silence {
-            suspicion = Some(if failed_quick_check {
-                SuspicionChange::Silent
-            } else {
-                SuspicionChange::Confirmed
-            });
         }
         if finding.result != Err(CheckFailure::Ours) {
             checked.record_first_result();
         }
 
-        let is_news = match finding.result {
-            Ok(_) => is_news_if_good,
-            Err(CheckFailure::Ours | CheckFailure::Forbidden) => false,
-            Err(_) => is_news_if_bad || suspicion == Some(SuspicionChange::Raised),
-        };
-        // If a hint caused this check, the sender of that hint has told the other peers already.
-        if is_news && !reason.hint && !self.members.is_alone() {
-            let is_silent = false;
-            self.hints.add_hint(checked.node, is_silent, now);
+        let confirms_silence = is_soft_failure && reason.suspicion && checked.machine.is_silent();
+        if confirms_silence && failed_quick_check {
+            suspicion = Some(SuspicionChange::Silent);
+        } else if confirms_silence {
+            suspicion = Some(SuspicionChange::Confirmed);
+        }
+
+        if is_news || suspicion == Some(SuspicionChange::Raised) {
+            self.hint_other_peers(number, now);
         }
         suspicion
+    }
+
+    /// Returns whether a finding that is not applied yet is an early sign that the node fails or recovers.
+    fn would_finding_be_news(&self, number: usize, finding: &Finding) -> bool {
+        let checked = &self.checks[number];
+        match finding.result {
+            // A recovery needs a hint only in a large outage. Otherwise all peers check the failed nodes often anyway.
+            Ok(_) => checked.machine.would_success_be_news() && self.outage.is_limiting(),
+            Err(CheckFailure::Ours | CheckFailure::Forbidden) => false,
+            Err(_) => checked.machine.would_failure_be_news() && checked.check.critical,
+        }
+    }
+
+    /// Queues a hint that asks other peers to check the node of this check too.
+    fn hint_other_peers(&mut self, number: usize, now: Instant) {
+        let checked = &self.checks[number];
+        // If a hint caused this check, the sender of that hint has told the other peers already.
+        if checked.reason().hint || self.members.is_alone() {
+            return;
+        }
+        let is_silent = false;
+        self.hints.add_hint(checked.node, is_silent, now);
     }
 
     /// Makes the address that passed a check the first of its node. `responding`: its index among the checked ones.

@@ -97,20 +97,21 @@ impl HealthMonitor {
         let vote = self.vote(index);
         let responds_at_new_address = is_new_address_first && matches!(vote, Some(Health::Up | Health::Degraded));
 
-        let must_drop_former = responds_at_new_address || has_expired || vote == Some(Health::Down);
-        if !must_drop_former {
-            // If this peer checks the node, it tries the new addresses again soon.
-            if vote.is_some() {
-                self.schedule.bring_forward(node.checks[0], now + CHECK_INTERVAL);
-            }
-            return;
+        if responds_at_new_address || has_expired || vote == Some(Health::Down) {
+            let are_measurements_stale = !responds_at_new_address;
+            self.drop_former_addresses(index, are_measurements_stale, now);
+        } else if vote.is_some() {
+            // This peer checks the node, so it tries the new addresses again soon.
+            self.schedule.bring_forward(node.checks[0], now + CHECK_INTERVAL);
         }
+    }
 
+    /// Leaves a node with only its new addresses, and restarts its checks.
+    fn drop_former_addresses(&mut self, index: usize, are_measurements_stale: bool, now: Instant) {
         let node = &mut self.nodes[index];
         let Some(former) = node.former.take() else { return };
         node.addresses.retain(|address| !former.addresses.contains(address));
         node.addresses_changed = true;
-        let are_measurements_stale = !responds_at_new_address;
         self.restart_checks(index, are_measurements_stale, now);
         self.queue_observation(index);
     }

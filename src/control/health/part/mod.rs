@@ -363,30 +363,27 @@ async fn check_at_carrier(context: &PeerContext, node: &NodeView, check: &Check)
         }
     }
 
-    // Prefers the first check that passed over those that failed, because `false` sorts before `true`.
-    let best = rows
-        .into_iter()
-        .filter(|row| row.check == check.name && row.found.is_some())
-        .min_by_key(|row| row.found == Some(Health::Down));
-    let finding = match best {
-        Some(row) if row.found == Some(Health::Down) => {
-            let failure = if row.connect_ms.is_some() {
-                CheckFailure::Soft
-            } else {
-                CheckFailure::Hard
-            };
-            Finding::new(Err(failure), row.result)
-        }
-        Some(row) => Finding {
-            connect: Some(Duration::ZERO),
-            ..Finding::new(Ok(Health::Up), row.result)
-        },
-        None => Finding::new(Err(CheckFailure::Ours), "observed by other peers".to_owned()),
-    };
     CheckResult {
         began,
-        finding,
+        finding: finding_from_carrier_rows(rows, check),
         responding: None,
+    }
+}
+
+/// Converts the results that another peer reports for `check` to a finding. The node is up if any address passed.
+fn finding_from_carrier_rows(mut rows: Vec<ManualCheckResult>, check: &Check) -> Finding {
+    rows.retain(|row| row.check == check.name && row.found.is_some());
+
+    if let Some(passed) = rows.iter().find(|row| row.found != Some(Health::Down)) {
+        return Finding {
+            connect: Some(Duration::ZERO),
+            ..Finding::new(Ok(Health::Up), passed.result.clone())
+        };
+    }
+    match rows.into_iter().next() {
+        Some(failed) if failed.connect_ms.is_some() => Finding::new(Err(CheckFailure::Soft), failed.result),
+        Some(failed) => Finding::new(Err(CheckFailure::Hard), failed.result),
+        None => Finding::new(Err(CheckFailure::Ours), "observed by other peers".to_owned()),
     }
 }
 
@@ -478,10 +475,11 @@ fn saved_node_states(view: &ViewCell) -> HashMap<NodeKey, SavedNodeState> {
 }
 
 impl HealthChecks {
-    fn apply_suspicion(&self, node: NodeKey, suspicion: SuspicionChange, now: Instant) {
+    /// Applies a change of suspicion to the live state of a node, by which the workers choose nodes for requests.
+    fn apply_suspicion(&self, key: NodeKey, suspicion: SuspicionChange, now: Instant) {
         let view = self.context.view.load();
         // The view may still have the old address of the node, or already a newer one.
-        let Some((pool, node)) = view.node_by_key(node) else {
+        let Some((pool, node)) = view.node_by_key(key) else {
             return;
         };
 
@@ -494,7 +492,8 @@ impl HealthChecks {
                     tracing::info!(node = %id, address, pool = %name, "Node responds again");
                 }
                 node.live.end_silence(now, suspicion == SuspicionChange::Disproved);
-                if node.live.clear_suspicion() {
+                let was_suspected = node.live.clear_suspicion();
+                if was_suspected {
                     // Requests that wait for a free place may use this node now.
                     pool.live.wake_all();
                 }
@@ -506,7 +505,8 @@ impl HealthChecks {
                 node.live.suspect_silent();
             }
             SuspicionChange::Confirmed => {
-                if node.live.confirm_silence(now) {
+                let is_newly_confirmed = node.live.confirm_silence(now);
+                if is_newly_confirmed {
                     tracing::warn!(
                         node = %id, address, pool = %name,
                         "Node does not respond to requests, and failed a check; other nodes get its new requests"

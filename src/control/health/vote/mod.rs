@@ -513,16 +513,21 @@ impl CheckState {
             return;
         }
 
-        // The first good result brings a node up at once: there is no evidence against it yet.
+        if matches!(self.vote, Some(Health::Up | Health::Degraded)) {
+            self.switch_between_up_and_degraded(grade);
+            return;
+        }
+
+        // Without a vote there is no evidence against the node, so one good result is enough.
         let has_passed_enough = self.vote.is_none() || self.streak >= i32::from(self.rise.get());
-        let is_voted_up = matches!(self.vote, Some(Health::Up | Health::Degraded));
-        if has_passed_enough && !is_voted_up {
+        if has_passed_enough {
             self.vote = Some(grade);
             self.down_since = None;
         }
+    }
 
-        // Changes between up and degraded follow the same rule as those between up and down: `fall` equal results in
-        // a row make the state worse, `rise` make it better.
+    /// Votes degraded after `fall` degraded results in a row, and up again after `rise` good results in a row.
+    fn switch_between_up_and_degraded(&mut self, grade: Health) {
         match (self.vote, grade) {
             (Some(Health::Up), Health::Degraded) if self.grade_streak >= u32::from(self.fall.get()) => {
                 self.vote = Some(Health::Degraded);

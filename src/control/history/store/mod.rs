@@ -241,41 +241,33 @@ impl HistoryStore {
         Ok(())
     }
 
-    /// Closes unused windows, and removes one if it has expired or the history is too large. Only one expired window is
-    /// removed per call, so that a clock that is wrong for a moment does little harm. Returns the size of the history,
-    /// or an error if the disk has too little free space.
+    /// Closes unused windows, removes an expired window, and shrinks the history if it is too large or the disk is
+    /// full. Returns the size of the history, or an error if the disk has too little free space.
     pub(super) fn tidy(&self, now_ms: u64) -> Result<HistorySize, DbError> {
         let mut windows = self.lock_listed()?;
         let disk_space = self.disk_space();
 
         self.measure_and_close_idle_windows(&mut windows);
 
-        let size_limit = disk_space.as_ref().map_or(self.keep.bytes_max, |disk_space| {
-            self.keep.bytes_max.min(disk_space.disk_bytes / 2)
-        });
-        // Leaves room for the records that are written until the next call.
-        let bytes_max = size_limit.saturating_sub(2 * self.keep.window_bytes_max());
-        // A full disk makes the history shrink only while it has more than a quarter of its maximum size.
-        let is_disk_short =
-            disk_space.as_ref().is_ok_and(|disk_space| !disk_space.is_enough()) && windows.bytes() > bytes_max / 4;
+        let target_bytes = self.target_bytes(disk_space.as_ref().ok().map(|space| space.disk_bytes));
+        let is_disk_full = disk_space.as_ref().is_ok_and(|space| !space.is_enough());
+        // On a full disk, the history gives up space until it is down to a quarter of its target size.
+        let must_give_up_space = is_disk_full && windows.bytes() > target_bytes / 4;
 
+        // Only one window expires per call, so that a clock that is wrong for a moment does little harm.
         let expired = windows.first_expired_window(now_ms, &self.keep, |id, window| self.last_record_ms(id, window));
         if let Some(id) = expired {
             self.remove_window(&mut windows, id);
         }
 
-        if is_disk_short {
-            // Gives up disk space step by step. Within the size limit, an expired window is enough for this call.
-            if windows.bytes() > bytes_max || expired.is_none() {
+        if must_give_up_space {
+            // Space is given up in small steps, one for each call.
+            let has_expiry_freed_enough = expired.is_some() && windows.bytes() <= target_bytes;
+            if !has_expiry_freed_enough {
                 self.free_some_space(&mut windows);
             }
         } else {
-            while windows.bytes() > bytes_max {
-                let has_freed = self.free_some_space(&mut windows);
-                if !has_freed {
-                    break;
-                }
-            }
+            self.shrink_to(&mut windows, target_bytes);
         }
 
         let size = HistorySize { bytes: windows.bytes() };
@@ -288,6 +280,26 @@ impl HistoryStore {
             ))),
             Ok(_) => Ok(size),
             Err(error) => Err(DbError::Refused(error.to_string())),
+        }
+    }
+
+    /// Returns the size to which the history is trimmed: the configured maximum or half of the disk, whichever is less,
+    /// minus room for the records that are written until the next call of `tidy`.
+    fn target_bytes(&self, disk_bytes: Option<u64>) -> u64 {
+        let limit = match disk_bytes {
+            Some(disk_bytes) => self.keep.bytes_max.min(disk_bytes / 2),
+            None => self.keep.bytes_max,
+        };
+        limit.saturating_sub(2 * self.keep.window_bytes_max())
+    }
+
+    /// Deletes windows until the history fits into `target_bytes`, or nothing more can be deleted.
+    fn shrink_to(&self, windows: &mut WindowIndex, target_bytes: u64) {
+        while windows.bytes() > target_bytes {
+            let has_freed = self.free_some_space(windows);
+            if !has_freed {
+                break;
+            }
         }
     }
 

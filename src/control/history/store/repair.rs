@@ -12,7 +12,7 @@ use evenkeel_core::sys::{self, ReplaceOptions};
 
 use super::windows::{Window, WindowId, WindowIndex, describe_window, folder_name, format_time};
 use super::{HistoryStore, disk_usage, read_key};
-use crate::history::db::{Db, DbError};
+use crate::history::db::{Db, DbError, RecordVisitor};
 
 /// Prefix of the folders of damaged windows.
 const DAMAGED: &str = "damaged-";
@@ -49,34 +49,32 @@ impl HistoryStore {
             self.move_window_aside(&mut windows, id);
         }
 
+        // The lock is free during the copy, so that other threads can use the history.
         let copied = self.copy_readable_records(id, db);
         let mut windows = self.lock();
-        let path = self.window_path(id);
-        let mut recovered = 0;
-        // The id is taken if the damaged window could not be moved, or if a write has created a new window meanwhile.
-        let is_id_free = !windows.by_id.contains_key(&id);
-        if is_id_free {
-            match copied {
-                Ok((copy, count)) if count > 0 => {
-                    let window = Window {
-                        db: Some(Arc::new(copy)),
-                        used: windows.turn,
-                        ..Window::default()
-                    };
-                    windows.by_id.insert(id, window);
-                    recovered = count;
-                }
-                _ => {
-                    let _ = fs::remove_dir_all(path);
-                }
+        let recovered = match copied {
+            // The id is taken if the damaged window could not be moved, or a write has created a new window meanwhile.
+            _ if windows.by_id.contains_key(&id) => 0,
+            Ok((_, 0)) | Err(_) => {
+                let _ = fs::remove_dir_all(self.window_path(id));
+                0
             }
-        }
+            Ok((copy, count)) => {
+                let window = Window {
+                    db: Some(Arc::new(copy)),
+                    used: windows.turn,
+                    ..Window::default()
+                };
+                windows.by_id.insert(id, window);
+                count
+            }
+        };
 
         let records = format_count(recovered, "record");
         self.record_loss(format!("{}: {why}; recovered {records}", describe_window(id)));
     }
 
-    /// Copies the readable records of the damaged `db` to a new database. Returns that with the number of records.
+    /// Copies the readable records of the damaged `db` to a new database. Returns it with the number of records.
     fn copy_readable_records(&self, id: WindowId, db: &Db) -> Result<(Db, u64), DbError> {
         let copy = Db::open(&self.window_path(id))?;
         let mut count = 0;
@@ -91,23 +89,7 @@ impl HistoryStore {
                 ControlFlow::Break(())
             }
         };
-
-        let mut last_copied = None;
-        let above_all_keys = [0xff; 9];
-        let forward = db.scan(&[], &above_all_keys, &mut |key, value| {
-            last_copied = Some(key.to_vec());
-            copy_record(key, value)
-        });
-        if forward.is_err() {
-            // The records behind the damage can only be reached from the other end.
-            let _ = db.scan_backwards(&mut |key, value| {
-                if last_copied.as_deref().is_some_and(|last_copied| key <= last_copied) {
-                    ControlFlow::Break(())
-                } else {
-                    copy_record(key, value)
-                }
-            });
-        }
+        scan_from_both_ends(db, &mut copy_record);
 
         match write_error {
             Some(error) => Err(error),
@@ -181,5 +163,25 @@ impl HistoryStore {
             self.record_loss(format!("{}: {since} are missing", describe_window(id)));
             self.write_last_key(id, &last_key);
         }
+    }
+}
+
+/// Visits the records of `db` from the start up to the damage, and then from the end back to the damage.
+fn scan_from_both_ends(db: &Db, visit: RecordVisitor<'_>) {
+    let mut last_visited = None;
+    let above_all_keys = [0xff; 9];
+    let forward = db.scan(&[], &above_all_keys, &mut |key, value| {
+        last_visited = Some(key.to_vec());
+        visit(key, value)
+    });
+    if forward.is_err() {
+        // The records behind the damage can only be reached from the other end.
+        let _ = db.scan_backwards(&mut |key, value| {
+            if last_visited.as_deref().is_some_and(|last_visited| key <= last_visited) {
+                ControlFlow::Break(())
+            } else {
+                visit(key, value)
+            }
+        });
     }
 }

@@ -5,7 +5,7 @@
 //! The measurements of an interval that has not ended are lost at every stop.
 
 use std::collections::VecDeque;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -226,28 +226,16 @@ impl HistoryWriter {
             return Ok(false);
         };
 
-        // Hours are computed from samples of five minutes, and these from the measured samples, which may arrive late.
-        let is_finer_computed = finer.interval_ms().is_some();
-        let finer_complete_until = if is_finer_computed {
-            self.made_until[FIVE_MINUTES_SLOT].unwrap_or_default()
-        } else {
-            now_ms.saturating_sub(self.late_ms)
-        };
-        let pending_until = finer_complete_until / interval_ms * interval_ms;
-
         let slot = if interval == SampleInterval::Hour {
             HOUR_SLOT
         } else {
             FIVE_MINUTES_SLOT
         };
+        let pending_until = self.samples_complete_until(finer, now_ms) / interval_ms * interval_ms;
         let pending_from = match self.made_until[slot] {
             Some(until) if until <= pending_until => until,
             // After a start, or after the clock was set back, the disk tells where to continue.
-            _ => {
-                let last_key = self.store.last_key(RecordSeries::Samples(interval), pending_until)?;
-                let last_stored = last_key.as_deref().and_then(read_key);
-                last_stored.map_or(0, |(begin_ms, _)| begin_ms + interval_ms)
-            }
+            _ => self.stored_samples_end(interval, interval_ms, pending_until)?,
         };
         if pending_from >= pending_until {
             self.made_until[slot] = Some(pending_from);
@@ -261,21 +249,39 @@ impl HistoryWriter {
         };
 
         let begin = first_sample_ms / interval_ms * interval_ms;
-        let mut samples = Vec::new();
-        reader::compute_samples(
-            &self.store,
-            &HistoryFilter::default(),
-            interval,
-            begin..begin + interval_ms,
-            &mut |sample| {
-                samples.push(sample);
-                ControlFlow::Continue(())
-            },
-        )?;
-
-        self.store_samples(interval, &samples);
-        self.made_until[slot] = Some(begin + interval_ms);
+        let end = begin + interval_ms;
+        self.compute_and_store_samples(interval, begin..end)?;
+        self.made_until[slot] = Some(end);
         Ok(true)
+    }
+
+    /// Returns the time before which no more samples of `source` will be added. `source` is either the computed samples
+    /// of five minutes, or the measured samples, which may arrive late.
+    fn samples_complete_until(&self, source: SampleInterval, now_ms: u64) -> u64 {
+        let is_computed = source.interval_ms().is_some();
+        if is_computed {
+            self.made_until[FIVE_MINUTES_SLOT].unwrap_or_default()
+        } else {
+            now_ms.saturating_sub(self.late_ms)
+        }
+    }
+
+    /// Returns the end of the last interval on disk that begins before `before_ms`, or 0 if there is none.
+    fn stored_samples_end(&self, interval: SampleInterval, interval_ms: u64, before_ms: u64) -> Result<u64, DbError> {
+        let last_key = self.store.last_key(RecordSeries::Samples(interval), before_ms)?;
+        let last_stored = last_key.as_deref().and_then(read_key);
+        Ok(last_stored.map_or(0, |(begin_ms, _)| begin_ms + interval_ms))
+    }
+
+    /// Merges the finer samples of all nodes in a time range into samples of `interval`, and stores the result.
+    fn compute_and_store_samples(&mut self, interval: SampleInterval, range: Range<u64>) -> Result<(), DbError> {
+        let mut samples = Vec::new();
+        reader::compute_samples(&self.store, &HistoryFilter::default(), interval, range, &mut |sample| {
+            samples.push(sample);
+            ControlFlow::Continue(())
+        })?;
+        self.store_samples(interval, &samples);
+        Ok(())
     }
 
     fn first_sample_ms(&self, interval: SampleInterval, from: u64, until: u64) -> Result<Option<u64>, DbError> {
