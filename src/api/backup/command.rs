@@ -243,22 +243,17 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
 
     // A new cluster has nothing to lose, even if an interrupted restore has already written some of the entries.
     let loses_nothing = cluster_state.catalog.is_empty() && plan.only_adds();
-    let (text_before_restore, warnings_after_restore) = if loses_nothing {
+    let mut unprinted_warnings = String::new();
+    if loses_nothing {
         // The difference would be the whole catalog, which says little and may have tokens in the headers of routes.
-        (
-            format!("+ the catalog\n{}", plan.describe()),
-            format_warnings(&warnings),
-        )
+        print_preview(request, &format!("+ the catalog\n{}", plan.describe()))?;
+        unprinted_warnings = format_warnings(&warnings);
     } else {
-        (preview, String::new())
-    };
-    if !request.json {
-        write!(io::stdout(), "{text_before_restore}")?;
-    }
-    let can_skip_prompt = *yes || loses_nothing;
-    if !can_skip_prompt {
-        let backup_time = backup.at.replace(char::is_control, "?");
-        confirm(request, &format!("Restore the backup of {backup_time}?"))?;
+        print_preview(request, &preview)?;
+        if !yes {
+            let backup_time = backup.at.replace(char::is_control, "?");
+            confirm(request, &format!("Restore the backup of {backup_time}?"))?;
+        }
     }
 
     // Certificates and users come first. With only the catalog, the cluster would order certificates and reject logins.
@@ -275,10 +270,15 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
         &format!("It does not have these files of {}", backup.peer),
         &backup.files,
     );
-    request.print(
-        &result,
-        &format!("Restored the backup.\n{files}{warnings_after_restore}"),
-    )
+    request.print(&result, &format!("Restored the backup.\n{files}{unprinted_warnings}"))
+}
+
+/// Prints what a restore is about to change, unless the output is JSON.
+fn print_preview(request: &RequestArgs, preview: &str) -> io::Result<()> {
+    if request.json {
+        return Ok(());
+    }
+    write!(io::stdout(), "{preview}")
 }
 
 /// Returns an error if the restore changes the catalog, but the peer follows its settings file or has no leader.

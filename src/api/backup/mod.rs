@@ -176,14 +176,7 @@ impl Operation for RestoreEntries {
         let changes = self.secrets.into_iter().map(to_entry_change);
         let mut delivery = handles.shared_entries.share(changes.collect()).await;
 
-        let mut warnings = Vec::new();
-        for ban in self.bans {
-            let remaining = Duration::from_millis(ban.until_ms.saturating_sub(sys::wall_now_ms()));
-            if let Err(error) = handles.limits.ban(ban.client, remaining, ban.reason) {
-                warnings.push(format!("{} is not banned again: {error}.", ban.client));
-            }
-        }
-
+        let warnings = restore_bans(handles, self.bans);
         if let Err(error) = handles.limits.save().await {
             delivery.unsaved.insert(handles.id.clone(), error);
         }
@@ -205,6 +198,18 @@ impl Operation for RestoreEntries {
         }
         Ok(warnings)
     }
+}
+
+/// Bans each client for the remaining time of its ban. Returns a warning for each ban that fails.
+fn restore_bans(handles: &Handles, bans: Vec<BackupBan>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for ban in bans {
+        let remaining = Duration::from_millis(ban.until_ms.saturating_sub(sys::wall_now_ms()));
+        if let Err(error) = handles.limits.ban(ban.client, remaining, ban.reason) {
+            warnings.push(format!("{} is not banned again: {error}.", ban.client));
+        }
+    }
+    warnings
 }
 
 fn to_entry_change(secret: BackupSecret) -> EntryChange {

@@ -227,7 +227,7 @@ pub(crate) struct ApplyArgs {
     request: RequestArgs,
 }
 
-/// Runs `evenkeel apply`.
+/// Runs `evenkeel apply`: shows how a file differs from the catalog, asks for confirmation, and replaces the catalog.
 pub(crate) async fn apply(
     ApplyArgs {
         file,
@@ -250,14 +250,13 @@ pub(crate) async fn apply(
     warnings.extend(warnings_of_peer);
 
     let preview = difference_text(&difference, &sites) + &sites.reword(&format_warnings(&warnings));
-    if difference.is_empty() || *dry_run {
-        let summary = if difference.is_empty() {
-            "No changes: the catalog matches the file\n"
-        } else {
-            ""
-        };
-        let result = json!({ "changed": false, "difference": difference, "warnings": warnings });
-        return request.print(&result, &(preview + summary));
+    let unchanged_result = || json!({ "changed": false, "difference": difference, "warnings": warnings });
+    if difference.is_empty() {
+        let text = preview + "No changes: the catalog matches the file\n";
+        return request.print(&unchanged_result(), &text);
+    }
+    if *dry_run {
+        return request.print(&unchanged_result(), &preview);
     }
 
     if !request.json {

@@ -368,10 +368,10 @@ impl ApiConnection {
                 Err(error) => error,
             };
 
-            // Only the first attempt can fail for certain. If a retry fails, the first attempt may still have
-            // succeeded.
-            let is_first_attempt = last_error.is_empty();
-            if is_first_attempt && !error.may_have_succeeded() {
+            // After an attempt with an unknown outcome, even a rejected retry does not prove that nothing was written.
+            let has_unknown_attempt = !last_error.is_empty();
+            let may_be_written = has_unknown_attempt || error.may_have_succeeded();
+            if !may_be_written {
                 return Err(error.into_cli_error(self, route.path));
             }
             last_error = match error.response() {

@@ -193,24 +193,33 @@ fn authorization_header(
     }
 
     let Some(user) = login.user else { return Ok(None) };
-    let password = match login.password_file {
-        Some(file) => read_first_line(&file)?,
-        None => match config::secret_variable("PASSWORD") {
-            Some(password) => password,
-            None => terminal::prompt_password(&format!("Password for {user} at {address}: ")).map_err(|error| {
-                ConnectionOptionsError::new(
-                    format_args!("Cannot prompt for the password of {user}: {error}"),
-                    "Use --password-file, or set EVENKEEL_PASSWORD.",
-                )
-            })?,
-        },
-    };
-
+    let password = read_password(login.password_file.as_deref(), &user, address)?;
     let credentials = Zeroizing::new(format!("{user}:{}", *password));
     Ok(Some(Zeroizing::new(format!(
         "Basic {}",
         STANDARD.encode(credentials.as_bytes())
     ))))
+}
+
+/// Reads the password of a user from the first available source: `file`, `EVENKEEL_PASSWORD`, or a prompt.
+fn read_password(
+    file: Option<&Path>,
+    user: &str,
+    address: &ApiAddress,
+) -> Result<Zeroizing<String>, ConnectionOptionsError> {
+    if let Some(file) = file {
+        return read_first_line(file);
+    }
+    if let Some(password) = config::secret_variable("PASSWORD") {
+        return Ok(password);
+    }
+
+    terminal::prompt_password(&format!("Password for {user} at {address}: ")).map_err(|error| {
+        ConnectionOptionsError::new(
+            format_args!("Cannot prompt for the password of {user}: {error}"),
+            "Use --password-file, or set EVENKEEL_PASSWORD.",
+        )
+    })
 }
 
 fn read_first_line(file: &Path) -> Result<Zeroizing<String>, ConnectionOptionsError> {

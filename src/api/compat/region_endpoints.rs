@@ -42,27 +42,27 @@ pub(crate) fn add_endpoint(
         pools.push(json!({ "name": POOL, "host": "node" }));
     }
 
-    let nodes = resource_list_mut(
-        find_resource_mut(desired, ResourceKind::Pool, pool)?,
-        ResourceKind::Node,
-    )?;
-    let existing = nodes
-        .iter()
-        .position(|node| is_same_address(&node["address"], address) && node["region"] == region);
-    let index = match existing {
-        Some(index) => index,
-        None => {
-            nodes.push(json!({ "id": new_id, "address": address, "region": region }));
-            nodes.len() - 1
-        }
-    };
-    let node = &mut nodes[index];
+    let pool_settings = find_resource_mut(desired, ResourceKind::Pool, pool)?;
+    let nodes = resource_list_mut(pool_settings, ResourceKind::Node)?;
+    let node = find_or_add_node(nodes, region, address, &new_id);
 
     // The labels of the node keep the replaced weight, so that removing the endpoint can restore it.
     if let (Some(weight), Some(replaced_weight)) = (weight, replaced_weight) {
         record_weight_change(&mut node["labels"], weight, replaced_weight);
     }
     Ok(node["id"].as_str().unwrap_or_default().to_owned())
+}
+
+/// Returns the node with this region and address. If there is none, adds it with the id `new_id`.
+fn find_or_add_node<'n>(nodes: &'n mut Vec<Value>, region: &str, address: &str, new_id: &str) -> &'n mut Value {
+    let is_match = |node: &Value| is_same_address(&node["address"], address) && node["region"] == region;
+    if let Some(index) = nodes.iter().position(is_match) {
+        return &mut nodes[index];
+    }
+
+    let new_index = nodes.len();
+    nodes.push(json!({ "id": new_id, "address": address, "region": region }));
+    &mut nodes[new_index]
 }
 
 fn unused_node_id(desired: &JsonObject, region: &str) -> String {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use evenkeel_cluster::catalog::{JsonObject, ResourceKind, WriteReceipt};
-use evenkeel_core::model::{NodeAddress, RegionName, RegionStrategy};
+use evenkeel_core::model::{NodeAddress, PoolName, RegionName, RegionStrategy};
 use evenkeel_core::view::{NodeView, PoolView, View};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -165,18 +165,7 @@ impl Operation for SetRegionStrategy {
         }
 
         let pool = find_pool(&call.handles.view.load(), self.pool.as_deref())?;
-        let change = |desired: &mut JsonObject| {
-            let pools = resource_list_mut(desired, ResourceKind::Pool)?;
-            for settings in pools.iter_mut().filter_map(Value::as_object_mut) {
-                let pool_name = settings.get("name").and_then(Value::as_str);
-                // A request that names no pool changes all pools.
-                let is_selected = pool.as_ref().is_none_or(|pool| pool_name == Some(pool.as_str()));
-                if is_selected {
-                    settings.insert("region_strategy".to_owned(), (*strategy_name).into());
-                }
-            }
-            Ok(())
-        };
+        let change = |desired: &mut JsonObject| set_region_strategy(desired, pool.as_ref(), strategy_name);
         let (written, ()) = call.write_headers()?.edit_catalog(&call.handles, change).await?;
 
         let answer = json!({
@@ -187,6 +176,19 @@ impl Operation for SetRegionStrategy {
         });
         Ok(CompatObject(answer))
     }
+}
+
+/// Sets `region_strategy` of one pool, or of all pools if `pool` is `None`.
+fn set_region_strategy(desired: &mut JsonObject, pool: Option<&PoolName>, strategy: &str) -> Result<(), ApiError> {
+    let pools = resource_list_mut(desired, ResourceKind::Pool)?;
+    for settings in pools.iter_mut().filter_map(Value::as_object_mut) {
+        let pool_name = settings.get("name").and_then(Value::as_str);
+        let is_selected = pool.is_none_or(|pool| pool_name == Some(pool.as_str()));
+        if is_selected {
+            settings.insert("region_strategy".to_owned(), strategy.into());
+        }
+    }
+    Ok(())
 }
 
 /// Returns the name of the pool for endpoints: the one in the query, or else the default.

@@ -101,6 +101,13 @@ impl RuleCondition {
         }
     }
 
+    /// Returns whether the rule has a condition that only an HTTP request can meet.
+    fn needs_http_request(&self, listeners: &[BoundListener]) -> bool {
+        // Proxy listeners know the domain without an HTTP request; other listeners read it from `Host`.
+        let domain_needs_http = self.domain.is_some() && !self.is_for_proxies(listeners);
+        self.source_device.is_some() || domain_needs_http
+    }
+
     /// Returns whether all listeners of the rule at this peer are proxy listeners.
     fn is_for_proxies(&self, listeners: &[BoundListener]) -> bool {
         let meant = self.select_listeners(listeners);
@@ -117,18 +124,19 @@ impl RuleCondition {
         let example_listener = selected.first()?;
 
         let names_listeners = self.listener.is_some();
-        // Proxy listeners know the domain without an HTTP request; other listeners read it from `Host`.
-        let domain_needs_http = self.domain.is_some() && !self.is_for_proxies(listeners);
-        let needs_http = self.source_device.is_some() || domain_needs_http;
-        if needs_http && names_listeners && selected.iter().any(is_proxy) {
+        let needs_http = self.needs_http_request(listeners);
+        if names_listeners && !needs_http {
+            return None;
+        }
+
+        // From here on, the rule works only at HTTP listeners.
+        if names_listeners && selected.iter().any(is_proxy) {
             let hint = "Create a rule that names only proxy listeners, and has no \"source_device\".";
             return Some(format!(
                 "The rule has no effect at listeners with protocol = \"proxy\". {hint}"
             ));
         }
-
-        let works_without_http = names_listeners && !needs_http;
-        if selected.iter().any(is_http) || works_without_http {
+        if selected.iter().any(is_http) {
             return None;
         }
 
@@ -171,20 +179,15 @@ impl Operation for CreateRule {
         let view = call.handles.view.load();
         let then = route_action(&rule.action, &view)?;
 
-        let pool_and_node = rule.action.node.as_ref().and_then(|id| view.node(&id.parse().ok()?));
+        let target_pool = pool_of_target_node(&rule.action, &view).or(then["pool"].as_str());
         let listeners = call.handles.listeners.now();
-        let node_pool = pool_and_node.map(|(pool, _)| pool.settings().name.as_str());
-        let target_pool = node_pool.or(then["pool"].as_str());
         rule.condition.name_proxy_listeners(&listeners, target_pool);
         drop(view);
 
         let content = route_content(&rule, then, &listeners)?;
 
         let applied = call.handles.catalog.applied();
-        let routes = list_resources(applied.desired(), ResourceKind::Route)
-            .into_iter()
-            .map(|(id, _, route)| (id, route));
-        let routes: BTreeMap<&str, &JsonObject> = routes.collect();
+        let routes = routes_by_name(applied.desired());
         let id = choose_route_name(&rule.name, &content, &routes).ok_or_else(|| {
             ApiError::bad_body(format!(
                 "Invalid value {:?} for \"name\": it has no letter or digit",
@@ -207,6 +210,18 @@ impl Operation for CreateRule {
             "warnings": written.warnings,
         })))
     }
+}
+
+/// Returns the pool of the node that an action names; `None` if it names no existing node.
+fn pool_of_target_node<'v>(action: &RuleAction, view: &'v View) -> Option<&'v str> {
+    let node_id = action.node.as_ref()?.parse().ok()?;
+    let (pool, _) = view.node(&node_id)?;
+    Some(pool.settings().name.as_str())
+}
+
+fn routes_by_name(desired: &JsonObject) -> BTreeMap<&str, &JsonObject> {
+    let routes = list_resources(desired, ResourceKind::Route);
+    routes.into_iter().map(|(name, _, route)| (name, route)).collect()
 }
 
 /// Returns the settings of the route for a rule, without a name. `then` is the translated action of the rule.
@@ -346,13 +361,7 @@ fn rule_from_route(id: &str, route: &Map<String, Value>) -> Value {
         }
     }
 
-    // Rules have no days, and their times are in UTC.
-    let is_time_range =
-        |time: &&JsonObject| !time.contains_key("days") && time.get("zone").is_none_or(|zone| zone == "UTC");
-    if let Some(time) = condition.get("time").and_then(Value::as_object).filter(is_time_range) {
-        let from = time.get("from").and_then(Value::as_str).unwrap_or("00:00");
-        let to = time.get("to").and_then(Value::as_str).unwrap_or("24:00");
-        let range = format!("{from}-{to}");
+    if let Some(range) = condition.get("time").and_then(to_time_range) {
         condition.remove("time");
         condition.insert("time_range".to_owned(), range.into());
     }
@@ -374,6 +383,19 @@ fn rule_from_route(id: &str, route: &Map<String, Value>) -> Value {
         "priority": route.get("priority").and_then(Value::as_u64).unwrap_or(default_priority().into()),
         "enabled": route.get("enabled").and_then(Value::as_bool).unwrap_or(true),
     })
+}
+
+/// Converts the `time` condition of a route to a range such as `09:00-17:00`. Returns `None` if a rule cannot express
+/// the condition: rules have no days, and their times are in UTC.
+fn to_time_range(time: &Value) -> Option<String> {
+    let time = time.as_object()?;
+    if time.contains_key("days") || time.get("zone").is_some_and(|zone| zone != "UTC") {
+        return None;
+    }
+
+    let from = time.get("from").and_then(Value::as_str).unwrap_or("00:00");
+    let to = time.get("to").and_then(Value::as_str).unwrap_or("24:00");
+    Some(format!("{from}-{to}"))
 }
 
 #[derive(Deserialize, JsonSchema)]

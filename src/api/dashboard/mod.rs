@@ -35,7 +35,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::{HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use evenkeel_cluster::catalog::Etag;
 use evenkeel_core::model::SpeedTestResult;
 use serde::Serialize;
@@ -46,7 +46,7 @@ use self::live_traffic::LiveTraffic;
 use self::runs::ActionRuns;
 use self::visitor::Visitor;
 use super::access::gate::ChangeRecord;
-use super::access::{Authenticator, RequiredAccess};
+use super::access::{Authenticator, Caller, RequiredAccess};
 use super::history::traffic::{NodeTrafficList, TrafficHistory};
 use super::operation::{ApiError, ApiState, Call, InputLayout, ListResponse, Operation, REQUEST_TIMEOUT};
 use super::requests::RequestResponse;
@@ -126,24 +126,10 @@ impl Dashboard {
         // The record logs a requested change when it is dropped, so also if this call is canceled.
         let mut record = ChangeRecord::begin(&O::ROUTE.method, path, caller, *client);
 
-        let if_match = etag.and_then(|etag| HeaderValue::from_str(&format!("\"{etag}\"")).ok());
-        let headers = if_match.map(|value| (header::IF_MATCH, value)).into_iter().collect();
-        let mut call = Call::new(self.api.clone(), Some(caller.clone()), *client, headers);
-
-        let running = async {
-            if O::ROUTE.access == RequiredAccess::CommandSocket {
-                return Err(ApiError::unknown_path(path, &[]));
-            }
-            caller.require(O::ROUTE.access)?;
-            let limit = if O::ROUTE.stream_type.is_some() {
-                STREAM_TIMEOUT
-            } else {
-                REQUEST_TIMEOUT
-            };
-            let timed_out = |_| ApiError::from_status(&O::ROUTE.method, StatusCode::SERVICE_UNAVAILABLE);
-            timeout(limit, operation.run(&mut call)).await.map_err(timed_out)?
-        };
-        let result = running.await.map_err(PageError::from);
+        let mut call = Call::new(self.api.clone(), Some(caller.clone()), *client, if_match_headers(etag));
+        let result = authorize_and_run(operation, caller, path, &mut call)
+            .await
+            .map_err(PageError::from);
 
         let status = match &result {
             Ok(_) => call.status,
@@ -154,4 +140,36 @@ impl Dashboard {
         }
         result
     }
+}
+
+/// Returns request headers with the ETag in `If-Match`. Without an ETag, they are empty.
+fn if_match_headers(etag: Option<Etag>) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    if let Some(etag) = etag
+        && let Ok(value) = HeaderValue::from_str(&format!("\"{etag}\""))
+    {
+        headers.insert(header::IF_MATCH, value);
+    }
+    headers
+}
+
+/// Checks that the caller may use an operation from the dashboard, and runs the operation with a timeout.
+async fn authorize_and_run<O: Operation>(
+    operation: O,
+    caller: &Caller,
+    path: &str,
+    call: &mut Call,
+) -> Result<O::Response, ApiError> {
+    if O::ROUTE.access == RequiredAccess::CommandSocket {
+        return Err(ApiError::unknown_path(path, &[]));
+    }
+    caller.require(O::ROUTE.access)?;
+
+    let limit = if O::ROUTE.stream_type.is_some() {
+        STREAM_TIMEOUT
+    } else {
+        REQUEST_TIMEOUT
+    };
+    let timed_out = |_| ApiError::from_status(&O::ROUTE.method, StatusCode::SERVICE_UNAVAILABLE);
+    timeout(limit, operation.run(call)).await.map_err(timed_out)?
 }

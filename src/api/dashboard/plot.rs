@@ -46,25 +46,7 @@ pub(crate) fn draw(plot: &Plot) -> Markup {
     let latest = plot.values.last().and_then(|value| value.value);
     let latest = format_measurement(latest, plot.unit);
     let highest_text = format_measurement(highest, plot.unit);
-
-    // Pairs of "time,value", from which the script of the page shows the value under the mouse pointer.
-    let points = plot
-        .values
-        .iter()
-        .filter_map(|point| Some(format!("{},{:.3}", point.at_ms + point.interval_ms / 2, point.value?)));
-
     let axis_max = round_up_to_axis_end(highest.unwrap_or_default());
-    let style = if plot.period.end - plot.period.start > CLOCK_MS_MAX {
-        TimeStyle::Date
-    } else {
-        TimeStyle::Clock
-    };
-    let step = (plot.period.end - plot.period.start) / SECTIONS;
-    let late_first_value = if has_late_begin(plot) {
-        plot.values.first()
-    } else {
-        None
-    };
 
     html! {
         figure.plot {
@@ -72,7 +54,7 @@ pub(crate) fn draw(plot: &Plot) -> Markup {
             div.plot-values aria-hidden="true" {
                 @for share in [1.0, 0.5, 0.0] { span { @if highest.is_some() { (format_number(axis_max * share)) } } }
             }
-            div.plot-area data-points=(points.collect::<Vec<_>>().join(" ")) data-unit=(plot.unit)
+            div.plot-area data-points=(hover_points(plot)) data-unit=(plot.unit)
                 data-period=(format!("{},{}", plot.period.start, plot.period.end)) {
                 svg viewBox=(format!("0 0 {WIDTH} {HEIGHT}")) preserveAspectRatio="none" role="img"
                     aria-label=(format!("{}: latest {latest}, highest {highest_text}", plot.title)) {
@@ -84,13 +66,46 @@ pub(crate) fn draw(plot: &Plot) -> Markup {
                     path d=(line_path(plot, axis_max)) {}
                 }
             }
-            div.plot-times aria-hidden="true" {
-                @for section in 0..=SECTIONS { (time_element(plot.period.start + section * step, style)) }
-            }
-            @if let Some(first) = late_first_value {
-                p.quiet { "There is no data before " (time_element(first.at_ms, TimeStyle::Full)) "." }
-            }
-            @if plot.values.is_empty() { p.quiet { "There is no data for this period." } }
+            (time_axis(plot))
+            (missing_data_notice(plot))
+        }
+    }
+}
+
+/// Returns pairs of "time,value", from which the script of the page shows the value under the mouse pointer.
+fn hover_points(plot: &Plot) -> String {
+    let points = plot.values.iter().filter_map(|point| {
+        let middle_ms = point.at_ms + point.interval_ms / 2;
+        point.value.map(|value| format!("{middle_ms},{value:.3}"))
+    });
+    points.collect::<Vec<_>>().join(" ")
+}
+
+/// Shows evenly spaced times below a plot, or dates if its period is long.
+fn time_axis(plot: &Plot) -> Markup {
+    let period_ms = plot.period.end - plot.period.start;
+    let step = period_ms / SECTIONS;
+    let style = if period_ms > CLOCK_MS_MAX {
+        TimeStyle::Date
+    } else {
+        TimeStyle::Clock
+    };
+
+    html! {
+        div.plot-times aria-hidden="true" {
+            @for section in 0..=SECTIONS { (time_element(plot.period.start + section * step, style)) }
+        }
+    }
+}
+
+/// Shows a notice if a plot has no data, or if its data begins later than its period.
+fn missing_data_notice(plot: &Plot) -> Markup {
+    let Some(first) = plot.values.first() else {
+        return html! { p.quiet { "There is no data for this period." } };
+    };
+    html! {
+        @if has_late_begin(plot) {
+            p.quiet { "There is no data before " (time_element(first.at_ms, TimeStyle::Full)) "." }
         }
     }
 }

@@ -79,30 +79,11 @@ pub(crate) async fn require_login(
     next: Next,
 ) -> Result<Response, PageError> {
     let client = ApiClient::from_extensions(request.extensions());
-    let fields = request.headers();
-    let gate = &dashboard.gate;
-
-    // The CSRF token is derived from `identity`, so it is valid only for this session or this user.
-    let (caller, identity, login) = match resume_session(&dashboard, fields) {
-        Some((caller, session_id)) => (caller, session_id.to_owned(), LoginKind::Session),
-        None => {
-            let works_without_session = gate.needs_no_login() || fields.contains_key(header::AUTHORIZATION);
-            if !works_without_session {
-                return Ok(login::redirect_to_login(&request));
-            }
-
-            let caller = match gate.authenticate(fields, client).await {
-                Ok(caller) => caller,
-                Err(error) if error.is_unauthenticated() => return Ok(login::redirect_to_login(&request)),
-                Err(error) => return Err(error.into()),
-            };
-            let identity = match &caller.user {
-                Some(user) => format!("user {user}"),
-                None => String::new(),
-            };
-            (caller, identity, LoginKind::Header)
-        }
+    let headers = request.headers();
+    let Some(sender) = authenticate(&dashboard, headers, client).await? else {
+        return Ok(login::redirect_to_login(&request));
     };
+    let caller = sender.caller;
 
     if let Some(user) = &caller.user
         && !caller.role.includes(UserRole::Viewer)
@@ -110,14 +91,58 @@ pub(crate) async fn require_login(
         return Err(ApiError::forbidden(user, caller.role, UserRole::Viewer).into());
     }
 
-    let token = gate.csrf_token(&identity).into();
+    let token = dashboard.gate.csrf_token(&sender.csrf_identity).into();
     request.extensions_mut().insert(Visitor {
         caller,
         client,
         token,
-        login,
+        login: sender.login,
     });
     Ok(next.run(request).await)
+}
+
+/// The sender of a request, whose role is not checked yet.
+struct Authenticated {
+    caller: Caller,
+    /// The session or user from which the CSRF token is derived, so that the token is valid for nobody else.
+    csrf_identity: String,
+    login: LoginKind,
+}
+
+/// Identifies the sender of a request by the session cookie, or else as the API does. Returns `None` if the sender has
+/// to log in.
+async fn authenticate(
+    dashboard: &Dashboard,
+    headers: &HeaderMap,
+    client: ApiClient,
+) -> Result<Option<Authenticated>, PageError> {
+    if let Some((caller, session_id)) = resume_session(dashboard, headers) {
+        return Ok(Some(Authenticated {
+            caller,
+            csrf_identity: session_id.to_owned(),
+            login: LoginKind::Session,
+        }));
+    }
+
+    let works_without_session = dashboard.gate.needs_no_login() || headers.contains_key(header::AUTHORIZATION);
+    if !works_without_session {
+        return Ok(None);
+    }
+
+    let caller = match dashboard.gate.authenticate(headers, client).await {
+        Ok(caller) => caller,
+        Err(error) if error.is_unauthenticated() => return Ok(None),
+        Err(error) => return Err(error.into()),
+    };
+    let csrf_identity = match &caller.user {
+        Some(user) => format!("user {user}"),
+        None => String::new(),
+    };
+    Ok(Some(Authenticated {
+        caller,
+        csrf_identity,
+        login: LoginKind::Header,
+    }))
 }
 
 /// Returns the user and the id of the session in the cookie of a request; `None` without a valid session. Keeps the

@@ -53,12 +53,9 @@ async fn print_new_events(request: &RequestArgs, operation: FollowEvents) -> Res
 
     let mut last_id = String::new();
     loop {
-        let mut stream = ApiRequest::of(&operation);
-        stream.headers.push(("accept", STREAM.to_owned()));
-        if !last_id.is_empty() {
-            stream.headers.push((LAST_EVENT_ID, last_id.clone()));
-        }
+        let stream = stream_request(&operation, &last_id);
 
+        // An event has an `id` line and a `data` line. Its id stays pending until the whole event has arrived.
         let mut pending_id = last_id.clone();
         let on_line = |line: &str| {
             match line.split_once(": ") {
@@ -81,6 +78,16 @@ async fn print_new_events(request: &RequestArgs, operation: FollowEvents) -> Res
         }
         sleep(PAUSE).await;
     }
+}
+
+/// Returns the request for the events after `last_id`, or only for new events if `last_id` is empty.
+fn stream_request(operation: &FollowEvents, last_id: &str) -> ApiRequest {
+    let mut stream = ApiRequest::of(operation);
+    stream.headers.push(("accept", STREAM.to_owned()));
+    if !last_id.is_empty() {
+        stream.headers.push((LAST_EVENT_ID, last_id.to_owned()));
+    }
+    stream
 }
 
 fn print_event(request: &RequestArgs, data: &str) -> Result<(), CliError> {

@@ -77,45 +77,74 @@ where
     let mut list = EventList::default();
     // Reading from before this range takes too many pages; reading from after it finds too few events.
     let mut possible_starts = period;
-    let mut pages_read = 0;
 
     loop {
-        let (HistoryPage { items, next }, missing) = read_page(query.clone()).await;
-        pages_read += 1;
-        append_and_drop_oldest(&mut list, items);
-        list.missing.extend(missing);
-
-        if let Some(last_read) = next {
-            let started_too_early = pages_read >= PAGES_MAX && last_read.at_ms < possible_starts.end;
-            if !started_too_early {
-                query.after = Some(last_read);
-                continue;
+        match read_pages(&read_page, query.clone(), possible_starts.end, &mut list).await {
+            ReadOutcome::TooManyPages { reached_ms } => {
+                // Search for a later start.
+                possible_starts.start = reached_ms;
+                list.left_out += list.events.len();
+                list.has_unread = true;
             }
-            possible_starts.start = last_read.at_ms;
-            list.left_out += list.events.len();
-            list.has_unread = true;
-        } else {
-            // This was the last page of the period.
-            let can_start_earlier = query.from_ms > possible_starts.start + 1;
-            let started_too_late = list.events.len() < EVENTS_MAX && can_start_earlier;
-            if !started_too_late {
-                break;
+            ReadOutcome::ReachedEnd => {
+                let is_list_full = list.events.len() >= EVENTS_MAX;
+                let is_earliest_start = query.from_ms <= possible_starts.start + 1;
+                if is_list_full || is_earliest_start {
+                    break;
+                }
+                // Search for an earlier start.
+                possible_starts.end = query.from_ms;
             }
-            possible_starts.end = query.from_ms;
         }
 
         // Begin again in the middle, but at least 1 ms into the range, so that the search makes progress.
         let middle_ms = possible_starts.start.midpoint(possible_starts.end);
         query.from_ms = middle_ms.max(possible_starts.start + 1);
-        query.after = None;
         list.events.clear();
-        pages_read = 0;
     }
 
     list.events.reverse();
     list.missing.sort_unstable();
     list.missing.dedup();
     list
+}
+
+/// The reason why [`read_pages`] has stopped.
+enum ReadOutcome {
+    ReachedEnd,
+    /// The events after `reached_ms` are still unread.
+    TooManyPages {
+        reached_ms: u64,
+    },
+}
+
+/// Reads the pages of a query into `list`. Gives up after [`PAGES_MAX`] pages, unless they reach `latest_start_ms`: in
+/// that case no later start is left to try.
+async fn read_pages<P>(
+    read_page: &impl Fn(HistoryQuery) -> P,
+    mut query: HistoryQuery,
+    latest_start_ms: u64,
+    list: &mut EventList,
+) -> ReadOutcome
+where
+    P: Future<Output = (HistoryPage<TimelineEvent>, Vec<PeerId>)>,
+{
+    let mut pages_read = 0;
+    loop {
+        let (HistoryPage { items, next }, missing) = read_page(query.clone()).await;
+        pages_read += 1;
+        append_and_drop_oldest(list, items);
+        list.missing.extend(missing);
+
+        let Some(last_read) = next else {
+            return ReadOutcome::ReachedEnd;
+        };
+        let reached_ms = last_read.at_ms;
+        if pages_read >= PAGES_MAX && reached_ms < latest_start_ms {
+            return ReadOutcome::TooManyPages { reached_ms };
+        }
+        query.after = Some(last_read);
+    }
 }
 
 /// Appends events to a list, and keeps only its last [`EVENTS_MAX`] events. The others count as left out.

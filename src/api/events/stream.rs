@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use evenkeel_control::history::{
@@ -13,6 +13,7 @@ use evenkeel_control::history::{
 };
 use evenkeel_core::model::bounds::HISTORY_ITEMS_MAX;
 use evenkeel_core::sys;
+use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::mpsc::error::SendError;
 use tokio::sync::{broadcast, mpsc};
 use tokio::time::{sleep, timeout};
@@ -75,15 +76,23 @@ impl EventBroadcaster {
             send_from_ms = 0;
 
             sleep(POLL_INTERVAL).await;
-            {
-                // The lock prevents a new subscription between the check and the removal of the sender.
-                let mut shared_sender = sys::lock(&self.0);
-                if sender.receiver_count() == 0 {
-                    *shared_sender = None;
-                    return;
-                }
+            let is_closed = self.close_if_unused(sender);
+            if is_closed {
+                return;
             }
         }
+    }
+
+    /// Removes the shared sender if it has no subscribers, and returns true in that case. The next subscriber then
+    /// starts a new polling task.
+    fn close_if_unused(&self, sender: &broadcast::Sender<Arc<TimelineEvent>>) -> bool {
+        // The lock prevents a new subscription between the check and the removal of the sender.
+        let mut shared_sender = sys::lock(&self.0);
+        if sender.receiver_count() > 0 {
+            return false;
+        }
+        *shared_sender = None;
+        true
     }
 
     /// Sends a client the events that it missed since its last connection, and then new events until it disconnects.
@@ -168,21 +177,12 @@ impl ClientStream {
         // If the users in the settings change, the stream ends; clients that still have access reconnect.
         while self.caller.is_still_valid() && sys::now() < until {
             let message = match timeout(POLL_INTERVAL, live.recv()).await {
-                Ok(received) => {
-                    let Ok(event) = received else {
-                        // The client was too slow, or the peer shuts down. The client reconnects with its last id.
-                        return;
-                    };
-                    let is_duplicate = event.places().any(|place| self.replayed.contains(&place.name));
-                    if is_duplicate || !self.only.has(&event.event) {
-                        continue;
-                    }
-                    let event = visible_event(&self.caller, TimelineEvent::clone(&event));
-                    format_event(event, &mut self.position)
-                }
-                Err(_timeout) if sys::now() < last_sent + KEEP_ALIVE_INTERVAL => continue,
-                Err(_timeout) => Bytes::from_static(b": nothing new\n\n"),
+                Ok(Ok(event)) => self.prepare_event(&event),
+                // The client was too slow, or the peer shuts down. The client reconnects with its last id.
+                Ok(Err(RecvError::Lagged(_) | RecvError::Closed)) => return,
+                Err(_timeout) => keep_alive_if_due(last_sent),
             };
+            let Some(message) = message else { continue };
 
             // The client may have lost its access during the wait.
             if !self.caller.is_still_valid() {
@@ -194,6 +194,25 @@ impl ClientStream {
             last_sent = sys::now();
         }
     }
+
+    /// Formats a live event for the client, and advances the position of the stream. Returns `None` if the event was
+    /// already replayed, or does not match the client's filter.
+    fn prepare_event(&mut self, event: &TimelineEvent) -> Option<Bytes> {
+        let is_duplicate = event.places().any(|place| self.replayed.contains(&place.name));
+        if is_duplicate || !self.only.has(&event.event) {
+            return None;
+        }
+        let event = visible_event(&self.caller, event.clone());
+        Some(format_event(event, &mut self.position))
+    }
+}
+
+/// Returns a keep-alive comment if the stream has been silent for [`KEEP_ALIVE_INTERVAL`].
+fn keep_alive_if_due(last_sent: Instant) -> Option<Bytes> {
+    if sys::now() < last_sent + KEEP_ALIVE_INTERVAL {
+        return None;
+    }
+    Some(Bytes::from_static(b": nothing new\n\n"))
 }
 
 /// Adds an event to `seen`, which maps names of events to their times. An event that several peers report can have

@@ -173,45 +173,52 @@ fn describe_result(explanation: &ExplainResponse) -> String {
 /// trying regions eu, then us: node web-1 this time".
 fn describe_forwarding(forward: &Forwarding, picked: Option<&CandidateResponse>) -> String {
     let Forwarding {
-        pool,
-        role,
-        regions,
-        node,
-        home: session_node,
-        fallback,
-        ..
+        pool, role, fallback, ..
     } = forward;
+    let role = role.as_ref().map_or(String::new(), |role| format!(" (role {role})"));
+    let passthrough = if forward.passthrough { " without decrypting" } else { "" };
+    let regions = describe_tried_regions(forward, picked);
+    let outcome = describe_node_choice(forward);
 
-    let is_by_affinity = node == session_node;
-    let tried_unlisted_regions = !is_by_affinity && picked.is_some_and(|picked| !regions.contains(&picked.region));
-    let region_order = Vec::from_iter(regions.iter().map(RegionName::as_str)).join(", then ");
-    let searched = if region_order.is_empty() {
-        String::new()
-    } else if tried_unlisted_regions {
-        format!(", trying regions {region_order}, then all others")
-    } else {
-        format!(", trying regions {region_order}")
-    };
-
+    let relay = picked.and_then(|node| node.through.as_ref());
+    let through = relay.map_or(String::new(), |peer| format!(", through peer {peer}"));
     let fallback = fallback
         .as_ref()
         .map_or(String::new(), |pool| format!("; on failure, fallback to pool {pool}"));
-    let relay = picked.and_then(|node| node.through.as_ref());
-    let through = relay.map_or(String::new(), |peer| format!(", through peer {peer}"));
+    format!("forwards to pool {pool}{role}{passthrough}{regions}: {outcome}{through}{fallback}")
+}
 
+/// Returns a clause such as ", trying regions eu, then us", or an empty string if no regions are listed.
+fn describe_tried_regions(forward: &Forwarding, picked: Option<&CandidateResponse>) -> String {
+    let region_order = Vec::from_iter(forward.regions.iter().map(RegionName::as_str)).join(", then ");
+    if region_order.is_empty() {
+        return String::new();
+    }
+
+    let is_in_unlisted_region = picked.is_some_and(|picked| !forward.regions.contains(&picked.region));
+    if is_in_unlisted_region && !is_by_affinity(forward) {
+        format!(", trying regions {region_order}, then all others")
+    } else {
+        format!(", trying regions {region_order}")
+    }
+}
+
+/// Says which node gets the request, or why no node does.
+fn describe_node_choice(forward: &Forwarding) -> String {
     let unavailable_reason = forward.none_because.as_ref().and_then(Open::known);
-    let outcome = match (node, unavailable_reason) {
-        (Some(id), _) if is_by_affinity => &format!("node {id}, by session affinity"),
-        (Some(id), _) => &format!("node {id} this time"),
-        (None, Some(UnavailableError::Full)) => "all nodes are full, so it waits",
-        (None, Some(UnavailableError::NoPrimary)) => "no node accepts writes, so it waits for one",
-        (None, Some(UnavailableError::OverCapacity)) => "no region has free capacity (503 for HTTP clients)",
-        (None, _) => "no node is available (503 for HTTP clients)",
-    };
+    match (&forward.node, unavailable_reason) {
+        (Some(id), _) if is_by_affinity(forward) => format!("node {id}, by session affinity"),
+        (Some(id), _) => format!("node {id} this time"),
+        (None, Some(UnavailableError::Full)) => "all nodes are full, so it waits".into(),
+        (None, Some(UnavailableError::NoPrimary)) => "no node accepts writes, so it waits for one".into(),
+        (None, Some(UnavailableError::OverCapacity)) => "no region has free capacity (503 for HTTP clients)".into(),
+        (None, _) => "no node is available (503 for HTTP clients)".into(),
+    }
+}
 
-    let role = role.as_ref().map_or(String::new(), |role| format!(" (role {role})"));
-    let how = if forward.passthrough { " without decrypting" } else { "" };
-    format!("forwards to pool {pool}{role}{how}{searched}: {outcome}{through}{fallback}")
+/// Returns true if the picked node is the node of the client's session.
+fn is_by_affinity(forward: &Forwarding) -> bool {
+    forward.node == forward.home
 }
 
 #[cfg(test)]

@@ -91,16 +91,27 @@ pub(crate) async fn register(args: &RegisterArgs) -> Result<(), CliError> {
     }
 
     let deregistration = args.deregister().await;
-    let Some(mut app) = app else { return deregistration };
+    let Some(app) = app else { return deregistration };
     if let Err(error) = deregistration {
         report_progress(format!("The node may stay or return until its lease ends: {error}"));
     }
 
+    finish_app(app, early_exit, &mut signals, args.drain_timeout).await
+}
+
+/// Stops the app, unless it has already ended with the status `early_exit`, and then stops the processes that it left
+/// behind. If the app has failed, returns its exit code as an error.
+async fn finish_app(
+    mut app: App,
+    early_exit: Option<ExitStatus>,
+    signals: &mut StopSignals,
+    drain_timeout: Duration,
+) -> Result<(), CliError> {
     let status = match early_exit {
         Some(status) => status,
-        None => app.stop(&mut signals).await?,
+        None => app.stop(signals).await?,
     };
-    if timeout(args.drain_timeout, app.stop_orphans()).await.is_err() {
+    if timeout(drain_timeout, app.stop_orphans()).await.is_err() {
         report_progress("Processes of the app have not ended within --drain-timeout");
     }
 

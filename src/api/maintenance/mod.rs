@@ -157,11 +157,8 @@ impl Operation for BeginMaintenance {
             )
         })?;
 
+        warnings.extend(removed_range_warnings(&replaced, &period));
         for earlier in replaced {
-            let removed_ranges = earlier.allow.iter().filter(|range| !period.allow.contains(range));
-            warnings
-                .extend(removed_ranges.map(|range| format!("{range} is no longer in the list of allowed clients.")));
-
             // `begin` has overwritten only the period that is stored under the same host.
             if earlier.host != period.host {
                 handles.maintenance.end(&earlier.host).await;
@@ -177,6 +174,16 @@ impl Operation for BeginMaintenance {
         warnings.extend(outdated_peer_warnings(handles));
         MaintenanceChangeResponse::new(period, &delivery, warnings)
     }
+}
+
+/// Returns a warning for each range of clients that a replaced period allowed, and the new period does not.
+fn removed_range_warnings(replaced: &[Maintenance], new_period: &Maintenance) -> Vec<String> {
+    replaced
+        .iter()
+        .flat_map(|earlier| &earlier.allow)
+        .filter(|range| !new_period.allow.contains(range))
+        .map(|range| format!("{range} is no longer in the list of allowed clients."))
+        .collect()
 }
 
 /// Returns a warning for each running peer whose version does not support maintenance.

@@ -63,11 +63,13 @@ pub(crate) struct JoinArgs {
     machine: MachineArgs,
 }
 
-/// Runs `evenkeel join`.
+/// Runs `evenkeel join`: exchanges an invitation for the cluster's keys, restarts the peer with new settings if
+/// necessary, and waits until the peer has joined.
 pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
     let machine = args.machine.read_state().await?;
     let mut file = args.machine.read_settings(&machine)?;
-    // Check before the invitation is used. A peer with a `[cluster]` is checked later: it may be a member already.
+    // Fail before the invitation is used, if possible. A peer with a `[cluster]` may already be a member and lose
+    // nothing, which only the inviter's response can tell.
     if !machine.has_cluster {
         check_that_nothing_is_lost(args, &machine)?;
     }
@@ -86,10 +88,7 @@ pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
         check_that_nothing_is_lost(args, &machine)?;
     }
 
-    // A member that reaches no other peer may have missed a change of the cluster key.
-    let may_have_old_key = machine.others.is_empty();
-    let changes_settings = args.region.is_some() || args.address.listen.is_some() || args.address.advertise.is_some();
-    if is_new_member || may_have_old_key || changes_settings {
+    if is_new_member || member_needs_new_settings(args, &machine) {
         check_that_id_is_free(&machine, &details)?;
         check_keys(&keys, &machine, &details)?;
 
@@ -115,6 +114,14 @@ pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
     let json = json!({ "id": joined.id, "others": joined.others, "election": joined.election, "warnings": warnings });
     let text = joined_text(&joined) + &format_warnings(&warnings);
     args.machine.request.print(&json, &text)
+}
+
+/// Returns true if a peer that is already a member must still get its settings and keys written again.
+fn member_needs_new_settings(args: &JoinArgs, machine: &MachineResponse) -> bool {
+    // A member that reaches no other peer may have missed a change of the cluster key.
+    let may_have_old_key = machine.others.is_empty();
+    let changes_settings = args.region.is_some() || args.address.listen.is_some() || args.address.advertise.is_some();
+    may_have_old_key || changes_settings
 }
 
 fn wan_preset_warning(details: &ClusterDetails, round_trip: Duration) -> String {
@@ -178,40 +185,52 @@ fn check_that_id_is_free(machine: &MachineResponse, details: &ClusterDetails) ->
     Ok(())
 }
 
+/// Reads the invitation from a file, or from standard input if `file` is `None` or `-`.
 fn read_invitation(file: Option<&Path>) -> Result<Invitation, CliError> {
     let mut bytes = Zeroizing::new(Vec::new());
     let mut input = io::stdin().lock().take(INPUT_BYTES_MAX);
 
-    match file.filter(|path| *path != Path::new("-")) {
-        Some(path) if path.to_string_lossy().parse::<Invitation>().is_ok() => {
-            let message = "An invitation cannot be an argument, because all users of this machine can read those";
-            return Err(CliError::new(
-                message,
-                "Run `sudo evenkeel join` without it, and paste it at the prompt.",
-            ));
-        }
-        Some(path) => {
-            let read_error = |error: io::Error| file_error("read", path, &error);
-            let file = File::open(path).map_err(read_error)?;
-            file.take(INPUT_BYTES_MAX).read_to_end(&mut bytes).map_err(read_error)?;
-        }
-        None if io::stdin().is_terminal() => {
-            write!(io::stderr(), "Invitation: ")?;
-            while bytes.trim_ascii().is_empty() {
-                if input.read_until(b'\n', &mut bytes)? == 0 {
-                    break;
-                }
-            }
-        }
-        None => {
-            input.read_to_end(&mut bytes)?;
-        }
+    if let Some(path) = file
+        && path != Path::new("-")
+    {
+        read_invitation_file(path, &mut bytes)?;
+    } else if io::stdin().is_terminal() {
+        prompt_for_invitation(&mut input, &mut bytes)?;
+    } else {
+        input.read_to_end(&mut bytes)?;
     }
 
     decode_text(&bytes)
         .unwrap_or_default()
         .parse()
         .map_err(|error| invitation_error(&error))
+}
+
+/// Reads a file into `bytes`. Fails if the user has passed the invitation itself in place of a path.
+fn read_invitation_file(path: &Path, bytes: &mut Vec<u8>) -> Result<(), CliError> {
+    if path.to_string_lossy().parse::<Invitation>().is_ok() {
+        return Err(CliError::new(
+            "An invitation cannot be an argument, because all users of this machine can read those",
+            "Run `sudo evenkeel join` without it, and paste it at the prompt.",
+        ));
+    }
+
+    let read_error = |error: io::Error| file_error("read", path, &error);
+    let file = File::open(path).map_err(read_error)?;
+    file.take(INPUT_BYTES_MAX).read_to_end(bytes).map_err(read_error)?;
+    Ok(())
+}
+
+/// Shows a prompt, and reads lines into `bytes` until a line is not blank or the input ends.
+fn prompt_for_invitation(input: &mut impl BufRead, bytes: &mut Vec<u8>) -> io::Result<()> {
+    write!(io::stderr(), "Invitation: ")?;
+    while bytes.trim_ascii().is_empty() {
+        let bytes_read = input.read_until(b'\n', bytes)?;
+        if bytes_read == 0 {
+            break;
+        }
+    }
+    Ok(())
 }
 
 fn invitation_error(error: &InvitationError) -> CliError {

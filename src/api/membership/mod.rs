@@ -94,6 +94,12 @@ impl Operation for GetMachine {
         let status = handles.settings.load_full();
         let cluster = status.as_ref().and_then(|status| status.settings.cluster.as_ref());
         let founds_alone = cluster.is_none_or(|settings| is_only_founder(handles, settings));
+        let drain_ms = status
+            .as_ref()
+            .map_or(0, |status| whole_ms(status.settings.proxy.drain));
+
+        let managed = state.applied.managed();
+        let adds_electors = managed.is_some_and(|managed| managed.target_electors.is_some());
 
         // Transient peers store no data, so they do not count as other peers here.
         let is_transient = |id: &PeerId| state.peers.iter().any(|row| row.id == *id && row.is_transient);
@@ -109,30 +115,25 @@ impl Operation for GetMachine {
             settings_file,
             group: rustix::process::getegid().as_raw(),
             follow_file: handles.catalog_file.is_followed,
-            drain_ms: status
-                .as_ref()
-                .map_or(0, |status| whole_ms(status.settings.proxy.drain)),
+            drain_ms,
             listeners: describe_listeners(&handles.listeners.now()),
             has_cluster: handles.cluster.is_some(),
             founds_alone,
             has_data: !state.applied.desired().is_empty() || has_secrets || !handles.limits.bans().is_empty(),
             has_only_secrets: has_secrets && is_only_keeper,
-            adds_electors: state
-                .applied
-                .managed()
-                .is_some_and(|managed| managed.target_electors.is_some()),
+            adds_electors,
             others: living_peers(&state.peers).filter(is_permanent).cloned().collect(),
             dead: handles.dead_peers().iter().filter(is_permanent).cloned().collect(),
-            held_addresses: handles
-                .addresses
-                .list()
-                .into_iter()
-                .filter(|(_, held)| *held)
-                .map(|(ip, _)| ip)
-                .collect(),
+            held_addresses: held_addresses(handles),
             election: LeaderResponse::from_handles(handles),
         })
     }
+}
+
+/// Returns the floating addresses that this peer holds.
+fn held_addresses(handles: &Handles) -> Vec<IpAddr> {
+    let addresses = handles.addresses.list().into_iter();
+    addresses.filter(|(_, is_held)| *is_held).map(|(ip, _)| ip).collect()
 }
 
 /// Returns the absolute path of the file from which the peer has read its settings.
