@@ -291,13 +291,17 @@ impl DeployArgs {
         report: &impl Fn(&str),
     ) -> Result<Option<NodeResponse>, CliError> {
         let nodes = self.list_nodes().await?;
-        let has_failed = self.find_failed_nodes(&nodes, deployment).await?.contains(id);
+        let has_failed_earlier = self.find_failed_nodes(&nodes, deployment).await?.contains(id);
         let node = nodes
             .iter()
             .find(|node| node.id == *id && node.state.run == RunState::Running);
-        let Some(node) = node.filter(|node| is_enabled(node) || has_failed || self.is_named_by_user(node)) else {
+        let Some(node) = node else { return Ok(None) };
+
+        // A node that is out of service is deployed only to repair a failed deployment, or if `--node` names it.
+        let should_deploy = is_enabled(node) || has_failed_earlier || self.is_named_by_user(node);
+        if !should_deploy {
             return Ok(None);
-        };
+        }
 
         let to_drain = nodes_to_drain(node, &nodes);
         self.check_pools_stay_usable(&to_drain, &nodes)?;

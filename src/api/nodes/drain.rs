@@ -110,25 +110,25 @@ pub(crate) async fn drain_progress(handles: &Handles, id: &NodeId) -> Option<Dra
     let cut_at = handles.view.load().node(id).and_then(|(_, node)| node.drain_deadline());
 
     let drains = handles.context().query_drain_states(id).await;
-    let peers_where = |predicate: fn(&PeerDrain) -> bool| -> Vec<PeerId> {
-        drains
-            .iter()
-            .filter(|(_, drain)| predicate(drain))
-            .map(|(peer, _)| peer.clone())
-            .collect()
-    };
-    // `left` is the work that a peer still has at the node. It is `None` if the peer has not confirmed the drain.
-    let missing_peers = peers_where(|drain| drain.left().is_none());
-
-    let reported = drains.iter().filter_map(|(peer, drain)| Some((peer, drain.left()?)));
-    let by_peer: Vec<DrainAtPeer> = reported
-        .filter(|(_, left)| *left != DrainProgress::default())
-        .map(|(peer, left)| DrainAtPeer {
-            peer: peer.clone(),
-            in_flight: left.in_flight.into(),
-            cut: left.cut,
-        })
-        .collect();
+    let mut by_peer = Vec::new();
+    let mut missing_peers = Vec::new();
+    let mut unreachable_peers = Vec::new();
+    for (peer, drain) in drains {
+        match drain {
+            // A peer with no active and no cut requests is not listed.
+            PeerDrain::Draining(progress) if progress == DrainProgress::default() => {}
+            PeerDrain::Draining(progress) => by_peer.push(DrainAtPeer {
+                peer,
+                in_flight: progress.in_flight.into(),
+                cut: progress.cut,
+            }),
+            PeerDrain::NotApplied => missing_peers.push(peer),
+            PeerDrain::NoResponse => {
+                missing_peers.push(peer.clone());
+                unreachable_peers.push(peer);
+            }
+        }
+    }
 
     Some(DrainResponse {
         since: rfc3339_from_ms(managed.at_ms),
@@ -144,7 +144,7 @@ pub(crate) async fn drain_progress(handles: &Handles, id: &NodeId) -> Option<Dra
             .filter(|peer| missing_peers.contains(peer))
             .collect(),
         missing_peers,
-        unreachable_peers: peers_where(|drain| *drain == PeerDrain::NoResponse),
+        unreachable_peers,
     })
 }
 

@@ -3,13 +3,13 @@
 use std::net::IpAddr;
 
 use evenkeel_core::model::{NodeAddress, NodeId, PeerId, PoolName, RegionName, StableSort};
-use evenkeel_core::view::PoolView;
+use evenkeel_core::view::{NodeView, PoolView, View};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::api::access::ApiClient;
 use crate::api::operation::{
-    ApiError, ApiRoute, Call, IpText, NameText, Open, Operation, PoolNode, find_pool, group_by_region, now_rfc3339,
+    ApiError, ApiRoute, Call, IpText, NameText, Open, Operation, find_pool, group_by_region, now_rfc3339,
     parse_client_ip, to_ms,
 };
 
@@ -79,34 +79,9 @@ impl Operation for ListEndpoints {
         let client_region = from.and_then(|from| call.handles.explainer.region_of(from));
         let client_region = client_region.as_ref().unwrap_or(view.regions().own());
 
-        // The client's region has an order of preferred regions. Rank 0 is the best, and unlisted regions come last.
-        let rank = |region: &RegionName| {
-            view.regions()
-                .order(client_region)
-                .position(|listed| listed == region)
-                .unwrap_or(usize::MAX)
-        };
-        let mut candidates = Vec::new();
-        for (region, nodes) in group_by_region(&view, pool.as_ref()) {
-            // Backups are listed only if their pool currently uses them.
-            let serves =
-                |(pool, node): &PoolNode<'_>| node.is_usable() && (!node.settings().backup || uses_backups(pool));
-            let healthy = nodes.into_iter().filter(serves);
-            candidates.extend(healthy.map(|(pool, node)| (rank(region), region, pool, node)));
-        }
-
-        // The best region comes first, and within a region the highest health score.
-        candidates.stable_sort_by(|(rank_a, _, _, node_a), (rank_b, _, _, node_b)| {
-            rank_a
-                .cmp(rank_b)
-                .then_with(|| node_b.health_score().total_cmp(&node_a.health_score()))
-                .then_with(|| node_a.settings().id.cmp(&node_b.settings().id))
-        });
-
-        let items = candidates
-            .into_iter()
-            .take(self.limit.unwrap_or(LIMIT_DEFAULT))
-            .map(|(_, region, pool, node)| EndpointResponse {
+        let candidates = ranked_candidates(&view, pool.as_ref(), client_region);
+        let items = candidates.into_iter().take(self.limit.unwrap_or(LIMIT_DEFAULT)).map(
+            |Candidate { region, pool, node, .. }| EndpointResponse {
                 id: node.settings().id.clone(),
                 address: node.settings().address.clone().into(),
                 region: region.clone(),
@@ -114,7 +89,8 @@ impl Operation for ListEndpoints {
                 health_score: node.health_score(),
                 latency_ms: node.latency.map(to_ms),
                 connections: node.live.in_flight_everywhere(),
-            });
+            },
+        );
 
         Ok(EndpointsResponse {
             from,
@@ -124,4 +100,48 @@ impl Operation for ListEndpoints {
             missing_peers: call.handles.dead_peers(),
         })
     }
+}
+
+/// A node to which a client may connect.
+struct Candidate<'v> {
+    /// The position of `region` among the regions that the client prefers. 0 is the best; unlisted regions come last.
+    region_rank: usize,
+    region: &'v RegionName,
+    pool: &'v PoolView,
+    node: &'v NodeView,
+}
+
+/// Returns the usable nodes: the best region for the client first, and within a region the highest health score.
+fn ranked_candidates<'v>(
+    view: &'v View,
+    only_pool: Option<&PoolName>,
+    client_region: &RegionName,
+) -> Vec<Candidate<'v>> {
+    let mut candidates = Vec::new();
+    for (region, nodes) in group_by_region(view, only_pool) {
+        let region_rank = view
+            .regions()
+            .order(client_region)
+            .position(|listed| listed == region)
+            .unwrap_or(usize::MAX);
+        for (pool, node) in nodes {
+            // Backups are listed only if their pool currently uses them.
+            if node.is_usable() && (!node.settings().backup || uses_backups(pool)) {
+                candidates.push(Candidate {
+                    region_rank,
+                    region,
+                    pool,
+                    node,
+                });
+            }
+        }
+    }
+
+    candidates.stable_sort_by(|a, b| {
+        a.region_rank
+            .cmp(&b.region_rank)
+            .then_with(|| b.node.health_score().total_cmp(&a.node.health_score()))
+            .then_with(|| a.node.settings().id.cmp(&b.node.settings().id))
+    });
+    candidates
 }

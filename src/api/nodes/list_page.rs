@@ -24,54 +24,69 @@ use crate::api::overview::groups::pool_link;
 /// Time after which the traffic of the nodes is read again.
 const MAX_AGE: Duration = Duration::from_secs(15);
 
-/// A column of the table: its title, its value, and whether only wide screens show it.
-type NodeTableColumn = (SortColumn, &'static str, fn(&NodeRow<'_>) -> String, bool);
+/// A column of the table, after those for the name, state, pool and address.
+struct DetailColumn {
+    sort: SortColumn,
+    title: &'static str,
+    text: fn(&NodeRow<'_>) -> String,
+    needs_wide_screen: bool,
+}
 
-const COLUMNS: [NodeTableColumn; 9] = [
-    (
-        SortColumn::Requests,
-        "Requests",
-        |row| format_measurement(row.traffic.map(|traffic| traffic.per_second), "/s"),
-        false,
-    ),
-    (
-        SortColumn::Errors,
-        "Errors",
-        |row| format_measurement(row.traffic.and_then(|traffic| traffic.errors_percent), "%"),
-        false,
-    ),
-    (
-        SortColumn::ResponseTime,
-        "Response",
-        |row| format_measurement(row.traffic.and_then(|traffic| traffic.response_ms), "ms"),
-        true,
-    ),
-    (
-        SortColumn::Connections,
-        "Connections",
-        |row| format_measurement(Some(row.connections.into()), ""),
-        true,
-    ),
-    (
-        SortColumn::Score,
-        "Score",
-        |row| format_measurement(Some(row.score), ""),
-        true,
-    ),
-    (
-        SortColumn::Latency,
-        "Latency",
-        |row| format_measurement(row.latency_ms, "ms"),
-        true,
-    ),
-    (
-        SortColumn::Cpu,
-        "CPU",
-        |row| format_measurement(row.cpu_percent, "%"),
-        true,
-    ),
-    (SortColumn::Weight, "Weight", |row| row.weight.to_string(), true),
-    (SortColumn::Region, "Region", |row| row.region.to_owned(), true),
+const DETAIL_COLUMNS: [DetailColumn; 9] = [
+    DetailColumn {
+        sort: SortColumn::Requests,
+        title: "Requests",
+        text: |row| format_measurement(row.traffic.map(|traffic| traffic.per_second), "/s"),
+        needs_wide_screen: false,
+    },
+    DetailColumn {
+        sort: SortColumn::Errors,
+        title: "Errors",
+        text: |row| format_measurement(row.traffic.and_then(|traffic| traffic.errors_percent), "%"),
+        needs_wide_screen: false,
+    },
+    DetailColumn {
+        sort: SortColumn::ResponseTime,
+        title: "Response",
+        text: |row| format_measurement(row.traffic.and_then(|traffic| traffic.response_ms), "ms"),
+        needs_wide_screen: true,
+    },
+    DetailColumn {
+        sort: SortColumn::Connections,
+        title: "Connections",
+        text: |row| format_measurement(Some(row.connections.into()), ""),
+        needs_wide_screen: true,
+    },
+    DetailColumn {
+        sort: SortColumn::Score,
+        title: "Score",
+        text: |row| format_measurement(Some(row.score), ""),
+        needs_wide_screen: true,
+    },
+    DetailColumn {
+        sort: SortColumn::Latency,
+        title: "Latency",
+        text: |row| format_measurement(row.latency_ms, "ms"),
+        needs_wide_screen: true,
+    },
+    DetailColumn {
+        sort: SortColumn::Cpu,
+        title: "CPU",
+        text: |row| format_measurement(row.cpu_percent, "%"),
+        needs_wide_screen: true,
+    },
+    DetailColumn {
+        sort: SortColumn::Weight,
+        title: "Weight",
+        text: |row| row.weight.to_string(),
+        needs_wide_screen: true,
+    },
+    DetailColumn {
+        sort: SortColumn::Region,
+        title: "Region",
+        text: |row| row.region.to_owned(),
+        needs_wide_screen: true,
+    },
 ];
 
 /// Returns the state of a node in one word.
@@ -217,6 +232,7 @@ fn sort_link(column: SortColumn, filter: &NodeFilter, query: &PageQuery, path: &
     (link, is_sorted.then_some(direction))
 }
 
+/// Shows one page of nodes as a table, whose column heads are links that sort it.
 fn table(rows: &[NodeRow<'_>], filter: &NodeFilter, query: &PageQuery, path: &str) -> Markup {
     let head = |column: SortColumn, title: &str, class: &str| {
         let (link, order) = sort_link(column, filter, query, path);
@@ -225,11 +241,10 @@ fn table(rows: &[NodeRow<'_>], filter: &NodeFilter, query: &PageQuery, path: &st
     // The page of a pool has its name at the top, and the CPU usage of most nodes is not known.
     let has_pool = filter.pool.is_none();
     let has_cpu = rows.iter().any(|row| row.cpu_percent.is_some());
-    let columns = || {
-        COLUMNS
-            .into_iter()
-            .filter(|(column, ..)| has_cpu || *column != SortColumn::Cpu)
-    };
+    let details: Vec<DetailColumn> = DETAIL_COLUMNS
+        .into_iter()
+        .filter(|column| has_cpu || column.sort != SortColumn::Cpu)
+        .collect();
 
     html! {
         div.table {
@@ -239,7 +254,7 @@ fn table(rows: &[NodeRow<'_>], filter: &NodeFilter, query: &PageQuery, path: &st
                     (head(SortColumn::State, "State", "state"))
                     @if has_pool { (head(SortColumn::Pool, "Pool", "wide")) }
                     th.wide scope="col" { "Address" }
-                    @for (column, title, _, is_wide) in columns() { (head(column, title, cell_class(column, is_wide))) }
+                    @for column in &details { (head(column.sort, column.title, cell_class(column))) }
                 } }
                 tbody {
                     @for row in rows {
@@ -248,9 +263,7 @@ fn table(rows: &[NodeRow<'_>], filter: &NodeFilter, query: &PageQuery, path: &st
                             td { (status_mark(row.status)) @if let Some(role) = row.role { ", " (role) } }
                             @if has_pool { td.wide.one-line { (pool_link(row.pool)) } }
                             td.wide.one-line { (row.address) }
-                            @for (column, _, value, is_wide) in columns() {
-                                td.(cell_class(column, is_wide)) { (value(row)) }
-                            }
+                            @for column in &details { td.(cell_class(column)) { ((column.text)(row)) } }
                         }
                     }
                 }
@@ -260,8 +273,8 @@ fn table(rows: &[NodeRow<'_>], filter: &NodeFilter, query: &PageQuery, path: &st
 }
 
 /// Returns the classes of the cells in a column.
-fn cell_class(column: SortColumn, is_wide: bool) -> &'static str {
-    match (column, is_wide) {
+fn cell_class(column: &DetailColumn) -> &'static str {
+    match (column.sort, column.needs_wide_screen) {
         (SortColumn::Region, _) => "wide one-line",
         (SortColumn::Latency | SortColumn::Cpu | SortColumn::Weight, _) => "number widest",
         (_, true) => "number wide",

@@ -59,7 +59,12 @@ pub(super) fn pool_of_site(view: &View, text: &str) -> Result<Option<PoolName>, 
         return Ok(pools_of_other_paths.pop_first().cloned());
     }
 
-    let names: Vec<&str> = pools_of_other_paths
+    Err(no_pool_error(site, path, &pools_of_other_paths))
+}
+
+/// Returns the error for a path of a site that has no pool. The hint lists `site_pools`.
+fn no_pool_error(site: &HostPattern, path: &str, site_pools: &BTreeSet<&PoolName>) -> ApiError {
+    let names: Vec<&str> = site_pools
         .iter()
         .take(CANDIDATES_MAX)
         .map(|pool| pool.as_str())
@@ -73,7 +78,7 @@ pub(super) fn pool_of_site(view: &View, text: &str) -> Result<Option<PoolName>, 
         "Site {site} has no pool for {:?}",
         if path.is_empty() { "/" } else { path }
     );
-    Err(ApiError::new(StatusCode::NOT_FOUND, "unknown_pool", message, hint))
+    ApiError::new(StatusCode::NOT_FOUND, "unknown_pool", message, hint)
 }
 
 /// Returns true if a text is this address, with or without its scheme.

@@ -109,23 +109,17 @@ fn describe_type(schema: &Value) -> Option<String> {
         return alternatives.iter().find_map(describe_type);
     }
 
-    let constants = schema["oneOf"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .map(|choice| &choice["const"]);
-    let words = schema["enum"].as_array().into_iter().flatten().chain(constants);
-    let words: Vec<String> = words.filter(|word| word.is_string()).map(Value::to_string).collect();
-    if !words.is_empty() {
-        return Some(words.join(" or "));
+    let choices = quoted_choices(schema);
+    if !choices.is_empty() {
+        return Some(choices.join(" or "));
     }
 
-    let kind = &schema["type"];
-    // The type of an optional field is a list that also has `null`.
-    let kind = kind
-        .as_str()
-        .or_else(|| kind.as_array()?.iter().find_map(Value::as_str))?;
-    let name = match kind {
+    let json_type = match &schema["type"] {
+        // An optional field has a list of types, such as `["string", "null"]`.
+        Value::Array(types) => types.iter().find_map(Value::as_str)?,
+        single_type => single_type.as_str()?,
+    };
+    let name = match json_type {
         "string" => "a string",
         "integer" => "a whole number",
         "number" => "a number",
@@ -138,6 +132,22 @@ fn describe_type(schema: &Value) -> Option<String> {
         _ => return None,
     };
     Some(name.to_owned())
+}
+
+/// Returns the strings that a schema lists as its allowed values, each in quotes.
+fn quoted_choices(schema: &Value) -> Vec<String> {
+    let mut choices: Vec<&Value> = Vec::new();
+    if let Some(values) = schema["enum"].as_array() {
+        choices.extend(values);
+    }
+    if let Some(variants) = schema["oneOf"].as_array() {
+        choices.extend(variants.iter().map(|variant| &variant["const"]));
+    }
+    choices
+        .into_iter()
+        .filter(|choice| choice.is_string())
+        .map(Value::to_string)
+        .collect()
 }
 
 #[cfg(test)]

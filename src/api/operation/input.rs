@@ -59,7 +59,7 @@ impl InputLayout {
     }
 
     /// Creates the layout by assigning each field in the schema of an operation to the path, the query or the body.
-    pub(crate) fn from_schema(route: &ApiRoute, mut schema: Value) -> Self {
+    pub(crate) fn from_schema(route: &ApiRoute, schema: Value) -> Self {
         let mut fields = schema["properties"]
             .as_object()
             .cloned()
@@ -80,21 +80,8 @@ impl InputLayout {
         let mut required_in_body = schema["required"].as_array().cloned().unwrap_or_default();
         required_in_body.retain(|name| name.as_str().is_some_and(|name| body_fields.contains_key(name)));
         let needs_body = !required_in_body.is_empty();
-
-        // The body is either the value of the field `BODY`, or an object with all of `body_fields`.
         let is_whole_body = body_fields.contains_key(BODY);
-        let body = if let Some(mut whole) = body_fields.get(BODY).cloned() {
-            if let Some(keywords) = whole.as_object_mut() {
-                keywords.shift_remove("default");
-            }
-            Some(whole)
-        } else if body_fields.is_empty() {
-            None
-        } else {
-            schema["properties"] = body_fields.into();
-            schema["required"] = required_in_body.into();
-            Some(schema)
-        };
+        let body = Self::body_schema(schema, body_fields, required_in_body);
 
         Self {
             path,
@@ -104,6 +91,24 @@ impl InputLayout {
             needs_body,
             is_paged: route.is_paged,
         }
+    }
+
+    /// Returns the schema of the body: that of the field `BODY` if there is one, or else the schema of the operation,
+    /// reduced to `body_fields`. `None`: the operation has no body.
+    fn body_schema(mut operation_schema: Value, body_fields: JsonObject, required: Vec<Value>) -> Option<Value> {
+        if body_fields.is_empty() {
+            return None;
+        }
+        if let Some(mut field_schema) = body_fields.get(BODY).cloned() {
+            if let Some(keywords) = field_schema.as_object_mut() {
+                keywords.shift_remove("default");
+            }
+            return Some(field_schema);
+        }
+
+        operation_schema["properties"] = body_fields.into();
+        operation_schema["required"] = required.into();
+        Some(operation_schema)
     }
 
     /// Returns the schemas of all query parameters: the fields in `query`, and the parameters that the route adds.
@@ -257,26 +262,14 @@ impl InputLayout {
     /// Returns the target (path and query) and the body of a request with these fields. `path` may have one
     /// placeholder, as in `/api/v1/pools/{pool}`.
     fn write(&self, path: &str, mut fields: JsonObject) -> (String, Option<Value>) {
-        let encode = |value: &Value| percent_encode(&value.as_str().map_or_else(|| value.to_string(), str::to_owned));
         fields.retain(|_, value| !value.is_null());
 
-        let path_parameter = self.path.as_ref().and_then(|name| fields.shift_remove(name));
-        let mut target = match (path.split_once('{'), path.split_once('}'), path_parameter) {
-            (Some((before, _)), Some((_, after)), Some(value)) => format!("{before}{}{after}", encode(&value)),
-            _ => path.to_owned(),
-        };
-
-        let mut separator = '?';
-        for name in self.query.keys().filter(|name| !self.is_in_body(name)) {
-            let Some(value) = fields.shift_remove(name) else {
-                continue;
-            };
-            // An array repeats its parameter: `name=a&name=b`.
-            let items = value.as_array().map_or(std::slice::from_ref(&value), Vec::as_slice);
-            for item in items {
-                target += &format!("{separator}{name}={}", encode(item));
-                separator = '&';
-            }
+        // The path and the query take their fields out of `fields`. The remaining fields are the body.
+        let mut target = self.take_path(path, &mut fields);
+        let parameters = self.take_query_parameters(&mut fields);
+        if !parameters.is_empty() {
+            target.push('?');
+            target.push_str(&parameters.join("&"));
         }
 
         let body = if self.body.is_none() {
@@ -287,6 +280,48 @@ impl InputLayout {
             Some(fields.into())
         };
         (target, body)
+    }
+
+    /// Removes the path parameter from `fields`, and returns `template` with that value in place of its placeholder.
+    fn take_path(&self, template: &str, fields: &mut JsonObject) -> String {
+        let Some(name) = &self.path else {
+            return template.to_owned();
+        };
+        let value = fields.shift_remove(name);
+        if let Some(value) = value
+            && let Some((prefix, _)) = template.split_once('{')
+            && let Some((_, suffix)) = template.split_once('}')
+        {
+            return format!("{prefix}{}{suffix}", Self::encode_for_url(&value));
+        }
+        template.to_owned()
+    }
+
+    /// Removes the query parameters from `fields`, and returns each as `name=value`.
+    fn take_query_parameters(&self, fields: &mut JsonObject) -> Vec<String> {
+        let mut parameters = Vec::new();
+        for name in self.query.keys().filter(|name| !self.is_in_body(name)) {
+            let values = match fields.shift_remove(name) {
+                // An array repeats its parameter: `name=a&name=b`.
+                Some(Value::Array(items)) => items,
+                Some(value) => vec![value],
+                None => continue,
+            };
+            parameters.extend(
+                values
+                    .iter()
+                    .map(|value| format!("{name}={}", Self::encode_for_url(value))),
+            );
+        }
+        parameters
+    }
+
+    /// Percent-encodes a value. A string is written without its JSON quotes.
+    fn encode_for_url(value: &Value) -> String {
+        match value {
+            Value::String(text) => percent_encode(text),
+            _ => percent_encode(&value.to_string()),
+        }
     }
 }
 

@@ -213,13 +213,7 @@ impl WriteHeaders {
             ));
         }
 
-        let error_context = WriteErrorContext {
-            mode,
-            is_of_silences: matches!(change, CatalogChange::Silence(_)),
-            is_of_regions: matches!(change, CatalogChange::Shift(_) | CatalogChange::Drill(_)),
-            hides_etag: !sees_secrets && change.resource().is_none(),
-        };
-
+        let error_context = WriteErrorContext::new(&change, mode, sees_secrets);
         let catalog_before = handles.catalog.applied();
         let if_match = required_etag(if_match, sees_secrets, &change, &catalog_before).map_err(write_error)?;
         let write = CatalogWrite {
@@ -231,17 +225,28 @@ impl WriteHeaders {
             at_ms: sys::wall_now_ms(),
         };
 
-        let mut receipt = handles
+        let leader_receipt = handles
             .catalog_file
             .write_after_file(write)
             .await
             .map_err(|why| error_context.to_api_error(why, handles))?;
 
+        let log_revision = leader_receipt.revision;
+        let receipt = Self::adapt_receipt(handles, leader_receipt, sees_secrets, changes_desired_state).await;
+        Ok((log_revision, receipt))
+    }
+
+    /// Waits for the view of this peer to catch up. Then adapts the leader's receipt to this peer and to what the
+    /// author may see.
+    async fn adapt_receipt(
+        handles: &Handles,
+        mut receipt: WriteReceipt,
+        sees_secrets: bool,
+        changes_desired_state: bool,
+    ) -> WriteReceipt {
         // `catalog_after` is `None` if the view of this peer did not catch up in time.
         let (view, catalog_after) = wait_for_current_view(handles).await;
-        let log_revision = receipt.revision;
 
-        // The receipt comes from the leader, and must be adapted to this peer and to what the author may see.
         receipt.revision = match receipt.change_number.take() {
             Some(number) => number,
             None => revision_shown_to_users(&receipt, &handles.catalog.applied()),
@@ -261,7 +266,7 @@ impl WriteHeaders {
             receipt.warnings.push(FOLLOWS_FILE.to_owned());
         }
 
-        Ok((log_revision, receipt))
+        receipt
     }
 }
 
@@ -275,6 +280,15 @@ struct WriteErrorContext {
 }
 
 impl WriteErrorContext {
+    fn new(change: &CatalogChange, mode: PutMode, sees_secrets: bool) -> Self {
+        Self {
+            mode,
+            is_of_silences: matches!(change, CatalogChange::Silence(_)),
+            is_of_regions: matches!(change, CatalogChange::Shift(_) | CatalogChange::Drill(_)),
+            hides_etag: !sees_secrets && change.resource().is_none(),
+        }
+    }
+
     fn to_api_error(&self, why: CatalogWriteError, handles: &Handles) -> ApiError {
         match (why, self.mode) {
             (CatalogWriteError::Changed { .. }, _) if self.hides_etag => {

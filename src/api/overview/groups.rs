@@ -58,15 +58,10 @@ fn pool_row(pool: &PoolView, traffic: &NodeTrafficList) -> NodeGroup {
 
 /// Returns all regions with nodes, and those that are shifted.
 pub(crate) fn region_rows(view: &View, problems: &[Problem], traffic: &NodeTrafficList) -> Vec<NodeGroup> {
-    let mut rows: BTreeMap<String, NodeGroup> = BTreeMap::new();
+    let mut rows: BTreeMap<&str, NodeGroup> = BTreeMap::new();
     for node in view.pools().flat_map(|pool| &pool.nodes) {
-        let region = view.region_of(node.settings()).as_str();
-        // Unlike `entry`, this allocates the name once for each region, and not for each node.
-        if !rows.contains_key(region) {
-            rows.insert(region.to_owned(), NodeGroup::default());
-        }
-        let Some(row) = rows.get_mut(region) else { continue };
-
+        let region = view.region_of(node.settings());
+        let row = rows.entry(region.as_str()).or_default();
         row.total += 1;
         row.usable += usize::from(node.is_usable());
         row.in_flight += node.live.in_flight_everywhere();
@@ -75,20 +70,27 @@ pub(crate) fn region_rows(view: &View, problems: &[Problem], traffic: &NodeTraff
         }
     }
 
-    for (code, state) in [
-        (ProblemCode::RegionFull, "full"),
-        (ProblemCode::RegionShifted, "shifted"),
-    ] {
-        for problem in problems {
-            if problem.code == code
-                && let Some(region) = &problem.region
-            {
-                rows.entry(region.to_string()).or_default().state.push(state.to_owned());
-            }
-        }
+    for region in regions_with_problem(problems, ProblemCode::RegionFull) {
+        rows.entry(region).or_default().state.push("full".to_owned());
+    }
+    for region in regions_with_problem(problems, ProblemCode::RegionShifted) {
+        rows.entry(region).or_default().state.push("shifted".to_owned());
     }
 
-    rows.into_iter().map(|(name, row)| NodeGroup { name, ..row }).collect()
+    rows.into_iter()
+        .map(|(name, row)| NodeGroup {
+            name: name.to_owned(),
+            ..row
+        })
+        .collect()
+}
+
+/// Returns the name of the region of each problem with this code.
+fn regions_with_problem(problems: &[Problem], code: ProblemCode) -> impl Iterator<Item = &str> {
+    problems
+        .iter()
+        .filter(move |problem| problem.code == code)
+        .filter_map(|problem| Some(problem.region.as_ref()?.as_str()))
 }
 
 /// Shows pools or regions. `kind`: `Pool` or `Region`.

@@ -2,6 +2,7 @@
 //! cards also name each flow, for narrow screens and for screen readers.
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use evenkeel_core::model::{PeerState, RegionName, StableSort};
 use maud::{Markup, html};
@@ -130,17 +131,12 @@ fn peer_chips(list: &PeerList<'_>, region: &str, traffic: Option<&LiveTraffic>) 
             .iter()
             .filter(|peer| peer.region.as_ref().is_some_and(|name| name.as_str() == region)),
     );
-    let held_addresses = |peer: &PeerResponse| {
-        let floating_addresses = traffic.iter().flat_map(|traffic| &traffic.addresses);
-        let held = floating_addresses.filter(|floating| floating.holder.is_some() && floating.holder == peer.id);
-        Vec::from_iter(held.map(|floating| floating.address))
-    };
 
-    let is_plain = |peer: &PeerResponse| {
-        peer.state == PeerState::Alive && !list.is_leader(peer) && held_addresses(peer).is_empty()
+    let comes_last = |peer: &PeerResponse| {
+        peer.state == PeerState::Alive && !list.is_leader(peer) && held_addresses(peer, traffic).is_empty()
     };
-    // Plain peers come last. Comparing the lengths of names puts `lb-9` before `lb-10`.
-    peers.stable_sort_by_key(|peer| (is_plain(peer), peer.page_key().len(), &peer.id));
+    // Comparing the lengths of names puts `lb-9` before `lb-10`.
+    peers.stable_sort_by_key(|peer| (comes_last(peer), peer.page_key().len(), &peer.id));
 
     html! {
         ul.peers {
@@ -151,7 +147,7 @@ fn peer_chips(list: &PeerList<'_>, region: &str, traffic: Option<&LiveTraffic>) 
                     a href=(format!("/ui/peers#peer-{}", peer.page_key())) { (peer.page_key()) }
                     " " span.(if class == "ok" { "hidden" } else { class }) { (word) }
                     @if list.is_leader(peer) { " " span.badge.empty { "leader" } }
-                    @for address in held_addresses(peer) {
+                    @for address in held_addresses(peer, traffic) {
                         " " span.badge.healthy { span.hidden { "holds " } (address) }
                     }
                 }
@@ -160,6 +156,19 @@ fn peer_chips(list: &PeerList<'_>, region: &str, traffic: Option<&LiveTraffic>) 
             @if peers.is_empty() { li.quiet { "no peers" } }
         }
     }
+}
+
+/// Returns the floating addresses that a peer holds.
+fn held_addresses(peer: &PeerResponse, traffic: Option<&LiveTraffic>) -> Vec<IpAddr> {
+    let (Some(id), Some(traffic)) = (&peer.id, traffic) else {
+        return Vec::new();
+    };
+    traffic
+        .addresses
+        .iter()
+        .filter(|floating| floating.holder.as_ref() == Some(id))
+        .map(|floating| floating.address)
+        .collect()
 }
 
 /// Says where the peers of a card send their requests.
@@ -220,29 +229,48 @@ fn arrow(flow: &Flow, cards: usize, band_height: usize) -> Markup {
     let left = percent(middle_of(flow.from.min(flow.to)) + inset);
     let right = percent(middle_of(flow.from.max(flow.to)) - inset);
 
-    let is_above_cards = flow.from < flow.to;
     let height = arc_height(flow);
-    let arc_y = if is_above_cards { band_height - height } else { 0 };
-    let label_y = if is_above_cards { arc_y - 7 } else { height + 16 };
-    let (tip_x, tip_y) = if is_above_cards {
-        (right, band_height)
+    let points_right = flow.from < flow.to;
+    let layout = if points_right {
+        // The arrow is above the cards, so it ends at the bottom of its band.
+        ArrowLayout {
+            arc_shape: "M0 30C0 -10 100 -10 100 30",
+            arc_y: band_height - height,
+            tip_shape: "M1 0l-9 -6l9 -5z",
+            tip_x: right,
+            tip_y: band_height,
+            label_y: band_height - height - 7,
+        }
     } else {
-        (left, 0)
-    };
-    let (arc_shape, tip_shape) = if is_above_cards {
-        ("M0 30C0 -10 100 -10 100 30", "M1 0l-9 -6l9 -5z")
-    } else {
-        ("M100 0C100 40 0 40 0 0", "M-1 0l9 6l-9 5z")
+        // The arrow is below the cards, so it ends at the top of its band.
+        ArrowLayout {
+            arc_shape: "M100 0C100 40 0 40 0 0",
+            arc_y: 0,
+            tip_shape: "M-1 0l9 6l-9 5z",
+            tip_x: left,
+            tip_y: 0,
+            label_y: height + 16,
+        }
     };
 
     html! {
-        svg x=(format!("{left:.1}%")) y=(arc_y) width=(format!("{:.1}%", right - left)) height=(height)
+        svg x=(format!("{left:.1}%")) y=(layout.arc_y) width=(format!("{:.1}%", right - left)) height=(height)
             viewBox="0 0 100 30" preserveAspectRatio="none" {
-            path.flow d=(arc_shape) {}
+            path.flow d=(layout.arc_shape) {}
         }
-        svg x=(format!("{tip_x:.1}%")) y=(tip_y) { path d=(tip_shape) {} }
-        text x=(format!("{:.1}%", (left + right) / 2.0)) y=(label_y) { (flow.rate_text()) }
+        svg x=(format!("{:.1}%", layout.tip_x)) y=(layout.tip_y) { path d=(layout.tip_shape) {} }
+        text x=(format!("{:.1}%", (left + right) / 2.0)) y=(layout.label_y) { (flow.rate_text()) }
     }
+}
+
+/// The parts of an arrow that depend on its direction. Shapes are SVG paths, `x` is in percent, and `y` in pixels.
+struct ArrowLayout {
+    arc_shape: &'static str,
+    arc_y: usize,
+    tip_shape: &'static str,
+    tip_x: f64,
+    tip_y: usize,
+    label_y: usize,
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use evenkeel_control::history::{HistoryFilter, HistoryKind, HistoryPage, HistoryQuery, Resolution};
 use evenkeel_core::model::bounds::HISTORY_ITEMS_MAX;
-use evenkeel_core::model::{Event, NodeSample, PeerId, SpeedTestResult, StableSort};
+use evenkeel_core::model::{Event, NodeId, NodeSample, PeerId, SpeedTestResult, StableSort};
 use evenkeel_core::report::{Report, ReportInputs, ReportedNode, create_report, nodes_lacking_values};
 use evenkeel_core::sys::{self, spawn_blocking};
 use schemars::JsonSchema;
@@ -88,28 +88,31 @@ async fn fetch_samples_for_short_trends(handles: &Handles, samples: &[NodeSample
             continue;
         }
 
-        // A query can select one node or all nodes.
-        let only = HistoryFilter {
-            node: if sparse_nodes.len() == 1 {
-                sparse_nodes.first().cloned()
-            } else {
-                None
-            },
-            ..HistoryFilter::default()
-        };
-        let query = HistoryQuery {
-            only,
-            ..query_with_largest_page(HistoryKind::Samples(resolution), begin_ms, end_ms.min(until_ms))
-        };
-        let (mut fetched, _) = self::samples(handles, query).await;
+        let query = query_with_largest_page(HistoryKind::Samples(resolution), begin_ms, end_ms.min(until_ms));
+        let mut fetched = fetch_samples_of_nodes(handles, query, &sparse_nodes).await;
 
         // For the sparse nodes, the fetched samples replace those of the previous round.
-        fetched.retain(|sample| sparse_nodes.contains(&sample.node));
         finer_samples.retain(|sample| !sparse_nodes.contains(&sample.node));
         sparse_nodes = nodes_lacking_values(&fetched);
         finer_samples.append(&mut fetched);
     }
     finer_samples
+}
+
+/// Returns the samples of `nodes`, in the period and resolution of `query`.
+async fn fetch_samples_of_nodes(
+    handles: &Handles,
+    mut query: HistoryQuery,
+    nodes: &BTreeSet<NodeId>,
+) -> Vec<NodeSample> {
+    // A query can select one node or all nodes. For several nodes, fetch all and filter afterward.
+    query.only = HistoryFilter {
+        node: if nodes.len() == 1 { nodes.first().cloned() } else { None },
+        ..HistoryFilter::default()
+    };
+    let (mut fetched, _missing_peers) = samples(handles, query).await;
+    fetched.retain(|sample| nodes.contains(&sample.node));
+    fetched
 }
 
 /// Returns the begin and the end, in milliseconds, of the period that the samples cover; `None` without samples.

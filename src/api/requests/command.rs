@@ -59,13 +59,13 @@ fn list_text(filter: &ListRequests, requests: &[RequestResponse]) -> String {
 }
 
 /// Prints the latest requests, and then each new one. With `--json`, each is one line.
-async fn print_new_requests(args: &RequestArgs, latest: &ListRequests) -> Result<(), CliError> {
-    let all = ListRequests {
+async fn print_new_requests(args: &RequestArgs, list_latest: &ListRequests) -> Result<(), CliError> {
+    let list_all = ListRequests {
         count: Some(REQUESTS_MAX),
-        ..latest.clone()
+        ..list_latest.clone()
     };
-    let backlog = args.api.call(&all).await?;
-    let mut reply = args.api.call(latest).await?;
+    let backlog = args.api.call(&list_all).await?;
+    let mut reply = args.api.call(list_latest).await?;
 
     // Each poll returns the whole backlog again. Skip it, except for the latest requests, which the first pass prints.
     let mut keys_to_skip: BTreeSet<_> = request_items(&backlog).iter().map(request_key).collect();
@@ -75,19 +75,10 @@ async fn print_new_requests(args: &RequestArgs, latest: &ListRequests) -> Result
 
     let mut last_warning = None;
     loop {
-        for item in request_items(&reply).into_iter().rev() {
-            let is_new = keys_to_skip.insert(request_key(&item));
-            if is_new {
-                args.print_reply(&Reply::new(item), |request| request_text(&request))?;
-            }
-        }
-        // Keys sort by time, so this forgets the oldest requests.
-        while keys_to_skip.len() > REMEMBERED_MAX {
-            keys_to_skip.pop_first();
-        }
+        print_each_once(args, request_items(&reply), &mut keys_to_skip)?;
 
         sleep(POLL_INTERVAL).await;
-        let warning = match args.api.call(&all).await {
+        let warning = match args.api.call(&list_all).await {
             Ok(next) => {
                 reply = next;
                 let missing = join_values(reply.read()?.missing_peers);
@@ -105,13 +96,34 @@ async fn print_new_requests(args: &RequestArgs, latest: &ListRequests) -> Result
     }
 }
 
+/// Prints the requests that are not in `keys_to_skip`, the oldest first, and adds their keys to that set.
+fn print_each_once(
+    args: &RequestArgs,
+    newest_first: Vec<Value>,
+    keys_to_skip: &mut BTreeSet<RequestKey>,
+) -> Result<(), CliError> {
+    for item in newest_first.into_iter().rev() {
+        let is_new = keys_to_skip.insert(request_key(&item));
+        if is_new {
+            args.print_reply(&Reply::new(item), |request| request_text(&request))?;
+        }
+    }
+    // Keys sort by time, so this forgets the oldest requests.
+    while keys_to_skip.len() > REMEMBERED_MAX {
+        keys_to_skip.pop_first();
+    }
+    Ok(())
+}
+
 /// Returns the requests in a reply as JSON, the newest first.
 fn request_items<T>(reply: &Reply<T>) -> Vec<Value> {
     reply.json["items"].as_array().cloned().unwrap_or_default()
 }
 
-/// Returns the time and the id of a request, which together identify it.
-fn request_key(item: &Value) -> (Option<u64>, String) {
+/// The time and the id of a request, which together identify it.
+type RequestKey = (Option<u64>, String);
+
+fn request_key(item: &Value) -> RequestKey {
     (item["at_ms"].as_u64(), item["id"].to_string())
 }
 

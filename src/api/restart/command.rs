@@ -98,28 +98,30 @@ async fn wait_restarted(api: &ApiConnection, begun: &RestartResponse) -> Result<
 
 /// Polls the API until the restart has succeeded or failed.
 async fn poll_until_restart_ends(api: &ApiConnection, begun: &RestartResponse) -> Result<(), CliError> {
-    loop {
-        let response = api.try_call(&GetRestart {}).await.map(|reply| reply.read().ok());
-        if let Some(new_api) = moved_api(begun, &response) {
-            // The old address is closed, so only the new address can show that the new process runs.
-            if accepts_connections(api, new_api).await {
-                return Ok(());
-            }
-        } else {
-            match response {
-                Ok(Some(status)) => {
-                    if let Some(result) = restart_result(begun, &status) {
-                        return result;
-                    }
-                }
-                Err(error @ ApiCallError::Rejected(..)) => {
-                    return Err(error.into_cli_error(api, GetRestart::ROUTE.path));
-                }
-                // The response is unreadable or missing. Between the two processes, nobody responds for a moment.
-                Ok(None) | Err(_) => {}
-            }
-        }
+    while !has_restart_succeeded(api, begun).await? {
         sleep(START_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Asks the API once. Returns false while the result of the restart is unknown, and an error if the restart has failed
+/// or the API rejects the request.
+async fn has_restart_succeeded(api: &ApiConnection, begun: &RestartResponse) -> Result<bool, CliError> {
+    let response = api.try_call(&GetRestart {}).await.map(|reply| reply.read().ok());
+    if let Some(new_api) = moved_api(begun, &response) {
+        // The old address is closed, so only the new address can show that the new process runs.
+        return Ok(accepts_connections(api, new_api).await);
+    }
+
+    let status = match response {
+        Ok(Some(status)) => status,
+        Err(error @ ApiCallError::Rejected(..)) => return Err(error.into_cli_error(api, GetRestart::ROUTE.path)),
+        // The response is unreadable (`None`) or missing. Between the two processes, nobody responds for a moment.
+        Ok(None) | Err(_) => return Ok(false),
+    };
+    match restart_result(begun, &status) {
+        Some(final_result) => final_result.map(|()| true),
+        None => Ok(false),
     }
 }
 

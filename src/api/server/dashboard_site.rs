@@ -1,11 +1,11 @@
 //! Serves the requests that workers pass on for sites that show the dashboard.
 
 use axum::Router;
-use axum::body::{Body, to_bytes};
-use axum::http::Response;
+use axum::body::{Body, Bytes, to_bytes};
+use axum::http::{Request, Response};
 use axum::middleware::from_fn;
 use evenkeel_proxy::DashboardRequest;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tower::ServiceExt;
 
@@ -42,15 +42,17 @@ pub(super) async fn serve_sites(api: ApiState, gate: Authenticator) {
 
         let mut request = request.map(Body::from);
         request.extensions_mut().insert(Visitor::from_site(user, &gate));
-        let responding = router.clone().oneshot(request);
-        running.spawn(async move {
-            let Ok(response) = responding.await;
-            let (head, body) = response.into_parts();
-            // If the body cannot be read, `reply` is dropped, and the worker responds with 503.
-            if let Ok(body) = to_bytes(body, PAGE_BYTES_MAX).await {
-                // Sending fails if the client has disconnected, because the worker then stops waiting.
-                let _ = reply.send(Response::from_parts(head, body));
-            }
-        });
+        running.spawn(respond(router.clone(), request, reply));
+    }
+}
+
+/// Handles one request, and sends the response with its whole body to the worker that waits for `reply`.
+async fn respond(router: Router, request: Request<Body>, reply: oneshot::Sender<Response<Bytes>>) {
+    let Ok(response) = router.oneshot(request).await;
+    let (head, body) = response.into_parts();
+    // If the body cannot be read, `reply` is dropped, and the worker responds with 503.
+    if let Ok(body) = to_bytes(body, PAGE_BYTES_MAX).await {
+        // Sending fails if the client has disconnected, because the worker then stops waiting.
+        let _ = reply.send(Response::from_parts(head, body));
     }
 }

@@ -69,24 +69,31 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringStream<S> {
             ready!(Pin::new(&mut this.stream).poll_shutdown(cx))?;
         }
 
+        this.poll_discard_input(cx).map(Ok)
+    }
+}
+
+impl<S: AsyncRead + Unpin> LingeringStream<S> {
+    /// Reads and discards the data of the client, whose first bytes start the timer. Is ready when the connection may
+    /// be closed.
+    fn poll_discard_input(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let mut bytes = [0; READ_BYTES];
         loop {
             let mut discarded = ReadBuf::new(&mut bytes);
-            match Pin::new(&mut this.stream).poll_read(cx, &mut discarded) {
-                // The client still sends. Its first data starts the timer.
-                Poll::Ready(Ok(())) if !discarded.filled().is_empty() => {
-                    this.timer.get_or_insert_with(|| Box::pin(sleep(LINGER_TIMEOUT)));
-                }
-                // The client has closed its side, or the connection has failed.
-                Poll::Ready(_) => return Poll::Ready(Ok(())),
-                Poll::Pending => {
-                    return match &mut this.timer {
-                        Some(timer) => timer.as_mut().poll(cx).map(Ok),
-                        // The client has sent nothing since the shutdown, so there is no reason to wait.
-                        None => Poll::Ready(Ok(())),
-                    };
-                }
+            let Poll::Ready(result) = Pin::new(&mut self.stream).poll_read(cx, &mut discarded) else {
+                break;
+            };
+            let has_input_ended = result.is_err() || discarded.filled().is_empty();
+            if has_input_ended {
+                return Poll::Ready(());
             }
+            self.timer.get_or_insert_with(|| Box::pin(sleep(LINGER_TIMEOUT)));
+        }
+
+        match &mut self.timer {
+            Some(timer) => timer.as_mut().poll(cx),
+            // The client has sent nothing since the shutdown, so there is no reason to wait for more.
+            None => Poll::Ready(()),
         }
     }
 }

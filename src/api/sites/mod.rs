@@ -102,34 +102,42 @@ pub(crate) fn all_sites(handles: &Handles) -> Vec<SiteResponse> {
         }
     }
 
-    // Of several certificates with the same name, the first one counts.
-    let mut certificates_by_name: BTreeMap<&str, &CertificateResponse> = BTreeMap::new();
-    for certificate in &certificates {
-        for name in &certificate.names {
-            certificates_by_name.entry(name.as_str()).or_insert(certificate);
-        }
-    }
-
-    let find_certificate = |host: &str| {
-        if let Some(exact_match) = certificates_by_name.get(host) {
-            return Some(*exact_match);
-        }
-        let (_, parent_domain) = host.split_once('.')?;
-        let wildcard = format!("*.{parent_domain}");
-        certificates_by_name.get(wildcard.as_str()).copied()
-    };
-
+    let certificates_by_name = index_by_name(&certificates);
     let mut sites = Vec::with_capacity(routes_by_site.len());
     for (name, routes) in routes_by_site {
         let site = SiteResponse::from_routes(name, &routes, &view);
         let period = maintenance_periods.iter().find(|period| period.is_for_any(&site.hosts));
         sites.push(SiteResponse {
-            certificate: find_certificate(name.as_str()).cloned(),
+            certificate: find_certificate(&certificates_by_name, name.as_str()).cloned(),
             maintenance: period.cloned().map(Into::into),
             ..site
         });
     }
     sites
+}
+
+/// Returns the certificate for each name. Of several certificates with the same name, the first one counts.
+fn index_by_name(certificates: &[CertificateResponse]) -> BTreeMap<&str, &CertificateResponse> {
+    let mut by_name = BTreeMap::new();
+    for certificate in certificates {
+        for name in &certificate.names {
+            by_name.entry(name.as_str()).or_insert(certificate);
+        }
+    }
+    by_name
+}
+
+/// Returns the certificate with exactly this host name, or else the wildcard certificate that covers the host.
+fn find_certificate<'c>(
+    by_name: &BTreeMap<&str, &'c CertificateResponse>,
+    host: &str,
+) -> Option<&'c CertificateResponse> {
+    if let Some(exact_match) = by_name.get(host) {
+        return Some(*exact_match);
+    }
+    let (_, parent_domain) = host.split_once('.')?;
+    let wildcard = format!("*.{parent_domain}");
+    by_name.get(wildcard.as_str()).copied()
 }
 
 #[derive(Deserialize, JsonSchema, Serialize)]

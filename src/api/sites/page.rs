@@ -97,8 +97,6 @@ fn certificate(site: &SiteResponse) -> Markup {
 /// `GET /ui/sites/{site}`: a site, or another host that is in maintenance.
 pub(crate) async fn show(page: PageContext, Path(name): Path<String>) -> Result<Response, PageError> {
     let dashboard = &page.dashboard;
-    let range = page.range();
-
     let sites = all_sites(&dashboard.handles);
     let site = sites.iter().find(|site| site.name == name);
     let maintenance = match site {
@@ -115,29 +113,11 @@ pub(crate) async fn show(page: PageContext, Path(name): Path<String>) -> Result<
         return Err(ApiError::unknown("site", &name, sites.iter().map(|site| site.name.as_str())).into());
     }
 
-    let filter = ListRequests {
-        site: Some(name.clone()),
-        count: Some(REQUESTS_SHOWN),
-        ..ListRequests::default()
+    let (traffic, requests) = tokio::join!(dashboard.live_traffic_if_loaded(), requests_section(&page, &name));
+    let history = match site {
+        Some(site) => history_section(&page, site).await,
+        None => html! {},
     };
-    let load_requests = async {
-        if page.visitor.may(&ListRequests::ROUTE) {
-            Some(request_table(&page, filter).await)
-        } else {
-            None
-        }
-    };
-    let (traffic, requests) = tokio::join!(dashboard.live_traffic_if_loaded(), load_requests);
-
-    let mut plots = Vec::new();
-    for pool in site.iter().flat_map(|site| &site.pools).take(PLOTTED_POOLS_MAX) {
-        let pool_filter = HistoryFilter {
-            pool: Some(pool.clone()),
-            ..HistoryFilter::default()
-        };
-        let history = dashboard.traffic_if_loaded(pool_filter, range).await;
-        plots.push((pool, traffic_plots(history.as_deref(), &range.bounds(page.now_ms))));
-    }
 
     let may_begin_maintenance = maintenance.is_none() && site.is_some_and(|site| !site.serves.contains("dashboard"));
     let maintenance_buttons = page.action_buttons(
@@ -152,17 +132,50 @@ pub(crate) async fn show(page: PageContext, Path(name): Path<String>) -> Result<
         div { @if let Some(maintenance) = maintenance { (maintenance_notice(&maintenance)) } }
         @if let Some(site) = site { (site_facts(site, traffic.as_deref())) }
         (maintenance_buttons)
-        @if let Some(requests) = requests {
-            section aria-labelledby="requests" {
-                h2 #requests { "Failed and slow requests" }
-                div { (requests) }
-                p { a href=(link("/ui/requests", &[("site", &name)])) { "More requests of this site" } }
-            }
-        }
-        @if !plots.is_empty() { h2 { "History" } (range_links(range, &page)) }
-        @for (pool, pool_plots) in plots { h3 { "Pool " (pool_link(pool.as_str())) } (pool_plots) }
+        (requests)
+        (history)
     };
     Ok(page.respond_with_live_page(&format!("Site {name}"), &content))
+}
+
+/// Shows the latest failed and slow requests of a site, or nothing if the visitor may not see them.
+async fn requests_section(page: &PageContext, site_name: &str) -> Markup {
+    if !page.visitor.may(&ListRequests::ROUTE) {
+        return html! {};
+    }
+
+    let filter = ListRequests {
+        site: Some(site_name.to_owned()),
+        count: Some(REQUESTS_SHOWN),
+        ..ListRequests::default()
+    };
+    let requests = request_table(page, filter).await;
+    html! {
+        section aria-labelledby="requests" {
+            h2 #requests { "Failed and slow requests" }
+            div { (requests) }
+            p { a href=(link("/ui/requests", &[("site", site_name)])) { "More requests of this site" } }
+        }
+    }
+}
+
+/// Shows the traffic plots of up to `PLOTTED_POOLS_MAX` pools of a site.
+async fn history_section(page: &PageContext, site: &SiteResponse) -> Markup {
+    let range = page.range();
+    let mut plots = Vec::new();
+    for pool in site.pools.iter().take(PLOTTED_POOLS_MAX) {
+        let pool_filter = HistoryFilter {
+            pool: Some(pool.clone()),
+            ..HistoryFilter::default()
+        };
+        let history = page.dashboard.traffic_if_loaded(pool_filter, range).await;
+        plots.push((pool, traffic_plots(history.as_deref(), &range.bounds(page.now_ms))));
+    }
+
+    html! {
+        @if !plots.is_empty() { h2 { "History" } (range_links(range, page)) }
+        @for (pool, pool_plots) in plots { h3 { "Pool " (pool_link(pool.as_str())) } (pool_plots) }
+    }
 }
 
 fn maintenance_notice(MaintenanceResponse { until, allow, by, .. }: &MaintenanceResponse) -> Markup {

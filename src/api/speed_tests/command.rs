@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Subcommand};
 use indicatif::{MultiProgress, ProgressBar, ProgressDrawTarget, ProgressStyle};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::run::{RunSpeedTests, SpeedTestLine, SpeedTestTargets, SpeedTestsResponse, TestSides};
 use super::{GetSpeedMatrix, ListNodeSpeedTests, ListSpeedTests, RegionSpeed, SpeedMatrix, SpeedTestSummary};
@@ -66,32 +66,8 @@ async fn run(args: &OperationArgs<SpeedTestTargets>, color: bool) -> Result<(), 
     let request = &args.request;
 
     let mut bars = ProgressBars::new(request);
-    let mut response = SpeedTestsResponse::default();
-    let mut is_complete = false;
-    // `--json` prints the results as the peer has sent them.
-    let mut results_json = Vec::new();
-    let mut not_done_json = Vec::new();
-
-    let on_line = |line: &str| {
-        // A line is incomplete if the connection breaks.
-        let Ok(mut reply) = serde_json::from_str(line).map(Reply::<SpeedTestLine>::new) else {
-            return Ok(());
-        };
-        let line = reply.read()?;
-        if let Some(fields) = reply.json.as_object_mut() {
-            fields.remove("event");
-        }
-
-        response.add(&line);
-        bars.update(&line);
-        match line {
-            SpeedTestLine::Result(_) => results_json.push(reply.json),
-            SpeedTestLine::NotDone(_) => not_done_json.push(reply.json),
-            SpeedTestLine::End { .. } => is_complete = true,
-            SpeedTestLine::Progress { .. } | SpeedTestLine::Unknown => {}
-        }
-        Ok(())
-    };
+    let mut received = ReceivedResults::default();
+    let on_line = |line: &str| received.record_line(line, &mut bars);
 
     let operation = RunSpeedTests {
         follow: true,
@@ -101,19 +77,58 @@ async fn run(args: &OperationArgs<SpeedTestTargets>, color: bool) -> Result<(), 
     bars.clear();
     outcome?.map_err(|error| error.into_cli_error(&request.api, RunSpeedTests::ROUTE.path))?;
 
-    let text = run_summary_text(&response, targets, is_complete, color);
-    request.print(&json!({ "items": results_json, "not_done": not_done_json }), &text)?;
+    let text = run_summary_text(&received.response, targets, received.is_complete, color);
+    request.print(
+        &json!({ "items": received.results_json, "not_done": received.not_done_json }),
+        &text,
+    )?;
 
-    if !is_complete {
+    if !received.is_complete {
         return Err(CliError::new(
             "The peer closed the connection before all tests were done",
             "Run the command again, or use another peer with --api.",
         ));
     }
-    if not_done_json.is_empty() {
+    if received.not_done_json.is_empty() {
         Ok(())
     } else {
         Err(CliError::Reported(1))
+    }
+}
+
+/// The results that the peer has sent so far.
+#[derive(Default)]
+struct ReceivedResults {
+    response: SpeedTestsResponse,
+    /// The results as the peer has sent them, for `--json`.
+    results_json: Vec<Value>,
+    /// The tests that did not run, as the peer has sent them.
+    not_done_json: Vec<Value>,
+    /// True once the last line has arrived.
+    is_complete: bool,
+}
+
+impl ReceivedResults {
+    /// Records one line of JSON from the peer, and updates the progress bars.
+    fn record_line(&mut self, text: &str, bars: &mut ProgressBars) -> Result<(), CliError> {
+        // A line is incomplete if the connection breaks.
+        let Ok(mut reply) = serde_json::from_str(text).map(Reply::<SpeedTestLine>::new) else {
+            return Ok(());
+        };
+        let line = reply.read()?;
+        if let Some(fields) = reply.json.as_object_mut() {
+            fields.remove("event");
+        }
+
+        self.response.add(&line);
+        bars.update(&line);
+        match line {
+            SpeedTestLine::Result(_) => self.results_json.push(reply.json),
+            SpeedTestLine::NotDone(_) => self.not_done_json.push(reply.json),
+            SpeedTestLine::End { .. } => self.is_complete = true,
+            SpeedTestLine::Progress { .. } | SpeedTestLine::Unknown => {}
+        }
+        Ok(())
     }
 }
 

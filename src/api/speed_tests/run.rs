@@ -7,6 +7,7 @@ use evenkeel_control::speed_test::{
     PeerSelection, SpeedTestEvent, SpeedTestJob, SpeedTestProgress, SpeedTestStage, TestTarget,
 };
 use evenkeel_core::model::{NodeId, PeerId, SpeedTestSize};
+use evenkeel_core::view::View;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -96,35 +97,7 @@ impl SpeedTestTargets {
         lines: Option<mpsc::Sender<Bytes>>,
     ) -> Result<impl Future<Output = SpeedTestsResponse> + use<>, ApiError> {
         let view = handles.view.load();
-        let testers = match self.from.as_deref() {
-            None => PeerSelection::AsPool,
-            Some("every") => PeerSelection::Every,
-            Some(id) => PeerSelection::Peer(find_name("peer", id, view.members().iter().map(|member| &member.id))?),
-        };
-
-        let all_nodes = || {
-            view.pools()
-                .flat_map(|pool| &pool.nodes)
-                .map(|node| node.settings().id.clone())
-                .collect::<Vec<_>>()
-        };
-        let named_nodes: Vec<NodeId> = self
-            .nodes
-            .iter()
-            .map(|id| find_node(&view, id).map(|(_, node)| node.settings().id.clone()))
-            .collect::<Result<_, _>>()?;
-
-        let has_named_nodes = !named_nodes.is_empty();
-        let job = match (self.all, has_named_nodes, self.peers) {
-            (true, false, false) => SpeedTestJob::of_nodes(&view, &all_nodes(), &testers, self.size),
-            (false, true, false) => SpeedTestJob::of_nodes(&view, &named_nodes, &testers, self.size),
-            (false, false, true) => SpeedTestJob::of_peers(&view, self.size),
-            _ => {
-                return Err(ApiError::bad_body(
-                    "Set exactly one of \"nodes\", \"all\" and \"peers\".",
-                ));
-            }
-        };
+        let job = self.to_job(&view)?;
 
         // The job holds the permit until it ends, which limits the number of concurrent jobs.
         let Some(permit) = handles.speed_tests.place() else {
@@ -139,6 +112,42 @@ impl SpeedTestTargets {
             let _permit = permit;
             run_job(&handles, job, lines).await
         })
+    }
+
+    /// Returns the job that tests these targets. Fails if a name is unknown, or unless exactly one kind of target is
+    /// set.
+    fn to_job(&self, view: &View) -> Result<SpeedTestJob, ApiError> {
+        let testers = match self.from.as_deref() {
+            None => PeerSelection::AsPool,
+            Some("every") => PeerSelection::Every,
+            Some(id) => PeerSelection::Peer(find_name("peer", id, view.members().iter().map(|member| &member.id))?),
+        };
+
+        let named_nodes: Vec<NodeId> = self
+            .nodes
+            .iter()
+            .map(|id| find_node(view, id).map(|(_, node)| node.settings().id.clone()))
+            .collect::<Result<_, _>>()?;
+
+        let target_kinds = [self.all, self.peers, !named_nodes.is_empty()];
+        if target_kinds.into_iter().filter(|is_set| *is_set).count() != 1 {
+            return Err(ApiError::bad_body(
+                "Set exactly one of \"nodes\", \"all\" and \"peers\".",
+            ));
+        }
+        if self.peers {
+            return Ok(SpeedTestJob::of_peers(view, self.size));
+        }
+
+        let nodes: Vec<NodeId> = if self.all {
+            view.pools()
+                .flat_map(|pool| &pool.nodes)
+                .map(|node| node.settings().id.clone())
+                .collect()
+        } else {
+            named_nodes
+        };
+        Ok(SpeedTestJob::of_nodes(view, &nodes, &testers, self.size))
     }
 }
 

@@ -52,7 +52,7 @@ impl SortOrder {
 struct NodeColumn {
     head: &'static str,
     width: u16,
-    from: u16,
+    screen_width_min: u16,
     text: fn(&NodeResponse, Option<f64>) -> String,
 }
 
@@ -60,73 +60,73 @@ const COLUMNS: [NodeColumn; 12] = [
     NodeColumn {
         head: "NODE",
         width: 20,
-        from: 0,
+        screen_width_min: 0,
         text: |node, _| node.id.to_string(),
     },
     NodeColumn {
         head: "POOL",
         width: 16,
-        from: 110,
+        screen_width_min: 110,
         text: |node, _| node.pool.to_string(),
     },
     NodeColumn {
         head: "REGION",
         width: 12,
-        from: 100,
+        screen_width_min: 100,
         text: |node, _| node.region.to_string(),
     },
     NodeColumn {
         head: "ADDRESS",
         width: 24,
-        from: 140,
+        screen_width_min: 140,
         text: |node, _| node.address.to_string(),
     },
     NodeColumn {
         head: "SERVER",
         width: 16,
-        from: 170,
+        screen_width_min: 170,
         text: |node, _| or_dash(node.server.as_ref()),
     },
     NodeColumn {
         head: "STATE",
         width: 10,
-        from: 0,
+        screen_width_min: 0,
         text: |node, _| node_state(node),
     },
     NodeColumn {
         head: "SCORE",
         width: 6,
-        from: 0,
+        screen_width_min: 0,
         text: |node, _| format_number(node.health_score, ""),
     },
     NodeColumn {
         head: "CONN",
         width: 6,
-        from: 0,
+        screen_width_min: 0,
         text: |node, _| node.connections.to_string(),
     },
     NodeColumn {
         head: "REQ/S",
         width: 9,
-        from: 0,
+        screen_width_min: 0,
         text: |_, rate| format_number(rate, ""),
     },
     NodeColumn {
         head: "LATENCY",
         width: 10,
-        from: 0,
+        screen_width_min: 0,
         text: |node, _| format_number(node.latency_ms, " ms"),
     },
     NodeColumn {
         head: "CPU",
         width: 7,
-        from: 80,
+        screen_width_min: 80,
         text: |node, _| format_number(node.cpu_percent, "%"),
     },
     NodeColumn {
         head: "MEMORY",
         width: 10,
-        from: 120,
+        screen_width_min: 120,
         text: |node, _| format_number(node.memory_mb, " MB"),
     },
 ];
@@ -159,7 +159,7 @@ pub(crate) struct Screen {
     /// Error of the last request for data.
     failure: Option<String>,
     sort: SortOrder,
-    first: usize,
+    scroll_offset: usize,
     color: bool,
 }
 
@@ -170,7 +170,7 @@ impl Screen {
             rates: BTreeMap::new(),
             failure: None,
             sort: SortOrder::Connections,
-            first: 0,
+            scroll_offset: 0,
             color,
         }
     }
@@ -195,8 +195,8 @@ impl Screen {
     }
 
     pub(crate) fn scroll(&mut self, by: isize) {
-        self.first = self
-            .first
+        self.scroll_offset = self
+            .scroll_offset
             .saturating_add_signed(by)
             .min(self.seen.nodes.len().saturating_sub(1));
     }
@@ -234,6 +234,7 @@ impl Screen {
         }
     }
 
+    /// Returns the lines above the table: a summary of the cluster, the warnings, and an empty line.
     fn header_lines(&self) -> Vec<Line<'static>> {
         let ClusterSnapshot {
             cluster,
@@ -266,57 +267,57 @@ impl Screen {
             )),
         ];
 
-        let warning = |text: String| {
-            let color = if self.color {
-                Style::new().fg(Color::Yellow)
-            } else {
-                Style::new()
-            };
-            Line::styled(text, color)
+        let warning_style = if self.color {
+            Style::new().fg(Color::Yellow)
+        } else {
+            Style::new()
         };
-        for alert in alerts.iter().take(ALERTS_MAX) {
-            let silenced = if alert.silence.is_none() { "" } else { " (silenced)" };
-            lines.push(warning(format!("! {}{silenced}", alert.alert.summary)));
-        }
-        if alerts.len() > ALERTS_MAX {
-            lines.push(warning(format!(
-                "! and {} more, see `evenkeel alerts`",
-                alerts.len() - ALERTS_MAX
-            )));
-        }
-
-        let missing = join_values(&cluster.missing_peers);
-        if !missing.is_empty() {
-            lines.push(warning(format!("no response from {missing}")));
-        }
-        if let Some(why) = &self.failure {
-            lines.push(warning(format!("not up to date: {why}")));
+        for warning in self.warnings() {
+            lines.push(Line::styled(warning, warning_style));
         }
 
         lines.push(Line::default());
         lines
     }
 
-    fn draw_nodes(&self, frame: &mut Frame<'_>, area: Rect) {
-        let columns: Vec<&NodeColumn> = COLUMNS.iter().filter(|column| column.from <= area.width).collect();
-        let rate = |node: &NodeResponse| self.rates.get(&node.id).copied();
-
-        let mut nodes: Vec<&NodeResponse> = self.seen.nodes.iter().collect();
-        match self.sort {
-            // The API returns the nodes sorted by name.
-            SortOrder::Name => {}
-            SortOrder::Connections => nodes.stable_sort_by_key(|node| Reverse(node.connections)),
-            SortOrder::Requests => {
-                nodes.stable_sort_by(|a, b| rate(b).unwrap_or(0.0).total_cmp(&rate(a).unwrap_or(0.0)));
-            }
-            // The lowest scores come first.
-            SortOrder::Score => nodes.stable_sort_by(|a, b| a.health_score.total_cmp(&b.health_score)),
+    /// Returns the warnings of the header: active alerts, missing peers, and the error of the last refresh.
+    fn warnings(&self) -> Vec<String> {
+        let ClusterSnapshot { cluster, alerts, .. } = &self.seen;
+        let mut warnings = Vec::new();
+        for alert in alerts.iter().take(ALERTS_MAX) {
+            let silenced = if alert.silence.is_none() { "" } else { " (silenced)" };
+            warnings.push(format!("! {}{silenced}", alert.alert.summary));
+        }
+        if alerts.len() > ALERTS_MAX {
+            warnings.push(format!(
+                "! and {} more, see `evenkeel alerts`",
+                alerts.len() - ALERTS_MAX
+            ));
         }
 
-        let shown = nodes.iter().skip(self.first).take(area.height.into());
-        let lines = shown.map(|node| {
+        let missing = join_values(&cluster.missing_peers);
+        if !missing.is_empty() {
+            warnings.push(format!("no response from {missing}"));
+        }
+        if let Some(why) = &self.failure {
+            warnings.push(format!("not up to date: {why}"));
+        }
+
+        warnings
+    }
+
+    /// Draws the table of nodes, with the columns and rows that fit into `area`.
+    fn draw_nodes(&self, frame: &mut Frame<'_>, area: Rect) {
+        let columns: Vec<&NodeColumn> = COLUMNS
+            .iter()
+            .filter(|column| column.screen_width_min <= area.width)
+            .collect();
+
+        let nodes = self.sorted_nodes();
+        let shown = nodes.iter().skip(self.scroll_offset).take(area.height.into());
+        let rows = shown.map(|node| {
             Row::new(columns.iter().map(|column| {
-                let text = (column.text)(node, rate(node));
+                let text = (column.text)(node, self.rates.get(&node.id).copied());
                 if column.head == "STATE" {
                     Cell::from(self.colored_state(text))
                 } else {
@@ -328,7 +329,25 @@ impl Screen {
         let bold = Style::new().add_modifier(Modifier::BOLD);
         let heads = Row::new(columns.iter().map(|column| column.head)).style(bold);
         let widths = columns.iter().map(|column| Constraint::Length(column.width));
-        frame.render_widget(Table::new(lines, widths).header(heads), area);
+        frame.render_widget(Table::new(rows, widths).header(heads), area);
+    }
+
+    /// Returns the nodes in the order that the user has chosen.
+    fn sorted_nodes(&self) -> Vec<&NodeResponse> {
+        let rate = |node: &NodeResponse| self.rates.get(&node.id).copied().unwrap_or(0.0);
+
+        let mut nodes: Vec<&NodeResponse> = self.seen.nodes.iter().collect();
+        match self.sort {
+            // The API returns the nodes sorted by name.
+            SortOrder::Name => {}
+            SortOrder::Connections => nodes.stable_sort_by_key(|node| Reverse(node.connections)),
+            SortOrder::Requests => {
+                nodes.stable_sort_by(|a, b| rate(b).total_cmp(&rate(a)));
+            }
+            // The lowest scores come first.
+            SortOrder::Score => nodes.stable_sort_by(|a, b| a.health_score.total_cmp(&b.health_score)),
+        }
+        nodes
     }
 }
 

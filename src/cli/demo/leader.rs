@@ -16,13 +16,23 @@ pub(super) struct LeaderReporter {
 impl LeaderReporter {
     /// Returns a message if the current leader, as known to any peer, differs from the last reported one.
     pub(super) fn message_if_changed(&mut self, leader: Option<(Term, PeerId)>) -> Option<String> {
-        let Some((term, id)) = leader else {
-            self.rounds_without_leader = self.rounds_without_leader.saturating_add(1);
-            // A missing leader is reported once, and only after several rounds.
-            let line = "no leader: the catalog cannot be changed; traffic is not affected".to_owned();
-            return (self.rounds_without_leader == ROUNDS_WITHOUT_LEADER).then_some(line);
-        };
+        match leader {
+            Some((term, id)) => self.record_leader(term, id),
+            None => self.record_missing_leader(),
+        }
+    }
 
+    /// Counts a round without a leader. Returns a message only once, after `ROUNDS_WITHOUT_LEADER` rounds.
+    fn record_missing_leader(&mut self) -> Option<String> {
+        self.rounds_without_leader = self.rounds_without_leader.saturating_add(1);
+        if self.rounds_without_leader != ROUNDS_WITHOUT_LEADER {
+            return None;
+        }
+        Some("no leader: the catalog cannot be changed; traffic is not affected".to_owned())
+    }
+
+    /// Records a round with a leader. Returns a message if the term is new, or if the last message was "no leader".
+    fn record_leader(&mut self, term: Term, id: PeerId) -> Option<String> {
         let has_reported_no_leader = self.rounds_without_leader >= ROUNDS_WITHOUT_LEADER;
         self.rounds_without_leader = 0;
 
@@ -37,7 +47,7 @@ impl LeaderReporter {
         }
 
         let line = match &self.last_reported {
-            Some((_, before)) if *before != id => format!("{id}  is the leader in term {term}, after {before}"),
+            Some((_, previous)) if *previous != id => format!("{id}  is the leader in term {term}, after {previous}"),
             _ => format!("{id}  is the leader in term {term}"),
         };
         self.last_reported = Some((term, id));
