@@ -202,29 +202,34 @@ impl PeerContext {
         let rows = Arc::clone(&self.state.load().peers);
         let mut calls = self.call_each(request, living_peers(&rows).filter(|peer| is_asked(peer)), limit);
 
-        let mut all: Vec<_> = missing_peers(&rows)
+        let mut outcomes: Vec<(PeerId, Option<C::Response>)> = missing_peers(&rows)
             .filter(|peer| is_asked(peer))
             .map(|id| (id.clone(), None))
             .collect();
         if is_asked(&self.own.id) {
-            all.push((self.own.id.clone(), own_response.await));
+            outcomes.push((self.own.id.clone(), own_response.await));
         }
         while let Some(called) = calls.join_next().await {
-            let Ok(response) = called else { continue };
-            all.push(response);
+            let Ok(outcome) = called else { continue };
+            outcomes.push(outcome);
         }
 
-        all.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-        let mut responses = Vec::new();
-        let mut missing = Vec::new();
-        for (peer, response) in all {
-            match response {
-                Some(response) => responses.push((peer, response)),
-                None => missing.push(peer),
-            }
-        }
-        (responses, missing)
+        split_responses(outcomes)
     }
+}
+
+/// Separates the responses from the peers without a response. Both lists are sorted by peer.
+fn split_responses<T>(mut outcomes: Vec<(PeerId, Option<T>)>) -> Responses<T> {
+    outcomes.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
+    let mut responses = Vec::new();
+    let mut missing = Vec::new();
+    for (peer, response) in outcomes {
+        match response {
+            Some(response) => responses.push((peer, response)),
+            None => missing.push(peer),
+        }
+    }
+    (responses, missing)
 }
 
 /// Returns the peers that are alive or only suspected to be dead, and so can respond to a request.

@@ -156,21 +156,28 @@ async fn query_start_times(
         while let Some(called) = calls.join_next().await {
             let Ok((peer, response)) = called else { continue };
             // A peer that did not respond, or has not applied this drain yet, is asked again in the next round.
-            let Some(status) = response.flatten().filter(|status| status.begun == begun) else {
-                continue;
-            };
-            responders.entry((key, begun)).or_default().insert(peer);
-
-            if let Some(since) = sys::now().checked_sub(Duration::from_millis(status.passed_ms)) {
-                let event = view::Event::DrainKnown {
-                    node: key,
-                    begun,
-                    since,
-                };
-                let _ = context.view_events.send(event).await;
+            if let Some(status) = response.flatten()
+                && status.begun == begun
+            {
+                responders.entry((key, begun)).or_default().insert(peer);
+                send_start_time(context, key, &status).await;
             }
         }
     }
+}
+
+/// Tells the view when the drain of `node` began, according to the `status` from another peer.
+async fn send_start_time(context: &PeerContext, node: NodeKey, status: &DrainStatus) {
+    let elapsed = Duration::from_millis(status.passed_ms);
+    let Some(since) = sys::now().checked_sub(elapsed) else {
+        return;
+    };
+    let event = view::Event::DrainKnown {
+        node,
+        begun: status.begun,
+        since,
+    };
+    let _ = context.view_events.send(event).await;
 }
 
 fn drains_with_deadline(view: &ViewCell) -> Vec<(NodeId, NodeKey, Revision)> {

@@ -100,10 +100,11 @@ impl Trunks {
             return Ok(());
         }
 
-        // The network counts as the obstacle only if both sides have a port.
-        let here = own_port.map_err(TrunkObstacle::Port)?;
-        let there = carrier_port.map_err(TrunkObstacle::Port)?;
-        Err(TrunkObstacle::Blocked { here, there })
+        match (own_port, carrier_port) {
+            // Both ports are open, so the network between the peers is the obstacle.
+            (Ok(here), Ok(there)) => Err(TrunkObstacle::Blocked { here, there }),
+            (Err(error), _) | (_, Err(error)) => Err(TrunkObstacle::Port(error)),
+        }
     }
 }
 

@@ -30,6 +30,15 @@ pub(super) struct Target {
 /// The nodes to which this peer carries connections.
 pub(super) type Targets = HashMap<NodeKey, Target>;
 
+/// The addresses of a node to which this peer may carry connections.
+#[derive(Clone, Copy)]
+enum Permission<'a> {
+    /// All addresses, because the node is a container or service of this peer.
+    OwnNode,
+    /// The addresses that one of these rules permits.
+    Rules(&'a [CarryRule]),
+}
+
 /// Returns the private nodes to which this peer carries the connections of other peers:
 ///
 /// - the containers and services that this peer has discovered as its own, which need no rule;
@@ -51,43 +60,53 @@ pub(super) fn find_targets(view: &View, rules: &[CarryRule], discovered: &Discov
     for pool in view.pools() {
         for node in &pool.nodes {
             let settings: &Node = node.settings();
-            let is_on_this_peer = settings.scope == own_scope;
             let is_in_private_region = settings.scope == NodeScope::Region && settings.region.is_some();
-            let is_private = is_on_this_peer || is_in_private_region;
-            let is_reached_directly = !settings.is_carried;
-            let may_be_target = is_private && is_reached_directly;
-            if !may_be_target {
+            let is_private = settings.scope == own_scope || is_in_private_region;
+            // This peer reaches a carried node only through another peer.
+            if !is_private || settings.is_carried {
                 continue;
             }
 
-            let host = &settings.address.host;
-            let is_own = own_addresses.get(&settings.id) == Some(&&settings.address);
-            let rules_apply = is_on_duty && !is_on_this_peer;
-            let has_rule = |address: SocketAddr| rules.iter().any(|rule| rule.permits(host, address));
-
-            let machines = best_machines(pool, node);
-            let addresses: Vec<SocketAddr> = machines
-                .iter()
-                .flat_map(|machine| &machine.addresses)
-                .copied()
-                .filter(|address| is_own || (rules_apply && has_rule(*address)))
-                .collect();
-            if addresses.is_empty() {
+            let permission = if own_addresses.get(&settings.id) == Some(&&settings.address) {
+                Permission::OwnNode
+            } else if is_in_private_region && is_on_duty {
+                Permission::Rules(rules)
+            } else {
                 continue;
-            }
-
-            let target = Target {
-                host: host.clone(),
-                addresses,
-                takes_turns: machines.len() > 1,
-                works: node.may_work(),
-                is_own,
-                live: Arc::clone(&node.live),
             };
-            targets.insert(node.key, target);
+            if let Some(target) = build_target(pool, node, permission) {
+                targets.insert(node.key, target);
+            }
         }
     }
     targets
+}
+
+/// Returns a target with the permitted addresses of a node, or `None` if no address is permitted.
+fn build_target(pool: &PoolView, node: &NodeView, permission: Permission<'_>) -> Option<Target> {
+    let host = &node.settings().address.host;
+    let machines = best_machines(pool, node);
+    let addresses: Vec<SocketAddr> = machines
+        .iter()
+        .flat_map(|machine| &machine.addresses)
+        .copied()
+        .filter(|address| match permission {
+            Permission::OwnNode => true,
+            Permission::Rules(rules) => rules.iter().any(|rule| rule.permits(host, *address)),
+        })
+        .collect();
+    if addresses.is_empty() {
+        return None;
+    }
+
+    Some(Target {
+        host: host.clone(),
+        addresses,
+        takes_turns: machines.len() > 1,
+        works: node.may_work(),
+        is_own: matches!(permission, Permission::OwnNode),
+        live: Arc::clone(&node.live),
+    })
 }
 
 /// Returns the machines of a node that get its connections. The entry does not know those behind a host name, so a

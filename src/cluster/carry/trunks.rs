@@ -337,9 +337,10 @@ impl SharedTrunks {
             }
 
             let permit = Arc::clone(&handshakes).try_acquire_owned();
-            // Dropping `incoming` refuses the connection.
-            let Ok(config) = self.config() else { continue };
-            let Ok(permit) = permit else { continue };
+            let (Ok(permit), Ok(config)) = (permit, self.config()) else {
+                // Dropping `incoming` refuses the connection.
+                continue;
+            };
 
             let shared = Arc::clone(&self);
             tokio::spawn(async move {

@@ -96,8 +96,11 @@ impl ElectorPlanner {
 
         let Some(target) = target else {
             let are_all_running = electors.others(own).all(|id| self.running.contains_key(id));
-            let starts_repair = are_all_running && is_deadlocked;
-            return starts_repair.then(|| ElectorStep::Aim(Some(electors.clone())));
+            if is_deadlocked && are_all_running {
+                let save_as_target = ElectorStep::Aim(Some(electors.clone()));
+                return Some(save_as_target);
+            }
+            return None;
         };
 
         let clear_target = ElectorStep::Aim(None);
@@ -112,10 +115,23 @@ impl ElectorPlanner {
             return without_votes.last().copied().map(remove);
         }
 
-        let Some(missing) = target.iter().find(|id| !electors.contains(id)) else {
-            // The list is complete. The target stays until every elector can vote again.
-            return without_votes.is_empty().then_some(clear_target);
-        };
+        match target.iter().find(|id| !electors.contains(id)) {
+            Some(missing) => self.step_for_missing_elector(own, electors, missing, now),
+            None if without_votes.is_empty() => Some(clear_target),
+            // The list is complete, but the target stays until every elector can vote again.
+            None => None,
+        }
+    }
+
+    /// Returns the step that adds `missing` if that peer is ready. Otherwise two electors go back to one, and a longer
+    /// list stays as it is.
+    fn step_for_missing_elector(
+        &self,
+        own: &PeerId,
+        electors: &Electors,
+        missing: &PeerId,
+        now: Instant,
+    ) -> Option<ElectorStep> {
         if self.is_ready(missing, Duration::ZERO, now) {
             return Some(add(missing));
         }

@@ -137,26 +137,25 @@ impl CatalogFile {
             desired: (*to_apply).clone(),
         };
         let mut write = self.catalog.new_write(change, Author::new("settings file"));
-        let is_newest = |state: &FileState| Arc::ptr_eq(&state.to_apply, &to_apply);
 
         // An attempt is never canceled for a newer file. Otherwise the writes of both files could be in progress at
         // once, and the older file could win.
-        while is_newest(&self.state.borrow()) {
-            let revision = match try_apply_file(&self.catalog, &mut write).await {
-                ApplyOutcome::Committed { revision } => Some(revision),
-                ApplyOutcome::Rejected => None,
-                ApplyOutcome::Retry => {
-                    self.pause_before_retry().await;
-                    continue;
-                }
-            };
-
-            self.state.send_modify(|state| {
-                // A newer file that has arrived during the attempt has no result yet.
-                state.result = is_newest(state).then_some(revision);
-            });
-            break;
+        while Arc::ptr_eq(&self.state.borrow().to_apply, &to_apply) {
+            match try_apply_file(&self.catalog, &mut write).await {
+                ApplyOutcome::Committed { revision } => return self.record_result(&to_apply, Some(revision)),
+                ApplyOutcome::Rejected => return self.record_result(&to_apply, None),
+                ApplyOutcome::Retry => self.pause_before_retry().await,
+            }
         }
+    }
+
+    /// Records the revision that contains `sent_file`. `revision` is `None` if the leader rejected the file.
+    fn record_result(&self, sent_file: &Arc<JsonObject>, revision: Option<u64>) {
+        self.state.send_modify(|state| {
+            // A newer file that has arrived during the attempt has no result yet.
+            let is_newest = Arc::ptr_eq(&state.to_apply, sent_file);
+            state.result = is_newest.then_some(revision);
+        });
     }
 
     /// Waits for [`FOLLOW_AGAIN_AFTER`]. If there is no leader, the pause ends as soon as one is known.
@@ -180,28 +179,10 @@ enum ApplyOutcome {
     Retry,
 }
 
-/// Sends the catalog from a settings file to the leader. If the leader rejects it, removes the keys
-/// that earlier versions do not know from `write`, and sends the rest.
+/// Sends the catalog from a settings file to the leader. Logs and returns the outcome.
 async fn try_apply_file(handle: &CatalogHandle, write: &mut CatalogWrite) -> ApplyOutcome {
     let previous_catalog = handle.applied();
-    let mut result = handle.write(write.clone()).await;
-
-    // The whole file is tried first, because a peer that has just started does not know the versions of the others.
-    // A key that is too new causes `Conflict` if another peer is outdated, and `Invalid` if the leader is.
-    let is_rejected = matches!(
-        result,
-        Err(CatalogWriteError::Conflict { .. } | CatalogWriteError::Invalid { .. })
-    );
-    if is_rejected
-        && let CatalogChange::Apply { desired } = &mut write.change
-        && let Some(warning) = leave_out_new_keys(desired, &committed_document(handle))
-    {
-        tracing::warn!(warning, "A part of the settings file is left out");
-        *write = handle.new_write(write.change.clone(), write.by.clone());
-        result = handle.write(write.clone()).await;
-    }
-
-    match result {
+    match write_with_fallback(handle, write).await {
         Ok(written) if written.changed => {
             if let Some(warning) = describe_changed_checks(handle.applied().desired(), previous_catalog.desired()) {
                 tracing::warn!(warning, "The settings file changes health checks");
@@ -236,6 +217,31 @@ async fn try_apply_file(handle: &CatalogHandle, write: &mut CatalogWrite) -> App
             ApplyOutcome::Rejected
         }
     }
+}
+
+/// Sends `write` to the leader. If the leader rejects it, removes the keys that earlier versions do not know from
+/// `write`, and sends the rest.
+async fn write_with_fallback(
+    handle: &CatalogHandle,
+    write: &mut CatalogWrite,
+) -> Result<WriteReceipt, CatalogWriteError> {
+    // The whole file is tried first, because a peer that has just started does not know the versions of the others.
+    let rejection = match handle.write(write.clone()).await {
+        // A key that is too new causes `Conflict` if another peer is outdated, and `Invalid` if the leader is.
+        Err(error @ (CatalogWriteError::Conflict { .. } | CatalogWriteError::Invalid { .. })) => error,
+        result => return result,
+    };
+
+    let CatalogChange::Apply { desired } = &mut write.change else {
+        return Err(rejection);
+    };
+    let Some(warning) = leave_out_new_keys(desired, &committed_document(handle)) else {
+        return Err(rejection);
+    };
+    tracing::warn!(warning, "A part of the settings file is left out");
+
+    *write = handle.new_write(write.change.clone(), write.by.clone());
+    handle.write(write.clone()).await
 }
 
 /// Returns the catalog of the cluster. It is empty while this peer still serves its own file.

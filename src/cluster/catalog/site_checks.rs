@@ -23,20 +23,10 @@ pub fn leave_out_new_keys(desired: &mut JsonObject, stored: &JsonObject) -> Opti
 
         let is_key_stored = stored_pools
             .get(name)
-            .is_some_and(|stored| has_key(stored, FORWARDED_PROTO));
-        if is_key_stored || !has_key(pool, FORWARDED_PROTO) {
-            continue;
-        }
-
-        sites.insert(site.to_owned());
-
-        let checks = match pool.get_mut("health") {
-            Some(Value::Array(checks)) => checks.iter_mut().collect(),
-            Some(single_check) => vec![single_check],
-            None => Vec::new(),
-        };
-        for check in checks.into_iter().filter_map(Value::as_object_mut) {
-            check.retain(|key, _| key != FORWARDED_PROTO);
+            .is_some_and(|stored_pool| has_key(stored_pool, FORWARDED_PROTO));
+        if has_key(pool, FORWARDED_PROTO) && !is_key_stored {
+            sites.insert(site.to_owned());
+            remove_forwarded_proto(pool);
         }
     }
 
@@ -46,6 +36,18 @@ pub fn leave_out_new_keys(desired: &mut JsonObject, stored: &JsonObject) -> Opti
         "the health checks of {site_names} do not send X-Forwarded-Proto yet, because not all peers are known to run \
          version 0.3; apply the file again when they do"
     ))
+}
+
+/// Removes the key [`FORWARDED_PROTO`] from all health checks of a pool.
+fn remove_forwarded_proto(pool: &mut JsonObject) {
+    let checks = match pool.get_mut("health") {
+        Some(Value::Array(checks)) => checks.iter_mut().collect(),
+        Some(single_check) => vec![single_check],
+        None => Vec::new(),
+    };
+    for check in checks.into_iter().filter_map(Value::as_object_mut) {
+        check.retain(|key, _| key != FORWARDED_PROTO);
+    }
 }
 
 /// Returns a warning if existing HTTP checks of sites begin to send the host or the scheme of their site.

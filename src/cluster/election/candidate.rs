@@ -42,6 +42,30 @@ impl CandidateState {
         let Reverse(quorum_at) = quorum::moment_reached_by_quorum(electors, need, |id| grants_at(id).map(Reverse))?;
         Some(quorum_at)
     }
+
+    /// Records the vote of `from`. A voter that withholds its vote for some time may shorten a pre-vote.
+    fn record_vote(&mut self, from: &PeerId, result: VoteResult, now: Instant) {
+        let vote = match result {
+            VoteResult::Granted => CollectedVote::Yes,
+            VoteResult::Refused | VoteResult::Forgotten => CollectedVote::No,
+            VoteResult::Held { for_ms } => {
+                let delay = Duration::from_millis(u64::from(for_ms)).min(MinElectionTimeout::MAX);
+                CollectedVote::Later(now + delay)
+            }
+        };
+        if self.phase == VotePhase::PreVote
+            && let CollectedVote::Later(grants_at) = vote
+        {
+            // The missing votes may be those of dead peers. So begin again as soon as this voter grants its vote.
+            self.give_up_at = self.give_up_at.min(grants_at);
+        }
+
+        // A granted vote stays granted, even if an older response arrives later.
+        let collected = self.responses.entry(from.clone()).or_insert(vote);
+        if *collected != CollectedVote::Yes {
+            *collected = vote;
+        }
+    }
 }
 
 /// The response of a voter, with the voter's term.
@@ -157,7 +181,7 @@ impl Election {
         }
 
         if term > self.ballots.latest.term {
-            // This candidate is too late. It adopts the term and soon campaigns again.
+            // The voter is in a later term. This peer adopts that term and soon campaigns again.
             self.adopt_term(term, now, rng);
             let delay = self.random_retry_delay(rng);
             return self.forget_leader_and_schedule_campaign(now.at + delay);
@@ -168,27 +192,7 @@ impl Election {
             candidate.is_behind = true;
         }
 
-        let vote = match result {
-            VoteResult::Granted => CollectedVote::Yes,
-            VoteResult::Refused | VoteResult::Forgotten => CollectedVote::No,
-            VoteResult::Held { for_ms } => {
-                let delay = Duration::from_millis(u64::from(for_ms)).min(MinElectionTimeout::MAX);
-                CollectedVote::Later(now.at + delay)
-            }
-        };
-        if phase == VotePhase::PreVote
-            && let CollectedVote::Later(grants_at) = vote
-        {
-            // The missing votes may be those of dead peers. So begin again as soon as this voter grants its vote.
-            candidate.give_up_at = candidate.give_up_at.min(grants_at);
-        }
-
-        // A granted vote stays granted, even if an older response arrives later.
-        let collected = candidate.responses.entry(from.clone()).or_insert(vote);
-        if *collected != CollectedVote::Yes {
-            *collected = vote;
-        }
-
+        candidate.record_vote(from, result, now.at);
         self.count_votes(now, rng);
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use evenkeel_core::model::{EntryHeader, MinElectionTimeout, PeerId, Revision, Term};
+use evenkeel_core::model::{ClusterId, EntryHeader, MinElectionTimeout, PeerId, Revision, Term};
 use evenkeel_core::sys::Rng;
 
 use crate::election::ballot::{Ballot, Vote};
@@ -128,9 +128,9 @@ impl Election {
         rng: &mut Rng,
     ) {
         // Stop fetching from a previous leader, which may never respond.
-        let is_followed = self.followed_leader().is_some_and(|leader| leader.id == *from);
+        let is_new_leader = self.followed_leader().is_none_or(|leader| leader.id != *from);
         let fetches_elsewhere = self.fetching.as_ref().is_some_and(|(_, source)| source != from);
-        if !is_followed && fetches_elsewhere {
+        if is_new_leader && fetches_elsewhere {
             self.fetching = None;
         }
 
@@ -139,10 +139,10 @@ impl Election {
         self.ballots.latest.min_timeout = time_without_votes;
         self.held_until = now.at + time_without_votes.get();
 
-        // Peers that do not vote hear from the leader less often.
         let delay = if self.may_campaign() {
             self.campaign_delay(from, rng)
         } else {
+            // A peer that is not an elector gets fewer heartbeats, so it waits longer before it forgets the leader.
             self.settings.timing.non_elector_heartbeat_interval()
         };
         let campaign_at = self.held_until + delay;
@@ -227,20 +227,10 @@ impl Election {
         }
     }
 
-    /// Adopts the committed value of another peer if this peer knows no leader. This promises nothing: a majority has
-    /// already accepted the value, so no candidate can win without it.
+    /// Adopts the committed value of another peer if this peer knows no leader. This is safe without a leader: a
+    /// majority has already accepted the value, so no candidate can win an election without the value.
     pub(super) fn on_reported_commit(&mut self, from: &PeerId, entry: EntryHeader, now: ClockReading, rng: &mut Rng) {
-        let is_member = match self.cluster() {
-            Some(cluster) => cluster == entry.cluster,
-            // A new peer, or a peer that lost its disk, joins the cluster of the entry. Another cluster may use the
-            // same key, so the peer first waits until `silent_until` for the heartbeat of a leader.
-            None => {
-                self.memory() == BallotMemory::Lost
-                    && now.at >= self.silent_until
-                    && self.recovery.has_only_cluster(entry.cluster)
-            }
-        };
-        if self.leadership() != Leadership::Nobody || !is_member {
+        if !self.is_in_or_may_join(entry.cluster, now) || self.leadership() != Leadership::Nobody {
             return;
         }
 
@@ -248,7 +238,20 @@ impl Election {
             self.adopt_term(entry.stamp, now, rng);
         }
         self.adopt_or_fetch_commit(entry.clone(), from);
+        // If the value must be fetched first, the report is handled again when the value arrives.
         self.reported = Some((from.clone(), entry));
+    }
+
+    /// Returns whether this peer belongs to `cluster`, or has no cluster and may join `cluster` now.
+    fn is_in_or_may_join(&self, cluster: ClusterId, now: ClockReading) -> bool {
+        if let Some(own_cluster) = self.cluster() {
+            return own_cluster == cluster;
+        }
+
+        let is_new_or_lost_disk = self.memory() == BallotMemory::Lost;
+        // Two clusters may use the same key. To avoid joining the wrong cluster, first wait for a leader's heartbeat.
+        let has_waited_for_leader = now.at >= self.silent_until;
+        is_new_or_lost_disk && has_waited_for_leader && self.recovery.has_only_cluster(cluster)
     }
 
     /// Responds to the last heartbeat of the leader with the state on disk. The promise not to vote for some time must

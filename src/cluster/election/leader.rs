@@ -60,6 +60,25 @@ impl LeaderState {
     pub(super) fn repeat_announcement(&mut self) {
         self.announced = None;
     }
+
+    /// Records the send time of a new heartbeat, and returns its number. The first heartbeat has number 1.
+    fn record_heartbeat(&mut self, now: ClockReading) -> u64 {
+        self.number += 1;
+        self.sent.push_back((self.number, now.boot_time()));
+        if self.sent.len() > SENT_MAX {
+            self.sent.pop_front();
+        }
+        self.number
+    }
+
+    /// Returns the ID of the newest entry that a follower has accepted. Returns the lowest ID if the follower has not
+    /// responded or has lost its ballot, so that the follower counts for no proposal.
+    fn accepted_by(&self, follower: &PeerId) -> EntryId {
+        match self.followers.get(follower) {
+            Some(progress) if progress.memory == BallotMemory::Whole => progress.accepted,
+            _ => EntryId::default(),
+        }
+    }
 }
 
 impl Election {
@@ -113,27 +132,21 @@ impl Election {
         let term = self.ballots.latest.term;
         let proposed = durable.accepted.clone().filter(|entry| entry.stamp == term);
         let committed = durable.committed.clone();
-        let electors = self.other_electors();
         let timing = self.settings.timing;
         let ElectionRole::Leader(leader) = &mut self.role else {
             return;
         };
 
-        leader.number += 1;
-        leader.sent.push_back((leader.number, now.boot_time()));
-        if leader.sent.len() > SENT_MAX {
-            leader.sent.pop_front();
-        }
+        let number = leader.record_heartbeat(now);
         leader.heartbeat_at = now.at + timing.heartbeat;
 
-        // Peers that are not electors get only some of the heartbeats, and each one with a new commit.
+        // Peers that are not electors get the first of every `ANNOUNCED_EVERY` heartbeats, and each new commit.
         let newest_commit = committed.as_ref().map(EntryHeader::newness);
         let has_new_commit = leader.announced != newest_commit;
-        let is_announcement_due = leader.number % u64::from(ANNOUNCED_EVERY) == 1;
+        let is_announcement_due = number % u64::from(ANNOUNCED_EVERY) == 1;
         let is_for_all_peers = has_new_commit || is_announcement_due;
         leader.announced = newest_commit;
 
-        let number = leader.number;
         let content = Message::Heartbeat {
             run_id: self.run_id,
             number,
@@ -145,18 +158,20 @@ impl Election {
         // Like the followers, the leader grants no votes after its heartbeat.
         self.held_until = now.at + self.ballots.latest.min_timeout.get();
 
-        let non_electors: Vec<PeerId> = if is_for_all_peers {
-            self.linked
-                .iter()
-                .filter(|peer| !electors.contains(peer))
-                .cloned()
-                .collect()
-        } else {
-            Vec::new()
-        };
-        for to in electors.into_iter().chain(non_electors) {
+        for to in self.heartbeat_recipients(is_for_all_peers) {
             self.send(to, content.clone());
         }
+    }
+
+    /// Returns the other electors, followed by the remaining linked peers if `is_for_all_peers`.
+    fn heartbeat_recipients(&self, is_for_all_peers: bool) -> Vec<PeerId> {
+        let electors = self.other_electors();
+        if !is_for_all_peers {
+            return electors;
+        }
+
+        let non_electors = self.linked.iter().filter(|peer| !electors.contains(peer));
+        electors.iter().chain(non_electors).cloned().collect()
     }
 
     /// Records which heartbeat a follower has received, and which value it has accepted.
@@ -227,12 +242,9 @@ impl Election {
             let accepted_id = if *id == self.settings.own {
                 own_accepted_id
             } else {
-                match leader.followers.get(id) {
-                    Some(progress) if progress.memory == BallotMemory::Whole => progress.accepted,
-                    _ => EntryId::default(),
-                }
+                leader.accepted_by(id)
             };
-            // Only this leader proposes in this term, so an equal position means the same value.
+            // Only this leader proposes in this term, so an equal entry ID means the same value.
             if accepted_id >= proposed_id {
                 quorum::ElectorVote::Yes
             } else {
@@ -240,7 +252,7 @@ impl Election {
             }
         });
 
-        // Only tests disable this rule.
+        // Only tests disable this rule, to show that a commit without a quorum is unsafe.
         let commits_alone = !self.rules.is_enabled(SafetyRule::AcceptedMayBeLost) && own_accepted_id >= proposed_id;
         if outcome == VoteOutcome::Won || commits_alone {
             leader.has_committed = true;

@@ -5,6 +5,7 @@ use evenkeel_core::model::{Electors, EntryHeader, PeerId};
 
 use crate::election::clock::ClockReading;
 use crate::election::event::{ElectorsChange, Output, ProposalError};
+use crate::election::leader::LeaderState;
 use crate::election::machine::{Election, ElectionRole};
 use crate::election::quorum::{self, QuorumSize};
 use crate::wire::BallotMemory;
@@ -29,16 +30,8 @@ impl Election {
 
         let electors = match change {
             ElectorsChange::Add(id) if entry.electors.contains(&id) => return Err(ProposalError::AlreadyElector),
-            ElectorsChange::Add(id) => {
-                let is_ready = leader.followers.get(&id).is_some_and(|progress| {
-                    progress.memory == BallotMemory::Whole
-                        && progress.accepted >= self.ballots.latest.accepted_entry_id()
-                });
-                if !is_ready {
-                    return Err(ProposalError::NotReady);
-                }
-                entry.electors.with(id)
-            }
+            ElectorsChange::Add(id) if !self.has_caught_up(leader, &id) => return Err(ProposalError::NotReady),
+            ElectorsChange::Add(id) => entry.electors.with(id),
             ElectorsChange::Remove(id) if !entry.electors.contains(&id) => return Err(ProposalError::NoElector),
             ElectorsChange::Remove(id) => entry.electors.without(&id),
         };
@@ -48,6 +41,14 @@ impl Election {
             return Err(ProposalError::NoMajorityAfter);
         }
         Ok(EntryHeader { electors, ..entry })
+    }
+
+    /// Returns whether a follower has a complete ballot, and has accepted the newest entry of this leader.
+    fn has_caught_up(&self, leader: &LeaderState, follower: &PeerId) -> bool {
+        let Some(progress) = leader.followers.get(follower) else {
+            return false;
+        };
+        progress.memory == BallotMemory::Whole && progress.accepted >= self.ballots.latest.accepted_entry_id()
     }
 
     /// Returns whether a majority of `electors` has responded recently. Peers that are not electors yet get fewer

@@ -259,32 +259,26 @@ impl Election {
     fn next_recovery_step(&self) -> Option<RecoveryStep> {
         if !self.rules.is_enabled(SafetyRule::LostBallotIsSilent) {
             // Broken on purpose: a lost ballot counts as an empty one.
-            return self
-                .first_electors
-                .clone()
-                .map(|first_electors| RecoveryStep::CreateCluster(Term::ZERO, first_electors));
+            let first_electors = self.first_electors.clone()?;
+            return Some(RecoveryStep::CreateCluster(Term::ZERO, first_electors));
         }
         if !self.rules.is_enabled(SafetyRule::NoSecondFounding) {
+            // Broken on purpose: an existing cluster is ignored.
             return self.founding_step();
         }
         let Some(other_electors) = self.known_other_electors() else {
             return self.founding_step();
         };
 
-        let statuses = &self.recovery.statuses;
-        let remembers_votes = |id: &PeerId| {
-            statuses
-                .get(id)
-                .is_some_and(|peer| peer.status.memory == BallotMemory::Whole)
-        };
         let missing: BTreeSet<PeerId> = other_electors
             .iter()
-            .filter(|id| !remembers_votes(id))
+            .filter(|id| !self.has_reported_whole_ballot(id))
             .cloned()
             .collect();
         let must_wait = if self.rules.is_enabled(SafetyRule::RecoveryHearsAll) {
             !missing.is_empty()
         } else {
+            // Broken on purpose: half of the other electors are enough.
             missing.len() * 2 > other_electors.len()
         };
         if must_wait {
@@ -292,6 +286,12 @@ impl Election {
         }
 
         Some(self.take_newest_step())
+    }
+
+    /// Returns whether a peer has sent its status, and remembers its votes.
+    fn has_reported_whole_ballot(&self, id: &PeerId) -> bool {
+        let report = self.recovery.statuses.get(id);
+        report.is_some_and(|peer| peer.status.memory == BallotMemory::Whole)
     }
 
     /// Returns the step that takes the highest term and the newest value from the status messages.

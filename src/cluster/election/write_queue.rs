@@ -59,38 +59,37 @@ impl<W, R> WriteQueue<W, R> {
     ) -> EnqueueResult<R> {
         let is_full = self.count_waiting_senders() >= WRITES_WAITING_MAX;
 
-        if let Some(key) = &key {
-            let has_same_id = |queued_key: &WriteKey| queued_key.id == key.id;
-            let mut queued = self.undecided.iter_mut().chain(&mut self.waiting);
-            if let Some(original) = queued.find(|entry| entry.key.as_ref().is_some_and(has_same_id)) {
-                // The key also has a fingerprint, which tells a retry from a different write that reuses the id.
-                let is_retry = original.key.as_ref() == Some(key);
-                if !is_retry {
-                    return EnqueueResult::Other(sender);
-                }
-                if is_full {
-                    return EnqueueResult::Full(sender);
-                }
-                original.senders.push(sender);
-                return EnqueueResult::Waits;
+        if let Some(key) = &key
+            && let Some(original) = self.find_with_same_id(key)
+        {
+            // The key also has a fingerprint, which tells a retry from a different write that reuses the id.
+            let is_retry = original.key.as_ref() == Some(key);
+            if !is_retry {
+                return EnqueueResult::Other(sender);
             }
-
-            match completed.get(key) {
-                Some(CompletedWrite::Done(revision)) => return EnqueueResult::Done(revision, sender),
-                Some(CompletedWrite::Other) => return EnqueueResult::Other(sender),
-                None => {}
+            if is_full {
+                return EnqueueResult::Full(sender);
             }
+            original.senders.push(sender);
+            return EnqueueResult::Waits;
         }
 
-        if is_full {
-            return EnqueueResult::Full(sender);
+        match key.as_ref().and_then(|key| completed.get(key)) {
+            Some(CompletedWrite::Done(revision)) => EnqueueResult::Done(revision, sender),
+            Some(CompletedWrite::Other) => EnqueueResult::Other(sender),
+            None if is_full => EnqueueResult::Full(sender),
+            None => {
+                let senders = vec![sender];
+                self.waiting.push_back(QueuedWrite { key, write, senders });
+                EnqueueResult::Waits
+            }
         }
-        self.waiting.push_back(QueuedWrite {
-            key,
-            write,
-            senders: vec![sender],
-        });
-        EnqueueResult::Waits
+    }
+
+    /// Returns the undecided or waiting write that has the id of `key`.
+    fn find_with_same_id(&mut self, key: &WriteKey) -> Option<&mut QueuedWrite<W, R>> {
+        let mut queued = self.undecided.iter_mut().chain(&mut self.waiting);
+        queued.find(|entry| entry.key.as_ref().is_some_and(|queued_key| queued_key.id == key.id))
     }
 
     /// Returns the next write to propose, unless one is undecided. It is undecided from now on.

@@ -165,21 +165,30 @@ impl Announcer {
             self.withdraw_removed_nodes(view, &mut reports);
         }
 
-        // Between full checks, skip the pools and nodes that both views share. If the set of nodes is unchanged, both
-        // views list their pools in the same order.
         let checks_all_nodes = is_full_check_due || is_node_set_changed;
-        let mut previous_pools = previous_view.iter().flat_map(|previous_view| previous_view.pools());
+        let baseline = if checks_all_nodes {
+            None
+        } else {
+            previous_view.as_deref()
+        };
+        self.record_reports(view, baseline, &mut reports);
+
+        (reports, is_node_set_changed)
+    }
+
+    /// Records the reports on the nodes of `view`, and adds the changed reports to `changes`. Skips the pools and nodes
+    /// that `view` shares with `baseline`, an earlier view that lists the same pools and nodes in the same order.
+    fn record_reports(&mut self, view: &View, baseline: Option<&View>, changes: &mut Vec<ChangedReport>) {
+        let mut previous_pools = baseline.into_iter().flat_map(View::pools);
         for pool in view.pools() {
-            let previous_pool = if checks_all_nodes { None } else { previous_pools.next() };
+            let previous_pool = previous_pools.next();
             if previous_pool.is_some_and(|previous_pool| Arc::ptr_eq(pool, previous_pool)) {
                 continue;
             }
             for node in changed_nodes(pool, previous_pool) {
-                self.record_report(node, &mut reports);
+                self.record_report(node, changes);
             }
         }
-
-        (reports, is_node_set_changed)
     }
 
     /// Records this peer's report about `node` as announced, and adds the report to `changes` if it has changed.

@@ -53,23 +53,29 @@ impl OwnConnections {
             return None;
         }
 
+        let mut changed = self.nodes_with_unsent_count();
+        self.may_have_unsent = !changed.is_empty();
+        changed.truncate(nodes_max);
+
         let current_count = |node: &NodeKey| self.counts.get(node).copied().unwrap_or_default();
+        let (page, text) = self.sent.write_page(&changed, current_count)?;
+        allowance.spend(&text);
+        Some((page, text))
+    }
+
+    /// Returns the nodes whose count differs from the last sent count, with the largest difference first.
+    fn nodes_with_unsent_count(&self) -> Vec<NodeKey> {
         let newly_idle_nodes = self.sent.nodes().filter(|node| !self.counts.contains_key(node));
         let mut differences: Vec<(u32, NodeKey)> = Vec::new();
         for node in self.counts.keys().chain(newly_idle_nodes) {
-            let ConnectionCount(current) = current_count(node);
+            let ConnectionCount(current) = self.counts.get(node).copied().unwrap_or_default();
             let ConnectionCount(sent) = self.sent.get(*node);
             if current != sent {
                 differences.push((current.abs_diff(sent), *node));
             }
         }
         differences.sort_unstable_by_key(|(difference, node)| (Reverse(*difference), *node));
-        self.may_have_unsent = !differences.is_empty();
-
-        let changed: Vec<NodeKey> = differences.into_iter().take(nodes_max).map(|(_, node)| node).collect();
-        let (page, text) = self.sent.write_page(&changed, current_count)?;
-        allowance.spend(&text);
-        Some((page, text))
+        differences.into_iter().map(|(_, node)| node).collect()
     }
 }
 

@@ -89,42 +89,40 @@ impl CatalogHandle {
     /// sent under its idempotency ID.
     pub async fn write(&self, write: CatalogWrite) -> Result<WriteReceipt, CatalogWriteError> {
         let deadline = sys::now() + WRITE_LIMIT;
-        let id = write.id.clone();
         let mut may_be_committed = false;
         let mut last_error = CatalogWriteError::no_leader();
         // The write fails earlier if no leader is found for some time.
         let mut leader_search_deadline = sys::now() + LEADER_WAIT;
 
-        let written = loop {
-            if sys::now() >= deadline.min(leader_search_deadline) {
-                return Err(if may_be_committed {
-                    CatalogWriteError::OutcomeUnknown { id }
-                } else {
-                    last_error
-                });
-            }
-
+        while sys::now() < deadline.min(leader_search_deadline) {
             let time_left = deadline.saturating_duration_since(sys::now());
             let leader = self.known_leader(DIRECT_WAIT.min(time_left)).await;
             let answer = self.attempt_write(leader.as_ref(), &write, deadline).await;
 
-            // If this peer knows no leader, the write goes through another peer, which may have reached the leader.
+            // Without a known leader, the write goes through another peer. Any answer but `NotLeading` counts as a sign
+            // that a leader exists.
             let has_found_leader = leader.is_some() || answer != Err(CatalogWriteError::NotLeading);
             if has_found_leader {
                 leader_search_deadline = sys::now() + LEADER_WAIT;
             }
             match answer {
-                Ok(written) => break written,
+                Ok(written) => {
+                    let applied = self.wait_applied_with_timeout(written.revision).await;
+                    return Ok(WriteReceipt { applied, ..written });
+                }
                 Err(CatalogWriteError::OutcomeUnknown { .. }) => may_be_committed = true,
                 Err(CatalogWriteError::NotLeading) => {}
                 Err(error) if error.is_retryable() => last_error = error,
                 Err(error) => return Err(error),
             }
             sleep(RETRY_DELAY).await;
-        };
+        }
 
-        let applied = self.wait_applied_with_timeout(written.revision).await;
-        Ok(WriteReceipt { applied, ..written })
+        if may_be_committed {
+            Err(CatalogWriteError::OutcomeUnknown { id: write.id })
+        } else {
+            Err(last_error)
+        }
     }
 
     /// Sends a write once. Its outcome is unknown if the deadline passes or the leader changes before the response.
@@ -381,22 +379,20 @@ impl CatalogHandle {
             .into_iter()
             .filter(|peer| peer.state == LinkState::Up);
 
-        let mut query_next_peer = |requests: &mut JoinSet<Option<JsonObject>>| {
-            if let Some(peer) = peers.next() {
-                requests.spawn(Self::fetch_desired_from_peer(Arc::clone(link), peer.id, etag));
-            }
-        };
+        let fetch_from = |id: PeerId| Self::fetch_desired_from_peer(Arc::clone(link), id, etag);
 
         let mut requests = JoinSet::new();
-        for _ in 0..PARALLEL_REQUESTS_MAX {
-            query_next_peer(&mut requests);
+        for peer in peers.by_ref().take(PARALLEL_REQUESTS_MAX) {
+            requests.spawn(fetch_from(peer.id));
         }
         let first_found = async {
             while let Some(answered) = requests.join_next().await {
                 if let Ok(Some(desired)) = answered {
                     return Some(desired);
                 }
-                query_next_peer(&mut requests);
+                if let Some(peer) = peers.next() {
+                    requests.spawn(fetch_from(peer.id));
+                }
             }
             None
         };

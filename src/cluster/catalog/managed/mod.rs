@@ -227,20 +227,27 @@ impl ManagedState {
 
             let is_started_by_cluster = node.run == RunState::Starting || self.started.contains_key(&node.id);
             let is_moved_by_cluster = node.server != written_server;
+            let is_placed_by_cluster = is_started_by_cluster || is_moved_by_cluster;
 
             // Users may have assigned the server to another region after the cluster put the node on it. The node
             // then counts for the region of its server.
-            if (is_started_by_cluster || is_moved_by_cluster)
-                && let Some(server) = &node.server
-                && let Some(server_region) = server_regions.get(server)
-                && node.region.as_ref().is_some_and(|region| region != server_region)
-            {
+            if is_placed_by_cluster && let Some(server_region) = differing_server_region(node, &server_regions) {
                 let previous_region = node.region.replace(server_region.clone());
                 // `wanted_region` is the region that users wrote, and they wrote none for a started node.
                 node.wanted_region = if is_started_by_cluster { None } else { previous_region };
             }
         });
     }
+}
+
+/// Returns the region of the node's server, if the node names a different region.
+fn differing_server_region<'r>(
+    node: &Node,
+    server_regions: &'r BTreeMap<ServerId, RegionName>,
+) -> Option<&'r RegionName> {
+    let server_region = server_regions.get(node.server.as_ref()?)?;
+    let node_region = node.region.as_ref()?;
+    (server_region != node_region).then_some(server_region)
 }
 
 /// Removes the entries whose subject does not exist, except the newest of those for which `discovered_ms` has a time.

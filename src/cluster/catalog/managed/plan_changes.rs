@@ -103,7 +103,6 @@ impl ManagedState {
         write: &CatalogWrite,
         catalog: &Catalog,
     ) -> Result<(), CatalogWriteError> {
-        let conflict = |message: String| Err(CatalogWriteError::Conflict { message });
         self.check_no_plan_in(&plan.region)?;
 
         let id = PlanId::of_revision(revision);
@@ -111,9 +110,7 @@ impl ManagedState {
         if plan.kind == PlanKind::Start {
             plan.node = new_node_id(&plan.pool, id);
         } else {
-            if let Some((other_id, _)) = self.plans.iter().find(|(_, other)| other.node == plan.node) {
-                return conflict(format!("plan {other_id} for node \"{}\" has not ended", plan.node));
-            }
+            self.check_no_plan_for(&plan.node)?;
 
             // A node that the cluster started can be stopped even if users have removed its pool from the catalog.
             let stops_started_node = plan.kind == PlanKind::Stop && self.started.contains_key(&plan.node);
@@ -125,7 +122,8 @@ impl ManagedState {
         if self.plans.len() >= PLANS_MAX {
             let has_made_room = self.end_one_abandoned_plan(id, write);
             if !has_made_room {
-                return conflict(format!("the limit of {PLANS_MAX} running plans is reached"));
+                let message = format!("the limit of {PLANS_MAX} running plans is reached");
+                return Err(CatalogWriteError::Conflict { message });
             }
         }
 
@@ -137,14 +135,28 @@ impl ManagedState {
         }];
 
         if plan.kind == PlanKind::Move {
-            let moves = &mut self.nodes.entry(plan.node.clone()).or_default().moves_ms;
-            moves.push(write.at_ms);
-            let excess = moves.len().saturating_sub(MOVES_KEPT_MAX);
-            moves.drain(..excess);
+            self.count_move(&plan.node, write.at_ms);
         }
 
         self.plans.insert(id, plan);
         Ok(())
+    }
+
+    /// Fails if a plan for this node has not ended.
+    fn check_no_plan_for(&self, node: &NodeId) -> Result<(), CatalogWriteError> {
+        if let Some((id, _)) = self.plans.iter().find(|(_, plan)| plan.node == *node) {
+            let message = format!("plan {id} for node \"{node}\" has not ended");
+            return Err(CatalogWriteError::Conflict { message });
+        }
+        Ok(())
+    }
+
+    /// Adds `at_ms` to the times of the recent moves of a node, and keeps the newest [`MOVES_KEPT_MAX`] times.
+    fn count_move(&mut self, node: &NodeId, at_ms: u64) {
+        let moves = &mut self.nodes.entry(node.clone()).or_default().moves_ms;
+        moves.push(at_ms);
+        let excess = moves.len().saturating_sub(MOVES_KEPT_MAX);
+        moves.drain(..excess);
     }
 
     /// Ends an abandoned plan, so that there is room for the plan `new_plan`. Its node stays as it is, as if an
@@ -204,18 +216,7 @@ impl ManagedState {
         let Some(plan) = self.plans.remove(&id) else { return };
 
         match (plan.kind, outcome) {
-            (PlanKind::Move, PlanOutcome::Done) => {
-                // Has no effect if users have changed the server or address of the node in the meantime.
-                self.record_move(id, &plan, plan.to.clone());
-            }
-            (PlanKind::Move, PlanOutcome::Resolved) if plan.last_active_step() == Some(PlanStep::Finish) => {
-                // The node was already healthy on the new server; only the cleanup was left.
-                self.record_move(id, &plan, plan.to.clone());
-            }
-            (PlanKind::Move, PlanOutcome::RolledBack) if plan.address != plan.from_address => {
-                // The node is back on its previous server, but may have a new address there.
-                self.record_move(id, &plan, plan.from.clone());
-            }
+            (PlanKind::Move, _) => self.end_move(id, &plan, outcome),
             (PlanKind::Start, PlanOutcome::Done) => self.record_start(id, &plan, load, write.at_ms),
             (PlanKind::Stop, PlanOutcome::Done) => {
                 self.started.remove(&plan.node);
@@ -224,14 +225,7 @@ impl ManagedState {
             _ => {}
         }
 
-        if plan.kind == PlanKind::Move
-            && plan.step == PlanStep::Drain
-            && let Some(managed) = self.nodes.get_mut(&plan.node)
-        {
-            // The node was not touched, so the move does not count.
-            managed.moves_ms.retain(|at_ms| *at_ms != plan.at_ms());
-        }
-
+        // A finished attempt keeps only the IDs of its servers, without their snapshots.
         let plan = Plan {
             from_server: None,
             to_server: None,
@@ -243,6 +237,32 @@ impl ManagedState {
             ended_ms: write.at_ms,
             plan,
         });
+    }
+
+    /// Records where the node is after a move that ended with `outcome`.
+    fn end_move(&mut self, id: PlanId, plan: &Plan, outcome: PlanOutcome) {
+        match outcome {
+            PlanOutcome::Done => {
+                // Has no effect if users have changed the server or address of the node in the meantime.
+                self.record_move(id, plan, plan.to.clone());
+            }
+            PlanOutcome::Resolved if plan.last_active_step() == Some(PlanStep::Finish) => {
+                // The node was already healthy on the new server; only the cleanup was left.
+                self.record_move(id, plan, plan.to.clone());
+            }
+            PlanOutcome::RolledBack if plan.address != plan.from_address => {
+                // The node is back on its previous server, but may have a new address there.
+                self.record_move(id, plan, plan.from.clone());
+            }
+            _ => {}
+        }
+
+        if plan.step == PlanStep::Drain
+            && let Some(managed) = self.nodes.get_mut(&plan.node)
+        {
+            // The plan ended before it touched the node, so undo `count_move`.
+            managed.moves_ms.retain(|at_ms| *at_ms != plan.at_ms());
+        }
     }
 }
 

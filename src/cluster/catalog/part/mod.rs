@@ -230,14 +230,19 @@ impl CatalogPart {
         let CommittedValue { entry: slot, value } = committed.clone();
         self.reading = Some(slot.clone());
         let file = self.setup.file_first.then(|| Arc::clone(&self.setup.desired));
+
+        let read_catalog = {
+            let slot = slot.clone();
+            let value = Arc::clone(&value);
+            move || read_committed(&slot, &value, file.as_deref())
+        };
         step.spawn(async move {
-            let reading = {
-                let slot = slot.clone();
-                let value = Arc::clone(&value);
-                spawn_blocking(move || read_committed(&slot, &value, file.as_deref())).await
+            let loaded = match spawn_blocking(read_catalog).await {
+                Ok(loaded) => loaded,
+                Err(task_error) => Err(task_error.to_string()),
             };
             // An unreadable value is not retried: this peer keeps the previous catalog.
-            CatalogEvent::Read(slot, value, reading.unwrap_or_else(|error| Err(error.to_string())))
+            CatalogEvent::Read(slot, value, loaded)
         });
     }
 
@@ -416,31 +421,31 @@ impl CatalogPart {
     }
 
     /// Makes a committed catalog the one that this peer serves, unless it has errors or the settings file is about to
-    /// replace it. `is_of_file`: it has the same content as the file.
-    fn switch_to_catalog(&mut self, applied: AppliedCatalog, revision: Revision, is_of_file: bool) {
-        let before = Arc::clone(&self.context.state.load().applied);
-        // The log has the numbers of the history, which leaves out the changes by the leader.
-        let change_number = applied.change_number_at(revision);
+    /// replace it. `equals_file` is true if `committed` has the same content as the settings file.
+    fn switch_to_catalog(&mut self, committed: AppliedCatalog, revision: Revision, equals_file: bool) {
+        let served = Arc::clone(&self.context.state.load().applied);
+        // Log the number that users see in the history. Unlike `revision`, it does not count the leader's own changes.
+        let change_number = committed.change_number_at(revision);
 
         // The file has priority only over the first catalog that is read.
         let file_has_priority = std::mem::take(&mut self.setup.file_first);
-        let serves_file = matches!(before.source, CatalogSource::File { .. });
-        if file_has_priority && serves_file && !is_of_file {
+        let serves_file = matches!(served.source, CatalogSource::File { .. });
+        if file_has_priority && serves_file && !equals_file {
             tracing::debug!(
                 revision = %change_number,
                 "The settings file of this peer is newer than the saved catalog of the cluster, which is not applied"
             );
             return;
         }
-        if let Some(rejected) = applied.behind {
+        if let Some(rejected) = committed.behind {
             self.reject_catalog(rejected);
             return;
         }
 
-        if before.last_change_number() != Some(change_number) {
+        if served.last_change_number() != Some(change_number) {
             tracing::info!(revision = %change_number, "Applied a revision of the catalog");
         }
-        self.context.state.update(|state| state.apply_catalog(applied));
+        self.context.state.update(|state| state.apply_catalog(committed));
     }
 
     /// Saves desired states for rollbacks, one after the other, so that no task removes what a later one has saved.

@@ -89,7 +89,7 @@ pub(super) async fn propose_write(
     let effect = compute_effect(Arc::clone(&body), Arc::clone(&write), revision, discovered, readers).await;
 
     // Only a write that changes the catalog is proposed.
-    let local_outcome = match effect {
+    match effect {
         Ok(WriteEffect::Changed {
             bytes,
             created,
@@ -108,27 +108,35 @@ pub(super) async fn propose_write(
                 resource_etag,
                 warnings,
             };
-            return propose_value(&elector, base_revision, value, describe_proposal).await;
+            propose_value(&elector, base_revision, value, describe_proposal).await
         }
         Ok(WriteEffect::Same {
             resource: resource_etag,
             warnings,
         }) => {
             let warnings = format_warnings(&warnings);
-            ProposalOutcome::Done(WriteReceipt {
+            let receipt = WriteReceipt {
                 changed: false,
                 resource_etag,
                 warnings,
                 ..new_receipt(&newest, base_revision, Some(etag), id)
-            })
+            };
+            confirm_outcome(&elector, base_revision, ProposalOutcome::Done(receipt)).await
         }
-        Err(error) => ProposalOutcome::Refused(error),
-    };
+        Err(error) => confirm_outcome(&elector, base_revision, ProposalOutcome::Refused(error)).await,
+    }
+}
 
-    // "Unchanged" and "refused" are only correct if `newest` is still the latest catalog. A new leader may have
-    // accepted a later revision that it has not read yet. The write must then be tried again.
-    match query_leader_lease(&elector).await {
-        Some(lease) if lease.accepted == base_revision => local_outcome,
+/// Returns `outcome`, which was decided without a proposal, if this peer is the leader and `base_revision` is still
+/// the latest revision.
+async fn confirm_outcome(
+    elector: &mpsc::Sender<ElectionRequest>,
+    base_revision: Revision,
+    outcome: ProposalOutcome,
+) -> ProposalOutcome {
+    match query_leader_lease(elector).await {
+        Some(lease) if lease.accepted == base_revision => outcome,
+        // A new leader may have accepted a later revision that it has not read yet.
         Some(_) => ProposalOutcome::Again,
         None => ProposalOutcome::NotLeading,
     }

@@ -212,17 +212,13 @@ impl CatalogBody {
         managed.add_started_nodes(&mut catalog);
         apply_managed_change(&mut managed, write, revision, &catalog)?;
 
-        let resource_etag = match &write.change {
-            CatalogChange::Put { name, .. } => {
-                resource::find_resource(&desired, name).map(|(_, resource)| Etag::of(resource))
-            }
+        let put_name: Option<&ResourceName> = match &write.change {
+            CatalogChange::Put { name, .. } => Some(name),
             _ => None,
         };
-        // The electors are stored outside the catalog, but their change still needs an entry in the history.
-        let is_unchanged = !matches!(write.change, CatalogChange::Electors { .. })
-            && managed.says_the_same(&self.managed)
-            && json::encode_canonical(&desired) == json::encode_canonical(&self.desired);
-        if is_unchanged {
+        let put_resource = put_name.and_then(|name| resource::find_resource(&desired, name));
+        let resource_etag = put_resource.map(|(_, resource)| Etag::of(resource));
+        if !self.needs_new_revision(&write.change, &desired, &managed) {
             return Ok(WriteEffect::Same {
                 resource: resource_etag,
                 warnings,
@@ -242,8 +238,7 @@ impl CatalogBody {
         }
         warnings.extend(warn_if_nearly_full(bytes.len()));
 
-        let is_missing = |name: &ResourceName| resource::find_resource(&self.desired, name).is_none();
-        let created = matches!(&write.change, CatalogChange::Put { name, .. } if is_missing(name));
+        let created = put_name.is_some_and(|name| resource::find_resource(&self.desired, name).is_none());
         Ok(WriteEffect::Changed {
             body: Box::new(body),
             bytes,
@@ -251,6 +246,14 @@ impl CatalogBody {
             resource: resource_etag,
             warnings,
         })
+    }
+
+    /// Returns whether `change`, which results in `desired` and `managed`, must be stored as a new revision.
+    fn needs_new_revision(&self, change: &CatalogChange, desired: &JsonObject, managed: &ManagedState) -> bool {
+        // The electors are stored outside the catalog, but their change still needs an entry in the history.
+        matches!(change, CatalogChange::Electors { .. })
+            || !managed.says_the_same(&self.managed)
+            || json::encode_canonical(desired) != json::encode_canonical(&self.desired)
     }
 
     /// Returns the history after a write that leads to `desired`. Changes by the leader itself get no entry.

@@ -231,13 +231,11 @@ impl Part for Elector {
         }
     }
 
-    /// Runs after all waiting messages, so that a late heartbeat still counts.
+    /// Handles the timers that are due, publishes the status, and returns the time of the next step. Runs after all
+    /// waiting messages, so that a waiting heartbeat still prevents an election timeout.
     fn advance(&mut self, step: &mut ElectorStep) -> Option<Instant> {
-        if self
-            .machine
-            .next_deadline()
-            .is_some_and(|deadline| deadline <= sys::now())
-        {
+        let machine_deadline = self.machine.next_deadline();
+        if machine_deadline.is_some_and(|deadline| deadline <= sys::now()) {
             self.handle_event(Event::DeadlineReached, step);
         }
         if self.catch_up_at <= step.now {
@@ -249,12 +247,15 @@ impl Part for Elector {
         self.publish_status();
 
         // A request to forget an elector gets its reply once the ballot is on disk and the status is published.
-        let written = self.written;
-        if let Some((_, reply)) = self.forgetting.take_if(|(number, _)| *number <= written) {
+        let persisted_request = self
+            .forgetting
+            .take_if(|(ballot_number, _)| *ballot_number <= self.written);
+        if let Some((_, reply)) = persisted_request {
             send_reply(reply, Ok(()));
         }
 
-        // Only a late step shows that this peer was paused, so steps are much more frequent than timeouts.
+        // `on_wake` detects a pause of this process by a step that comes late. So plan frequent steps, even if no
+        // timer is due.
         let mut next_step = self.catch_up_at.min(step.now + self.timing.step_interval_max());
         if let Some(deadline) = self.machine.next_deadline() {
             next_step = next_step.min(deadline);

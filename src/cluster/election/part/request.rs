@@ -63,46 +63,77 @@ impl Elector {
     /// Handles a request to the elector. A request that needs a write to the disk or a commit gets its reply later.
     pub(super) fn on_request(&mut self, request: ElectionRequest, step: &mut ElectorStep) {
         match request {
-            ElectionRequest::Propose { on, bytes, reply } => {
-                let store = Arc::clone(&self.store);
-                self.value_write_began.get_or_insert_with(sys::now);
-                // The name of the file is its hash, so a late write does no harm, and a restart need not wait.
-                step.compute(move || {
-                    let hash = ValueHash::of(&bytes);
-                    ElectorEvent::Task(ElectionTaskResult::Stored {
-                        on,
-                        hash,
-                        reply,
-                        stored: store.write(hash, &bytes),
-                    })
-                });
-            }
-            // Only one change can wait for its reply. The machine alone would accept the next change too early: as soon
-            // as the previous change is committed, and before its reply is sent.
-            ElectionRequest::Change { reply, .. } if self.changing.is_some() => {
-                send_reply(reply, Err(ProposalError::Undecided.into()));
-            }
-            ElectionRequest::Change { change, reply } => {
-                match self.try_handle_event(Event::Change(change.clone()), step) {
-                    Ok(()) => self.changing = Some((change, reply)),
-                    Err(declined) => send_reply(reply, Err(declined.into())),
-                }
-            }
-            ElectionRequest::Forget { reply, .. } if self.forgetting.is_some() => {
-                send_reply(reply, Err(ProposalError::Undecided.into()));
-            }
-            ElectionRequest::Forget { peer, reply } => match self.try_handle_event(Event::Forget(peer), step) {
-                Ok(()) => {
-                    let ballot_number = self.machine.pending_ballot_number().unwrap_or_default();
-                    self.forgetting = Some((ballot_number, reply));
-                }
-                Err(declined) => send_reply(reply, Err(declined.into())),
-            },
+            ElectionRequest::Propose { on, bytes, reply } => self.start_storing_proposal(on, bytes, reply, step),
+            ElectionRequest::Change { change, reply } => self.start_electors_change(change, reply, step),
+            ElectionRequest::Forget { peer, reply } => self.start_forgetting(peer, reply, step),
             ElectionRequest::Authority(reply) => send_reply(reply, self.machine.leader_lease(now())),
             ElectionRequest::Stop(reply) => {
                 self.handle_event(Event::Stop, step);
                 send_reply(reply, ());
             }
+        }
+    }
+
+    /// Starts to write a value to the disk. Once stored, the value is proposed as the successor of revision `on`.
+    fn start_storing_proposal(
+        &mut self,
+        on: Revision,
+        bytes: Vec<u8>,
+        reply: oneshot::Sender<Result<ValueHash, ElectionRequestError>>,
+        step: &mut ElectorStep,
+    ) {
+        let store = Arc::clone(&self.store);
+        self.value_write_began.get_or_insert_with(sys::now);
+        // The name of the file is its hash, so a late write does no harm, and a restart need not wait.
+        step.compute(move || {
+            let hash = ValueHash::of(&bytes);
+            ElectorEvent::Task(ElectionTaskResult::Stored {
+                on,
+                hash,
+                reply,
+                stored: store.write(hash, &bytes),
+            })
+        });
+    }
+
+    /// Proposes a change of the electors, and keeps `reply` until the change is committed.
+    fn start_electors_change(
+        &mut self,
+        change: ElectorsChange,
+        reply: oneshot::Sender<Result<Electors, ElectionRequestError>>,
+        step: &mut ElectorStep,
+    ) {
+        // Only one change can wait for its reply. The machine alone would accept the next change too early: as soon
+        // as the previous change is committed, and before its reply is sent.
+        if self.changing.is_some() {
+            send_reply(reply, Err(ProposalError::Undecided.into()));
+            return;
+        }
+
+        match self.try_handle_event(Event::Change(change.clone()), step) {
+            Ok(()) => self.changing = Some((change, reply)),
+            Err(declined) => send_reply(reply, Err(declined.into())),
+        }
+    }
+
+    /// Removes a lost elector from the ballot, and keeps `reply` until that ballot is on disk.
+    fn start_forgetting(
+        &mut self,
+        peer: PeerId,
+        reply: oneshot::Sender<Result<(), ElectionRequestError>>,
+        step: &mut ElectorStep,
+    ) {
+        if self.forgetting.is_some() {
+            send_reply(reply, Err(ProposalError::Undecided.into()));
+            return;
+        }
+
+        match self.try_handle_event(Event::Forget(peer), step) {
+            Ok(()) => {
+                let ballot_number = self.machine.pending_ballot_number().unwrap_or_default();
+                self.forgetting = Some((ballot_number, reply));
+            }
+            Err(declined) => send_reply(reply, Err(declined.into())),
         }
     }
 }

@@ -37,6 +37,7 @@ const VERSION_BYTES: usize = 8;
 const GENERATION_BYTES: usize = 8;
 
 const CUT: GossipMessageError = GossipMessageError::Malformed("it is incomplete");
+const WRONG_ORDER: GossipMessageError = GossipMessageError::Malformed("its operations are in an unexpected order");
 
 /// The kind of a message.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -153,58 +154,63 @@ impl<'a> MessageParser<'a> {
     /// Parses the remaining bytes as the operations of a delta, and checks their order: a `Node` operation names a
     /// peer, and may be followed either by values with increasing versions or by one `LastVersion`.
     pub(super) fn parse_operations(mut self) -> Result<Vec<DeltaOperation<'a>>, GossipMessageError> {
-        const WRONG_ORDER: GossipMessageError =
-            GossipMessageError::Malformed("its operations are in an unexpected order");
         let mut operations: Vec<DeltaOperation<'a>> = Vec::new();
         let mut previous_version = 0;
 
         while !self.0.is_empty() {
             let start = self.0;
             let previous_kind = operations.last().map(|operation| operation.kind);
-            let kind = match self.parse_byte()? {
-                OPERATION_NODE => {
-                    let id = self.parse_id()?;
-                    let _collected_and_start_versions = self.take_bytes(2 * VERSION_BYTES)?;
-                    previous_version = 0;
-                    OperationKind::Node(id)
-                }
-                OPERATION_VALUE => {
-                    let key = self.parse_text()?;
-                    let value = self.parse_text()?;
-                    let version = u64::from_le_bytes(self.parse_array()?);
-                    let status = self.parse_byte()?;
-
-                    let belongs_to_node = matches!(
-                        previous_kind,
-                        Some(OperationKind::Node(_) | OperationKind::Value { .. })
-                    );
-                    if status > STATUS_MAX || version <= previous_version || !belongs_to_node {
-                        return Err(WRONG_ORDER);
-                    }
-                    previous_version = version;
-                    OperationKind::Value { key, value }
-                }
-                OPERATION_LAST_VERSION => {
-                    let _version = self.take_bytes(VERSION_BYTES)?;
-                    // After a value, this operation could lower the version, which would crash the task of chitchat.
-                    if !matches!(previous_kind, Some(OperationKind::Node(_))) {
-                        return Err(WRONG_ORDER);
-                    }
-                    OperationKind::LastVersion
-                }
-                _ => {
-                    return Err(GossipMessageError::Malformed(
-                        "one of its operations has an unknown type",
-                    ));
-                }
-            };
-
+            let kind = self.parse_operation(previous_kind, &mut previous_version)?;
             operations.push(DeltaOperation {
                 bytes: self.parsed_since(start),
                 kind,
             });
         }
         Ok(operations)
+    }
+
+    /// Parses one operation, and checks that it may follow `previous_kind`. Updates `previous_version`, which is the
+    /// version of the last value since the last `Node` operation, or 0 before the first value.
+    fn parse_operation(
+        &mut self,
+        previous_kind: Option<OperationKind<'a>>,
+        previous_version: &mut u64,
+    ) -> Result<OperationKind<'a>, GossipMessageError> {
+        match self.parse_byte()? {
+            OPERATION_NODE => {
+                let id = self.parse_id()?;
+                let _collected_and_start_versions = self.take_bytes(2 * VERSION_BYTES)?;
+                *previous_version = 0;
+                Ok(OperationKind::Node(id))
+            }
+            OPERATION_VALUE => {
+                let key = self.parse_text()?;
+                let value = self.parse_text()?;
+                let version = u64::from_le_bytes(self.parse_array()?);
+                let status = self.parse_byte()?;
+
+                let belongs_to_node = matches!(
+                    previous_kind,
+                    Some(OperationKind::Node(_) | OperationKind::Value { .. })
+                );
+                if status > STATUS_MAX || version <= *previous_version || !belongs_to_node {
+                    return Err(WRONG_ORDER);
+                }
+                *previous_version = version;
+                Ok(OperationKind::Value { key, value })
+            }
+            OPERATION_LAST_VERSION => {
+                let _version = self.take_bytes(VERSION_BYTES)?;
+                // After a value, this operation could lower the version, which would crash the task of chitchat.
+                if !matches!(previous_kind, Some(OperationKind::Node(_))) {
+                    return Err(WRONG_ORDER);
+                }
+                Ok(OperationKind::LastVersion)
+            }
+            _ => Err(GossipMessageError::Malformed(
+                "one of its operations has an unknown type",
+            )),
+        }
     }
 
     pub(super) fn parse_text(&mut self) -> Result<&'a str, GossipMessageError> {
