@@ -238,27 +238,27 @@ pub(super) fn warn_of_confused_strategies(reader: &mut DocumentReader, pools: &[
     let may_span_regions = pools
         .iter()
         .any(|pool| pool.scaling.is_some() || pool.nodes.iter().any(|node| node.region != pool.nodes[0].region));
-    let has_only_regional_endpoints = is_set(REGIONAL_ENDPOINTS) && pools.len() == 1;
-
-    let has_no_region_to_select = !may_span_regions && !pools.is_empty();
-    let has_one_node_per_region = may_span_regions && has_only_regional_endpoints;
-    let sets_only_node_strategy = is_set(NODE_STRATEGY) && !is_set(REGION_STRATEGY);
-
-    let (name, message) = if is_set(REGION_STRATEGY) && has_no_region_to_select {
-        let cause = "it has no effect: it selects a region, and no pool has nodes in several";
-        (
-            REGION_STRATEGY,
-            format!("{cause}; to select a node, set {NODE_STRATEGY}"),
-        )
-    } else if sets_only_node_strategy && has_one_node_per_region {
-        let cause = format!("it selects a node in a region, and {REGIONAL_ENDPOINTS} has one for each region");
-        (
-            NODE_STRATEGY,
-            format!("{cause}; to select a region, set {REGION_STRATEGY}"),
-        )
-    } else {
-        return;
+    let mut warn = |name: &str, message: String| {
+        reader.warn_at(ValueOrigin::Environment { name: name.to_owned() }, name, message);
     };
 
-    reader.warn_at(ValueOrigin::Environment { name: name.to_owned() }, name, message);
+    if is_set(REGION_STRATEGY) {
+        let has_no_region_to_select = !may_span_regions && !pools.is_empty();
+        if has_no_region_to_select {
+            let cause = "it has no effect: it selects a region, and no pool has nodes in several";
+            warn(
+                REGION_STRATEGY,
+                format!("{cause}; to select a node, set {NODE_STRATEGY}"),
+            );
+        }
+    } else if is_set(NODE_STRATEGY) {
+        let has_only_regional_endpoints = is_set(REGIONAL_ENDPOINTS) && pools.len() == 1;
+        if may_span_regions && has_only_regional_endpoints {
+            let cause = format!("it selects a node in a region, and {REGIONAL_ENDPOINTS} has one for each region");
+            warn(
+                NODE_STRATEGY,
+                format!("{cause}; to select a region, set {REGION_STRATEGY}"),
+            );
+        }
+    }
 }

@@ -184,15 +184,11 @@ impl<'p> Hosts<'p> {
         }
 
         let protected = self.find_protected_pools(search, position, &login_hosts);
-        let leads_to_protected = |route: &'p Route| {
-            self.pool_of(route)
-                .is_some_and(|pool| protected.contains(&ReachedPool::Named(pool)))
-        };
         let hosts_of_protected_pools = self
             .routes
             .iter()
             .copied()
-            .filter(|&route| leads_to_protected(route))
+            .filter(|&route| self.forwards_to_any(route, &protected))
             .flat_map(|route| named_hosts(&route.when));
 
         // Try requests like those that need the login, but at every listener and for other hosts: first a host that no
@@ -207,6 +203,11 @@ impl<'p> Hosts<'p> {
             .chain(hosts_of_protected_pools)
             .filter(|host| !needs_login(host))
             .find_map(|host| self.find_bypass_for_host(search, &similar_requests, host, &protected))
+    }
+
+    fn forwards_to_any(&self, route: &'p Route, pools: &HashSet<ReachedPool<'p>>) -> bool {
+        self.pool_of(route)
+            .is_some_and(|pool| pools.contains(&ReachedPool::Named(pool)))
     }
 
     /// Returns the pools that requests for `hosts` reach after they pass the login of `self.routes[position]`.
@@ -340,11 +341,7 @@ impl<'p> Hosts<'p> {
         // The labels are hidden only if every listener and scheme has a catch-all route.
         let mut catch_all_routes = Vec::new();
         for &entrance in &self.entrances {
-            let mut final_routes = self.find_ends(search, entrance, &self.other_host);
-            let last_resort = final_routes.pop()?;
-            // There is no catch-all route if the remaining requests go to the pool of the listener.
-            let catch_all = last_resort?;
-
+            let catch_all = self.find_catch_all_route(search, entrance)?;
             let comes_after_labels = catch_all.priority == u16::MAX;
             if comes_after_labels {
                 return None;
@@ -353,6 +350,12 @@ impl<'p> Hosts<'p> {
         }
 
         catch_all_routes.into_iter().find(|route| !is_redirect_to_https(route))
+    }
+
+    /// Returns the last route that requests for an unknown host can reach at an entrance. Returns `None` if some of
+    /// these requests pass all routes and go to the pool of the listener.
+    fn find_catch_all_route(&self, search: &EndSearch<'p>, entrance: Entrance<'_>) -> Option<&'p Route> {
+        self.find_ends(search, entrance, &self.other_host).pop().flatten()
     }
 
     /// Returns true if requests for a host may be redirected to HTTPS at this peer, and not at a proxy before it.

@@ -127,19 +127,24 @@ fn find_targets<'p>(peer: &'p PeerSettings, table: &Table) -> Vec<Target<'p>> {
     }
 
     for route in peer.catalog.routes() {
-        // With passthrough, the client and the node agree on a protocol.
-        if !route.enabled || route.then.is_passthrough() {
-            continue;
-        }
+        targets.extend(find_targets_of_route(route, &non_http_pools, &peer.proxy.listeners));
+    }
+    targets
+}
 
-        for pool in non_http_pools.iter().filter(|pool| leads_to(&route.then, pool)) {
-            let action = find_key_of_pool(&route.then, &pool.name);
-            for listener in &peer.proxy.listeners {
-                if applies_at(route, listener) {
-                    let key = format!("route \"{}\" then.{action}", route.name);
-                    targets.push(Target { listener, pool, key });
-                }
-            }
+/// Returns a target for each of `pools` that the route leads to, at each listener where the route applies.
+fn find_targets_of_route<'p>(route: &Route, pools: &[&'p Pool], listeners: &'p [ListenerSettings]) -> Vec<Target<'p>> {
+    // With passthrough, the client and the node agree on a protocol.
+    if !route.enabled || route.then.is_passthrough() {
+        return Vec::new();
+    }
+
+    let mut targets = Vec::new();
+    for &pool in pools.iter().filter(|pool| leads_to(&route.then, pool)) {
+        let action = find_key_of_pool(&route.then, &pool.name);
+        for listener in listeners.iter().filter(|listener| applies_at(route, listener)) {
+            let key = format!("route \"{}\" then.{action}", route.name);
+            targets.push(Target { listener, pool, key });
         }
     }
     targets

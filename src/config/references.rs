@@ -86,21 +86,6 @@ fn severity(reference: &Reference, file: &FileFacts) -> Severity {
     let missing_section = reference.targets[0];
     let referring_section = reference.section.as_str();
 
-    let is_from_catalog = referring_section
-        .split('.')
-        .next()
-        .is_some_and(|top| PARTS.contains(&top));
-    let may_get_other_catalog = file.has_cluster || !file.follows_file;
-    if missing_section == "pool" && !is_from_catalog && may_get_other_catalog {
-        return if file.has_pools {
-            // The file may have only the initial catalog, to which the pool can be added later.
-            Warning("`evenkeel apply` has to add it")
-        } else {
-            // A peer without pools of its own serves those of the cluster, or those that somebody applies.
-            Ignored
-        };
-    }
-
     let is_in_peer_files = matches!(
         missing_section,
         "tls" | "command" | "driver" | "webhook" | "files" | "oidc" | "jwt"
@@ -115,6 +100,7 @@ fn severity(reference: &Reference, file: &FileFacts) -> Severity {
         ("tls" | "command", "acme") => Warning("this peer cannot order certificates"),
         ("tls", "webhook") => Warning("no alert can be sent"),
 
+        ("pool", _) => severity_of_missing_pool(referring_section, file),
         ("driver", _) => severity_of_missing_driver(reference, file),
         ("webhook", _) if file.has_cluster => Warning("another peer must have it"),
         ("webhook", _) => Warning("no alerts are sent to it"),
@@ -123,6 +109,26 @@ fn severity(reference: &Reference, file: &FileFacts) -> Severity {
         ("listener", _) if file.has_listeners => Warning("no request on this peer matches it"),
         ("listener", _) => Ignored,
         _ => Error,
+    }
+}
+
+/// Decides how to report a missing pool. Only a section outside the catalog, such as a listener, may name a pool that
+/// arrives later with another catalog.
+fn severity_of_missing_pool(referring_section: &str, file: &FileFacts) -> Severity {
+    let is_from_catalog = referring_section
+        .split('.')
+        .next()
+        .is_some_and(|top| PARTS.contains(&top));
+    let is_file_only_source_of_pools = file.follows_file && !file.has_cluster;
+
+    if is_from_catalog || is_file_only_source_of_pools {
+        Severity::Error
+    } else if file.has_pools {
+        // The file may have only the initial catalog, to which the pool can be added later.
+        Severity::Warning("`evenkeel apply` has to add it")
+    } else {
+        // A peer without pools of its own serves those of the cluster, or those that somebody applies.
+        Severity::Ignored
     }
 }
 

@@ -32,6 +32,7 @@ pub(super) fn find_skipped_sections(root: &DocumentTable) -> Vec<SkippedSection>
         for section in value.elements() {
             let name = section.as_table().and_then(|table| table.text("name"));
             let label = name.map_or_else(|| key.clone(), |name| format!("{key} {name:?}"));
+            // In a whole settings file, only listeners get here. Their warning is dropped if the peer has them already.
             let listener_name = if is_whole_settings {
                 name.map(str::to_owned)
             } else {

@@ -45,28 +45,27 @@ pub(in crate::config) fn warn_of_sites(reader: &mut DocumentReader, peer: &PeerS
 
 /// Warns once if sites redirect to port 443, and this peer has HTTPS only at other ports.
 fn warn_of_https_port(reader: &mut DocumentReader, catalog: &Catalog, listeners: &[ListenerSettings]) {
-    let mut tls_ports = Vec::new();
-    let mut has_direct_http_listener = false;
-    for listener in listeners
+    let (https_listeners, plain_listeners): (Vec<&ListenerSettings>, Vec<_>) = listeners
         .iter()
         .filter(|listener| matches!(listener.protocol, Protocol::Http(_)))
-    {
-        // Behind a proxy, clients connect to the ports of that proxy.
-        let is_behind_proxy = !listener.trusted_proxies.is_empty();
-        if listener.tls.is_some() {
-            tls_ports.push(listener.address.port());
-        } else if !is_behind_proxy {
-            has_direct_http_listener = true;
-        }
+        .partition(|listener| listener.tls.is_some());
+
+    // Behind a proxy, clients connect to the ports of that proxy.
+    let has_direct_clients = plain_listeners
+        .iter()
+        .any(|listener| listener.trusted_proxies.is_empty());
+    if !has_direct_clients {
+        return;
     }
 
-    // Port 0 stands for any free port, which no site can name.
-    let Some(port) = tls_ports.iter().find(|port| **port != 0) else {
-        return;
-    };
-    if !has_direct_http_listener || tls_ports.contains(&443) {
+    let https_ports: Vec<u16> = https_listeners.iter().map(|listener| listener.address.port()).collect();
+    if https_ports.contains(&443) {
         return;
     }
+    // Port 0 stands for any free port, which no site can name.
+    let Some(port) = https_ports.iter().find(|port| **port != 0) else {
+        return;
+    };
 
     let redirects_to_443 = |route: &&Route| redirect_url(route).is_some_and(|url| url == "https://{host}{target}");
     let mut redirects = catalog.routes().iter().filter(redirects_to_443);

@@ -212,6 +212,16 @@ impl KernelAddress {
             return Err(HoldError::InterfaceDown(current.name.clone()));
         }
 
+        let hardware = self.open_interface_if_changed(current)?;
+        Ok(KernelObservation::Interface {
+            hardware,
+            has_address: entries_with_ip().any(|entry| entry.interface == current.index),
+        })
+    }
+
+    /// Opens `current` as `self.interface`, unless it is open already. Returns the hardware address from which this
+    /// peer sends frames, if it sends any.
+    fn open_interface_if_changed(&mut self, current: &ListedInterface) -> Result<Option<HardwareAddress>, HoldError> {
         // If a command routes the address, the peer sends no Ethernet frames to announce it.
         let ethernet = if self.settings.command.is_none() {
             Some(current.ethernet()?)
@@ -219,18 +229,15 @@ impl KernelAddress {
             None
         };
         let hardware = ethernet.map(|(hardware, _)| hardware);
+
         let is_unchanged = self
             .interface
             .as_ref()
             .is_some_and(|previous| previous.index == current.index && previous.hardware() == hardware);
         if !is_unchanged {
-            self.interface = Some(Interface::open(current.index, ip, ethernet)?);
+            self.interface = Some(Interface::open(current.index, self.settings.ip(), ethernet)?);
         }
-
-        Ok(KernelObservation::Interface {
-            hardware,
-            has_address: entries_with_ip().any(|entry| entry.interface == current.index),
-        })
+        Ok(hardware)
     }
 }
 

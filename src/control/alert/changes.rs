@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use evenkeel_cluster::catalog::{AlertChange, ManagedAlert, ManagedAlerts};
 use evenkeel_core::model::bounds::{ALERT_NAMES_MAX, ALERTS_MAX};
-use evenkeel_core::model::{Alert, AlertLevel, AlertSubject, Remedy, StableSort};
+use evenkeel_core::model::{Alert, AlertLevel, AlertSubject, ReceiverName, Remedy};
 
 use super::conditions::{AlertInputs, ObservedCondition, build_alert, evaluate_conditions};
 use super::current::refresh_active_alerts;
@@ -52,21 +52,23 @@ fn find_changes(
         .collect()
 }
 
-/// Returns the transitions without the raises that would exceed [`ALERTS_MAX`] alerts.
+/// Returns the transitions without the raises that would exceed [`ALERTS_MAX`] alerts. Critical alerts get the free
+/// slots first.
 fn limit_new_alerts(transitions: Vec<AlertTransition>, alerts: &ManagedAlerts) -> Vec<AlertTransition> {
-    let (mut raises, other_transitions): (Vec<_>, Vec<_>) = transitions
+    let (raises, other_transitions): (Vec<_>, Vec<_>) = transitions
         .into_iter()
         .partition(|transition| raised_subject(transition).is_some());
     let is_critical = |subject: &AlertSubject| subject.condition.level() == AlertLevel::Critical;
-    // Critical alerts come first.
-    raises.stable_sort_by_key(|raise| !raised_subject(raise).is_some_and(is_critical));
+    let (critical_raises, warning_raises): (Vec<_>, Vec<_>) = raises
+        .into_iter()
+        .partition(|raise| raised_subject(raise).is_some_and(is_critical));
 
     let mut accepted = other_transitions;
     let mut free_slots = ALERTS_MAX.saturating_sub(alerts.len());
-    for raise in raises {
+    for raise in critical_raises.into_iter().chain(warning_raises) {
         // An ended alert stays listed until all receivers know of its end. Raising it again needs no new slot.
-        let is_listed = raised_subject(&raise).is_some_and(|subject| alerts.contains_key(&subject.to_string()));
-        if is_listed {
+        let has_slot = raised_subject(&raise).is_some_and(|subject| alerts.contains_key(&subject.to_string()));
+        if has_slot {
             accepted.push(raise);
         } else if free_slots > 0 {
             free_slots -= 1;
@@ -128,14 +130,14 @@ fn catalog_changes(transition: AlertTransition, inputs: &AlertInputs<'_>) -> Vec
 
 /// Returns the changes that end an alert: one replaces its summary, and one clears it.
 fn changes_to_clear(name: String, begun: u64, inputs: &AlertInputs<'_>) -> Vec<AlertChange> {
-    let Some(ManagedAlert { alert, untold, .. }) = inputs.managed.alerts.get(&name) else {
+    let Some(managed) = inputs.managed.alerts.get(&name) else {
         return Vec::new();
     };
 
-    // Messages about the end have the last text, which must not describe an active problem.
+    // The notification about the end shows the summary. So the summary has to say "is up again", not "is down".
     let ended = Alert {
-        summary: summarize_end(alert),
-        ..alert.clone()
+        summary: summarize_end(&managed.alert),
+        ..managed.alert.clone()
     };
     let update_summary = AlertChange::Change {
         name: name.clone(),
@@ -144,19 +146,21 @@ fn changes_to_clear(name: String, begun: u64, inputs: &AlertInputs<'_>) -> Vec<A
         notify: Vec::new(),
     };
 
-    // For a removed pool, the settings return the receivers of the whole cluster, which may be the wrong ones. So only
-    // the pending receivers are named. Receivers that already know the alert are notified in any case.
-    let is_pool_removed = alert
-        .subject
-        .pool
-        .as_ref()
-        .is_some_and(|pool| inputs.catalog.pool(pool).is_none());
-    let notify = if is_pool_removed {
-        untold.clone()
-    } else {
-        inputs.catalog.alerts(alert.subject.pool.as_ref()).notify.clone()
-    };
+    let notify = receivers_of_end(managed, inputs);
     vec![update_summary, AlertChange::Clear { notify, name, begun }]
+}
+
+/// Returns the receivers to notify of the end of an alert. [`ManagedAlert::end`] adds all that already know the alert.
+fn receivers_of_end(managed: &ManagedAlert, inputs: &AlertInputs<'_>) -> Vec<ReceiverName> {
+    let pool = managed.alert.subject.pool.as_ref();
+    let is_pool_removed = pool.is_some_and(|pool| inputs.catalog.pool(pool).is_none());
+    if is_pool_removed {
+        // `catalog.alerts` would fall back to the receivers of the whole cluster, which may be unrelated to this pool.
+        // `untold` has the receivers that still wait for a notification about this alert.
+        managed.untold.clone()
+    } else {
+        inputs.catalog.alerts(pool).notify.clone()
+    }
 }
 
 /// Returns whether an active alert has become so much worse that its receivers need another notification: no earlier

@@ -214,23 +214,15 @@ impl AlertHandle {
         let mut report = PeerStatusReport::new(&view, traffic.count(&view), history_failing, (self.writer_pools)());
 
         let problems = (self.problems)();
-        let problems_with = |code: ProblemCode| problems.iter().filter(move |problem| problem.code == code);
-
-        // Reports are too rare for the leader to tell how long a discovery source has failed. So this peer reports a
-        // source only after it has failed for `down_for`.
-        let down_for = state.load().applied.catalog.alerts(None).down_for;
-        let has_failed_long_enough =
-            |since_ms| Duration::from_millis(sys::wall_now_ms().saturating_sub(since_ms)) >= down_for;
-        let failing = problems_with(ProblemCode::DiscoveryFailing)
-            .find(|problem| problem.since_ms.is_some_and(has_failed_long_enough));
-        report.failing_source = failing.map(Problem::summary);
-
+        report.failing_source = self.find_failing_source(&problems).map(Problem::summary);
         report.expiring_certificates = self.certificates.expiring(sys::wall_now());
         if is_leader {
             // All peers know the same imported and late certificates, so only the leader reports them.
             let imported = self.context().tls.imported.expiring(sys::wall_now());
             report.expiring_certificates.extend(imported);
-            let late = problems_with(ProblemCode::CertificateLate);
+            let late = problems
+                .iter()
+                .filter(|problem| problem.code == ProblemCode::CertificateLate);
             report.late_certificates = late.map(|problem| (problem.name.clone(), problem.summary())).collect();
 
             report.alerts = self.current.list();
@@ -240,6 +232,18 @@ impl AlertHandle {
             report.alerts = active.map(|alert| alert.alert.clone()).collect();
         }
         report
+    }
+
+    /// Returns the problem of a discovery source that has failed for at least `down_for`. Each peer checks this time
+    /// itself, because reports are too rare for the leader to tell how long a source has failed.
+    fn find_failing_source<'a>(&self, problems: &'a [Problem]) -> Option<&'a Problem> {
+        let down_for = self.context().state.load().applied.catalog.alerts(None).down_for;
+        let has_failed_long_enough =
+            |since_ms| Duration::from_millis(sys::wall_now_ms().saturating_sub(since_ms)) >= down_for;
+        problems
+            .iter()
+            .filter(|problem| problem.code == ProblemCode::DiscoveryFailing)
+            .find(|problem| problem.since_ms.is_some_and(has_failed_long_enough))
     }
 
     /// Sends a notice for another peer, if this peer's file has the receiver.

@@ -6,11 +6,12 @@
 //! The alert about a missing leader is not in the catalog. The peers request it from the one that has raised it,
 //! because its file may not have the receiver.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_cluster::catalog::{AppliedCatalog, ManagedAlert, ManagedAlerts};
+use evenkeel_cluster::state::State;
 use evenkeel_core::model::{Alert, AlertCondition, Members, ReceiverName};
 use evenkeel_core::sys;
 use tokio::time::sleep_until;
@@ -97,9 +98,7 @@ impl KnownAlerts {
 pub(super) async fn repeat_alerts(handle: AlertHandle) {
     let mut states = handle.context().state.subscribe();
     let mut own_alerts = handle.own.subscribe();
-    // The alert about a missing leader that another peer has raised.
-    let mut no_leader_alert: Option<ManagedAlert> = None;
-    let mut by_receiver: BTreeMap<ReceiverName, KnownAlerts> = BTreeMap::new();
+    let mut repeater = Repeater::default();
     let mut send_at = sys::now() + REPEAT_EVERY;
 
     loop {
@@ -111,42 +110,76 @@ pub(super) async fn repeat_alerts(handle: AlertHandle) {
         let now = sys::now();
         let now_ms = sys::wall_now_ms();
         let state = Arc::clone(&states.borrow_and_update());
-        let committed = &state.applied;
-
         let receivers = handle.notifier.receivers_that_need_repeats();
+        let is_send_due = now >= send_at;
+
         if state.leader().is_some() || receivers.is_empty() {
-            no_leader_alert = None;
-        } else if now >= send_at
-            && let Some(alerts) = request_raised_alerts(&handle, &state.members).await
-        {
-            no_leader_alert = adopt_no_leader_alert(&alerts, no_leader_alert.as_ref(), committed, now_ms);
-        }
-
-        let mut alerts = committed
-            .managed()
-            .map(|managed| managed.alerts.clone())
-            .unwrap_or_default();
-        if let Some(alert) = &no_leader_alert {
-            alerts.insert(alert.alert.subject.to_string(), alert.clone());
-        }
-        alerts.extend(ManagedAlerts::clone(&own_alerts.borrow_and_update()));
-
-        by_receiver.retain(|receiver, _| receivers.contains(receiver));
-        for receiver in receivers {
-            let is_for_receiver = |alert: &ManagedAlert| gets_messages(&receiver, alert, committed, now_ms);
-            by_receiver
-                .entry(receiver.clone())
-                .or_default()
-                .update(&receiver, &alerts, is_for_receiver, now, now_ms);
+            repeater.no_leader_alert = None;
+        } else if is_send_due {
+            repeater.fetch_no_leader_alert(&handle, &state, now_ms).await;
         }
 
         // Each change is recorded at once, but messages are sent only at the interval.
-        if now < send_at {
-            continue;
+        let mut alerts = repeater.cluster_alerts(&state.applied);
+        alerts.extend(ManagedAlerts::clone(&own_alerts.borrow_and_update()));
+        repeater.record(&alerts, &receivers, &state.applied, now, now_ms);
+
+        if is_send_due {
+            send_at = now + REPEAT_EVERY;
+            repeater.send_to_all(&handle).await;
         }
-        send_at = now + REPEAT_EVERY;
-        for (receiver, known_alerts) in &by_receiver {
-            repeat_to_receiver(&handle, receiver, known_alerts).await;
+    }
+}
+
+/// The alerts that this peer repeats.
+#[derive(Default)]
+struct Repeater {
+    /// The alert about a missing leader that another peer has raised.
+    no_leader_alert: Option<ManagedAlert>,
+    by_receiver: BTreeMap<ReceiverName, KnownAlerts>,
+}
+
+impl Repeater {
+    /// Updates `no_leader_alert` from the peer that raises it. Without a response, the alert stays as it is.
+    async fn fetch_no_leader_alert(&mut self, handle: &AlertHandle, state: &State, now_ms: u64) {
+        if let Some(alerts) = request_raised_alerts(handle, &state.members).await {
+            let previous = self.no_leader_alert.as_ref();
+            self.no_leader_alert = adopt_no_leader_alert(&alerts, previous, &state.applied, now_ms);
+        }
+    }
+
+    /// Returns the alerts in the catalog, together with `no_leader_alert`.
+    fn cluster_alerts(&self, applied: &AppliedCatalog) -> ManagedAlerts {
+        let mut alerts = applied
+            .managed()
+            .map(|managed| managed.alerts.clone())
+            .unwrap_or_default();
+        if let Some(alert) = &self.no_leader_alert {
+            alerts.insert(alert.alert.subject.to_string(), alert.clone());
+        }
+        alerts
+    }
+
+    /// Records which of `alerts` to repeat to each of `receivers`, and forgets all other receivers.
+    fn record(
+        &mut self,
+        alerts: &ManagedAlerts,
+        receivers: &BTreeSet<ReceiverName>,
+        applied: &AppliedCatalog,
+        now: Instant,
+        now_ms: u64,
+    ) {
+        self.by_receiver.retain(|receiver, _| receivers.contains(receiver));
+        for receiver in receivers {
+            let is_for_receiver = |alert: &ManagedAlert| gets_messages(receiver, alert, applied, now_ms);
+            let known_alerts = self.by_receiver.entry(receiver.clone()).or_default();
+            known_alerts.update(receiver, alerts, is_for_receiver, now, now_ms);
+        }
+    }
+
+    async fn send_to_all(&self, handle: &AlertHandle) {
+        for (receiver, known_alerts) in &self.by_receiver {
+            repeat_to_receiver(handle, receiver, known_alerts).await;
         }
     }
 }

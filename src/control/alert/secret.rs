@@ -37,7 +37,7 @@ pub(super) struct Redactor {
     /// The secrets and their parts in lower case, the longest first.
     words: Vec<String>,
     /// Host names and addresses in lower case, the longest first. They may be short, so parts of words do not count.
-    places: Vec<String>,
+    hosts: Vec<String>,
 }
 
 impl Redactor {
@@ -61,16 +61,16 @@ impl Redactor {
         words.dedup();
         Self {
             words,
-            places: Vec::new(),
+            hosts: Vec::new(),
         }
     }
 
     /// Redacts this host name or address, too.
     pub(super) fn with_host(mut self, host: &str) -> Self {
         if !host.is_empty() {
-            self.places.push(host.to_ascii_lowercase());
+            self.hosts.push(host.to_ascii_lowercase());
         }
-        self.places.sort_unstable_by_key(|place| std::cmp::Reverse(place.len()));
+        self.hosts.sort_unstable_by_key(|host| std::cmp::Reverse(host.len()));
         self
     }
 
@@ -84,13 +84,7 @@ impl Redactor {
         while let Some(next_char) = text[position..].chars().next() {
             let rest = &lowercase[position..];
             let word = self.words.iter().find(|word| rest.starts_with(word.as_str()));
-            // A host matches only as a whole word: the host `chat` does not match in `chatter`.
-            let host = self.places.iter().find(|host| {
-                let Some(after) = rest.strip_prefix(host.as_str()) else {
-                    return false;
-                };
-                can_precede_host(&text[..position]) && !after.starts_with(char::is_alphanumeric)
-            });
+            let host = self.find_leading_host(&text[..position], rest);
 
             match word.or(host) {
                 Some(secret) => {
@@ -104,6 +98,16 @@ impl Redactor {
             }
         }
         redacted
+    }
+
+    /// Returns the host with which `rest` begins, as a whole word: the host `chat` does not match in `chatter`.
+    fn find_leading_host(&self, preceding_text: &str, rest: &str) -> Option<&String> {
+        self.hosts.iter().find(|host| {
+            let Some(following_text) = rest.strip_prefix(host.as_str()) else {
+                return false;
+            };
+            can_precede_host(preceding_text) && !following_text.starts_with(char::is_alphanumeric)
+        })
     }
 }
 

@@ -158,6 +158,38 @@ impl Held {
         };
         self.handover = Some((handover, now + CLOSE_FOR));
     }
+
+    /// Begins a handover once there has been a better holder for [`BETTER_FOR`]. A shutdown does not wait.
+    fn begin_handover_if_due(&mut self, to: &PeerId, cause: MoveCause, now: Instant) {
+        if cause != MoveCause::Shutdown {
+            let better_since = *self.better_since.get_or_insert(now);
+            if now < better_since + BETTER_FOR {
+                return;
+            }
+        }
+        self.begin_handover(to, cause, now);
+    }
+
+    /// Offers the address when that is due. Cancels the handover if this peer may no longer hand over, or if the next
+    /// holder is no longer able to take the address or has not taken it in time.
+    fn continue_handover(&mut self, address: IpAddr, around: &Surroundings<'_>) {
+        let Some((handover, pauses_at)) = &mut self.handover else {
+            return;
+        };
+        let now = around.now.at;
+
+        // New connections pause first, so that active requests finish before the address is offered.
+        let offers_at = *pauses_at + PAUSE_FOR;
+        handover.is_offered = now >= offers_at;
+
+        let next_holder = around.peers.successors(address).find(|(peer, _)| **peer == handover.to);
+        let has_time_left = now < offers_at + OFFER_FOR;
+        let can_succeed = next_holder.is_some_and(|(_, claim)| has_time_left || claim.holding.is_some());
+        if !around.may_hand_over || !can_succeed {
+            self.handover = None;
+            self.better_since = None;
+        }
+    }
 }
 
 impl AddressMachine {
@@ -279,35 +311,48 @@ impl AddressMachine {
     pub(super) fn on_observation(&mut self, observation: KernelObservation, now: Now) {
         match observation {
             KernelObservation::Interface { hardware, has_address } => {
-                let is_first_inspection = self.interface.is_none();
-                let has_interface_changed = self.interface != Some(Ok(hardware));
-                self.interface = Some(Ok(hardware));
-
-                let is_left_by_earlier_process = is_first_inspection && has_address;
-                if is_left_by_earlier_process {
-                    self.stage = Stage::Held(Held::inherit(now));
-                    self.term = 1;
-                } else if let Stage::Held(held) = &mut self.stage {
-                    held.is_contested |= has_interface_changed;
-                }
+                self.on_working_interface(hardware, has_address, now);
             }
             KernelObservation::NoInterface(obstacle) => self.interface = Some(Err(obstacle)),
             KernelObservation::Failed(obstacle) => self.failure = Some((obstacle, now.at)),
-            KernelObservation::Frame(FrameSighting { from, priority }) => {
-                // Only peers put a priority into their frames. Any other sender is a stranger.
-                match priority {
-                    Some(priority) => self.announced = Some((priority, now.at)),
-                    None => self.stranger = Some((from, now.at)),
-                }
-                if let Stage::Held(held) = &mut self.stage {
-                    held.announces_until = now.at + ANNOUNCE_FOR;
-                    // Reply to a peer at once, to end the conflict. A stranger may answer each announcement, so an
-                    // immediate reply to a stranger could start an endless exchange.
-                    if priority.is_some() {
-                        held.announced = None;
-                    }
-                }
-            }
+            // Only peers put a priority into their frames. Any other sender is a stranger.
+            KernelObservation::Frame(FrameSighting { from, priority }) => match priority {
+                Some(priority) => self.on_frame_of_peer(priority, now.at),
+                None => self.on_frame_of_stranger(from, now.at),
+            },
+        }
+    }
+
+    /// Records that the interface works, and inherits the address if an earlier process has left it there.
+    fn on_working_interface(&mut self, hardware: Option<HardwareAddress>, has_address: bool, now: Now) {
+        let is_first_inspection = self.interface.is_none();
+        let has_interface_changed = self.interface != Some(Ok(hardware));
+        self.interface = Some(Ok(hardware));
+
+        let is_left_by_earlier_process = is_first_inspection && has_address;
+        if is_left_by_earlier_process {
+            self.stage = Stage::Held(Held::inherit(now));
+            self.term = 1;
+        } else if let Stage::Held(held) = &mut self.stage {
+            held.is_contested |= has_interface_changed;
+        }
+    }
+
+    /// Records that another peer announces the address. A holder replies at once, to end the conflict.
+    fn on_frame_of_peer(&mut self, priority: Priority, now: Instant) {
+        self.announced = Some((priority, now));
+        if let Stage::Held(held) = &mut self.stage {
+            held.announces_until = now + ANNOUNCE_FOR;
+            held.announced = None;
+        }
+    }
+
+    /// Records that a machine outside the cluster has the address. A holder replies only at the usual interval: the
+    /// stranger may answer each announcement, so an immediate reply could start an endless exchange.
+    fn on_frame_of_stranger(&mut self, from: HardwareAddress, now: Instant) {
+        self.stranger = Some((from, now));
+        if let Stage::Held(held) = &mut self.stage {
+            held.announces_until = now + ANNOUNCE_FOR;
         }
     }
 
@@ -399,7 +444,6 @@ impl AddressMachine {
     /// Waits until the holder offers the address, an unreachable holder is less fit than this peer, or probes show that
     /// the address is free. Returns the reason to take the address now; `None` to keep waiting.
     fn wait_for_turn(&mut self, around: &Surroundings<'_>, effects: &mut Effects) -> Option<MoveCause> {
-        let address = self.ip();
         let peers = &around.peers;
         let now = around.now.at;
         let can_take = self.claim().usable_pools.is_some() && !self.is_routing;
@@ -413,13 +457,7 @@ impl AddressMachine {
             return Some(cause);
         }
 
-        let has_reported_holder = peers.other_claims(address).any(|(_, claim)| claim.holding.is_some());
-
-        // A holder whose announcements arrive, but not its reports, is cut off and cannot hand the address over. Such a
-        // holder releases the address when a fitter peer announces it.
-        let own_fitness = self.claim().priority(peers.own).fitness;
-        let is_fitter = self.announced.is_some_and(|(holder, _)| holder.fitness < own_fitness);
-        if can_take && !has_reported_holder && is_fitter {
+        if can_take && self.is_fitter_than_cut_off_holder(peers) {
             let has_waited_enough = self.wait_as_fitter_peer(peers, now);
             if has_waited_enough {
                 return Some(MoveCause::Nodes);
@@ -428,24 +466,46 @@ impl AddressMachine {
             self.fitter_since = None;
         }
 
-        if has_reported_holder || self.announced.is_some() {
+        self.update_waiting_stage(around);
+        self.probe_free_address(can_take, around, effects)
+    }
+
+    /// Returns true if the holder is cut off and less fit than this peer. The announcements of such a holder arrive,
+    /// but not its reports, so it cannot hand the address over. That holder releases the address when a fitter peer
+    /// announces the address.
+    fn is_fitter_than_cut_off_holder(&self, peers: &LivingPeers<'_>) -> bool {
+        let own_fitness = self.claim().priority(peers.own).fitness;
+        let is_fitter = self.announced.is_some_and(|(holder, _)| holder.fitness < own_fitness);
+        is_fitter && !self.has_reported_holder(peers)
+    }
+
+    /// Returns true if another peer says in its report that it holds the address.
+    fn has_reported_holder(&self, peers: &LivingPeers<'_>) -> bool {
+        peers.other_claims(self.ip()).any(|(_, claim)| claim.holding.is_some())
+    }
+
+    /// Sets the stage of a peer without the address: `Standby` if another peer holds the address, otherwise `Free`.
+    fn update_waiting_stage(&mut self, around: &Surroundings<'_>) {
+        if self.has_reported_holder(&around.peers) || self.announced.is_some() {
             self.stage = Stage::Standby;
             // Before the holder was known, an answer from its kernel may have been taken for that of a stranger.
             self.stranger = None;
-            return None;
+            return;
         }
+
+        // Just after its start, this peer may not have heard of the holder yet.
         if around.is_starting && matches!(self.stage, Stage::Listening) {
-            return None;
+            return;
         }
 
         if !matches!(self.stage, Stage::Free { .. }) {
+            let now = around.now.at;
             self.stage = Stage::Free {
                 since: now,
                 probes: 0,
                 probed: now,
             };
         }
-        self.probe_free_address(can_take, around, effects)
     }
 
     /// Returns the latest term among that of this peer and those in the reports of others.
@@ -523,48 +583,20 @@ impl AddressMachine {
     fn hand_over(&mut self, around: &Surroundings<'_>) {
         let own_claim = self.claim();
         let peers = &around.peers;
-        let now = around.now.at;
         let Stage::Held(held) = &mut self.stage else { return };
         held.has_successor = peers.successors(own_claim.address).next().is_some();
 
-        if let Some((handover, pauses_at)) = &mut held.handover {
-            // New connections pause first, so that active requests finish before the address is offered.
-            let offers_at = *pauses_at + PAUSE_FOR;
-            handover.is_offered = now >= offers_at;
-
-            let next_holder = peers
-                .successors(own_claim.address)
-                .find(|(peer, _)| **peer == handover.to);
-            let has_offer_expired = now >= offers_at + OFFER_FOR;
-            let has_failed = match next_holder {
-                Some((_, claim)) => has_offer_expired && claim.holding.is_none(),
-                None => true,
-            };
-            if !around.may_hand_over || has_failed {
-                held.handover = None;
-                held.better_since = None;
-            }
+        if held.handover.is_some() {
+            held.continue_handover(own_claim.address, around);
             return;
         }
 
         let may_begin = around.may_hand_over && !self.is_routing;
-        let successor = if may_begin {
-            peers.choose_successor(&own_claim)
+        if may_begin && let Some((to, cause)) = peers.choose_successor(&own_claim) {
+            held.begin_handover_if_due(to, cause, around.now.at);
         } else {
-            None
-        };
-        let Some((to, cause)) = successor else {
             held.better_since = None;
-            return;
-        };
-
-        if cause != MoveCause::Shutdown {
-            let better_since = *held.better_since.get_or_insert(now);
-            if now < better_since + BETTER_FOR {
-                return;
-            }
         }
-        held.begin_handover(to, cause, now);
     }
 
     /// Renews the address, and keeps the network sending its clients to this machine.

@@ -183,34 +183,30 @@ impl PeerMachine {
         for index in 0..self.addresses.len() {
             // Build the report again for each address, so that it includes the decisions about the previous addresses.
             let own_report = self.report();
-            let machine = &mut self.addresses[index];
-
-            let waits_for_restarts = machine.has_command();
-            let silence_max = |report: &AddressReport| {
-                if report.is_restarting && waits_for_restarts {
-                    RESTART_SILENCE_MAX
-                } else {
-                    SILENCE_MAX
-                }
-            };
-            let mut sharing_peers = self
-                .peers
-                .values()
-                .filter(|(report, _)| report.claim(machine.ip()).is_some())
-                .peekable();
-            let is_address_shared = sharing_peers.peek().is_some();
-            let are_reports_recent = sharing_peers.all(|(_, heard_at)| now.at < *heard_at + LATE_AFTER);
+            let machine = &self.addresses[index];
+            let silence_max = |report: &AddressReport| allowed_silence(report, machine);
 
             let surroundings = Surroundings {
-                is_heard: is_address_shared && are_reports_recent,
+                is_heard: self.hears_all_sharing_peers(machine.ip(), now.at),
                 peers: living_peers(&self.own, &own_report, &self.peers, silence_max, now.at),
                 is_starting: now.at < self.takes_from,
                 may_hand_over: phase == PeerPhase::Running,
                 now,
             };
-            machine.advance(&surroundings, &mut effects);
+            self.addresses[index].advance(&surroundings, &mut effects);
         }
         effects
+    }
+
+    /// Returns true if other peers share `address`, and the reports of all of them are recent.
+    fn hears_all_sharing_peers(&self, address: IpAddr, now: Instant) -> bool {
+        let oldest_report_at = self
+            .peers
+            .values()
+            .filter(|(report, _)| report.claim(address).is_some())
+            .map(|(_, heard_at)| *heard_at)
+            .min();
+        oldest_report_at.is_some_and(|heard_at| now < heard_at + LATE_AFTER)
     }
 
     /// Returns the steps that the handovers in progress need from the listeners.
@@ -264,5 +260,14 @@ fn living_peers<'a>(
             .map(|(peer, (report, _))| (peer, report))
             .chain([(own, own_report)])
             .collect(),
+    }
+}
+
+/// Returns how long after its `last_report` a peer counts as alive, for the address of `machine`.
+fn allowed_silence(last_report: &AddressReport, machine: &AddressMachine) -> Duration {
+    if last_report.is_restarting && machine.has_command() {
+        RESTART_SILENCE_MAX
+    } else {
+        SILENCE_MAX
     }
 }

@@ -292,53 +292,52 @@ fn evaluate_nodes(
     inputs: &AlertInputs<'_>,
     observed: &mut Vec<ObservedCondition>,
 ) {
-    let name = &pool.settings().name;
-    let pool_condition = |condition, affected| ObservedCondition {
-        subject: AlertSubject {
-            condition,
-            pool: Some(name.clone()),
-            region: None,
-        },
-        affected,
-        value: None,
-        is_over: true,
-        lasts: policy.down_for,
-    };
+    let enabled_nodes = || pool.nodes.iter().filter(|node| is_enabled(node));
+    let has_enabled_nodes = enabled_nodes().next().is_some();
+    let are_all_down = has_enabled_nodes && enabled_nodes().all(|node| node.state.verdict == Verdict::Down);
 
-    let mut enabled = pool.nodes.iter().filter(|node| is_enabled(node)).peekable();
-    let has_enabled_nodes = enabled.peek().is_some();
-    let are_all_down = has_enabled_nodes && enabled.all(|node| node.state.verdict == Verdict::Down);
     if are_all_down {
-        observed.push(pool_condition(AlertCondition::PoolDown, String::new()));
+        observed.push(pool_condition(pool, AlertCondition::PoolDown, policy.down_for));
     } else if let Some(timeout) = first_start_timeout(pool) {
         // The pool has no node yet. Scaling gets time to start the first node before an alert is raised.
         let lasts = policy.down_for.max(timeout);
-        observed.push(ObservedCondition {
-            lasts,
-            ..pool_condition(AlertCondition::PoolDown, String::new())
-        });
+        observed.push(pool_condition(pool, AlertCondition::PoolDown, lasts));
     }
 
     if has_enabled_nodes && lacks_primary(pool) {
-        // If all nodes are down or several accept writes, other alerts report that. Then `is_over: false` raises no new
-        // alert, but keeps an active alert from ending before there is a primary again.
-        let is_explained = are_all_down || !pool.rival_primaries().is_empty();
-        let is_over = !is_explained && needs_primary(pool, inputs);
+        // If another alert reports the cause, `is_over` is false. That raises no new alert, but keeps an active alert
+        // from ending before there is a primary again.
+        let has_alert_for_cause = are_all_down || !pool.rival_primaries().is_empty();
         observed.push(ObservedCondition {
-            is_over,
-            ..pool_condition(AlertCondition::NoPrimary, String::new())
+            is_over: !has_alert_for_cause && needs_primary(pool, inputs),
+            ..pool_condition(pool, AlertCondition::NoPrimary, policy.down_for)
         });
     }
 
-    for node in pool.nodes.iter().filter(|node| is_enabled(node)) {
+    for node in enabled_nodes() {
         evaluate_node(pool, node, policy, inputs, observed);
     }
 
     for node in pool.rival_primaries() {
-        observed.push(pool_condition(
-            AlertCondition::RivalPrimaries,
-            node.settings().id.to_string(),
-        ));
+        observed.push(ObservedCondition {
+            affected: node.settings().id.to_string(),
+            ..pool_condition(pool, AlertCondition::RivalPrimaries, policy.down_for)
+        });
+    }
+}
+
+/// Returns a condition of a whole pool that raises an alert once it has held for `lasts`.
+fn pool_condition(pool: &PoolView, condition: AlertCondition, lasts: Duration) -> ObservedCondition {
+    ObservedCondition {
+        subject: AlertSubject {
+            condition,
+            pool: Some(pool.settings().name.clone()),
+            region: None,
+        },
+        affected: String::new(),
+        value: None,
+        is_over: true,
+        lasts,
     }
 }
 
@@ -350,13 +349,13 @@ fn evaluate_node(
     inputs: &AlertInputs<'_>,
     observed: &mut Vec<ObservedCondition>,
 ) {
-    let subject = |condition| AlertSubject {
+    let subject_for = |condition| AlertSubject {
         condition,
         pool: Some(pool.settings().name.clone()),
         region: node.settings().region.clone(),
     };
     let down = |affected| ObservedCondition {
-        subject: subject(AlertCondition::NodeDown),
+        subject: subject_for(AlertCondition::NodeDown),
         affected,
         value: None,
         is_over: true,
@@ -381,17 +380,19 @@ fn evaluate_node(
         let Some((value, position)) = (rule.measure)(node, policy, inputs) else {
             continue;
         };
-        let subject = subject(rule.condition);
+        let subject = subject_for(rule.condition);
         // A value near its limit only keeps an alert active, and only an alert that is about this node.
-        if position != LimitPosition::Near || is_affected(node, &subject, inputs) {
-            observed.push(ObservedCondition {
-                subject,
-                affected: node.settings().id.to_string(),
-                value: (position != LimitPosition::Unknown).then_some(value),
-                is_over: position == LimitPosition::Over,
-                lasts: (rule.lasts)(policy),
-            });
+        if position == LimitPosition::Near && !is_affected(node, &subject, inputs) {
+            continue;
         }
+
+        observed.push(ObservedCondition {
+            subject,
+            affected: node.settings().id.to_string(),
+            value: (position != LimitPosition::Unknown).then_some(value),
+            is_over: position == LimitPosition::Over,
+            lasts: (rule.lasts)(policy),
+        });
     }
 }
 
@@ -471,20 +472,8 @@ pub(super) fn error_shares<'a>(
     pool: &PoolView,
     pool_traffic: &'a PoolTraffic,
 ) -> BTreeMap<Option<&'a RegionName>, ErrorShare> {
-    let has_node_in =
-        |region: Option<&RegionName>| pool.nodes.iter().any(|node| node.settings().region.as_ref() == region);
-    let has_node_without_region = has_node_in(None);
-    let mut by_region: BTreeMap<Option<&RegionName>, Traffic> = BTreeMap::new();
-    for (region, traffic) in &pool_traffic.regions {
-        // Peers report the traffic of nodes without a region under the region of the first living peer, which can
-        // change. So traffic in a region where the pool has no node belongs to the nodes without a region.
-        let stands_for_no_region = has_node_without_region && !has_node_in(Some(region));
-        let region = if stands_for_no_region { None } else { Some(region) };
-        *by_region.entry(region).or_default() += *traffic;
-    }
-
     let mut shares = BTreeMap::new();
-    for (region, traffic) in by_region {
+    for (region, traffic) in traffic_by_region(pool, pool_traffic) {
         if traffic.errors >= ERRORS_MIN {
             let share = ErrorShare {
                 percent: traffic.error_percent(),
@@ -494,22 +483,49 @@ pub(super) fn error_shares<'a>(
         }
     }
 
-    // Clients that no node could take got an error too, but that error belongs to no particular region.
-    let tries = pool_traffic.regions.values().map(|traffic| traffic.tries).sum::<u64>() + pool_traffic.turned_away;
-    let rejected = Traffic {
-        tries,
-        errors: pool_traffic.turned_away,
-    };
-    let percent = rejected.error_percent();
-    if rejected.errors >= ERRORS_MIN && shares.get(&None).is_none_or(|share| share.percent < percent) {
-        let share = ErrorShare {
-            percent,
-            are_rejections: true,
-        };
-        shares.insert(None, share);
+    if let Some(rejections) = rejection_share(pool_traffic) {
+        let errors_without_region = shares.get(&None);
+        if errors_without_region.is_none_or(|errors| errors.percent < rejections.percent) {
+            shares.insert(None, rejections);
+        }
     }
 
     shares
+}
+
+/// Returns the traffic of a pool by the region of its nodes. The key `None` is for nodes without a region.
+fn traffic_by_region<'a>(pool: &PoolView, pool_traffic: &'a PoolTraffic) -> BTreeMap<Option<&'a RegionName>, Traffic> {
+    let has_node_in =
+        |region: Option<&RegionName>| pool.nodes.iter().any(|node| node.settings().region.as_ref() == region);
+    let has_node_without_region = has_node_in(None);
+
+    let mut by_region: BTreeMap<Option<&RegionName>, Traffic> = BTreeMap::new();
+    for (region, traffic) in &pool_traffic.regions {
+        // Peers report the traffic of nodes without a region under the region of the first living peer, which can
+        // change. So traffic in a region where the pool has no node belongs to the nodes without a region.
+        let stands_for_no_region = has_node_without_region && !has_node_in(Some(region));
+        let region = if stands_for_no_region { None } else { Some(region) };
+        *by_region.entry(region).or_default() += *traffic;
+    }
+    by_region
+}
+
+/// Returns the share of clients that no node could take, if there are at least `ERRORS_MIN` such clients.
+fn rejection_share(pool_traffic: &PoolTraffic) -> Option<ErrorShare> {
+    let rejected = pool_traffic.turned_away;
+    if rejected < ERRORS_MIN {
+        return None;
+    }
+
+    let forwarded: u64 = pool_traffic.regions.values().map(|traffic| traffic.tries).sum();
+    let total = Traffic {
+        tries: forwarded + rejected,
+        errors: rejected,
+    };
+    Some(ErrorShare {
+        percent: total.error_percent(),
+        are_rejections: true,
+    })
 }
 
 /// Evaluates the conditions that do not belong to a pool.

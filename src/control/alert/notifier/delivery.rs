@@ -64,13 +64,7 @@ impl AlertRunner {
             ManagedAlerts::new()
         };
 
-        // Forget the receivers of alerts that are gone, and finished notifications that the alerts no longer require.
-        self.contacted.retain(|(name, begun, _)| {
-            let is_in = |alerts: &ManagedAlerts| alerts.get(name).is_some_and(|alert| alert.begun == *begun);
-            is_in(&cluster_alerts) || is_in(&self.own)
-        });
-        self.done
-            .retain(|due| is_still_due(&self.committed, due) || is_still_due(&self.own, due));
+        self.forget_outdated_deliveries(&cluster_alerts);
 
         let now_ms = sys::wall_now_ms();
         let alerts = cluster_alerts.iter().chain(&self.own);
@@ -78,15 +72,28 @@ impl AlertRunner {
             .flat_map(|(name, managed)| self.due_notifications(name, managed, now_ms))
             .collect();
 
-        // Earlier failures matter only for notifications that are still to be delivered.
+        self.forget_outdated_failures(&to_send);
+        for (due, notice) in to_send {
+            self.try_send(due, notice, step);
+        }
+    }
+
+    /// Forgets the receivers of alerts that are gone, and finished notifications that the alerts no longer require.
+    fn forget_outdated_deliveries(&mut self, cluster_alerts: &ManagedAlerts) {
+        self.contacted.retain(|(name, begun, _)| {
+            let is_in = |alerts: &ManagedAlerts| alerts.get(name).is_some_and(|alert| alert.begun == *begun);
+            is_in(cluster_alerts) || is_in(&self.own)
+        });
+        self.done
+            .retain(|due| is_still_due(&self.committed, due) || is_still_due(&self.own, due));
+    }
+
+    /// Keeps the retry timers and failed senders only for notifications that are in `to_send` or on their way.
+    fn forget_outdated_failures(&mut self, to_send: &[(DueNotification, Notice)]) {
         let undelivered: Vec<&DueNotification> = to_send.iter().map(|(due, _)| due).chain(&self.on_their_way).collect();
         self.tries.retain(|tried, _| undelivered.contains(&tried));
         self.failed_senders
             .retain(|receiver, _| undelivered.iter().any(|due| due.receiver == *receiver));
-
-        for (due, notice) in to_send {
-            self.try_send(due, notice, step);
-        }
     }
 
     /// Returns the notifications about an alert that are to be sent, and are not on their way yet.

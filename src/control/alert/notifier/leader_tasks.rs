@@ -214,6 +214,16 @@ async fn start_remedy(failover: FailoverHandle, remedy: Remedy, alert: Alert) ->
         evidence,
     };
 
+    operate_with_retries(&failover, &operation, &alert).await
+}
+
+/// Requests the operation, and retries for as long as the region is busy and the alert still needs the operation.
+/// Returns a description of the plan, or the reason for the last refusal.
+async fn operate_with_retries(
+    failover: &FailoverHandle,
+    operation: &ManualOperation,
+    alert: &Alert,
+) -> Result<String, String> {
     loop {
         let refused = match failover.operate(operation.clone()).await {
             OperationResponse::Planned { plan_id, node, .. } => return Ok(format!("plan {plan_id} of node {node}")),
@@ -221,13 +231,13 @@ async fn start_remedy(failover: FailoverHandle, remedy: Remedy, alert: Alert) ->
             OperationResponse::Refused(refused) => refused,
         };
 
-        let is_needed = || {
-            catalog
+        let should_retry = refused.is_region_busy()
+            && failover
+                .catalog()
                 .applied()
                 .managed()
-                .is_some_and(|managed| is_still_needed(&operation.what, &alert, managed))
-        };
-        if !refused.is_region_busy() || !is_needed() {
+                .is_some_and(|managed| is_still_needed(&operation.what, alert, managed));
+        if !should_retry {
             return Err(refused.to_string());
         }
         sleep(RETRY_INTERVAL).await;

@@ -248,8 +248,9 @@ impl AlertRunner {
     }
 
     /// Returns whether this peer has to evaluate the conditions now. With many nodes that costs CPU time, so it is done
-    /// only as often as needed.
-    fn must_evaluate(&mut self, status: &ElectionStatus, now: Instant) -> bool {
+    /// only as often as needed: a follower schedules its next evaluation here, and a peer that cannot become the leader
+    /// discards its timers.
+    fn advance_evaluation_schedule(&mut self, status: &ElectionStatus, now: Instant) -> bool {
         let own = &self.context.own.id;
         if let Some(leader_tasks) = &self.leader_tasks {
             return !leader_tasks.is_writing;
@@ -274,7 +275,8 @@ impl AlertRunner {
     fn start_evaluation(&mut self, step: &mut AlertStep) {
         let state = Arc::clone(&step.state);
         let now = step.now;
-        if !self.must_evaluate(&state.election, now) {
+        let is_due = self.advance_evaluation_schedule(&state.election, now);
+        if !is_due {
             return;
         }
 
@@ -297,12 +299,8 @@ impl AlertRunner {
             return;
         }
 
-        let waiting_since = self
-            .leader_tasks
-            .as_ref()
-            .map_or(self.started_at, |leader| leader.since);
         // Wait for the first checks of the nodes, but only for a while: some nodes can never be checked.
-        if !view.is_settled(now.saturating_duration_since(waiting_since)) {
+        if !view.is_settled(self.time_waited_for_checks(now)) {
             return;
         }
 
@@ -338,6 +336,15 @@ impl AlertRunner {
                 term,
             }))
         });
+    }
+
+    /// Returns the time since this peer became the leader, or since its start if it does not lead.
+    fn time_waited_for_checks(&self, now: Instant) -> Duration {
+        let since = match &self.leader_tasks {
+            Some(leader) => leader.since,
+            None => self.started_at,
+        };
+        now.saturating_duration_since(since)
     }
 
     fn apply_evaluation(&mut self, evaluated: Evaluated, step: &mut AlertStep) {

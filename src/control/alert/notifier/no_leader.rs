@@ -23,7 +23,6 @@ impl AlertRunner {
     /// Only the living peer with the lowest id raises it. The alert cannot be committed to the catalog, so it is kept
     /// in `self.own`, which is saved for the next start.
     pub(super) fn update_no_leader_alert(&mut self, state: &State, now: Instant) {
-        let name = AlertCondition::NoLeader.name();
         let now_ms = sys::wall_now_ms();
 
         // A leader that only other peers can reach counts too.
@@ -32,30 +31,13 @@ impl AlertRunner {
             self.led_at = now;
         }
 
-        let is_responsible = state.members.first().id == self.context.own.id;
-        let ever_had_leader = state.applied.revision().is_some();
-        let is_leaderless_for_long = now.saturating_duration_since(self.led_at) >= LEADERLESS_AFTER;
-        let should_raise = !has_leader && ever_had_leader && is_leaderless_for_long && is_responsible;
-
         let previous_alerts = self.own.clone();
         self.record_sent_notifications_of_own_alerts();
 
-        let active_alert = self.own.get_mut(name).filter(|alert| alert.cleared_ms.is_none());
-        match active_alert {
-            Some(alert) if has_leader => {
-                let receivers = possibly_notified(&self.contacted, name, alert);
-                alert.record_notified(&receivers);
-                end_alert(alert, &state.applied, now_ms);
-            }
-            // There is still no leader. Refresh the alert, because more peers may be unreachable now.
-            Some(alert) => alert.alert = no_leader_alert(state, now),
-            None if should_raise => {
-                let notify = &state.applied.catalog.alerts(None).notify;
-                if let Some(alert) = begin_alert(&no_leader_alert(state, now), self.own.get(name), notify, now_ms) {
-                    self.own.insert(name.to_owned(), alert);
-                }
-            }
-            _ => {}
+        if has_leader {
+            self.end_no_leader_alert(&state.applied, now_ms);
+        } else {
+            self.raise_or_refresh_no_leader_alert(state, now, now_ms);
         }
 
         // An alert that has ended stays until all receivers are notified.
@@ -63,6 +45,39 @@ impl AlertRunner {
             .retain(|_, alert| alert.cleared_ms.is_none() || !alert.untold.is_empty());
         if self.own != previous_alerts {
             self.handle.own.send_replace(Arc::new(self.own.clone()));
+        }
+    }
+
+    /// Ends the alert if it is active.
+    fn end_no_leader_alert(&mut self, applied: &AppliedCatalog, now_ms: u64) {
+        let name = AlertCondition::NoLeader.name();
+        if let Some(alert) = self.own.get_mut(name)
+            && alert.cleared_ms.is_none()
+        {
+            let receivers = possibly_notified(&self.contacted, name, alert);
+            alert.record_notified(&receivers);
+            end_alert(alert, applied, now_ms);
+        }
+    }
+
+    /// Refreshes an active alert, because more peers may be unreachable now. Otherwise raises the alert if it is due.
+    fn raise_or_refresh_no_leader_alert(&mut self, state: &State, now: Instant, now_ms: u64) {
+        let name = AlertCondition::NoLeader.name();
+        if let Some(alert) = self.own.get_mut(name)
+            && alert.cleared_ms.is_none()
+        {
+            alert.alert = no_leader_alert(state, now);
+            return;
+        }
+
+        let is_responsible = state.members.first().id == self.context.own.id;
+        let ever_had_leader = state.applied.revision().is_some();
+        let is_leaderless_for_long = now.saturating_duration_since(self.led_at) >= LEADERLESS_AFTER;
+        if is_responsible && ever_had_leader && is_leaderless_for_long {
+            let notify = &state.applied.catalog.alerts(None).notify;
+            if let Some(alert) = begin_alert(&no_leader_alert(state, now), self.own.get(name), notify, now_ms) {
+                self.own.insert(name.to_owned(), alert);
+            }
         }
     }
 

@@ -46,24 +46,50 @@ pub(super) async fn deliver_notice(
     };
 
     for sender in list_senders(&members, last_failed_sender) {
-        let sent = if sender == members.own().id {
-            if !handle.notifier.has(receiver) {
-                continue;
-            }
-            handle.notifier.notify(receiver, &request.notice).await
+        let attempt = if sender == members.own().id {
+            send_from_this_peer(handle, &request).await
         } else {
-            let Some(link) = &handle.context().link else { continue };
-            match link.call(&sender, &request, REMOTE_DELIVERY_TIMEOUT).await {
-                Ok(NoticeOutcome::Taken) => Ok(()),
-                Ok(NoticeOutcome::Refused(why)) => Err(format!("peer {sender}: {why}")),
-                // The peer may have sent the notice, so asking the next peer now could send it twice.
-                Err(error) if !error.had_no_effect() => Err(format!("peer {sender}: {error}")),
-                Ok(NoticeOutcome::NotHere | NoticeOutcome::Answered(_)) | Err(_) => continue,
-            }
+            send_through_peer(handle, &sender, &request).await
         };
-        return sent.map_err(|why| DeliveryError::Failed { sender, why });
+        match attempt {
+            Attempt::Delivered => return Ok(()),
+            Attempt::Failed(why) => return Err(DeliveryError::Failed { sender, why }),
+            Attempt::TryNextPeer => {}
+        }
     }
     Err(DeliveryError::UnknownReceiver)
+}
+
+/// The result of asking one peer to send a notice.
+enum Attempt {
+    Delivered,
+    Failed(String),
+    /// The peer is unreachable, or its file does not have the receiver.
+    TryNextPeer,
+}
+
+async fn send_from_this_peer(handle: &AlertHandle, request: &NoticeRequest) -> Attempt {
+    if !handle.notifier.has(&request.receiver) {
+        return Attempt::TryNextPeer;
+    }
+    match handle.notifier.notify(&request.receiver, &request.notice).await {
+        Ok(()) => Attempt::Delivered,
+        Err(why) => Attempt::Failed(why),
+    }
+}
+
+async fn send_through_peer(handle: &AlertHandle, sender: &PeerId, request: &NoticeRequest) -> Attempt {
+    let Some(link) = &handle.context().link else {
+        return Attempt::TryNextPeer;
+    };
+    match link.call(sender, request, REMOTE_DELIVERY_TIMEOUT).await {
+        Ok(NoticeOutcome::Taken) => Attempt::Delivered,
+        Ok(NoticeOutcome::Refused(why)) => Attempt::Failed(format!("peer {sender}: {why}")),
+        Ok(NoticeOutcome::NotHere | NoticeOutcome::Answered(_)) => Attempt::TryNextPeer,
+        Err(error) if error.had_no_effect() => Attempt::TryNextPeer,
+        // The peer may have sent the notice, so asking the next peer now could send it twice.
+        Err(error) => Attempt::Failed(format!("peer {sender}: {error}")),
+    }
 }
 
 /// Returns all living peers in the order in which they are asked to send a notification: this peer, those in other

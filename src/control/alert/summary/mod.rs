@@ -367,12 +367,7 @@ fn explain_rejections(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> Strin
         queue, queue_timeout, ..
     } = view.settings().as_ref();
 
-    let mut nodes = enabled_nodes(subject, inputs);
-    let are_full = match (nodes.next(), nodes.next()) {
-        (Some(only), None) => format!("its only node {} has reached `max_connections`", only.settings().id),
-        _ => "all of its nodes that may serve these requests have reached `max_connections`".to_owned(),
-    };
-
+    let are_full = describe_full_nodes(subject, inputs);
     let queue_full_text = match queue {
         0 => format!("{are_full}, and it has no queue. Add nodes, or raise `max_connections` or `queue`."),
         _ => format!(
@@ -394,6 +389,20 @@ fn explain_rejections(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> Strin
         (rejections.queue_timeout, queue_timeout_text),
         (rejections.no_primary, no_primary_text.to_owned()),
     ];
+    describe_main_cause(explanations)
+}
+
+/// Says that the enabled nodes have reached `max_connections`. Names the node if there is only one.
+fn describe_full_nodes(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> String {
+    let nodes: Vec<&NodeView> = enabled_nodes(subject, inputs).collect();
+    match nodes[..] {
+        [only] => format!("its only node {} has reached `max_connections`", only.settings().id),
+        _ => "all of its nodes that may serve these requests have reached `max_connections`".to_owned(),
+    }
+}
+
+/// Describes the cause of the most rejections. Each explanation comes with the number of clients rejected for it.
+fn describe_main_cause(explanations: impl IntoIterator<Item = (u64, String)>) -> String {
     let mut causes: Vec<(u64, String)> = explanations.into_iter().filter(|(count, _)| *count > 0).collect();
     causes.stable_sort_by_key(|(count, _)| std::cmp::Reverse(*count));
     match &causes[..] {
