@@ -83,15 +83,9 @@ pub(super) fn warn_of_missing(reader: &mut DocumentReader, settings: &Settings, 
         sockets.push(("dns.listen".to_owned(), *address));
     }
 
-    // Only listeners and the DNS server count here, so the API and the cluster are added to `sockets` afterwards.
-    for floating in &peer.addresses {
-        if !sockets.iter().any(|(_, bound)| receives_at(bound.ip(), floating.ip())) {
-            let message = "this peer never takes the address, because no listener accepts connections there; \
-                \"[::]:80\" includes all IPv4 and IPv6 addresses";
-            reader.warn(&format!("address \"{}\" address", floating.ip()), message);
-        }
-    }
+    warn_of_unserved_floating_addresses(reader, settings, &sockets);
 
+    // The API and the cluster do not count as serving a floating address, but their addresses must exist too.
     if let ListenAddress::Ip(address) = api.listen() {
         sockets.push(("api.listen".to_owned(), *address));
     }
@@ -99,9 +93,34 @@ pub(super) fn warn_of_missing(reader: &mut DocumentReader, settings: &Settings, 
         sockets.push(("cluster.listen".to_owned(), cluster.listen));
     }
 
-    for (key, address) in &sockets {
+    warn_of_absent_addresses(reader, settings, machine, &sockets);
+}
+
+/// Warns of each floating address at which none of `sockets` receives traffic.
+fn warn_of_unserved_floating_addresses(
+    reader: &mut DocumentReader,
+    settings: &Settings,
+    sockets: &[(String, SocketAddr)],
+) {
+    for floating in &settings.peer.addresses {
+        if !sockets.iter().any(|(_, bound)| receives_at(bound.ip(), floating.ip())) {
+            let message = "this peer never takes the address, because no listener accepts connections there; \
+                \"[::]:80\" includes all IPv4 and IPv6 addresses";
+            reader.warn(&format!("address \"{}\" address", floating.ip()), message);
+        }
+    }
+}
+
+/// Warns of each socket whose address is neither on the machine nor floating. Each socket comes with its settings key.
+fn warn_of_absent_addresses(
+    reader: &mut DocumentReader,
+    settings: &Settings,
+    machine: &MachineDefaults,
+    sockets: &[(String, SocketAddr)],
+) {
+    for (key, address) in sockets {
         let ip = address.ip().to_canonical();
-        let is_floating = peer.addresses.iter().any(|floating| floating.ip() == ip);
+        let is_floating = settings.peer.addresses.iter().any(|floating| floating.ip() == ip);
         if (machine.lacks_address)(ip) && !is_floating {
             let message = format!(
                 "no interface of this machine has the address {ip}, and it is not in [[address]]; check it for a \

@@ -17,8 +17,8 @@ const USUAL_DATABASES: [&str; 2] = [
 
 /// Finds settings for the regions of clients that have no effect.
 pub(super) fn find_problems(peer: &PeerSettings) -> Vec<MissingPart> {
-    let mut found = Vec::new();
-    let mut is_told_by_proxies = false;
+    let mut problems = Vec::new();
+    let mut has_trusted_region_header = false;
     for listener in &peer.proxy.listeners {
         let Protocol::Http(http) = &listener.protocol else {
             continue;
@@ -30,23 +30,23 @@ pub(super) fn find_problems(peer: &PeerSettings) -> Vec<MissingPart> {
         if listener.trusted_proxies.is_empty() {
             let message = "it has no effect, because only trusted proxies may send it; write trusted_proxies = \
                            [\"10.0.0.0/8\"], with the addresses of your proxies";
-            found.push(MissingPart::new(
+            problems.push(MissingPart::new(
                 "listener",
                 listener.name.as_str(),
                 "region_header",
                 message,
             ));
         } else {
-            is_told_by_proxies = true;
+            has_trusted_region_header = true;
         }
     }
 
-    // Proxies may name any region.
-    if !is_told_by_proxies {
-        found.extend(find_missing_database(peer));
-        found.extend(find_routes_without_clients(peer));
+    // A trusted proxy may put a client in any region, so with such a header every region can have clients.
+    if !has_trusted_region_header {
+        problems.extend(find_missing_database(peer));
+        problems.extend(find_routes_without_clients(peer));
     }
-    found
+    problems
 }
 
 /// Finds a region with countries or continents, if this peer has to locate clients and has no GeoIP database.
@@ -101,18 +101,10 @@ fn find_routes_without_clients(peer: &PeerSettings) -> Vec<MissingPart> {
     }
 
     let regions = peer.catalog.regions();
-    let has_clients = |name: &RegionName| {
-        let assigns_clients = |region: &Region| !region.clients.is_empty() || is_located_by_country(region);
-        *name == peer.region
-            || regions
-                .iter()
-                .any(|region| region.name == *name && assigns_clients(region))
-    };
-
     let mut problems = Vec::new();
     for route in peer.catalog.routes().iter().filter(|route| route.enabled) {
         let named: BTreeSet<&RegionName> = regions_in_conditions(&route.when).into_iter().collect();
-        for name in named.into_iter().filter(|name| !has_clients(name)) {
+        for name in named.into_iter().filter(|name| !has_clients(peer, name)) {
             let cure = if regions.iter().any(|region| region.name == *name) {
                 "write clients = [\"192.0.2.0/24\"] in its [[region]]".to_owned()
             } else {
@@ -126,6 +118,18 @@ fn find_routes_without_clients(peer: &PeerSettings) -> Vec<MissingPart> {
         }
     }
     problems
+}
+
+/// Returns whether clients can be in a region: it is the peer's own region, or it lists addresses or locations.
+fn has_clients(peer: &PeerSettings, name: &RegionName) -> bool {
+    if *name == peer.region {
+        return true;
+    }
+    let assigns_clients = |region: &Region| !region.clients.is_empty() || is_located_by_country(region);
+    let regions = peer.catalog.regions();
+    regions
+        .iter()
+        .any(|region| region.name == *name && assigns_clients(region))
 }
 
 fn is_located_by_country(region: &Region) -> bool {

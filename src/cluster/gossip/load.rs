@@ -68,14 +68,15 @@ pub(super) fn replace_rounded_counts(
     rounded_version: u64,
     exact: &ReceivedPages<ConnectionCount>,
 ) -> Vec<(NodeKey, u32)> {
-    let is_within_one_step = |first: u32, second: u32| encode_count(first).abs_diff(encode_count(second)) <= 1;
-    let listed = rounded.iter().map(|&(node, rounded_count)| {
-        let Some((ConnectionCount(exact_count), exact_version)) = exact.get(node) else {
-            return (node, rounded_count);
+    let mut counts = Vec::new();
+    for &(node, rounded_count) in rounded {
+        let agrees_with_rounded = |count: u32| encode_count(count).abs_diff(encode_count(rounded_count)) <= 1;
+        let best_count = match exact.get(node) {
+            Some((ConnectionCount(count), version)) if version > rounded_version || agrees_with_rounded(count) => count,
+            _ => rounded_count,
         };
-        let is_current = exact_version > rounded_version || is_within_one_step(exact_count, rounded_count);
-        (node, if is_current { exact_count } else { rounded_count })
-    });
+        counts.push((node, best_count));
+    }
 
     // If `rounded` is not full, it lists every node with at least `COUNT_LEAST`, so all other nodes have less.
     let unlisted_count_max = if rounded.len() < LOADS_PER_PEER_MAX {
@@ -84,16 +85,16 @@ pub(super) fn replace_rounded_counts(
         u32::MAX
     };
     let is_listed = |node: &NodeKey| rounded.binary_search_by_key(node, |(key, _)| *key).is_ok();
-    let exact_only = exact.iter().filter(|(node, _)| !is_listed(node));
-    let unlisted = exact_only.map(|(node, (ConnectionCount(count), exact_version))| {
-        if exact_version > rounded_version {
-            (node, count)
+    for (node, (ConnectionCount(count), version)) in exact.iter().filter(|(node, _)| !is_listed(node)) {
+        if version > rounded_version {
+            counts.push((node, count));
         } else {
-            (node, count.min(unlisted_count_max))
+            counts.push((node, count.min(unlisted_count_max)));
         }
-    });
+    }
 
-    listed.chain(unlisted).filter(|(_, count)| *count > 0).collect()
+    counts.retain(|(_, count)| *count > 0);
+    counts
 }
 
 #[expect(

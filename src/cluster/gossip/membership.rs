@@ -230,26 +230,25 @@ impl OtherPeerStates {
             return;
         }
 
-        if let Some(peer) = self.peers.get_mut(&sighting.id) {
-            let restarted = peer.sighting.incarnation != sighting.incarnation;
-            if restarted && peer.link != Some(LinkStatus::Up) {
-                // The link state was that of the previous process.
-                peer.link = None;
+        let Some(peer) = self.peers.get_mut(&sighting.id) else {
+            // Gossip also names peers that died before our process started. Those are not added.
+            if sighting.is_alive {
+                self.add_peer(sighting, now);
             }
-            if restarted || sighting.heartbeat > peer.sighting.heartbeat {
-                peer.last_heartbeat = now;
-            }
-            self.changed |= !peer.sighting.differs_only_in_heartbeat(&sighting);
-            peer.sighting = sighting;
-            peer.last_sighted = now;
             return;
-        }
+        };
 
-        if !sighting.is_alive {
-            // Another peer remembers a peer that died before this one started.
-            return;
+        let restarted = peer.sighting.incarnation != sighting.incarnation;
+        if restarted && peer.link != Some(LinkStatus::Up) {
+            // The link state was that of the previous process.
+            peer.link = None;
         }
-        self.add_peer(sighting, now);
+        if restarted || sighting.heartbeat > peer.sighting.heartbeat {
+            peer.last_heartbeat = now;
+        }
+        self.changed |= !peer.sighting.differs_only_in_heartbeat(&sighting);
+        peer.sighting = sighting;
+        peer.last_sighted = now;
     }
 
     /// Adds a living peer. If the list is full, the new peer replaces a dead peer, or is ignored if none is dead.
@@ -347,23 +346,10 @@ impl KnownPeer {
             return (PeerState::Dead, "it shut down");
         }
 
-        let within = |since: Instant, time: Duration| now.saturating_duration_since(since) < time;
-        let was_dead = self.state == PeerState::Dead;
         // While our own process is stalled, silence proves nothing: no peer becomes dead, but a dead peer stays dead.
-        let may_declare_dead = !is_own_process_stalled || was_dead;
-
-        // `is_alive` is the failure detector's verdict, which can be premature. A recent heartbeat overrules that
-        // verdict, but does not revive a dead peer.
-        let is_heard_recently = within(self.last_heartbeat, detection.mul_f64(SILENT_DETECTION));
-        let is_silent = !self.sighting.is_alive && (was_dead || !is_heard_recently);
-
-        if is_silent && may_declare_dead {
-            let has_recent_data = self
-                .link_active_at
-                .is_some_and(|active_at| within(active_at, detection.mul_f64(LINK_ACTIVE_DETECTION)));
-            let is_link_active = self.link == Some(LinkStatus::Up) && has_recent_data;
-            let is_in_grace_period = within(self.last_heartbeat, detection * MISSING_HEARTBEATS_DETECTIONS);
-            if !was_dead && is_link_active && is_in_grace_period {
+        let may_declare_dead = !is_own_process_stalled || self.state == PeerState::Dead;
+        if self.have_heartbeats_stopped(detection, now) && may_declare_dead {
+            if self.is_kept_alive_by_link(detection, now) {
                 return (
                     PeerState::Suspect,
                     "its heartbeats stopped, but its link is still active",
@@ -379,6 +365,31 @@ impl KnownPeer {
             Some(LinkStatus::Lost | LinkStatus::Failed) => (PeerState::Suspect, "its link broke"),
             Some(LinkStatus::Up | LinkStatus::Closed) | None => (PeerState::Alive, "its heartbeats arrive"),
         }
+    }
+
+    /// Returns whether the failure detector reports the peer as dead. That verdict can be premature, so a recent
+    /// heartbeat overrules it, unless the peer is already dead.
+    fn have_heartbeats_stopped(&self, detection: Duration, now: Instant) -> bool {
+        if self.sighting.is_alive {
+            return false;
+        }
+        let silence = now.saturating_duration_since(self.last_heartbeat);
+        self.state == PeerState::Dead || silence >= detection.mul_f64(SILENT_DETECTION)
+    }
+
+    /// Returns whether recent data on the link makes up for missing heartbeats. Such data counts only for a grace
+    /// period, and never revives a dead peer.
+    fn is_kept_alive_by_link(&self, detection: Duration, now: Instant) -> bool {
+        if self.state == PeerState::Dead || self.link != Some(LinkStatus::Up) {
+            return false;
+        }
+        let Some(active_at) = self.link_active_at else {
+            return false;
+        };
+
+        let has_recent_data = now.saturating_duration_since(active_at) < detection.mul_f64(LINK_ACTIVE_DETECTION);
+        let grace_period = detection * MISSING_HEARTBEATS_DETECTIONS;
+        has_recent_data && now.saturating_duration_since(self.last_heartbeat) < grace_period
     }
 }
 

@@ -75,7 +75,8 @@ impl PeerReadState {
 
         self.last_gc_version = state.last_gc_version();
         let must_reread = std::mem::take(&mut self.must_reread);
-        let last_read_version = std::mem::replace(&mut self.max_version, state.max_version());
+        let last_read_version = self.max_version;
+        self.max_version = state.max_version();
         if self.max_version == last_read_version && !must_reread {
             return 0;
         }
@@ -84,6 +85,7 @@ impl PeerReadState {
             .key_values_including_deleted()
             .nth(GOSSIP_KEYS_PER_PEER_MAX)
             .is_some();
+        // All keys over the limit together count as one unreadable value.
         let mut unreadable = u64::from(has_too_many_keys);
         unreadable += self.read_observations(peer, state, last_read_version, must_reread, update);
         for (key, value) in readable_values(state).filter(|(_, value)| value.version > last_read_version) {
@@ -119,22 +121,13 @@ impl PeerReadState {
         must_reread: bool,
         update: &mut GossipUpdate,
     ) -> u64 {
-        let mut unreadable = 0;
-
         // Read the exact figures first, because `decode_page` puts them in place of the rounded values.
-        let mut nodes_with_new_figures: BTreeSet<NodeKey> = BTreeSet::new();
-        for (key, value) in readable_values(state).filter(|(_, value)| value.version > last_read_version) {
-            let Some(page) = keys::parse_figures_key(key) else {
-                continue;
-            };
-            let is_valid = self.figures.read_page(page, text_of(value), value.version);
-            unreadable += u64::from(!is_valid);
-            nodes_with_new_figures.extend(self.figures.page_nodes(page));
-        }
+        let (nodes_with_new_figures, mut unreadable) = self.read_figures(state, last_read_version);
 
         for (key, value) in readable_values(state) {
             let must_report_page = value.version > last_read_version || must_reread;
             if !must_report_page && nodes_with_new_figures.is_empty() {
+                // Nothing can affect this page, so do not even decode it.
                 continue;
             }
             let Some(page) = keys::parse_observation_page_key(key) else {
@@ -146,7 +139,8 @@ impl PeerReadState {
             };
 
             // Skip unaffected pages, because each event costs a comparison with the view.
-            if must_report_page || nodes.iter().any(|(node, _)| nodes_with_new_figures.contains(node)) {
+            let has_new_figures = || nodes.iter().any(|(node, _)| nodes_with_new_figures.contains(node));
+            if must_report_page || has_new_figures() {
                 update.events.push(Event::Heard {
                     observer: peer.clone(),
                     page,
@@ -155,6 +149,22 @@ impl PeerReadState {
             }
         }
         unreadable
+    }
+
+    /// Stores the pages of exact measurements that have changed since `last_read_version`. Returns the nodes on these
+    /// pages, and the number of pages that could not be read.
+    fn read_figures(&mut self, state: &NodeState, last_read_version: u64) -> (BTreeSet<NodeKey>, u64) {
+        let mut unreadable = 0;
+        let mut nodes: BTreeSet<NodeKey> = BTreeSet::new();
+        for (key, value) in readable_values(state).filter(|(_, value)| value.version > last_read_version) {
+            let Some(page) = keys::parse_figures_key(key) else {
+                continue;
+            };
+            let is_valid = self.figures.read_page(page, text_of(value), value.version);
+            unreadable += u64::from(!is_valid);
+            nodes.extend(self.figures.page_nodes(page));
+        }
+        (nodes, unreadable)
     }
 
     /// Adds an event with the load of the peer, if that differs from the last event.
@@ -184,9 +194,6 @@ impl PeerReadState {
         update: &mut GossipUpdate,
         at: Instant,
     ) -> bool {
-        let is_deleted = value.is_deleted();
-        let text = text_of(value);
-
         match key {
             keys::SWEEP => update.events.push(Event::Swept {
                 observer: peer.clone(),
@@ -194,21 +201,15 @@ impl PeerReadState {
             }),
             keys::LOAD => {
                 self.load_version = value.version;
-                let loads = if is_deleted {
-                    Some(Vec::new())
-                } else {
-                    load::decode(text)
+                let Some(loads) = decode_or_empty_if_deleted(value, load::decode) else {
+                    return false;
                 };
-                let Some(loads) = loads else { return false };
                 self.load = loads;
             }
             keys::DEMAND => {
-                let demand = if is_deleted {
-                    Some(RequestRates::default())
-                } else {
-                    request_rates::decode(text)
+                let Some(demand) = decode_or_empty_if_deleted::<RequestRates>(value, request_rates::decode) else {
+                    return false;
                 };
-                let Some(demand) = demand else { return false };
                 update.events.push(Event::Demand {
                     observer: peer.clone(),
                     at,
@@ -238,27 +239,25 @@ impl PeerReadState {
             return self.connections.read_page(page, text, value.version);
         }
 
-        if let Some(decoded_list) = reported_containers::parse_if_container_list(key, text) {
-            let Some(nodes) = decoded_list else { return false };
+        if let Some(nodes_if_valid) = reported_containers::parse_if_container_list(key, text) {
+            let Some(nodes) = nodes_if_valid else { return false };
             update.containers.push((peer.clone(), key.to_owned(), nodes));
             return true;
         }
 
-        let Some(page) = keys::parse_speed_key(key) else {
-            // Ignore keys of later versions.
+        if let Some(page) = keys::parse_speed_key(key) {
+            let Some(nodes) = decode_or_empty_if_deleted(value, speed_test_pages::decode_page) else {
+                return false;
+            };
+            update.speeds.push(SpeedPage {
+                observer: peer.clone(),
+                page,
+                nodes,
+            });
             return true;
-        };
-        let decoded_results = if value.is_deleted() {
-            Some(Vec::new())
-        } else {
-            speed_test_pages::decode_page(text)
-        };
-        let Some(nodes) = decoded_results else { return false };
-        update.speeds.push(SpeedPage {
-            observer: peer.clone(),
-            page,
-            nodes,
-        });
+        }
+
+        // An unknown key is not an error: a later version may have added it.
         true
     }
 
@@ -298,6 +297,15 @@ fn readable_values(state: &NodeState) -> impl Iterator<Item = (&str, &VersionedV
 /// Returns the text of a value; empty if it was deleted.
 fn text_of(value: &VersionedValue) -> &str {
     if value.is_deleted() { "" } else { &value.value }
+}
+
+/// Decodes a value; `None` if its text is invalid. A deleted value is valid and empty.
+fn decode_or_empty_if_deleted<T: Default>(value: &VersionedValue, decode: impl FnOnce(&str) -> Option<T>) -> Option<T> {
+    if value.is_deleted() {
+        Some(T::default())
+    } else {
+        decode(&value.value)
+    }
 }
 
 #[cfg(test)]

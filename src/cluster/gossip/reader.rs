@@ -175,10 +175,7 @@ impl GossipReader {
             .map(|(peer, id)| (peer, id.gossip_advertise_addr))
             .collect();
 
-        // If there are too many peers, keep living before dead peers, and then known before new peers (`false` sorts
-        // first), so that invented names cannot displace known peers. This peer itself counts toward the limit.
-        chosen.stable_sort_by_key(|(peer, id)| (!live.contains(id), !self.peers.contains_key(peer)));
-        chosen.truncate(PEERS_MAX - 1);
+        self.limit_peers(&mut chosen, live);
 
         let mut update = GossipUpdate {
             sightings: Vec::new(),
@@ -200,6 +197,19 @@ impl GossipReader {
             update.sightings.push(read_sighting(peer, id, state, live.contains(id)));
         }
         update
+    }
+
+    /// Removes the peers over the limit. Prefers living peers, and then known peers, so that invented names cannot
+    /// displace known peers.
+    fn limit_peers(&self, peers: &mut Vec<(PeerId, &ChitchatId)>, live: &BTreeSet<ChitchatId>) {
+        peers.stable_sort_by_key(|(peer, id)| {
+            let is_dead = !live.contains(id);
+            let is_new = !self.peers.contains_key(peer);
+            // `false` sorts first.
+            (is_dead, is_new)
+        });
+        // This peer itself counts toward the limit.
+        peers.truncate(PEERS_MAX - 1);
     }
 
     /// Numbers the new incarnations in the order of their appearance, and forgets those that are gone.

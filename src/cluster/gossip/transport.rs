@@ -81,29 +81,19 @@ impl Socket for LinkSocket {
     /// Queues a message on the link. A message that begins an exchange is dropped if the peer at `to` has left, or to
     /// limit the traffic. Responses are always sent, because the waiting peer would otherwise begin again.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-        let begins_exchange = matches!(message, ChitchatMessage::Syn { .. });
         let now = sys::now();
-        if begins_exchange {
-            if self.deserted.load().contains(&to) {
+        let begins_exchange = matches!(message, ChitchatMessage::Syn { .. });
+        let bytes = if begins_exchange {
+            let Some(bytes) = self.admit_new_exchange(to, &message, now) else {
                 return Ok(());
-            }
-            let count_living = || self.guard.count_living(now, self.detection);
-            if !self.rounds.should_begin_exchange(now, count_living) {
-                return Ok(());
-            }
-        }
-
-        let mut bytes = Vec::new();
-        message.serialize(&mut bytes);
-        if begins_exchange {
-            let is_within_budget = self.budget.try_spend(bytes.len(), now);
-            if !is_within_budget {
-                self.counts.count_skipped_exchange();
-                return Ok(());
-            }
+            };
+            bytes
         } else {
+            let mut bytes = Vec::new();
+            message.serialize(&mut bytes);
             self.budget.spend(bytes.len(), now);
-        }
+            bytes
+        };
 
         self.counts.count_sent(bytes.len());
         self.link
@@ -119,31 +109,62 @@ impl Socket for LinkSocket {
             };
             self.counts.count_received(received.bytes.len());
 
-            let from = &received.from;
-            let admitted = match self.guard.filter(from, received.address, &received.bytes, sys::now()) {
-                Ok(admitted) => admitted,
-                Err(refused) => {
-                    tracing::debug!(peer = %from, why = %refused, "Rejected a gossip message from another peer");
-                    if refused.is_unreadable() {
-                        self.counts.count_unreadable_message();
-                    } else {
-                        self.counts.count_rejected_message();
-                    }
-                    continue;
-                }
-            };
-            if admitted.left_out > 0 {
-                tracing::debug!(peer = %from, parts = admitted.left_out, "Ignored parts of a gossip message: the peer \
-                    has sent too much data");
-                self.counts.count_removed_parts(admitted.left_out);
+            if let Some(message) = self.filter_and_decode(&received) {
+                return Ok((received.address, message));
             }
+        }
+    }
+}
 
-            match ChitchatMessage::deserialize(&mut &admitted.bytes[..]) {
-                Ok(message) => return Ok((received.address, message)),
-                Err(error) => {
-                    tracing::debug!(peer = %from, %error, "Cannot decode a gossip message from another peer");
+impl LinkSocket {
+    /// Serializes the first message of an exchange, and charges it to the budget. Returns `None` if the exchange is
+    /// to be skipped.
+    fn admit_new_exchange(&mut self, to: SocketAddr, message: &ChitchatMessage, now: Instant) -> Option<Vec<u8>> {
+        if self.deserted.load().contains(&to) {
+            return None;
+        }
+        let count_living = || self.guard.count_living(now, self.detection);
+        if !self.rounds.should_begin_exchange(now, count_living) {
+            return None;
+        }
+
+        let mut bytes = Vec::new();
+        message.serialize(&mut bytes);
+        let is_within_budget = self.budget.try_spend(bytes.len(), now);
+        if !is_within_budget {
+            self.counts.count_skipped_exchange();
+            return None;
+        }
+        Some(bytes)
+    }
+
+    /// Decodes the parts of a message that the guard admits. Returns `None` if the message is rejected or unreadable.
+    fn filter_and_decode(&mut self, received: &ReceivedMessage) -> Option<ChitchatMessage> {
+        let from = &received.from;
+        let admitted = match self.guard.filter(from, received.address, &received.bytes, sys::now()) {
+            Ok(admitted) => admitted,
+            Err(refused) => {
+                tracing::debug!(peer = %from, why = %refused, "Rejected a gossip message from another peer");
+                if refused.is_unreadable() {
                     self.counts.count_unreadable_message();
+                } else {
+                    self.counts.count_rejected_message();
                 }
+                return None;
+            }
+        };
+        if admitted.left_out > 0 {
+            tracing::debug!(peer = %from, parts = admitted.left_out, "Ignored parts of a gossip message: the peer \
+                has sent too much data");
+            self.counts.count_removed_parts(admitted.left_out);
+        }
+
+        match ChitchatMessage::deserialize(&mut &admitted.bytes[..]) {
+            Ok(message) => Some(message),
+            Err(error) => {
+                tracing::debug!(peer = %from, %error, "Cannot decode a gossip message from another peer");
+                self.counts.count_unreadable_message();
+                None
             }
         }
     }

@@ -85,6 +85,7 @@ impl<V: PageValue> SentPages<V> {
     fn select_page(&self, changed: &[NodeKey], value: impl Fn(&NodeKey) -> V) -> Option<(u8, BTreeSet<NodeKey>)> {
         let mut pages = self.nodes_to_repeat_by_page(value);
 
+        // Overwriting a page erases its values, so the new page needs room to repeat those that are still in use.
         let fewest_repeated = pages.iter().map(|(_, repeated)| repeated.len()).min()?;
         let room = V::NODES_PER_PAGE_MAX.saturating_sub(fewest_repeated);
         let mut nodes: BTreeSet<NodeKey> = changed.iter().take(room).copied().collect();
@@ -101,20 +102,25 @@ impl<V: PageValue> SentPages<V> {
         // The page with the fewest nodes to repeat is replaced.
         let mut shortest_first = pages.into_iter();
         let (selected, repeated) = shortest_first.next()?;
-        if repeated.is_empty() {
-            return Some((selected, nodes));
-        }
-        nodes.extend(repeated);
-
-        // No page was free. Take over the nodes of other short pages too, which frees those pages for later writes.
-        for (_, repeated) in shortest_first {
-            // Merging pages of about the same length repeats each value less often than merging any others.
-            if repeated.len() > nodes.len() || nodes.len() + repeated.len() > V::NODES_PER_PAGE_MAX {
-                break;
-            }
+        if !repeated.is_empty() {
+            // No page was free, so also free some pages for later writes.
             nodes.extend(repeated);
+            Self::absorb_short_pages(&mut nodes, shortest_first);
         }
         Some((selected, nodes))
+    }
+
+    /// Adds the nodes of whole pages to `nodes`, so that those pages have nothing left to repeat.
+    fn absorb_short_pages(nodes: &mut BTreeSet<NodeKey>, shortest_first: impl Iterator<Item = (u8, Vec<NodeKey>)>) {
+        for (_, page_nodes) in shortest_first {
+            // Absorbing a long page into a short page would send many unchanged values again for little gain.
+            let is_longer = page_nodes.len() > nodes.len();
+            let would_overflow = nodes.len() + page_nodes.len() > V::NODES_PER_PAGE_MAX;
+            if is_longer || would_overflow {
+                break;
+            }
+            nodes.extend(page_nodes);
+        }
     }
 
     /// Returns each page number with the nodes that must be written again if that page is overwritten.

@@ -107,7 +107,7 @@ impl<P: Part> Runner<P> {
     /// its next deadline and the number of events handled, or the reason why it failed.
     fn step(
         &mut self,
-        mut waking_event: Option<P::Event>,
+        waking_event: Option<P::Event>,
         state: Arc<State>,
         began: Instant,
     ) -> Result<(Option<Instant>, u64), String> {
@@ -126,21 +126,7 @@ impl<P: Part> Runner<P> {
         };
         self.part.on_wake(&mut step);
 
-        let mut event_count = 0;
-        while event_count < STEP_EVENTS_MAX && step.now < began + TIME_SLICE {
-            let event = match waking_event.take() {
-                Some(event) => event,
-                // Take only an event that is ready now; `run` does the waiting.
-                None => match self.poll_event(&mut Context::from_waker(Waker::noop())) {
-                    Poll::Ready(event) => event?,
-                    Poll::Pending => break,
-                },
-            };
-            self.part.on_event(event, &mut step);
-            event_count += 1;
-            step.now = sys::now();
-        }
-
+        let event_count = self.handle_ready_events(waking_event, &mut step, began + TIME_SLICE)?;
         let deadline = self.part.advance(&mut step);
         for effect in step.effects {
             self.start(effect);
@@ -150,6 +136,30 @@ impl<P: Part> Runner<P> {
             Some(reason) => Err(reason),
             None => Ok((deadline, event_count)),
         }
+    }
+
+    /// Passes `waking_event` and then the ready events to the part, until the step is full or `slice_end` has come.
+    /// Never waits. Returns the number of events handled.
+    fn handle_ready_events(
+        &mut self,
+        mut waking_event: Option<P::Event>,
+        step: &mut Step<P::Event>,
+        slice_end: Instant,
+    ) -> Result<u64, String> {
+        let mut event_count = 0;
+        while event_count < STEP_EVENTS_MAX && step.now < slice_end {
+            let event = if let Some(event) = waking_event.take() {
+                event
+            } else if let Poll::Ready(event) = self.poll_event(&mut Context::from_waker(Waker::noop())) {
+                event?
+            } else {
+                break;
+            };
+            self.part.on_event(event, step);
+            event_count += 1;
+            step.now = sys::now();
+        }
+        Ok(event_count)
     }
 
     /// Takes the next result of an effect, or else the next message.

@@ -197,13 +197,7 @@ impl SharedEntry {
     /// Returns the changes of both entries that no other change has replaced, as many as fit in an entry. The winner
     /// comes first: the change with the highest precedence, and then the latest time.
     fn concurrent_changes(&self, other: &Self) -> Vec<Self> {
-        let mut all: Vec<(&EntryOrigin, &Self)> = self
-            .changes()
-            .chain(other.changes())
-            .filter_map(|change| Some((change.origin.as_ref()?, change)))
-            .collect();
-        all.stable_sort_by_key(|(origin, _)| Reverse((origin.precedence, origin.at_ms, origin.id())));
-        all.dedup_by_key(|(origin, _)| origin.id());
+        let all = self.distinct_changes_by_precedence(other);
 
         // A change replaces all changes that its writer had seen.
         let is_replaced = |origin: &EntryOrigin| all.iter().any(|(later, _)| later.has_seen(origin));
@@ -227,6 +221,19 @@ impl SharedEntry {
             });
         }
         changes
+    }
+
+    /// Returns each change of both entries once, with its origin: highest precedence first, and then latest first.
+    /// Leaves out changes without an origin.
+    fn distinct_changes_by_precedence<'a>(&'a self, other: &'a Self) -> Vec<(&'a EntryOrigin, &'a Self)> {
+        let mut all: Vec<(&EntryOrigin, &Self)> = self
+            .changes()
+            .chain(other.changes())
+            .filter_map(|change| Some((change.origin.as_ref()?, change)))
+            .collect();
+        all.stable_sort_by_key(|(origin, _)| Reverse((origin.precedence, origin.at_ms, origin.id())));
+        all.dedup_by_key(|(origin, _)| origin.id());
+        all
     }
 
     /// Returns the entry in which the first change has won against the others; `None` without changes.

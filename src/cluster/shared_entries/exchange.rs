@@ -91,6 +91,29 @@ pub struct Delivery {
     pub unsaved: BTreeMap<PeerId, String>,
 }
 
+impl Delivery {
+    /// Summarizes the receipts of the called peers; `None` stands for no response. Each of `expected_peers` counts as
+    /// unreached unless it has sent a receipt.
+    fn from_receipts(expected_peers: BTreeSet<PeerId>, receipts: Vec<(PeerId, Option<Receipt>)>) -> Self {
+        let mut delivery = Self {
+            unreached: expected_peers,
+            ..Self::default()
+        };
+        for (peer, receipt) in receipts {
+            let Some(receipt) = receipt else {
+                delivery.unreached.insert(peer.clone());
+                delivery.silent.push(peer);
+                continue;
+            };
+            delivery.unreached.remove(&peer);
+            if let Some(error) = receipt.disk_error {
+                delivery.unsaved.insert(peer, error);
+            }
+        }
+        delivery
+    }
+}
+
 /// The confirmation that a peer has received entries.
 struct Receipt {
     /// The reason why the peer could not save the entries.
@@ -124,32 +147,15 @@ impl SharedEntries {
         }
         let disk_error = if saves { self.save().await.err() } else { None };
 
-        // Lost peers and all electors need the entries too. Each counts as unreached until its receipt is found below.
-        let electors = state
-            .election
-            .electors
-            .iter()
-            .flat_map(|electors| electors.iter().cloned());
-        let unreached = state.lost_peers(sys::now()).into_iter().chain(electors).collect();
-        let mut delivery = Delivery {
-            unreached,
-            ..Delivery::default()
-        };
+        // Lost peers and all electors need the entries too, even if they were not called.
+        let mut expected_peers = state.lost_peers(sys::now());
+        if let Some(electors) = &state.election.electors {
+            expected_peers.extend(electors.iter().cloned());
+        }
 
         let mut receipts = calls.join_all().await;
         receipts.push((self.context.own.id.clone(), Some(Receipt { disk_error })));
-        for (peer, receipt) in receipts {
-            delivery.unreached.remove(&peer);
-            let Some(receipt) = receipt else {
-                delivery.silent.push(peer);
-                continue;
-            };
-            if let Some(error) = receipt.disk_error {
-                delivery.unsaved.insert(peer, error);
-            }
-        }
-        delivery.unreached.extend(delivery.silent.iter().cloned());
-        delivery
+        Delivery::from_receipts(expected_peers, receipts)
     }
 
     /// Gets the changes of all living peers, and sends them its own.

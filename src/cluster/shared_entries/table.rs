@@ -170,8 +170,16 @@ impl EntryTable {
         };
         table.entries.retain(|_, entry| !entry.time_left(now).is_zero());
 
-        let mut is_changed = has_expired_entries;
-        let mut room = table.room();
+        let has_merged_entries = table.merge_entries(entries, now);
+        table.limit_deregistered();
+        (has_expired_entries || has_merged_entries).then_some(table)
+    }
+
+    /// Merges `entries` into a new table whose summaries are not cached yet. Skips invalid and expired entries, and new
+    /// names for which there is no room. Returns whether the table has changed.
+    fn merge_entries(&mut self, entries: Vec<(String, SharedEntry, Duration)>, now: Clocks) -> bool {
+        let mut is_changed = false;
+        let mut room = self.room();
         for (name, secret, lifetime) in entries {
             let incoming = StoredEntry {
                 secret,
@@ -184,8 +192,8 @@ impl EntryTable {
                 continue;
             }
 
-            let existing = table.entries.get(&name).map(Arc::as_ref);
-            // Ended registrations have their own limit, which `limit_deregistered` applies below.
+            let existing = self.entries.get(&name).map(Arc::as_ref);
+            // Ended registrations have their own limit, which `limit_deregistered` applies.
             let needs_room = existing.is_none() && !name.starts_with(DEREGISTERED_PREFIX);
             if needs_room && room == 0 {
                 continue;
@@ -195,15 +203,13 @@ impl EntryTable {
                 continue;
             };
 
-            table.entries.insert(name, Arc::new(merged));
+            self.entries.insert(name, Arc::new(merged));
             if needs_room {
                 room -= 1;
             }
             is_changed = true;
         }
-
-        table.limit_deregistered();
-        is_changed.then_some(table)
+        is_changed
     }
 
     /// Removes the ended registrations over their limit: those that expire first.

@@ -366,15 +366,14 @@ impl MessageFilter {
                 continue;
             };
 
-            let has_room = match *kind {
-                OperationKind::Node(_) | OperationKind::LastVersion => true,
-                OperationKind::Value { key, value } => peer.count_value_if_room(key, value.len(), &mut self.held_bytes),
-            };
-            if has_room {
-                admitted_operations.extend_from_slice(bytes);
-            } else {
-                admitted.left_out += 1;
+            if let OperationKind::Value { key, value } = *kind {
+                let was_counted = peer.count_value_if_room(key, value.len(), &mut self.held_bytes);
+                if !was_counted {
+                    admitted.left_out += 1;
+                    continue;
+                }
             }
+            admitted_operations.extend_from_slice(bytes);
         }
 
         write_plain_blocks(&admitted_operations, &mut admitted.bytes);

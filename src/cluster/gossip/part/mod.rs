@@ -146,22 +146,11 @@ impl Part for Gossip {
         let chitchat = chitchat.map_err(|error| error.to_string())?;
 
         let changed = Arc::new(Notify::new());
-        let notify = Arc::clone(&changed);
-        let all_keys_prefix = "";
-        let listener = chitchat
-            .chitchat()
-            .lock()
-            .await
-            .subscribe_event(all_keys_prefix, move |_| notify.notify_one());
+        let listener = notify_on_any_change(&chitchat, Arc::clone(&changed)).await;
 
         // The new chitchat starts empty, so the values of other peers are forgotten and read again.
         let mut memory = memory.lock_owned().await;
-        let forget_events = memory.reader.reset();
-        memory.unsent.extend(forget_events);
-        context.state.update(|state| {
-            state.speeds = Arc::default();
-            state.containers = Arc::default();
-        });
+        forget_values_of_other_peers(&mut memory, &context);
 
         Ok(Self {
             announcer: Announcer::new(settings.timing.interval, now),
@@ -214,48 +203,41 @@ impl Part for Gossip {
     /// time of the next step.
     fn advance(&mut self, step: &mut Step<Event>) -> Option<Instant> {
         let now = step.now;
-        while let Some(name) = self.seeds.take_due_name(now) {
-            let names = self.names.clone();
-            step.spawn(async move { Event::Resolved(name.clone(), names.resolve(&name.0).await) });
-        }
-
+        self.resolve_due_seeds(step);
         if self.tick_at <= now {
             self.tick(&step.state.peers, now);
             self.contact_all_if_transient(&step.state);
         }
 
-        let announced = self
-            .announcer
-            .announce(&step.state, &self.context.view, &mut self.publisher, now);
-        self.must_sync |= announced.has_changes;
-        if announced.is_node_set_changed {
-            // Other peers may have reported on the new nodes before the view had them, so read their reports again.
-            self.memory.reader.mark_for_reread();
-        }
+        self.collect_own_changes(step);
+        self.sync_if_due(step);
 
-        if self.must_sync && self.sync_not_before <= now {
-            let has_many_peers = step.state.peers.len() > PEERS_FEW;
-            let pause = if has_many_peers { READ_PAUSE_MANY } else { READ_PAUSE };
-            self.sync_not_before = now + pause;
-            let is_synced = self.sync_state(now);
-            self.must_sync = !is_synced;
-        }
-
-        if !self.must_sync && !self.is_waiting_for_change {
-            self.is_waiting_for_change = true;
-            let changed = Arc::clone(&self.changed);
-            step.spawn(async move {
-                changed.notified().await;
-                Event::Changed
-            });
-        }
-
-        let mut next_step = self.tick_at.min(self.announcer.next_due());
+        let next_timer = self.tick_at.min(self.announcer.next_due());
         if self.must_sync {
-            next_step = next_step.min(self.sync_not_before);
+            // The synchronization was not due yet, or has to be tried again.
+            return Some(next_timer.min(self.sync_not_before));
         }
-        Some(next_step)
+        self.wake_on_next_change(step);
+        Some(next_timer)
     }
+}
+
+/// Notifies `changed` whenever a key of any peer changes, until the returned handle is dropped.
+async fn notify_on_any_change(handle: &ChitchatHandle, changed: Arc<Notify>) -> ListenerHandle {
+    let all_keys_prefix = "";
+    let chitchat = handle.chitchat();
+    let chitchat = chitchat.lock().await;
+    chitchat.subscribe_event(all_keys_prefix, move |_| changed.notify_one())
+}
+
+/// Clears what was read from other peers, and queues the events that make the view forget it too.
+fn forget_values_of_other_peers(memory: &mut GossipMemory, context: &PeerContext) {
+    let forget_events = memory.reader.reset();
+    memory.unsent.extend(forget_events);
+    context.state.update(|state| {
+        state.speeds = Arc::default();
+        state.containers = Arc::default();
+    });
 }
 
 impl Drop for Gossip {
@@ -265,6 +247,50 @@ impl Drop for Gossip {
 }
 
 impl Gossip {
+    /// Starts a DNS lookup for each seed whose host name is due.
+    fn resolve_due_seeds(&mut self, step: &mut Step<Event>) {
+        while let Some(name) = self.seeds.take_due_name(step.now) {
+            let names = self.names.clone();
+            step.spawn(async move { Event::Resolved(name.clone(), names.resolve(&name.0).await) });
+        }
+    }
+
+    /// Passes the changes of this peer to the publisher, for the next synchronization.
+    fn collect_own_changes(&mut self, step: &Step<Event>) {
+        let announced = self
+            .announcer
+            .announce(&step.state, &self.context.view, &mut self.publisher, step.now);
+        self.must_sync |= announced.has_changes;
+        if announced.is_node_set_changed {
+            // Other peers may have reported on the new nodes before the view had them, so read their reports again.
+            self.memory.reader.mark_for_reread();
+        }
+    }
+
+    /// Synchronizes with chitchat, if that is needed and the pause after the last attempt is over.
+    fn sync_if_due(&mut self, step: &Step<Event>) {
+        if self.must_sync && self.sync_not_before <= step.now {
+            let has_many_peers = step.state.peers.len() > PEERS_FEW;
+            let pause = if has_many_peers { READ_PAUSE_MANY } else { READ_PAUSE };
+            self.sync_not_before = step.now + pause;
+            let is_synced = self.sync_state(step.now);
+            self.must_sync = !is_synced;
+        }
+    }
+
+    /// Makes sure that one task waits to send [`Event::Changed`] when a key of any peer changes.
+    fn wake_on_next_change(&mut self, step: &mut Step<Event>) {
+        if self.is_waiting_for_change {
+            return;
+        }
+        self.is_waiting_for_change = true;
+        let changed = Arc::clone(&self.changed);
+        step.spawn(async move {
+            changed.notified().await;
+            Event::Changed
+        });
+    }
+
     /// Runs once per interval, because phi may change its verdict without a changed key.
     fn tick(&mut self, peers: &[PeerRow], now: Instant) {
         self.schedule_next_tick(now);

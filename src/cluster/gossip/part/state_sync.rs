@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use chitchat::ChitchatId;
+use chitchat::{Chitchat, ChitchatId};
 use evenkeel_core::model::{Member, Members, NodeKey, PeerId, PeerState};
 use evenkeel_core::view::Event;
 
@@ -28,14 +28,7 @@ impl Gossip {
         };
 
         let live: BTreeSet<ChitchatId> = chitchat.live_nodes().cloned().collect();
-        // Peers count as live only after several heartbeats, so shortly after the start, count all known peers instead.
-        let is_starting = now.saturating_duration_since(self.started_at) < STARTING_TIME;
-        let cluster_size = if is_starting {
-            chitchat.node_states().len()
-        } else {
-            live.len()
-        };
-        let other_peers = cluster_size.saturating_sub(1);
+        let other_peers = self.count_other_peers(&chitchat, &live, now);
         self.publisher
             .write_changes(chitchat.self_node_state(), other_peers, now);
 
@@ -45,8 +38,26 @@ impl Gossip {
             return false;
         }
 
+        self.read_other_peers(&chitchat, &live, now);
+        self.send_to_view()
+    }
+
+    /// Returns the number of other peers that will read what this peer publishes.
+    fn count_other_peers(&self, chitchat: &Chitchat, live: &BTreeSet<ChitchatId>, now: Instant) -> usize {
+        // Peers count as live only after several heartbeats, so shortly after the start, count all known peers instead.
+        let is_starting = now.saturating_duration_since(self.started_at) < STARTING_TIME;
+        let cluster_size = if is_starting {
+            chitchat.node_states().len()
+        } else {
+            live.len()
+        };
+        cluster_size.saturating_sub(1)
+    }
+
+    /// Applies the changes of other peers to the membership and the local state, and queues the events for the view.
+    fn read_other_peers(&mut self, chitchat: &Chitchat, live: &BTreeSet<ChitchatId>, now: Instant) {
         let GossipMemory { reader, membership, .. } = &mut *self.memory;
-        let update = reader.read(&self.own, chitchat.node_states(), &live, now);
+        let update = reader.read(&self.own, chitchat.node_states(), live, now);
         log_changes(&membership.update_sightings(update.sightings, now));
         membership.remove_peers(|peer| reader.is_foreign(&peer.id, peer.incarnation) || reader.has_departed(&peer.id));
         self.setup
@@ -63,7 +74,6 @@ impl Gossip {
             self.is_list_due = false;
             self.publish_peers(have_peers_changed);
         }
-        self.send_to_view()
     }
 
     /// Returns the addresses of departed peers, except those of seeds and those that a known peer has now.

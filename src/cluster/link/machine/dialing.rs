@@ -89,7 +89,6 @@ impl LinkMachine {
                 ..
             }) if self.peers.contains_key(&id) => {
                 self.assign_address_and_messages(address, &id);
-                return;
             }
             Some(DialRefusal {
                 reason: RejectReason::Itself,
@@ -98,25 +97,31 @@ impl LinkMachine {
                 target.own_until = Some(now + OWN_ADDRESS_TIME);
                 // Messages of a peer to itself do not count as dropped.
                 drop(std::mem::take(&mut target.outbox));
-                return;
             }
-            _ => {}
+            _ => {
+                self.counts.dials_failed += 1;
+                // Only peers have their own counter of dropped messages; addresses have none.
+                self.counts.drop_messages(&mut target.outbox, &mut 0);
+                if let Some(id) = target.peer.clone() {
+                    self.on_peer_not_reached(id, reports_failure);
+                }
+            }
+        }
+    }
+
+    /// Drops the messages for a peer whose dial failed, and notifies the subscribers if `reports_failure` is true.
+    /// Does nothing if the peer is linked through another connection.
+    fn on_peer_not_reached(&mut self, id: PeerId, reports_failure: bool) {
+        let Some(peer) = self.peers.get_mut(&id) else { return };
+        if peer.link.is_some() {
+            return;
         }
 
-        self.counts.dials_failed += 1;
-        // Only peers have their own counter of dropped messages; addresses have none.
-        self.counts.drop_messages(&mut target.outbox, &mut 0);
-
-        if let Some(id) = target.peer.clone()
-            && let Some(peer) = self.peers.get_mut(&id)
-            && peer.link.is_none()
-        {
-            self.counts.drop_messages(&mut peer.outbox, &mut peer.dropped);
-            if reports_failure {
-                let incarnation = peer.hello.incarnation;
-                self.outputs
-                    .push_back(Output::Notify(LinkEvent::RedialFailed { peer: id, incarnation }));
-            }
+        self.counts.drop_messages(&mut peer.outbox, &mut peer.dropped);
+        if reports_failure {
+            let incarnation = peer.hello.incarnation;
+            self.outputs
+                .push_back(Output::Notify(LinkEvent::RedialFailed { peer: id, incarnation }));
         }
     }
 

@@ -190,33 +190,40 @@ impl LinkMachine {
             MessageTarget::Address(address) => (self.peer_at(*address), *address),
         };
 
-        // The message waits in the peer's outbox or, if no peer is known at the address, in the outbox of the address.
-        if let Some(peer) = peer_id.and_then(|id| self.peers.get_mut(&id)) {
-            let has_evicted = peer.outbox.push_evicting_oldest(channel, bytes);
-            if has_evicted {
-                peer.dropped += 1;
-                self.counts.channels[channel as usize].dropped += 1;
-            }
-            if let Some((token, _)) = peer.link {
-                return Some(token);
-            }
-        } else if let Some(target) = self.get_or_insert_target(address, now) {
-            if target.is_own(now) {
-                return None;
-            }
-            let has_evicted = target.outbox.push_evicting_oldest(channel, bytes);
-            if has_evicted {
-                self.counts.channels[channel as usize].dropped += 1;
-            }
-        } else {
-            // The table of addresses is full.
+        let Some(peer) = peer_id.and_then(|id| self.peers.get_mut(&id)) else {
+            self.send_to_unknown_peer(address, channel, bytes, now);
+            return None;
+        };
+
+        let has_evicted = peer.outbox.push_evicting_oldest(channel, bytes);
+        if has_evicted {
+            peer.dropped += 1;
             self.counts.channels[channel as usize].dropped += 1;
         }
+        if let Some((token, _)) = peer.link {
+            return Some(token);
+        }
 
-        // The destination is not linked.
         self.keep_dialing(address, DIAL_TIME_AFTER_MESSAGE, now);
         self.start_due_dials(now);
         None
+    }
+
+    /// Queues a message in the outbox of an address at which no peer is known, and dials the address. Ignores a
+    /// message to this peer itself.
+    fn send_to_unknown_peer(&mut self, address: SocketAddr, channel: Channel, bytes: Bytes, now: Instant) {
+        let has_dropped_message = match self.get_or_insert_target(address, now) {
+            Some(target) if target.is_own(now) => return,
+            Some(target) => target.outbox.push_evicting_oldest(channel, bytes),
+            // The table of addresses is full.
+            None => true,
+        };
+        if has_dropped_message {
+            self.counts.channels[channel as usize].dropped += 1;
+        }
+
+        self.keep_dialing(address, DIAL_TIME_AFTER_MESSAGE, now);
+        self.start_due_dials(now);
     }
 
     /// Returns the next message for this connection; `Err` if it no longer carries messages.
@@ -348,7 +355,8 @@ impl LinkMachine {
     pub(super) fn on_connection_closed(&mut self, token: ConnectionToken, cause: CloseCause, now: Instant) {
         let Some(id) = self.accepted.remove(&token) else { return };
         let Some(peer) = self.peers.get_mut(&id) else { return };
-        if peer.link.is_none_or(|(link, _)| link != token) {
+        let is_current_link = peer.link.is_some_and(|(link, _)| link == token);
+        if !is_current_link {
             return;
         }
 
@@ -376,10 +384,15 @@ impl LinkMachine {
             self.record_refusal(reason, address, by_other, now);
         }
 
+        self.schedule_redial(id, address, cause, now);
+    }
+
+    /// Dials a peer again whose link has ended, after a pause that depends on the cause.
+    fn schedule_redial(&mut self, id: PeerId, address: SocketAddr, cause: CloseCause, now: Instant) {
         if let Some(target) = self.get_or_insert_target(address, now) {
             target.peer = Some(id);
             target.failures = 0;
-            target.reports_failure = !said_goodbye;
+            target.reports_failure = cause != CloseCause::Goodbye;
             target.not_before = match cause {
                 CloseCause::Goodbye => now + PAUSE_AFTER_GOODBYE,
                 CloseCause::Refused(_) => now + BACKOFF_FIRST,

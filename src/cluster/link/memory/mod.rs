@@ -162,20 +162,7 @@ impl SharedNetwork {
 /// Executes the events of the network when they are due.
 async fn run_events(shared: Arc<SharedNetwork>) {
     loop {
-        let next = shared.lock().next_due();
-        let changed = shared.has_changed.notified();
-        let Some(due) = next else {
-            changed.await;
-            continue;
-        };
-        let wait = due.saturating_duration_since(sys::now());
-        if !wait.is_zero() {
-            let has_changed = timeout(wait, changed).await.is_ok();
-            if has_changed {
-                // The change may have scheduled an earlier event.
-                continue;
-            }
-        }
+        wait_until_event_is_due(&shared).await;
 
         let requests = {
             let mut state = shared.lock();
@@ -189,6 +176,26 @@ async fn run_events(shared: Arc<SharedNetwork>) {
                 let response = request.response.await.ok();
                 shared.with_state(|state| state.respond(request.target, response, sys::now()));
             });
+        }
+    }
+}
+
+/// Waits for the time of the earliest event, including events that are scheduled meanwhile.
+async fn wait_until_event_is_due(shared: &SharedNetwork) {
+    loop {
+        let next = shared.lock().next_due();
+        let changed = shared.has_changed.notified();
+        let Some(due) = next else {
+            changed.await;
+            continue;
+        };
+        let wait = due.saturating_duration_since(sys::now());
+        if wait.is_zero() {
+            return;
+        }
+        let is_due = timeout(wait, changed).await.is_err();
+        if is_due {
+            return;
         }
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use evenkeel_core::model::bounds::{HANDSHAKES_MAX, HELLO_BYTES_MAX};
 use evenkeel_core::sys;
 use quinn::{Connection, ConnectionError, Incoming, RecvStream, SendStream};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 
 use super::super::machine::{ConnectionToken, DialRefusal, NewConnection};
@@ -189,22 +189,25 @@ pub(super) async fn accept_connections(shared: Arc<QuicState>) {
             continue;
         }
 
-        let shared = Arc::clone(&shared);
-        sys::spawn(async move {
-            let remote = canonical(incoming.remote_address());
-            let accepted = timeout(shared.handshake_timeout(), accept_and_read_hello(&shared, incoming)).await;
-            drop(permit);
-            match accepted.unwrap_or(Err(GreetingError::Silent)) {
-                Ok((connection, response_stream, hello)) => {
-                    respond_and_transfer_messages(&shared, connection, response_stream, hello).await;
-                }
-                Err(GreetingError::Refused(DialRefusal { reason, by_other, .. })) => {
-                    shared.update(|core| core.machine.record_refusal(reason, remote, by_other, sys::now()));
-                }
-                // Invalid packets, or a peer that went away before its hello, leave no trace.
-                Err(GreetingError::Silent) => {}
-            }
-        });
+        sys::spawn(serve_incoming(Arc::clone(&shared), incoming, permit));
+    }
+}
+
+/// Performs the handshake of an incoming connection, and then serves the connection until it ends.
+async fn serve_incoming(shared: Arc<QuicState>, incoming: Incoming, handshake_permit: OwnedSemaphorePermit) {
+    let remote = canonical(incoming.remote_address());
+    let accepted = timeout(shared.handshake_timeout(), accept_and_read_hello(&shared, incoming)).await;
+    drop(handshake_permit);
+
+    match accepted.unwrap_or(Err(GreetingError::Silent)) {
+        Ok((connection, response_stream, hello)) => {
+            respond_and_transfer_messages(&shared, connection, response_stream, hello).await;
+        }
+        Err(GreetingError::Refused(DialRefusal { reason, by_other, .. })) => {
+            shared.update(|core| core.machine.record_refusal(reason, remote, by_other, sys::now()));
+        }
+        // Invalid packets, or a peer that went away before its hello, leave no trace.
+        Err(GreetingError::Silent) => {}
     }
 }
 

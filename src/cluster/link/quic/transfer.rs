@@ -197,38 +197,49 @@ async fn write_messages(
     let mut priority_drop = 0;
     loop {
         let woken = peer_connection.wakers[channel as usize].notified();
-        let message = shared.lock().machine.next_message(token, channel);
-        let bytes = match message {
+        let next_message = shared.lock().machine.next_message(token, channel);
+        let queued = match next_message {
+            Ok(queued) => queued,
             Err(ConnectionRetiredError) => return,
-            Ok(None) => {
-                woken.await;
-                continue;
-            }
-            Ok(Some(bytes)) => bytes,
+        };
+        let Some(bytes) = queued else {
+            woken.await;
+            continue;
         };
 
-        let length = bytes.len() as u64;
-        let write = async {
-            let stream = peer_connection.connection.open_uni().await?;
-            let mut stream = MessageStream::new(stream);
-            stream.write_message(channel, priority_drop, bytes).await
-        };
-        let written = timeout(channel.timeout(), write).await;
+        write_on_new_stream(&shared, &peer_connection.connection, channel, priority_drop, bytes).await;
         if channel == Channel::Speed {
             // Each speed test message gets a lower priority than the previous one, so that QUIC sends them in order. In
             // parallel, all would arrive at the end, and the link would be idle until they are acknowledged.
             priority_drop = (priority_drop + 1) % PRIORITY_DROP_MAX;
         }
-
-        shared.update_counts(channel, |counts| match written {
-            Ok(Ok(())) => {
-                counts.sent += 1;
-                counts.bytes_sent += length;
-            }
-            Ok(Err(_write_error)) => counts.dropped += 1,
-            Err(_timed_out) => counts.late += 1,
-        });
     }
+}
+
+/// Writes one message within the timeout of its channel, and counts it as sent, dropped or late.
+async fn write_on_new_stream(
+    shared: &Arc<QuicState>,
+    connection: &Connection,
+    channel: Channel,
+    priority_drop: i32,
+    bytes: Bytes,
+) {
+    let length = bytes.len() as u64;
+    let write = async {
+        let stream = connection.open_uni().await?;
+        let mut stream = MessageStream::new(stream);
+        stream.write_message(channel, priority_drop, bytes).await
+    };
+    let written = timeout(channel.timeout(), write).await;
+
+    shared.update_counts(channel, |counts| match written {
+        Ok(Ok(())) => {
+            counts.sent += 1;
+            counts.bytes_sent += length;
+        }
+        Ok(Err(_write_error)) => counts.dropped += 1,
+        Err(_timed_out) => counts.late += 1,
+    });
 }
 
 /// A stream that is reset on drop unless its message was written completely. Otherwise, quinn would finish it.
@@ -302,34 +313,56 @@ async fn read_message(
         return;
     }
 
-    let bytes_max = channel.bytes_max();
-    let read = timeout(2 * channel.timeout(), async {
-        // Large messages of a peer are read one at a time, to limit memory. `acquire` cannot fail, because the
-        // semaphore is never closed.
-        let _permit = if bytes_max > LARGE_BYTES {
-            large_read_permits.acquire().await.ok()
-        } else {
-            None
+    // Large messages of a peer are read one at a time, to limit memory.
+    let permits = (channel.bytes_max() > LARGE_BYTES).then_some(&*large_read_permits);
+    match read_body(&shared, &mut stream, channel, 2 * channel.timeout(), permits).await {
+        Ok(bytes) => deliver_message(&shared, token, channel, bytes),
+        Err(ReadBodyError::TooLong | ReadBodyError::TimedOut) => {
+            let _ = stream.stop(close::DROPPED);
+        }
+        // The sender counts this message.
+        Err(ReadBodyError::Aborted) => {}
+    }
+}
+
+/// The reason why a message or a request was not read to its end.
+enum ReadBodyError {
+    TooLong,
+    TimedOut,
+    /// The sender has reset the stream, or the connection has ended.
+    Aborted,
+}
+
+/// Reads the rest of a stream, and counts it if it is oversized or late. With `permits`, first waits for a permit,
+/// which counts toward `time_limit`.
+async fn read_body(
+    shared: &Arc<QuicState>,
+    stream: &mut RecvStream,
+    channel: Channel,
+    time_limit: Duration,
+    permits: Option<&Semaphore>,
+) -> Result<Bytes, ReadBodyError> {
+    let read = async {
+        let _permit = match permits {
+            // `acquire` cannot fail, because the semaphore is never closed.
+            Some(permits) => permits.acquire().await.ok(),
+            None => None,
         };
-        stream.read_to_end(bytes_max).await
-    });
-    let bytes = match read.await {
-        Ok(Ok(bytes)) => Bytes::from(bytes),
-        Ok(Err(ReadToEndError::TooLong)) => {
-            shared.update_counts(channel, |counts| counts.oversized += 1);
-            let _ = stream.stop(close::DROPPED);
-            return;
-        }
-        // The sender has reset the message, and counts it.
-        Ok(Err(ReadToEndError::Read(_))) => return,
-        Err(_timed_out) => {
-            shared.update_counts(channel, |counts| counts.late += 1);
-            let _ = stream.stop(close::DROPPED);
-            return;
-        }
+        stream.read_to_end(channel.bytes_max()).await
+    };
+    let Ok(result) = timeout(time_limit, read).await else {
+        shared.update_counts(channel, |counts| counts.late += 1);
+        return Err(ReadBodyError::TimedOut);
     };
 
-    deliver_message(&shared, token, channel, bytes);
+    match result {
+        Ok(bytes) => Ok(Bytes::from(bytes)),
+        Err(ReadToEndError::TooLong) => {
+            shared.update_counts(channel, |counts| counts.oversized += 1);
+            Err(ReadBodyError::TooLong)
+        }
+        Err(ReadToEndError::Read(_)) => Err(ReadBodyError::Aborted),
+    }
 }
 
 /// Puts a message from the connection `token` into the inbox of its channel, and counts it.
@@ -387,21 +420,14 @@ async fn read_request(
         _ => return refuse_request(&mut response_stream, &mut request_stream),
     }
 
-    let read = timeout(Channel::Query.timeout(), async {
-        let _permit = large_read_permits.acquire().await.ok();
-        request_stream.read_to_end(Channel::Query.bytes_max()).await
-    });
-    let bytes = match read.await {
-        Ok(Ok(bytes)) => Bytes::from(bytes),
-        Ok(Err(ReadToEndError::TooLong)) => {
-            shared.update_counts(Channel::Query, |counts| counts.oversized += 1);
+    let time_limit = Channel::Query.timeout();
+    let permits = Some(&*large_read_permits);
+    let bytes = match read_body(&shared, &mut request_stream, Channel::Query, time_limit, permits).await {
+        Ok(bytes) => bytes,
+        Err(ReadBodyError::TooLong | ReadBodyError::TimedOut) => {
             return refuse_request(&mut response_stream, &mut request_stream);
         }
-        Ok(Err(ReadToEndError::Read(_))) => return,
-        Err(_timed_out) => {
-            shared.update_counts(Channel::Query, |counts| counts.late += 1);
-            return refuse_request(&mut response_stream, &mut request_stream);
-        }
+        Err(ReadBodyError::Aborted) => return,
     };
 
     let length = bytes.len() as u64;

@@ -332,10 +332,7 @@ impl NetworkState {
     /// Executes an event that is due. The events of a paused peer are deferred until the peer resumes.
     fn handle_event(&mut self, event: NetworkEvent, now: Instant) {
         if let NetworkEvent::RemoveConnection { connection } = event {
-            let is_live = |side| self.running_peer_at(SimulatedEnd { connection, side }).is_some();
-            if !is_live(SimulatedEnd::DIALING) && !is_live(SimulatedEnd::ACCEPTING) {
-                self.connections.remove(&connection);
-            }
+            self.remove_connection_if_unused(connection);
             return;
         }
 
@@ -347,6 +344,20 @@ impl NetworkState {
             return;
         }
 
+        self.execute_peer_event(address, event, now);
+    }
+
+    /// Removes a connection unless a running peer still has one of its ends.
+    fn remove_connection_if_unused(&mut self, connection: SequenceNumber) {
+        let is_live = |side| self.running_peer_at(SimulatedEnd { connection, side }).is_some();
+        if !is_live(SimulatedEnd::DIALING) && !is_live(SimulatedEnd::ACCEPTING) {
+            self.connections.remove(&connection);
+        }
+    }
+
+    /// Executes an event of the peer at `address`. The `run` of an event identifies the process that scheduled it, so
+    /// that a restarted peer ignores the timers of its previous process.
+    fn execute_peer_event(&mut self, address: SocketAddr, event: NetworkEvent, now: Instant) {
         match event {
             NetworkEvent::Try {
                 from,
@@ -362,13 +373,7 @@ impl NetworkState {
                 }
             }
             NetworkEvent::Arrive { at, packet } => self.on_packet(at, packet, now),
-            NetworkEvent::KeepAlive { end } => {
-                if let Some(process) = self.running_peer_at(end) {
-                    let pause = process.timing.keep_alive;
-                    self.send_packet(end, SimulatedPacket::KeepAlive, now);
-                    self.schedule(now + pause, NetworkEvent::KeepAlive { end });
-                }
-            }
+            NetworkEvent::KeepAlive { end } => self.send_keep_alive(end, now),
             NetworkEvent::Idle { end } => self.check_idle_timeout(end, now),
             NetworkEvent::GiveUp { end } => {
                 if self.end_state(end).is_some_and(|state| !state.is_accepted) {
@@ -381,15 +386,27 @@ impl NetworkState {
                 }
             }
             NetworkEvent::Close { end, why } => self.close_end(end, why, now),
-            NetworkEvent::Deadline { address, run } => {
-                if let Some(process) = self.peers.get_mut(&address).filter(|process| process.run == run) {
-                    process.deadline = None;
-                    process.machine.on_deadline(now);
-                    self.execute_outputs(address, now);
-                }
-            }
-            // Handled above, because this event belongs to no single peer.
+            NetworkEvent::Deadline { address, run } => self.on_machine_deadline(address, run, now),
+            // `handle_event` executes this event, because it belongs to no single peer.
             NetworkEvent::RemoveConnection { .. } => {}
+        }
+    }
+
+    /// Sends a keep-alive and schedules the next one, as long as a running peer has this end.
+    fn send_keep_alive(&mut self, end: SimulatedEnd, now: Instant) {
+        if let Some(process) = self.running_peer_at(end) {
+            let pause = process.timing.keep_alive;
+            self.send_packet(end, SimulatedPacket::KeepAlive, now);
+            self.schedule(now + pause, NetworkEvent::KeepAlive { end });
+        }
+    }
+
+    /// Wakes the link machine at `address`, if the process that set the deadline still runs.
+    fn on_machine_deadline(&mut self, address: SocketAddr, run: SequenceNumber, now: Instant) {
+        if let Some(process) = self.peers.get_mut(&address).filter(|process| process.run == run) {
+            process.deadline = None;
+            process.machine.on_deadline(now);
+            self.execute_outputs(address, now);
         }
     }
 
@@ -440,31 +457,22 @@ impl NetworkState {
         let path = self.path_between(here, there);
         let is_lost = self.rng.fraction() < path.loss || self.cuts.contains(&(here, there));
         if !is_lost {
-            self.schedule(
-                now + path.delay,
-                NetworkEvent::Arrive {
-                    at: from.opposite(),
-                    packet,
-                },
-            );
+            let at = from.opposite();
+            self.schedule(now + path.delay, NetworkEvent::Arrive { at, packet });
             return;
         }
 
         let Some(limit) = packet.retry_limit() else { return };
-        let first_backoff = RETRY_FIRST + 4 * path.delay;
-        let retry_at = now + first_backoff * 2_u32.pow(tries.min(10));
+        let retry_at = now + retry_backoff(path.delay, tries);
         if retry_at.duration_since(first_try) <= limit {
-            let run = self.run_number_at(here);
-            self.schedule(
-                retry_at,
-                NetworkEvent::Try {
-                    from,
-                    run,
-                    packet,
-                    first_try,
-                    tries: tries + 1,
-                },
-            );
+            let retry = NetworkEvent::Try {
+                from,
+                run: self.run_number_at(here),
+                packet,
+                first_try,
+                tries: tries + 1,
+            };
+            self.schedule(retry_at, retry);
         } else if let SimulatedPacket::Message(channel, _) = packet {
             // The message was counted as sent when it left the outbox. Count it as late instead.
             self.update_counts(here, channel, |counts| {
@@ -528,4 +536,10 @@ impl NetworkState {
             update(&mut process.machine.counts_mut().channels[channel as usize]);
         }
     }
+}
+
+/// Returns the time until a lost packet is sent again. It doubles with each try, up to ten times.
+fn retry_backoff(path_delay: Duration, tries: u32) -> Duration {
+    let first_backoff = RETRY_FIRST + 4 * path_delay;
+    first_backoff * 2_u32.pow(tries.min(10))
 }

@@ -10,7 +10,7 @@ use super::packet::{CloseReason, SimulatedPacket, hello_response_packet};
 use super::{GREETING_LIMIT, NetworkEvent, NetworkState, PING_LIMIT, RETIRED_FOR};
 use crate::link::Channel;
 use crate::link::machine::{ConnectionToken, LinkMachine, Output};
-use crate::wire::HelloResponse;
+use crate::wire::{HelloResponse, RejectReason};
 
 impl NetworkState {
     /// Executes the outputs of a link machine, and sends the messages in its outboxes.
@@ -46,26 +46,8 @@ impl NetworkState {
         match output {
             Output::Dial { token, address: there } => self.dial(address, token, there, now),
             Output::Ping { old, newcomer } => self.send_ping(address, old, newcomer, now),
-            Output::Accept { token } => {
-                let Some(end) = self.end_of(address, token) else { return };
-                if let Some(state) = self.end_state_mut(end) {
-                    state.is_accepted = true;
-                }
-                if end.side == SimulatedEnd::ACCEPTING
-                    && let Some(own_hello) = self.with_machine(address, |machine| machine.own_hello().clone())
-                {
-                    self.send_packet(end, hello_response_packet(&HelloResponse::Welcome(own_hello)), now);
-                }
-            }
-            Output::Reject { token, reason } => {
-                let Some(end) = self.end_of(address, token) else { return };
-                if end.side == SimulatedEnd::DIALING {
-                    self.close_end(end, CloseReason::Refused(reason), now);
-                } else if let Some(by) = self.with_machine(address, |machine| machine.own_hello().id.clone()) {
-                    self.send_packet(end, hello_response_packet(&HelloResponse::Refused { reason, by }), now);
-                    self.take_end(end, now);
-                }
-            }
+            Output::Accept { token } => self.accept_connection(address, token, now),
+            Output::Reject { token, reason } => self.reject_connection(address, token, reason, now),
             Output::Retire { token } => {
                 if let Some(end) = self.end_of(address, token) {
                     let why = CloseReason::Retired;
@@ -82,6 +64,31 @@ impl NetworkState {
                     process.subscribers.send(&event);
                 }
             }
+        }
+    }
+
+    /// Marks a connection as accepted by the peer at `address`. If the other peer dialed, sends it the welcome.
+    fn accept_connection(&mut self, address: SocketAddr, token: ConnectionToken, now: Instant) {
+        let Some(end) = self.end_of(address, token) else { return };
+        if let Some(state) = self.end_state_mut(end) {
+            state.is_accepted = true;
+        }
+        if end.side == SimulatedEnd::ACCEPTING
+            && let Some(own_hello) = self.with_machine(address, |machine| machine.own_hello().clone())
+        {
+            self.send_packet(end, hello_response_packet(&HelloResponse::Welcome(own_hello)), now);
+        }
+    }
+
+    /// Ends a connection that the peer at `address` rejects. The dialing side gives the reason when it closes the
+    /// connection; the accepting side gives it in the response to the hello.
+    fn reject_connection(&mut self, address: SocketAddr, token: ConnectionToken, reason: RejectReason, now: Instant) {
+        let Some(end) = self.end_of(address, token) else { return };
+        if end.side == SimulatedEnd::DIALING {
+            self.close_end(end, CloseReason::Refused(reason), now);
+        } else if let Some(by) = self.with_machine(address, |machine| machine.own_hello().id.clone()) {
+            self.send_packet(end, hello_response_packet(&HelloResponse::Refused { reason, by }), now);
+            self.take_end(end, now);
         }
     }
 

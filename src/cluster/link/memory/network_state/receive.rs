@@ -58,18 +58,21 @@ impl NetworkState {
             SimulatedPacket::Request(request, bytes) => {
                 self.on_request(ResponseTarget { end, request }, address, token, bytes, now);
             }
-            SimulatedPacket::Response(request, response) => {
-                let pending = self
-                    .peers
-                    .get_mut(&address)
-                    .and_then(|process| process.pending_requests.remove(&request));
-                if let Some((_, sender)) = pending {
-                    let _ = sender.send(response.ok_or(PeerRequestError::NotTaken));
-                }
-            }
+            SimulatedPacket::Response(request, response) => self.on_response(address, request, response),
             SimulatedPacket::Ping(ping) => self.send_packet(end, SimulatedPacket::Pong(ping), now),
             SimulatedPacket::Pong(ping) => self.on_ping_result(address, ping, true, now),
             SimulatedPacket::Close(why) => self.remove_end(end, why, now),
+        }
+    }
+
+    /// Completes a pending request of the peer at `address`. `None` means that the other peer did not take the request.
+    fn on_response(&mut self, address: SocketAddr, request: SequenceNumber, response: Option<Bytes>) {
+        let pending = self
+            .peers
+            .get_mut(&address)
+            .and_then(|process| process.pending_requests.remove(&request));
+        if let Some((_, sender)) = pending {
+            let _ = sender.send(response.ok_or(PeerRequestError::NotTaken));
         }
     }
 
