@@ -15,7 +15,7 @@ const PEERS_NAMED_MAX: usize = 5;
 /// Reason why a node is not among those that are picked first.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct RankReason {
-    /// Instance-readable reason, such as `draining`.
+    /// Machine-readable reason, such as `draining`.
     pub reason: &'static str,
     /// Peers whose evidence supports the reason; empty if it does not rest on evidence.
     pub by: Vec<PeerId>,
