@@ -31,9 +31,11 @@ pub(super) fn complete(reader: &mut DocumentReader, dns: &mut DnsSettings, liste
         reader.warn(KEY, message);
     }
 
-    let private = dns.public_addresses.iter().find(|address| is_private(**address));
+    // A peer with `listen = []` answers no queries itself: it has DNS settings so that the answers of other peers
+    // contain its addresses. The names of those peers are not known here, so assume that one resolves to the peers.
     let other_peers_answer = dns.listen.is_empty();
     let may_be_in_answers = resolves_to_peers || other_peers_answer;
+    let private = dns.public_addresses.iter().find(|address| is_private(**address));
     if may_be_in_answers && let Some(private) = private {
         let message = format!(
             "answers name this peer with {private}, which only its own network can reach; write the address for \

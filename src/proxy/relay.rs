@@ -52,10 +52,10 @@ pub(crate) struct RelayLimits<'a> {
     pub(crate) idle: Duration,
     /// Function that returns the reason to end the relay now, if there is one. The task has to be woken when that
     /// changes.
-    pub(crate) over: &'a dyn Fn() -> Option<RelayEnd>,
+    pub(crate) closing_reason: &'a dyn Fn() -> Option<RelayEnd>,
     /// Function that checks the first bytes of the client before the node gets them. If it returns true, the relay ends
     /// with [`RelayEnd::Withheld`].
-    pub(crate) withholds: Option<&'a FirstBytesCheck<'a>>,
+    pub(crate) first_bytes_check: Option<&'a FirstBytesCheck<'a>>,
 }
 
 /// The number of relayed bytes of one connection. They also count for its listener and its node.
@@ -236,8 +236,8 @@ pub(crate) async fn relay(
     timer: &mut DeadlineTimer,
     RelayLimits {
         idle,
-        over: closing_reason,
-        withholds: mut first_bytes_check,
+        closing_reason,
+        mut first_bytes_check,
     }: RelayLimits<'_>,
     buffers: &BufferPool,
     count_from_client: &dyn Fn(u64),
@@ -259,13 +259,16 @@ pub(crate) async fn relay(
         }
         let RelayedPair { client, node, .. } = &mut pair;
 
-        if let Some(must_withhold) = first_bytes_check
+        // While the client has sent nothing (`Pending`), the check waits for a later poll and the relay goes on below:
+        // the node may have to send first, and the idle timeout has to run.
+        if let Some(check) = first_bytes_check
             && let Poll::Ready(read) = poll_first_bytes(cx, client, buffers)
         {
             if read.is_err() {
                 return Poll::Ready(RelayEnd::Broken);
             }
-            if must_withhold(client.input.filled()) {
+            let must_withhold = check(client.input.filled());
+            if must_withhold {
                 return Poll::Ready(RelayEnd::Withheld);
             }
             first_bytes_check = None;

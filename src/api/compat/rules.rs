@@ -118,37 +118,35 @@ impl RuleCondition {
     ///
     /// Every rule works at HTTP listeners. At TCP and proxy listeners, a rule works only if it names the listener and
     /// has no condition that needs an HTTP request.
-    fn describe_missing_requests(&self, listeners: &[BoundListener]) -> Option<String> {
+    fn protocol_warning(&self, listeners: &[BoundListener]) -> Option<String> {
         let selected = self.select_listeners(listeners);
         // If the rule selects no listener here, it is meant for listeners of other peers.
         let example_listener = selected.first()?;
 
         let names_listeners = self.listener.is_some();
         let needs_http = self.needs_http_request(listeners);
-        if names_listeners && !needs_http {
-            return None;
+        let no_effect_at_proxy = "The rule has no effect at listeners with protocol = \"proxy\".";
+        let no_effect_at_tcp = "The rule has no effect at this peer: its listeners have protocol = \"tcp\".";
+        match (names_listeners, needs_http) {
+            // Such a rule works with every protocol. All other rules work only at HTTP listeners.
+            (true, false) => None,
+            (true, true) if selected.iter().any(is_proxy) => {
+                let hint = "Create a rule that names only proxy listeners, and has no \"source_device\".";
+                Some(format!("{no_effect_at_proxy} {hint}"))
+            }
+            _ if selected.iter().any(is_http) => None,
+            (_, true) => {
+                let hint = "Conditions with \"source_device\" or \"domain\" work only for HTTP requests.";
+                Some(format!("{no_effect_at_tcp} {hint}"))
+            }
+            (false, false) => {
+                let name = &example_listener.name;
+                let hint = format!(
+                    "Create it again with the names of listeners in \"condition\": \"listener\": [\"{name}\"]."
+                );
+                Some(format!("{no_effect_at_tcp} {hint}"))
+            }
         }
-
-        // From here on, the rule works only at HTTP listeners.
-        if names_listeners && selected.iter().any(is_proxy) {
-            let hint = "Create a rule that names only proxy listeners, and has no \"source_device\".";
-            return Some(format!(
-                "The rule has no effect at listeners with protocol = \"proxy\". {hint}"
-            ));
-        }
-        if selected.iter().any(is_http) {
-            return None;
-        }
-
-        let hint = if needs_http {
-            "Conditions with \"source_device\" or \"domain\" work only for HTTP requests.".to_owned()
-        } else {
-            let name = &example_listener.name;
-            format!("Create it again with the names of listeners in \"condition\": \"listener\": [\"{name}\"].")
-        };
-        Some(format!(
-            "The rule has no effect at this peer: its listeners have protocol = \"tcp\". {hint}"
-        ))
     }
 }
 
@@ -197,7 +195,7 @@ impl Operation for CreateRule {
 
         let existing = routes.get(id.as_str()).copied();
         let mut written = put_route(call, &id, content, existing).await?;
-        if let Some(warning) = rule.condition.describe_missing_requests(&listeners) {
+        if let Some(warning) = rule.condition.protocol_warning(&listeners) {
             written.warnings.push(warning);
         }
 
@@ -467,7 +465,7 @@ mod tests {
         let mut warning = |protocol: &'static str, condition: Value| {
             listener.protocol = protocol;
             let condition: RuleCondition = serde_json::from_value(condition).unwrap();
-            condition.describe_missing_requests(std::slice::from_ref(&listener))
+            condition.protocol_warning(std::slice::from_ref(&listener))
         };
         let office = json!({ "client_ip_range": "192.168.1.0/24" });
         assert_eq!(warning("https", office.clone()), None);

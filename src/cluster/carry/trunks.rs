@@ -184,17 +184,20 @@ impl Trunks {
         let mut accepted: Vec<_> = list.borrow().iter().map(|trunk| trunk.connection.clone()).collect();
         accepted.retain(|connection| connection.side() == Side::Server);
 
-        if let Some(Threads {
+        let mut threads = sys::lock(&self.threads);
+        let Some(Threads {
             runtime: Some(runtime),
             port,
-        }) = &mut *sys::lock(&self.threads)
-        {
-            let _entered = runtime.enter();
-            if let Some(port) = port.take()
-                && let Err(error) = port.hand_over(&accepted)
-            {
-                tracing::error!(%error, "Cannot keep the paths for traffic through other peers during the restart");
-            }
+        }) = &mut *threads
+        else {
+            return;
+        };
+        let _entered = runtime.enter();
+        let Some(port) = port.take() else { return };
+
+        let result = port.hand_over(&accepted);
+        if let Err(error) = result {
+            tracing::error!(%error, "Cannot keep the paths for traffic through other peers during the restart");
         }
     }
 

@@ -12,7 +12,7 @@ use evenkeel_core::sys::simulation::simulated;
 use nix::ifaddrs::getifaddrs;
 use nix::libc::ARPHRD_ETHER;
 use nix::net::if_::InterfaceFlags;
-use nix::sys::socket::{LinkAddr, bind};
+use nix::sys::socket::{LinkAddr, SockaddrStorage, bind};
 use rustix::thread::{CapabilitySet, capabilities};
 use socket2::{Domain, Protocol, Socket, Type};
 
@@ -303,25 +303,29 @@ impl ListedInterface {
 
 /// Lists the network interfaces of this machine, each once.
 fn list_interfaces() -> io::Result<Vec<ListedInterface>> {
+    let mut interfaces = Vec::new();
     // `getifaddrs` returns one entry for each interface, with its link address if it has one. It also returns one entry
-    // for each IP address; `as_link_addr` skips these.
-    let listed = getifaddrs()?.filter_map(|entry| {
-        let link = match &entry.address {
-            Some(address) => Some(*address.as_link_addr()?),
-            None => None,
-        };
+    // for each IP address.
+    for entry in getifaddrs()? {
+        let link = entry.address.as_ref().and_then(SockaddrStorage::as_link_addr).copied();
+        let is_ip_entry = entry.address.is_some() && link.is_none();
+        if is_ip_entry {
+            continue;
+        }
+
         let index = match link {
-            Some(link) => u32::try_from(link.ifindex()).ok()?,
-            None => nix::net::if_::if_nametoindex(entry.interface_name.as_str()).ok()?,
+            Some(link) => u32::try_from(link.ifindex()).ok(),
+            None => nix::net::if_::if_nametoindex(entry.interface_name.as_str()).ok(),
         };
-        Some(ListedInterface {
+        let Some(index) = index else { continue };
+        interfaces.push(ListedInterface {
             index,
             name: entry.interface_name,
             flags: entry.flags,
             link,
-        })
-    });
-    Ok(listed.collect())
+        });
+    }
+    Ok(interfaces)
 }
 
 /// Returns the interface in the settings, or else the one with the smallest network that fits the address.

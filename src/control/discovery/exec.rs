@@ -132,12 +132,17 @@ fn complete_node(pool: &PoolName, private_region: Option<&RegionName>, entry: Va
         ));
     }
 
-    let region = private_region.map(|default| entry["region"].as_str().unwrap_or(default.as_str()).to_owned());
+    // Only a peer in a private region puts the node's region into the id, and fills it in. At any other peer, this is
+    // `None`, and the entry keeps the region that it has.
+    let region_in_id = private_region.map(|default| entry["region"].as_str().unwrap_or(default.as_str()).to_owned());
     if entry["id"].is_null() {
-        let prefix = region.as_ref().map(|region| format!("{region}-")).unwrap_or_default();
-        entry["id"] = json!(to_name::<NodeId>(&format!("{pool}-{prefix}{address}"))?);
+        let default_id = match &region_in_id {
+            Some(region) => format!("{pool}-{region}-{address}"),
+            None => format!("{pool}-{address}"),
+        };
+        entry["id"] = json!(to_name::<NodeId>(&default_id)?);
     }
-    if region.is_some() {
+    if let Some(region) = region_in_id {
         entry["region"] = json!(region);
     }
     Ok(entry)

@@ -1,5 +1,6 @@
 //! Turns the listings of all peers into parts of the catalog. All peers decide alike between two claims to a host.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use std::time::Instant;
@@ -155,21 +156,39 @@ fn distinct_instances<'a>(own: &PeerId, leases: &'a [Lease<'a>]) -> Vec<(&'a Lea
 
     all.stable_sort_by_key(|(lease, instance)| {
         let place = instance.place.as_ref().ok();
-        let is_unreachable = place.is_none_or(|place| place.is_local && !place.through_peer && lease.peer != own);
         let created_s = place
             .and_then(|place| place.site.as_ref())
             .map_or(i64::MAX, |site| site.created_s);
-        let is_draining = place.is_some_and(|place| place.is_draining);
-        // The list of a silent peer may be outdated.
-        let may_be_outdated = lease.until.is_some();
-
-        // Of the entries with one id, the first is kept, and `false` comes before `true`.
-        (created_s, &instance.id, !is_draining, is_unreachable, may_be_outdated)
+        (
+            created_s,
+            &instance.id,
+            Reverse(EntryPreference::new(own, lease, place)),
+        )
     });
 
+    // Of the entries with one id, the first is kept: the oldest, and among equally old entries the preferred one.
     let mut seen = BTreeSet::new();
     all.retain(|(_, instance)| seen.insert(&instance.id));
     all
+}
+
+/// Decides between entries for the same instance. `true` is preferred, and an earlier field outweighs all later ones.
+#[derive(Eq, Ord, PartialEq, PartialOrd)]
+struct EntryPreference {
+    is_draining: bool,
+    is_reachable: bool,
+    /// False if the listing may be outdated, like that of a silent peer.
+    has_no_expiry: bool,
+}
+
+impl EntryPreference {
+    fn new(own: &PeerId, lease: &Lease<'_>, place: Option<&Place>) -> Self {
+        Self {
+            is_draining: place.is_some_and(|place| place.is_draining),
+            is_reachable: place.is_some_and(|place| !place.is_local || place.through_peer || lease.peer == own),
+            has_no_expiry: lease.until.is_none(),
+        }
+    }
 }
 
 /// Gives a container its hosts, unless another service has one of them.

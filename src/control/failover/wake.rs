@@ -48,10 +48,11 @@ impl Machine {
             return None;
         }
 
-        // The cooldown between starts does not apply, but the pause after a failed start does.
         let ready_regions = regions.iter().filter(|region| {
-            is_cooldown_over(pool, region, Duration::ZERO, &[PlanKind::Start], facts)
-                && !self.is_retry_delayed(PlanKind::Start, None, &pool.name, region)
+            // A request is waiting, so zero replaces the pool's cooldown between starts. After a failed start,
+            // `is_cooldown_over` still requires a minimum pause, which grows with further failures.
+            let is_backoff_over = is_cooldown_over(pool, region, Duration::ZERO, &[PlanKind::Start], facts);
+            is_backoff_over && !self.is_retry_delayed(PlanKind::Start, None, &pool.name, region)
         });
         // `false` sorts first: regions that are not shifted win, and among equals the preferred region.
         ready_regions.min_by_key(|&region| {

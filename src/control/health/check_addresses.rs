@@ -119,38 +119,44 @@ pub(super) fn grade_report(report: &ProbeReport) -> Result<Health, CheckFailure>
     }
 }
 
-/// Combines the reports of a check that failed at all addresses. The address at which the check got furthest counts:
-/// a node that responds on one address, even with an error, is there. If this peer could not run the check at some
-/// address, the node is not blamed.
+/// Combines the reports of a check that failed at all addresses. The failure with the highest [`precedence`] counts.
 fn combine_failures(failures: Vec<ProbeReport>) -> Finding {
     let tried = failures.len();
     let fault = |report: &ProbeReport| grade_report(report).err().unwrap_or(CheckFailure::Soft);
-    let precedence = |report: &ProbeReport| match fault(report) {
-        // Traffic never goes to a forbidden address either, so the other addresses decide.
-        CheckFailure::Forbidden => 0,
-        CheckFailure::Hard => 1,
-        CheckFailure::Soft => 2,
-        CheckFailure::OtherServer => 3,
-        CheckFailure::Ours => 4,
-    };
 
     // Among equal failures, report the first address. That needs `rev`, because `max_by_key` returns the last maximum.
-    match failures.into_iter().rev().max_by_key(precedence) {
-        Some(report) => {
-            let suffix = if tried > 1 {
-                format!(" (none of {tried} addresses responds)")
-            } else {
-                String::new()
-            };
-            Finding {
-                connect: report.connect,
-                ..Finding::new(Err(fault(&report)), format!("{report}{suffix}"))
-            }
-        }
-        None => {
-            let error = ProbeError::Own("the node has no address".to_owned());
-            Finding::new(Err(CheckFailure::Ours), error.to_string())
-        }
+    let decisive_report = failures
+        .into_iter()
+        .rev()
+        .max_by_key(|report| precedence(fault(report)));
+    let Some(report) = decisive_report else {
+        let error = ProbeError::Own("the node has no address".to_owned());
+        return Finding::new(Err(CheckFailure::Ours), error.to_string());
+    };
+
+    let suffix = if tried > 1 {
+        format!(" (none of {tried} addresses responds)")
+    } else {
+        String::new()
+    };
+    Finding {
+        connect: report.connect,
+        ..Finding::new(Err(fault(&report)), format!("{report}{suffix}"))
+    }
+}
+
+/// Ranks the failures at different addresses of one node. The highest number wins.
+fn precedence(failure: CheckFailure) -> u8 {
+    match failure {
+        // The node may work at the address that this peer could not check, so it is not blamed.
+        CheckFailure::Ours => 4,
+        // Requests to this address would reach the wrong server.
+        CheckFailure::OtherServer => 3,
+        // After a timeout or an error response, the node may be running, even if another address refuses connections.
+        CheckFailure::Soft => 2,
+        CheckFailure::Hard => 1,
+        // Traffic never goes to a forbidden address either, so the other addresses decide.
+        CheckFailure::Forbidden => 0,
     }
 }
 

@@ -54,8 +54,7 @@ async fn watch_for_outliers(view: ViewCell, view_events: mpsc::Sender<view::Even
             let has_outliers = detectors
                 .get(&pool.settings().name)
                 .is_some_and(|detector| !detector.is_at_rest());
-            // `is_quiet` also records the traffic, so it has to run for every pool.
-            let is_pool_quiet = is_quiet(pool, &mut traffic);
+            let is_pool_quiet = record_and_check_quiet(pool, &mut traffic);
             let needs_update = !is_pool_quiet || has_outliers || pool.live.has_hanging_nodes();
             if !needs_update {
                 continue;
@@ -74,7 +73,7 @@ async fn watch_for_outliers(view: ViewCell, view_events: mpsc::Sender<view::Even
 
 /// Records the traffic of a pool. Returns whether the pool is quiet: it has had no requests and no change of settings
 /// for some time. Most pools of a large cluster have no traffic at this peer.
-fn is_quiet(pool: &PoolView, traffic: &mut HashMap<PoolName, SeenTraffic>) -> bool {
+fn record_and_check_quiet(pool: &PoolView, traffic: &mut HashMap<PoolName, SeenTraffic>) -> bool {
     let (in_flight, slots_taken) = pool.live.in_flight_and_slots_taken();
     if let Some(seen) = traffic.get_mut(&pool.settings().name)
         && in_flight == 0
@@ -289,7 +288,11 @@ mod tests {
         let view = view_with_backup();
         let pool = view.pools().next().unwrap();
         let mut traffic = HashMap::new();
-        let mut quiet = |times: usize| (0..times).map(|_| is_quiet(pool, &mut traffic)).collect::<Vec<_>>();
+        let mut quiet = |times: usize| {
+            (0..times)
+                .map(|_| record_and_check_quiet(pool, &mut traffic))
+                .collect::<Vec<_>>()
+        };
         assert_eq!(quiet(5), [false, false, false, true, true]);
         let node = &pool.nodes[0].live;
         assert!(pool.live.try_take_slot(node, 1));

@@ -156,6 +156,9 @@ fn add_to_page<T: TimelineItem>(page: &mut HistoryPage<T>, query: &HistoryQuery,
 }
 
 /// Reads one sample for each node, which covers the whole time range.
+///
+/// A page has the first `query.limit()` nodes by id that follow the last node of the previous page. The stored samples
+/// are sorted by time first, so each page needs a scan of the whole range.
 fn read_range_totals(
     store: &HistoryStore,
     query: &HistoryQuery,
@@ -164,7 +167,7 @@ fn read_range_totals(
     let previous_page_end: Option<NodeId> = query.after.as_ref().and_then(|after| after.name.parse().ok());
     let (interval, range) = choose_samples_for_totals(store, query, now_ms);
     let from_ms = range.start;
-    let interval_s = u32::try_from(range.end.saturating_sub(from_ms) / 1_000).unwrap_or(u32::MAX);
+    let range_length_s = u32::try_from(range.end.saturating_sub(from_ms) / 1_000).unwrap_or(u32::MAX);
 
     let mut nodes: BTreeMap<NodeId, SampleMerger> = BTreeMap::new();
     let mut has_more = false;
@@ -177,10 +180,11 @@ fn read_range_totals(
             return ControlFlow::Continue(());
         }
 
-        let merger = SampleMerger::new(MergeDimension::Time, &sample, from_ms, interval_s);
+        let merger = SampleMerger::new(MergeDimension::Time, &sample, from_ms, range_length_s);
         nodes.insert(sample.node, merger);
         if nodes.len() > query.limit() {
-            // The last node by name belongs to the next page.
+            // The node with the highest id belongs to a later page. It cannot come back with a partial total: the page
+            // stays full of lower ids, so each further sample of that node is removed here too.
             nodes.pop_last();
             has_more = true;
         }

@@ -371,8 +371,8 @@ impl UploadSession<'_> {
         }
     }
 
-    /// Checks that the response to an upload can serve as its confirmation after the HEAD request has failed, because
-    /// some servers close the connection after one response.
+    /// Checks that the response to an upload can serve as its confirmation, when the HEAD request has failed or could
+    /// not be sent. Proxies that forward requests, and some servers, close the connection after one response.
     fn check_unconfirmed_upload(&self, was_sent_before_response: bool) -> Result<(), TestConnectError> {
         if sys::now() >= self.deadline {
             // The upload may still be in a buffer, so the time of an early response would inflate the speed.

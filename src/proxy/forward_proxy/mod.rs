@@ -160,11 +160,11 @@ impl ProxyConnection<'_> {
             picked.count_request();
         }
 
-        let over = || self.worker.take_closing_reason(&picked?.node().live, None);
+        let closing_reason = || self.worker.take_closing_reason(&picked?.node().live, None);
         let limits = RelayLimits {
             idle: self.settings.idle_timeout,
-            over: &over,
-            withholds: None,
+            closing_reason: &closing_reason,
+            first_bytes_check: None,
         };
         let node = picked.map(|picked| &*picked.node().live);
         let count_up = |bytes| self.relayed.count_up(node, bytes);

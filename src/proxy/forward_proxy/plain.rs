@@ -50,7 +50,7 @@ pub(super) async fn forward(
 
     let mut last_activity = None;
     let ended = poll_fn(|cx| {
-        if let Some(end) = (limits.over)() {
+        if let Some(end) = (limits.closing_reason)() {
             return Poll::Ready(end);
         }
 

@@ -50,8 +50,8 @@ pub(super) async fn relay_tunnel(
     let closing_reason = || worker.take_closing_reason(&picked.node().live, None);
     let limits = RelayLimits {
         idle: settings.tunnel_idle_timeout,
-        over: &closing_reason,
-        withholds: None,
+        closing_reason: &closing_reason,
+        first_bytes_check: None,
     };
 
     let guard = AccessLogGuard::new(&mut connection);

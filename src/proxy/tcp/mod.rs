@@ -83,11 +83,11 @@ pub(crate) async fn serve(
     let closing_reason = || worker.take_closing_reason(&node.live, settings.role);
     let limits = RelayLimits {
         idle: settings.idle_timeout,
-        over: &closing_reason,
-        withholds: None,
+        closing_reason: &closing_reason,
+        first_bytes_check: None,
     };
     let limits_with_first_bytes_check = RelayLimits {
-        withholds: (!has_sent_first_bytes).then_some(&withholds),
+        first_bytes_check: (!has_sent_first_bytes).then_some(&withholds),
         ..limits
     };
     let mut tcp_relay = TcpRelay {

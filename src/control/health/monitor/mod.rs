@@ -381,7 +381,11 @@ impl HealthMonitor {
         let status_before = DatabaseStatus::from_check_state(&checked.machine);
 
         self.correct_replication_lag(index, &mut finding, now);
-        let suspicion = self.record_finding(number, finding, failed_quick_check, now);
+        let suspicion = if failed_quick_check {
+            self.record_failed_quick_check(number, finding, now)
+        } else {
+            self.record_finding(number, finding, now)
+        };
         if is_main_check && let Some(responding) = responding {
             self.prefer_responding_address(number, responding);
         }
@@ -410,43 +414,40 @@ impl HealthMonitor {
         }
     }
 
-    /// Applies a finding to the vote of a check, and gives other peers a hint if it is news to them. Returns how the
-    /// suspicion of the node changes. `failed_quick_check`: another peer reported that the node does not respond, and
-    /// the node has failed the check with a short timeout that followed.
-    fn record_finding(
-        &mut self,
-        number: usize,
-        mut finding: Finding,
-        failed_quick_check: bool,
-        now: Instant,
-    ) -> Option<SuspicionChange> {
-        let is_soft_failure = finding.result == Err(CheckFailure::Soft);
-        if failed_quick_check || (self.checks[number].is_for_response && is_soft_failure) {
-            // This check was stricter than the configured check, so it must not take the node down. A failure of the
-            // kind `Ours` does not count against the node.
-            finding.result = Err(CheckFailure::Ours);
-        }
-        let is_news = self.would_finding_be_news(number, &finding);
+    /// Records that a node has failed the check with a short timeout that follows another peer's report of silence.
+    /// That is enough to suspect the node, but not to confirm the suspicion. Returns how the suspicion changes.
+    fn record_failed_quick_check(&mut self, number: usize, finding: Finding, now: Instant) -> Option<SuspicionChange> {
+        let checked = &mut self.checks[number];
+        checked.record_failure_of_stricter_check(finding, now);
+        checked.machine.note_silence();
+        checked.is_evidence_of_silence().then_some(SuspicionChange::Silent)
+    }
 
+    /// Applies a finding to the vote of a check, and gives other peers a hint if it is news to them. Returns how the
+    /// suspicion of the node changes.
+    fn record_finding(&mut self, number: usize, finding: Finding, now: Instant) -> Option<SuspicionChange> {
+        let is_soft_failure = finding.result == Err(CheckFailure::Soft);
+        let checked = &mut self.checks[number];
+        if is_soft_failure && checked.is_for_response {
+            // This check waited for a response, which the configured check does not require.
+            checked.record_failure_of_stricter_check(finding, now);
+            return checked.is_evidence_of_silence().then_some(SuspicionChange::Confirmed);
+        }
+
+        let is_news = self.would_finding_be_news(number, &finding);
         let checked = &mut self.checks[number];
         let reason = checked.reason();
-        let mut suspicion = checked.machine.apply_finding(&finding, reason, now);
-        if failed_quick_check {
-            checked.machine.note_silence();
-        }
+        let suspicion = checked.machine.apply_finding(&finding, reason, now);
         if finding.result != Err(CheckFailure::Ours) {
             checked.record_first_result();
         }
-
-        let confirms_silence = is_soft_failure && reason.suspicion && checked.machine.is_silent();
-        if confirms_silence && failed_quick_check {
-            suspicion = Some(SuspicionChange::Silent);
-        } else if confirms_silence {
-            suspicion = Some(SuspicionChange::Confirmed);
-        }
-
         if is_news || suspicion == Some(SuspicionChange::Raised) {
             self.hint_other_peers(number, now);
+        }
+
+        // A soft failure never raises or ends a suspicion, but it can confirm that the node is silent.
+        if is_soft_failure && self.checks[number].is_evidence_of_silence() {
+            return Some(SuspicionChange::Confirmed);
         }
         suspicion
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use evenkeel_core::model::{Check, CheckKind, Transport};
 
-use crate::health::vote::{CheckReason, CheckState};
+use crate::health::vote::{CheckFailure, CheckReason, CheckState, Finding};
 
 /// Minimum time from the end of a check to the start of the next one, regardless of suspicions and hints.
 pub(super) const PAUSE_MIN: Duration = Duration::from_millis(100);
@@ -115,6 +115,20 @@ impl NodeCheck {
     /// Returns whether this peer has a reason to run the check even if other peers observe the node.
     pub(super) fn has_reason_to_run(&self) -> bool {
         self.machine.is_suspected() || self.hinted || self.exchange_broke
+    }
+
+    /// Records the failure of a check that was stricter than the configured check. It must not take the node down, so
+    /// it is recorded as [`CheckFailure::Ours`], which changes neither the vote nor the suspicion.
+    pub(super) fn record_failure_of_stricter_check(&mut self, mut finding: Finding, now: Instant) {
+        finding.result = Err(CheckFailure::Ours);
+        let reason = self.reason();
+        self.machine.apply_finding(&finding, reason, now);
+    }
+
+    /// Returns whether the check that has just failed supports a suspicion of silence: the node is suspected of not
+    /// responding, and traffic has reported no new suspicion since the check began.
+    pub(super) fn is_evidence_of_silence(&self) -> bool {
+        self.reason().suspicion && self.machine.is_silent()
     }
 
     pub(super) fn record_first_result(&mut self) {

@@ -254,8 +254,9 @@ impl SpeedTests {
         self.slots = Some(slots);
     }
 
-    /// Returns the peers that may hold a slot of an earlier leader: all known peers that have not left the cluster,
-    /// even if they are unreachable now. A new leader waits for their reports before it grants slots.
+    /// Returns the peers that may hold a slot of an earlier leader: this peer, all electors, and all known peers that
+    /// are neither refused nor leaving, even if they are unreachable now. A new leader waits for their reports before
+    /// it grants slots.
     fn possible_slot_holders(state: &State, own_id: &PeerId) -> BTreeSet<PeerId> {
         let known_peers = state
             .peers

@@ -203,20 +203,20 @@ impl RequestQueue {
 impl QueuePosition {
     /// Ends a turn without success. The request keeps its position, and the future resolves again at its next turn.
     pub fn keep_waiting(&mut self) {
-        self.wait_for_slot(None);
+        self.end_turn_without_slot(None);
     }
 
     /// Ends a turn like [`Self::keep_waiting`], for a request that can only use slots at `node`, all `max_in_flight` of
     /// which are taken. If another node becomes possible, call [`Self::request_another_turn`].
     pub fn keep_waiting_for(&mut self, node: &NodeActivity, max_in_flight: u32) {
-        self.wait_for_slot(Some((node, max_in_flight)));
+        self.end_turn_without_slot(Some((node, max_in_flight)));
     }
 
     /// Ends the turn of a request that has found no slot, and wakes the next request. If a slot may have become free
     /// meanwhile, the request keeps its turn instead, and tries again.
     ///
     /// `required_node`: the only node that the request can use, with its number of slots; `None`: any node will do.
-    fn wait_for_slot(&mut self, required_node: Option<(&NodeActivity, u32)>) {
+    fn end_turn_without_slot(&mut self, required_node: Option<(&NodeActivity, u32)>) {
         let mut state = self.queue.lock();
         let releases = state.releases;
         let last_unclaimed_release = state.last_unclaimed_release;
@@ -236,14 +236,14 @@ impl QueuePosition {
             return;
         }
 
-        let wanted = required_node.map_or(ReleasedSlot::Anywhere, |(node, _)| ReleasedSlot::at(node));
-        waiter.state = WaiterState::Tried(wanted);
+        let awaited_slot = required_node.map_or(ReleasedSlot::Anywhere, |(node, _)| ReleasedSlot::at(node));
+        waiter.state = WaiterState::Tried(awaited_slot);
         // The next search for a request without a turn must not skip this request.
         state.turnless_from = state.turnless_from.min(self.ticket);
         state.end_turn();
 
         // If the offered slot was at the required node, which is full, the slot is gone and cannot be passed on.
-        let is_offer_gone = required_node.is_some() && offer.is_some_and(|offer| offer.slot == wanted);
+        let is_offer_gone = required_node.is_some() && offer.is_some_and(|offer| offer.slot == awaited_slot);
         let waker = if is_offer_gone {
             state.give_turn_to_untried()
         } else {
