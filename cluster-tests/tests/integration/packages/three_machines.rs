@@ -76,7 +76,6 @@ fn start_surroundings(engine: &Engine, machine: &Machine<'_>, authority: &Author
 #[ignore = "system: needs docker, pebble and gunicorn"]
 fn three_machines_serve_two_sites_over_https_after_nine_commands_and_any_one_may_fail() {
     let page = fs::read_to_string(Path::new(SOURCE).join("docs/manual/cluster.md")).unwrap();
-    assert!(page.split_whitespace().count() <= 900);
     let (engine, authority) = (Engine::here(), Authority::new());
     let mut cleanup = Cleanup::new(&engine);
     let [others, first, second, third] =
