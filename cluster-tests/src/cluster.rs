@@ -277,7 +277,11 @@ impl Cluster {
             .map(|peer| format!("\"{}:{CLUSTER_PORT}\"", self.address(peer)))
             .collect();
         format!(
-            "{}{}{}[cluster]\nlisten = \"{}:{CLUSTER_PORT}\"\nseeds = [{}]\npreset = \"{}\"\n{}",
+            r#"{}{}{}[cluster]
+listen = "{}:{CLUSTER_PORT}"
+seeds = [{}]
+preset = "{}"
+{}"#,
             settings.evenkeel_toml(),
             self.special.catalog,
             self.special.sections.map(|section| section(peer)).unwrap_or_default(),

@@ -149,8 +149,16 @@ impl Loopback {
             .map(|region| format!("region = {region:?}\n"))
             .unwrap_or_default();
         format!(
-            "[peer]\nid = \"{}\"\nannounce = \"{}\"\ndata_dir = {:?}\n{}{region}\
-             [cluster]\nlisten = \"{}\"\nseeds = {:?}\npreset = {:?}\nkey_file = {:?}\n{sections}",
+            r#"[peer]
+id = "{}"
+announce = "{}"
+data_dir = {:?}
+{}{region}[cluster]
+listen = "{}"
+seeds = {:?}
+preset = {:?}
+key_file = {:?}
+{sections}"#,
             self.id(peer),
             self.announce,
             self.data_folder(peer),

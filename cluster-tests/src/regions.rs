@@ -200,9 +200,19 @@ impl Regions {
                 .map(|ip| format!("advertise = {ip:?}\n"))
                 .unwrap_or_default();
             let toml = format!(
-                "[api]\nlisten = \"127.0.0.1:8080\"\n[cluster]\nlisten = \"0.0.0.0:7940\"\nseeds = {seeds:?}\n\
-                 electors = {electors:?}\npreset = \"wan\"\nkey_file = {key:?}\n{advertise}\
-                 [peer]\nid = {id:?}\nregion = {region:?}\ndata_dir = {data:?}\n{}",
+                r#"[api]
+listen = "127.0.0.1:8080"
+[cluster]
+listen = "0.0.0.0:7940"
+seeds = {seeds:?}
+electors = {electors:?}
+preset = "wan"
+key_file = {key:?}
+{advertise}[peer]
+id = {id:?}
+region = {region:?}
+data_dir = {data:?}
+{}"#,
                 settings(id)
             );
             let _there = self.visit(id);

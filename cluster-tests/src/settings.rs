@@ -132,7 +132,8 @@ impl Settings {
             add("workers = 2");
         }
         self.peer.iter().for_each(|line| add(line));
-        add("[api]\nlisten = \"127.0.0.1:0\"");
+        add(r#"[api]
+listen = "127.0.0.1:0""#);
         for listener in &self.listeners {
             let Listener {
                 name,
@@ -143,7 +144,11 @@ impl Settings {
                 tls,
             } = listener;
             add(&format!(
-                "[[listener]]\nname = {name:?}\nlisten = \"{listen}\"\nprotocol = {protocol:?}\npool = {pool:?}"
+                r#"[[listener]]
+name = {name:?}
+listen = "{listen}"
+protocol = {protocol:?}
+pool = {pool:?}"#
             ));
             lines.iter().for_each(|line| add(line));
             if let Some(file) = tls {

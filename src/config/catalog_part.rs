@@ -175,8 +175,12 @@ mod tests {
 
     #[test]
     fn only_the_catalog_sections_are_read() {
-        let text =
-            "[cluster]\nlisten = \"10.0.0.1:7940\"\nkey_file = \"/nowhere\"\n[[pool]]\nname = \"web\"\nretries = 3";
+        let text = r#"[cluster]
+listen = "10.0.0.1:7940"
+key_file = "/nowhere"
+[[pool]]
+name = "web"
+retries = 3"#;
         let desired = read_sections(text).unwrap();
         assert_eq!(
             serde_json::Value::Object(desired),
@@ -199,12 +203,20 @@ mod tests {
 
     #[test]
     fn misspelled_and_missing_catalog_sections_are_errors() {
-        let errors = read_sections("[[pol]]\nname = \"web\"").unwrap_err();
+        let errors = read_sections(
+            r#"[[pol]]
+name = "web""#,
+        )
+        .unwrap_err();
         assert!(
             errors.contains("line 1: pol") && errors.contains("did you mean pool?"),
             "{errors}"
         );
-        let errors = read_sections("[peer]\nid = \"ams-1\"").unwrap_err();
+        let errors = read_sections(
+            r#"[peer]
+id = "ams-1""#,
+        )
+        .unwrap_err();
         assert!(errors.contains("no catalog part"), "{errors}");
         let errors = read_sections("[[pool]]\nname = web").unwrap_err();
         assert!(errors.contains("line 2"), "{errors}");

@@ -84,8 +84,14 @@ mod tests {
     use super::*;
     use crate::config::{LoadedSettings, SettingsError, SettingsSources, load_text};
 
-    const REST: &str = "[[listener]]\nname = \"web\"\nlisten = \"203.0.113.10:80\"\npool = \"web\"\n[[pool]]\nname = \
-        \"web\"\nnode = [{ id = \"web-1\", address = \"127.0.0.1:3000\" }]\n";
+    const REST: &str = r#"[[listener]]
+name = "web"
+listen = "203.0.113.10:80"
+pool = "web"
+[[pool]]
+name = "web"
+node = [{ id = "web-1", address = "127.0.0.1:3000" }]
+"#;
 
     fn load(dns: &str) -> Result<LoadedSettings, SettingsError> {
         load_text(&format!("{dns}\n{REST}"), &SettingsSources::default())
@@ -102,7 +108,11 @@ mod tests {
 
     #[test]
     fn a_name_alone_is_enough() {
-        let loaded = load("[[dns.name]]\nname = \"Edge.example.com.\"").unwrap();
+        let loaded = load(
+            r#"[[dns.name]]
+name = "Edge.example.com.""#,
+        )
+        .unwrap();
         assert_eq!(loaded.warnings, []);
         let dns = loaded.settings.peer.dns.unwrap();
         assert_eq!(dns.listen, ["[::]:53".parse().unwrap()]);
@@ -118,7 +128,13 @@ mod tests {
     #[test]
     fn a_peer_that_no_answer_can_name_gets_a_warning() {
         let warns = |dns: &str| {
-            let text = format!("{dns}\n[[dns.name]]\nname = \"a.example\"\n[[pool]]\nname = \"web\"");
+            let text = format!(
+                r#"{dns}
+[[dns.name]]
+name = "a.example"
+[[pool]]
+name = "web""#
+            );
             let loaded = load_text(&text, &SettingsSources::default());
             loaded
                 .unwrap()
@@ -132,9 +148,14 @@ mod tests {
 
     #[test]
     fn addresses_may_be_one_text_or_a_list() {
-        let name = "[[dns.name]]\nname = \"a.example\"\npool = \"web\"";
+        let name = r#"[[dns.name]]
+name = "a.example"
+pool = "web""#;
         let one = settings(&format!(
-            "[dns]\nlisten = \"127.0.0.1\"\npublic_addresses = \"192.0.2.1\"\n{name}"
+            r#"[dns]
+listen = "127.0.0.1"
+public_addresses = "192.0.2.1"
+{name}"#
         ));
         assert_eq!(
             (
@@ -160,7 +181,9 @@ mod tests {
 
     #[test]
     fn an_address_that_is_in_use_is_rejected() {
-        let name = "[[dns.name]]\nname = \"a.example\"\npool = \"web\"";
+        let name = r#"[[dns.name]]
+name = "a.example"
+pool = "web""#;
         let with = |listen: &str| {
             load(&format!(
                 "api.listen = \"127.0.0.1:8080\"\n[dns]\nlisten = {listen}\n{name}"
@@ -203,16 +226,28 @@ mod tests {
             ("[dns]\npublic_addresses = \"0.0.0.0\"", "clients cannot connect to it"),
             ("[[dns.name]]\nname = \"*.example\"", "list every name"),
             (
-                "[[dns.name]]\nname = \"a.example\"\npool = \"wbe\"",
+                r#"[[dns.name]]
+name = "a.example"
+pool = "wbe""#,
                 "did you mean \"web\"?",
             ),
             (
-                "[[dns.name]]\nname = \"a.example\"\nttl = 300",
+                r#"[[dns.name]]
+name = "a.example"
+ttl = 300"#,
                 "write \"300s\" for seconds",
             ),
-            ("[[dns.name]]\nname = \"a.example\"\ncount = 9", "it is more than 8"),
             (
-                "[[dns.name]]\nname = \"a.example\"\n[[dns.name]]\nname = \"A.example\"",
+                r#"[[dns.name]]
+name = "a.example"
+count = 9"#,
+                "it is more than 8",
+            ),
+            (
+                r#"[[dns.name]]
+name = "a.example"
+[[dns.name]]
+name = "A.example""#,
                 "a.example is defined twice",
             ),
         ] {

@@ -17,10 +17,23 @@ pub(crate) fn fuzz_settings(bytes: &[u8]) {
 }
 
 pub(crate) fn seed_settings_files() -> Vec<Vec<u8>> {
-    let file = "[peer]\nid = \"ams-1\"\n[api]\nlisten = \"127.0.0.1:7946\"\n\
-                [[listener]]\nname = \"web\"\nlisten = \"127.0.0.1:8000\"\nprotocol = \"http\"\npool = \"web\"\n\
-                [[pool]]\nname = \"web\"\nhealth = { type = \"http\", path = \"/health\", interval = \"2s\" }\n\
-                [[pool.node]]\nid = \"web-1\"\naddress = \"127.0.0.1:9001\"\nweight = 3\n";
+    let file = r#"[peer]
+id = "ams-1"
+[api]
+listen = "127.0.0.1:7946"
+[[listener]]
+name = "web"
+listen = "127.0.0.1:8000"
+protocol = "http"
+pool = "web"
+[[pool]]
+name = "web"
+health = { type = "http", path = "/health", interval = "2s" }
+[[pool.node]]
+id = "web-1"
+address = "127.0.0.1:9001"
+weight = 3
+"#;
     vec![
         file.as_bytes().to_vec(),
         b"pool = [{ name = \"a\", node = [{ address = \"[::1]:1\" }] }]".to_vec(),

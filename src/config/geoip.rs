@@ -33,7 +33,10 @@ pub(super) fn read_geoip(s: &mut SectionReader<'_>) -> Option<Arc<GeoDatabase>> 
 mod tests {
     use crate::config::{SettingsSources, read_text};
 
-    const POOL: &str = "[[pool]]\nname = \"web\"\nnode = [{ id = \"web-1\", address = \"127.0.0.1:3000\" }]\n";
+    const POOL: &str = r#"[[pool]]
+name = "web"
+node = [{ id = "web-1", address = "127.0.0.1:3000" }]
+"#;
 
     #[test]
     fn a_geoip_file_is_loaded_and_an_invalid_one_is_rejected() {

@@ -24,7 +24,9 @@ use crate::raw::{RawClient, TlsClient};
 use crate::wait::{WAIT_TIMEOUT, wait_for, wait_until};
 use crate::{binary, need};
 
-const API: &str = "[api]\nlisten = \"127.0.0.1:0\"\n";
+const API: &str = r#"[api]
+listen = "127.0.0.1:0"
+"#;
 const RESOLVER: &str = "127.0.0.53";
 /// The records of the whole namespace. `p1` to `p4` are the peers, and nothing listens at `closed`.
 const ZONE: &str = "\

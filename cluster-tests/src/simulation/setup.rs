@@ -99,7 +99,12 @@ pub(super) fn pool_with_nodes(name: &str, numbers: impl Iterator<Item = usize>) 
             nodes::address(number)
         )
     };
-    format!("[[pool]]\nname = \"{name}\"\n{}", numbers.map(node).collect::<String>())
+    format!(
+        r#"[[pool]]
+name = "{name}"
+{}"#,
+        numbers.map(node).collect::<String>()
+    )
 }
 
 pub(super) fn peer_id(peer: usize) -> PeerId {

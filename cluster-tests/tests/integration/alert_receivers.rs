@@ -16,7 +16,9 @@ use serde_json::{Value, json};
 
 const HEALTH: &str =
     "{ type = \"http\", path = \"/health\", interval = \"100ms\", timeout = \"3s\", rise = 1, fall = 2 }";
-const SHORT_DELAYS: &str = "down_for = \"500ms\"\nclear_after = \"1s\"\n";
+const SHORT_DELAYS: &str = r#"down_for = "500ms"
+clear_after = "1s"
+"#;
 /// A secret in the path, the headers or the routing key of the webhooks. No output may contain it.
 const SECRET: &str = "S3cretW0rd";
 

@@ -144,8 +144,18 @@ fn apply_prints_the_difference_and_requires_confirmation() {
 #[test]
 fn invalid_files_are_rejected_with_all_errors() {
     let mut cluster = SinglePeerCluster::start();
-    let misspelled = cluster.write_file("misspelt.toml", "[[pol]]\nname = \"web\"\n");
-    let without_catalog = cluster.write_file("none.toml", "[peer]\nid = \"x\"\n");
+    let misspelled = cluster.write_file(
+        "misspelt.toml",
+        r#"[[pol]]
+name = "web"
+"#,
+    );
+    let without_catalog = cluster.write_file(
+        "none.toml",
+        r#"[peer]
+id = "x"
+"#,
+    );
     let invalid_toml = cluster.write_file("broken.toml", "[[pool]]\nname = web\n");
     for command in [&["apply"][..], &["catalog", "diff"]] {
         let error_of = |file: &str| cluster.run_error(&[command, &[file]].concat(), 64);
@@ -160,8 +170,14 @@ fn invalid_files_are_rejected_with_all_errors() {
     }
     let invalid_values = cluster.write_file(
         "faulty.toml",
-        "[[pool]]\nname = \"web\"\nstrategy = \"rond_robin\"\nretires = 3\n[[pool.node]]\nid = \"web-1\"\naddress = \
-            \"10.0.0.1\"\n",
+        r#"[[pool]]
+name = "web"
+strategy = "rond_robin"
+retires = 3
+[[pool.node]]
+id = "web-1"
+address = "10.0.0.1"
+"#,
     );
     let error = cluster.run_error(&["apply", &invalid_values, "--yes"], 1);
     for part in [

@@ -126,7 +126,10 @@ fn rate_limits_count_by_client_address_or_header() {
     let node = TestNode::start("a");
     let by_key = "per = \"header:X-Api-Key\", rate = \"1/h\", burst = 2, status = 503";
     let routes = [
-        "[[route]]\nname = \"by-key\"\nwhen = { header = { name = \"x-by\", value = \"key\" } }\n",
+        r#"[[route]]
+name = "by-key"
+when = { header = { name = "x-by", value = "key" } }
+"#,
         &format!("then = {{ rate_limit = {{ {by_key} }}, pool = \"web\" }}\n"),
         &route(
             "by-address",
@@ -375,8 +378,15 @@ fn connect_through_relay(relay: SocketAddr) -> Option<RawClient> {
 fn tcp_connections_over_a_limit_are_reset() {
     let node = TestNode::start("a");
     let routes = [
-        "[[route]]\nname = \"few\"\nwhen = { listener = \"relay\" }\nthen = { connection_limit = { max = 2 } }\n",
-        "[[route]]\nname = \"seldom\"\nwhen = { listener = \"relay\" }\n",
+        r#"[[route]]
+name = "few"
+when = { listener = "relay" }
+then = { connection_limit = { max = 2 } }
+"#,
+        r#"[[route]]
+name = "seldom"
+when = { listener = "relay" }
+"#,
         "then = { rate_limit = { rate = \"1/h\", burst = 3 } }\n",
     ];
     let peer = start_with_routes(&Settings::one("relay", "tcp", [node.address()]), &routes.concat());

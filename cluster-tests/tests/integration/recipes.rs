@@ -239,7 +239,12 @@ fn start_at_one_port(names: &[&str]) -> (Vec<TestNode>, Vec<Ipv4Addr>, u16) {
 
 /// Starts a peer with the settings of an example, in which host names remain. Only this DNS server resolves them.
 fn start_with_dns(dns: &NameServer, example: &Example) -> Peer {
-    dns.start_peer(&format!("[api]\nlisten = \"127.0.0.1:0\"\n{}", example.text()))
+    dns.start_peer(&format!(
+        r#"[api]
+listen = "127.0.0.1:0"
+{}"#,
+        example.text()
+    ))
 }
 
 #[test]

@@ -244,7 +244,11 @@ fn a_reload_updates_the_catalog_without_dropping_connections() {
     let revision = catalog(&peer)["revision"].clone();
     rewrite(
         &mut peer,
-        "[[pool]]\nname = \"web\"\nstrategy = \"rond\"\nretires = 1\n",
+        r#"[[pool]]
+name = "web"
+strategy = "rond"
+retires = 1
+"#,
         RELOAD_FAILED,
     );
     let log = peer.log();

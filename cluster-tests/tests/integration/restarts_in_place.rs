@@ -471,7 +471,12 @@ fn a_restart_succeeds_when_the_api_gets_another_port() {
     let node = TestNode::start("a");
     let mut peer = RestartingPeer::start(&node, &[]);
     let address = ports::free();
-    let [old, new] = ["127.0.0.1:0", &address.to_string()].map(|listen| format!("[api]\nlisten = \"{listen}\""));
+    let [old, new] = ["127.0.0.1:0", &address.to_string()].map(|listen| {
+        format!(
+            r#"[api]
+listen = "{listen}""#
+        )
+    });
     let text = peer.settings.evenkeel_toml().replace(&old, &new);
     write_settings(peer.peer.process().folder(), &text);
     let output = peer.restart();

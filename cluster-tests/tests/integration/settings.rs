@@ -331,7 +331,11 @@ fn check_json_has_the_same_keys_for_valid_and_invalid_files() {
 #[test]
 fn check_values_shows_the_origin_of_each_value() {
     let folder = tempfile::tempdir().unwrap();
-    let text = "[[pool]]\nname = \"web\"\nretries = 5\nhealth = { send = \"AUTH hunter2\" }\n";
+    let text = r#"[[pool]]
+name = "web"
+retries = 5
+health = { send = "AUTH hunter2" }
+"#;
     let file = write_settings(folder.path(), text);
     let file = file.to_str().unwrap();
     let check = evenkeel(
@@ -416,7 +420,11 @@ fn settings_with(node: SocketAddr) -> settings::Settings {
 #[test]
 fn the_pool_option_filters_and_rejects_unknown_pools() {
     let node = TestNode::start("a");
-    let text = settings_with(node.address()).evenkeel_toml() + "\n[[pool]]\nname = \"spare\"\n";
+    let text = settings_with(node.address()).evenkeel_toml()
+        + r#"
+[[pool]]
+name = "spare"
+"#;
     let peer = Peer::start_file(&text, &[]);
     let api = peer.api().to_string();
     for command in ["status", "pools", "nodes"] {

@@ -16,7 +16,12 @@ const TRACE_ID: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 /// Starts a peer with these nodes that exports traces to this collector.
 fn start_traced(nodes: impl IntoIterator<Item = SocketAddr>, collector: SocketAddr, lines: &str) -> Peer {
     let settings = Settings::one("web", "http", nodes).peer_line("id = \"ams-1\"");
-    let traces = format!("\n[traces]\nto = \"http://{collector}\"\n{lines}");
+    let traces = format!(
+        r#"
+[traces]
+to = "http://{collector}"
+{lines}"#
+    );
     Peer::start_file(&format!("{}{traces}", settings.evenkeel_toml()), &[])
 }
 

@@ -304,7 +304,15 @@ fn reload(running: &Running, folder: &TempDir, before: &Settings, node: SocketAd
 #[test]
 fn a_program_written_for_a_release_gets_the_causes_of_errors() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let refused: Refused = load(folder.path(), "[peer]\nworkers = 0\n[[pool]]\nname = \"web\"\n").expect_err("a fault");
+    let refused: Refused = load(
+        folder.path(),
+        r#"[peer]
+workers = 0
+[[pool]]
+name = "web"
+"#,
+    )
+    .expect_err("a fault");
     let Refused {
         faults,
         warnings,

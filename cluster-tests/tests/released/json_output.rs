@@ -304,7 +304,11 @@ impl Cluster {
     /// Runs commands that do not connect to a peer.
     fn run_without_peer(&mut self) {
         let (folder, home) = (self.folder.path().to_owned(), self.folder.path().display().to_string());
-        let faulty = "[peer]\nworkers = 0\n[[pool]]\nname = \"web\"\n";
+        let faulty = r#"[peer]
+workers = 0
+[[pool]]
+name = "web"
+"#;
         std::fs::write(folder.join("faulty.toml"), faulty).expect("a temporary folder takes a file");
         for file in ["evenkeel.toml", "faulty.toml"] {
             let checked = evenkeel(

@@ -14,8 +14,12 @@ use cluster_tests::wait::wait_until;
 use serde_json::{Value, json};
 
 /// The listener that serves the ordered certificate.
-pub(super) const LISTENER: &str =
-    "[[listener]]\nname = \"https\"\nlisten = \"127.0.0.1:0\"\npool = \"web\"\ntls = {}\n";
+pub(super) const LISTENER: &str = r#"[[listener]]
+name = "https"
+listen = "127.0.0.1:0"
+pool = "web"
+tls = {}
+"#;
 const HOST: &str = "wiki.p1.example.com";
 pub(super) const PASSWORD: &str = "released password";
 /// The hash of [`PASSWORD`], made with `openssl passwd -apr1`.
@@ -48,8 +52,13 @@ pub(super) fn order_certificate(data_folders: &[PathBuf]) -> (String, String) {
             }
         }
         let catalog = format!(
-            "[acme]\ndirectory = {:?}\n{certificate}[[route]]\nname = \"wiki\"\nwhen.host = \"{HOST}\"\n\
-             then = {{ login.users = \"*\", answer.body = \"the wiki\" }}\n",
+            r#"[acme]
+directory = {:?}
+{certificate}[[route]]
+name = "wiki"
+when.host = "{HOST}"
+then = {{ login.users = "*", answer.body = "the wiki" }}
+"#,
             world.server.directory()
         );
         ordered = Some((catalog, world.server.root.clone()));

@@ -63,7 +63,11 @@ fn measure_usage(cluster: &mut Cluster, peer: usize) -> ResourceUsage {
 /// Disables speed tests between peers. Each sends a million bytes once an hour, which would make a peer seem ten times
 /// as expensive if it happened during the measurement.
 fn disable_speed_tests(_: usize) -> String {
-    "\n[speed_test]\npeers_every = \"never\"\n".to_owned()
+    r#"
+[speed_test]
+peers_every = "never"
+"#
+    .to_owned()
 }
 
 fn parse_count(value: &Value) -> u64 {

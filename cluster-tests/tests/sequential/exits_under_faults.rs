@@ -70,12 +70,20 @@ impl<'e> Deployment<'e> {
             .map(|id| (id.clone(), NodeProcess::start(&id)))
             .collect();
         let mut catalog = format!(
-            "[[driver]]\nname = \"exits\"\ntype = \"docker\"\nimage = {:?}\nport = 8000\npublish = \
-                \"127.0.0.1\"\nstop_timeout = \"1s\"\ncommand = [\"--name\", \"{{node}}\", \"--listen\", \
-                \"0.0.0.0:8000\"]\n[[pool]]\nname = \"exits\"\nhealth = {{ type = \"http\", path = \"/health\", \
-                interval = \"250ms\", timeout = \"500ms\", rise = 1, fall = 2 }}\nfailover = {{ driver = \"exits\", \
-                cooldown = \"0s\", moves_per_hour = 60, down_for = \"3s\", verify_timeout = \"10s\" }}\n\
-                scaling = {{ driver = \"exits\", down_for = \"5s\", cooldown_out = \"0s\", cooldown_in = \"0s\" }}\n",
+            r#"[[driver]]
+name = "exits"
+type = "docker"
+image = {:?}
+port = 8000
+publish = "127.0.0.1"
+stop_timeout = "1s"
+command = ["--name", "{{node}}", "--listen", "0.0.0.0:8000"]
+[[pool]]
+name = "exits"
+health = {{ type = "http", path = "/health", interval = "250ms", timeout = "500ms", rise = 1, fall = 2 }}
+failover = {{ driver = "exits", cooldown = "0s", moves_per_hour = 60, down_for = "3s", verify_timeout = "10s" }}
+scaling = {{ driver = "exits", down_for = "5s", cooldown_out = "0s", cooldown_in = "0s" }}
+"#,
             engine.image()
         );
         for country in COUNTRIES {

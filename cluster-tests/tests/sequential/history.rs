@@ -65,7 +65,12 @@ fn settings_with_idle_nodes(nodes: u16, memory: &Path) -> Settings {
 
 fn start(settings: &Settings) -> Peer {
     Peer::start_file(
-        &format!("{}[history]\ninterval = \"1s\"\n", settings.evenkeel_toml()),
+        &format!(
+            r#"{}[history]
+interval = "1s"
+"#,
+            settings.evenkeel_toml()
+        ),
         &[],
     )
 }

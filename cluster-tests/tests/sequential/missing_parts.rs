@@ -113,7 +113,12 @@ fn missing_nodes_and_peers_are_reported_and_delay_no_command() {
 fn a_peer_that_stops_without_delay_is_not_taken_for_lost() {
     run_beside_others(|| {
         let (loopback, program) = (Loopback::new(3).with_short_timers(), binary::evenkeel());
-        let mut peers = loopback.start(&[&program, &program, &program], "[api]\nlisten = \"127.0.0.1:0\"\n");
+        let mut peers = loopback.start(
+            &[&program, &program, &program],
+            r#"[api]
+listen = "127.0.0.1:0"
+"#,
+        );
         wait_until("all peers to be healthy", || {
             peers.iter().all(|peer| health(peer).0 == Some(0))
         });

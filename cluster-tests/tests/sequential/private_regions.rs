@@ -26,7 +26,11 @@ use serde_json::json;
 
 const SIX: [&str; 6] = ["eu-1", "us-1", "ap-1", "eu-2", "us-2", "ap-2"];
 const CARRY_TO: &str = "carry_to = [\"10.99.0.0/24\"]\n";
-const LISTENER: &str = "[[listener]]\nname = \"web\"\nlisten = \"127.0.0.1:8000\"\npool = \"web\"\n";
+const LISTENER: &str = r#"[[listener]]
+name = "web"
+listen = "127.0.0.1:8000"
+pool = "web"
+"#;
 const API: Api = Api {
     address: SocketAddr::new(WEB.ip(), 8_080),
     namespace: None,
@@ -555,8 +559,15 @@ fn problems_name_the_missing_settings() {
             |region, address| format!("{{ id = \"{region}\", region = \"{region}\", address = \"{address}:9000\" }}");
         // Only the hosts of `ap` have a route to its node.
         let nodes = [node("eu", "10.99.0.11"), node("ap", "10.99.0.13")].join(", ");
-        let catalog =
-            format!("[[region]]\nname = \"eu\"\nprivate = true\n[[pool]]\nname = \"web\"\nnode = [{nodes}]\n");
+        let catalog = format!(
+            r#"[[region]]
+name = "eu"
+private = true
+[[pool]]
+name = "web"
+node = [{nodes}]
+"#
+        );
         let there = regions.visit("ap");
         assert!(
             std::process::Command::new("ip")

@@ -49,7 +49,12 @@ fn status(peer: &Peer, client: &str, path: &str) -> u16 {
 
 fn start_peers(nodes: &str, sections: &str) -> (Loopback, Vec<Peer>, String) {
     let (loopback, program) = (Loopback::new(3), binary::evenkeel());
-    let sections = format!("{LISTENER}[[pool]]\nname = \"web\"\n{nodes}\n{sections}");
+    let sections = format!(
+        r#"{LISTENER}[[pool]]
+name = "web"
+{nodes}
+{sections}"#
+    );
     let start = |peer| loopback.spawn(peer, &program, &sections);
     let peers = [0, 1, 2].map(start).map(Peer::await_ready_of).into();
     (loopback, peers, sections)
@@ -238,7 +243,12 @@ fn a_server_with_one_connection_answers_all_requests() {
                 Loopback::new(count).with_peer_lines("workers = 4\n"),
                 binary::evenkeel(),
             );
-            let sections = format!("{LISTENER}[[pool]]\nname = \"web\"\n{node}\n");
+            let sections = format!(
+                r#"{LISTENER}[[pool]]
+name = "web"
+{node}
+"#
+            );
             let peers = loopback.start(&vec![&*program; count], &sections);
             thread::scope(|scope| {
                 for peer in peers.iter().flat_map(|peer| [peer.listener("web"); 4]) {

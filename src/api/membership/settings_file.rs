@@ -216,7 +216,14 @@ mod tests {
 
     #[test]
     fn changes_keep_comments_and_line_ends() {
-        let before = "# top\n[catalog]\nfollow_file = true # why\n\n[[listener]]\nname = \"web\"\n# pool = \"web\"\n";
+        let before = r#"# top
+[catalog]
+follow_file = true # why
+
+[[listener]]
+name = "web"
+# pool = "web"
+"#;
         let after = before.replace("true", "false") + "\n[cluster]\nexisting = true\n";
         let change = |file: &mut SettingsFile| {
             file.set("catalog", "follow_file", false);

@@ -326,7 +326,14 @@ mod tests {
         assert_eq!(read(), Err(BallotError::Checksum));
         std::fs::write(file.path(), b"").unwrap();
         assert_eq!(read(), Err(BallotError::Length(0)));
-        std::fs::write(file.path(), b"[peer]\nid = \"a\"\nregion = \"eu\"\n").unwrap();
+        std::fs::write(
+            file.path(),
+            br#"[peer]
+id = "a"
+region = "eu"
+"#,
+        )
+        .unwrap();
         assert_eq!(read(), Err(BallotError::Foreign));
     }
 

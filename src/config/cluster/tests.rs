@@ -10,7 +10,10 @@ use super::*;
 use crate::config::{LoadedSettings, SettingsError, SettingsFlags, SettingsSources, read_text};
 
 /// A valid pool, which settings need besides the cluster.
-const POOL: &str = "[[pool]]\nname = \"web\"\nnode = [{ id = \"web-1\", address = \"127.0.0.1:3000\" }]\n";
+const POOL: &str = r#"[[pool]]
+name = "web"
+node = [{ id = "web-1", address = "127.0.0.1:3000" }]
+"#;
 
 fn load(cluster: &str, sources: &SettingsSources) -> Result<LoadedSettings, SettingsError> {
     read_text(
@@ -52,13 +55,21 @@ fn the_cluster_section_is_optional_and_loopback_needs_no_key() {
         load("", &SettingsSources::default()).unwrap().settings.peer.cluster,
         None
     );
-    let cluster = settings("[cluster]\nlisten = \"127.0.0.1:0\"", &SettingsSources::default());
+    let cluster = settings(
+        r#"[cluster]
+listen = "127.0.0.1:0""#,
+        &SettingsSources::default(),
+    );
     assert_eq!(
         (cluster.name.as_str(), cluster.preset, cluster.advertise),
         ("evenkeel", Preset::default(), None)
     );
     assert_eq!(cluster.trust, TrustSource::Keys(KeyRing::of_loopback(&cluster.name)));
-    let with_port = settings("[cluster]\nlisten = \"[::1]:7940\"", &SettingsSources::default());
+    let with_port = settings(
+        r#"[cluster]
+listen = "[::1]:7940""#,
+        &SettingsSources::default(),
+    );
     assert_eq!(
         with_port.advertise.map(AdvertisedAddress::get),
         Some("[::1]:7940".parse().unwrap())
@@ -68,7 +79,11 @@ fn the_cluster_section_is_optional_and_loopback_needs_no_key() {
         ("127.0.0.2", "127.0.0.2:7945"),
         ("[::1]:7941", "[::1]:7941"),
     ] {
-        let text = format!("[cluster]\nlisten = \"[::1]:7945\"\nadvertise = \"{advertise}\"");
+        let text = format!(
+            r#"[cluster]
+listen = "[::1]:7945"
+advertise = "{advertise}""#
+        );
         let advertised = settings(&text, &SettingsSources::default())
             .advertise
             .map(AdvertisedAddress::get);
@@ -137,7 +152,9 @@ fn errors_about_the_cluster_show_a_hint() {
 1 error"#,
         ),
         (
-            "[cluster]\nlisten = \"127.0.0.1:0\"\nadvertise = \"0.0.0.0:7940\"",
+            r#"[cluster]
+listen = "127.0.0.1:0"
+advertise = "0.0.0.0:7940""#,
             r#"line 6: cluster.advertise
     found:   "0.0.0.0:7940"
     wrong:   other peers cannot connect to it; write one address of this machine
@@ -146,7 +163,9 @@ fn errors_about_the_cluster_show_a_hint() {
 1 error"#,
         ),
         (
-            "[cluster]\nlisten = \"127.0.0.1:0\"\nadvertise = \"10.0.0.1\"",
+            r#"[cluster]
+listen = "127.0.0.1:0"
+advertise = "10.0.0.1""#,
             r#"line 6: cluster.advertise
     found:   "10.0.0.1"
     wrong:   it needs a port, because `listen` has none
@@ -173,7 +192,11 @@ fn invalid_seeds_are_rejected_with_the_reason() {
         ("a..b:7940", "neither an address nor a host name"),
         ("http://a:7940", "neither an address nor a host name"),
     ] {
-        let text = format!("[cluster]\nlisten = \"127.0.0.1:0\"\nseeds = [\"a:1\", \"{seed}\"]");
+        let text = format!(
+            r#"[cluster]
+listen = "127.0.0.1:0"
+seeds = ["a:1", "{seed}"]"#
+        );
         let error = load(&text, &SettingsSources::default()).expect_err(seed);
         let fault = &error.faults.faults[0];
         assert_eq!(
@@ -187,7 +210,11 @@ fn invalid_seeds_are_rejected_with_the_reason() {
 
 #[test]
 fn advertising_a_non_loopback_address_requires_a_key() {
-    let errors = faults("[cluster]\nlisten = \"127.0.0.1:7940\"\nadvertise = \"10.0.0.1:7940\"");
+    let errors = faults(
+        r#"[cluster]
+listen = "127.0.0.1:7940"
+advertise = "10.0.0.1:7940""#,
+    );
     assert!(
         errors.contains("cluster.advertise") && errors.contains("need a cluster key"),
         "{errors}"
@@ -230,7 +257,11 @@ fn errors_about_key_files_name_the_setting() {
             "three files",
         ),
     ] {
-        let text = format!("[cluster]\nlisten = \"127.0.0.1:0\"\n{lines}");
+        let text = format!(
+            r#"[cluster]
+listen = "127.0.0.1:0"
+{lines}"#
+        );
         let error = load(&text, &SettingsSources::default()).expect_err(&text);
         let fault = &error.faults.faults[0];
         assert_eq!(
@@ -261,14 +292,21 @@ fn keys_and_names_with_which_the_peer_cannot_start_are_errors() {
     let cluster_key = key_file(folder.path(), "cluster.key", &[&ClusterKey::generate().unwrap()]);
     let files = |authority: &str, certificate: &str, key: &str| {
         format!(
-            "authority_file = {authority:?}\ncertificate_file = {certificate:?}\ncertificate_key_file = {key:?}\n\
-                 [peer]\nid = \"waw-2\""
+            r#"authority_file = {authority:?}
+certificate_file = {certificate:?}
+certificate_key_file = {key:?}
+[peer]
+id = "waw-2""#
         )
     };
     let name = "must end with a letter or digit";
     for (lines, key, message) in [
         (
-            format!("key_file = {cluster_key:?}\n[peer]\nid = \"waw-2.\""),
+            format!(
+                r#"key_file = {cluster_key:?}
+[peer]
+id = "waw-2.""#
+            ),
             "peer.id",
             name,
         ),
@@ -286,7 +324,11 @@ fn keys_and_names_with_which_the_peer_cannot_start_are_errors() {
             "evenkeel.cluster.evenkeel",
         ),
     ] {
-        let text = format!("[cluster]\nlisten = \"127.0.0.1:0\"\n{lines}");
+        let text = format!(
+            r#"[cluster]
+listen = "127.0.0.1:0"
+{lines}"#
+        );
         let error = load(&text, &SettingsSources::default()).expect_err(&text);
         let fault = &error.faults.faults[0];
         assert_eq!((error.faults.count(), fault.key.as_str()), (1, key), "{error}");
@@ -354,7 +396,11 @@ fn expired_certificates_of_the_cluster_get_warnings() {
 fn a_cluster_key_that_every_user_can_read_gets_a_warning() {
     let folder = tempfile::tempdir().unwrap();
     let file = key_file(folder.path(), "cluster.key", &[&ClusterKey::generate().unwrap()]);
-    let text = format!("[cluster]\nlisten = \"127.0.0.1:0\"\nkey_file = {file:?}");
+    let text = format!(
+        r#"[cluster]
+listen = "127.0.0.1:0"
+key_file = {file:?}"#
+    );
     for (mode, is_readable) in [(0o644, true), (0o640, false), (0o600, false)] {
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(mode)).unwrap();
         let loaded = load(&text, &SettingsSources::default()).unwrap_or_else(|error| panic!("{error}"));
@@ -370,7 +416,11 @@ fn a_cluster_key_that_every_user_can_read_gets_a_warning() {
 fn the_first_electors_come_from_electors_expect_or_seeds() {
     let with = |lines: &str| {
         settings(
-            &format!("[cluster]\nlisten = \"127.0.0.1:0\"\n{lines}"),
+            &format!(
+                r#"[cluster]
+listen = "127.0.0.1:0"
+{lines}"#
+            ),
             &SettingsSources::default(),
         )
     };
@@ -395,7 +445,9 @@ fn the_first_electors_come_from_electors_expect_or_seeds() {
     assert_eq!(settings("", &sources).founders, Founders::Named(ids(&["a", "b", "c"])));
 
     let loaded = load(
-        "[cluster]\nlisten = \"127.0.0.1:0\"\nelectors = [\"a\", \"b\"]",
+        r#"[cluster]
+listen = "127.0.0.1:0"
+electors = ["a", "b"]"#,
         &SettingsSources::default(),
     )
     .unwrap();
@@ -416,7 +468,11 @@ fn the_first_electors_come_from_electors_expect_or_seeds() {
         ("electors = [\"a\"]\nexpect = 1", "expect", "cannot be combined"),
     ] {
         let error = load(
-            &format!("[cluster]\nlisten = \"127.0.0.1:0\"\n{lines}"),
+            &format!(
+                r#"[cluster]
+listen = "127.0.0.1:0"
+{lines}"#
+            ),
             &SettingsSources::default(),
         )
         .expect_err(lines);
@@ -443,7 +499,9 @@ fn by_default_only_a_peer_without_a_cluster_follows_its_file() {
             .peer
             .follow_file
     };
-    let cluster = "[cluster]\nlisten = \"127.0.0.1:0\"\n";
+    let cluster = r#"[cluster]
+listen = "127.0.0.1:0"
+"#;
     assert!(follows("", &[]) && !follows(cluster, &[]));
     assert!(!follows("", &[("EVENKEEL_CLUSTER_LISTEN", "127.0.0.1:0")]));
     assert!(follows(cluster, &[("EVENKEEL_CATALOG_FOLLOW_FILE", "true")]));
@@ -459,7 +517,9 @@ fn errors_about_a_key_file_do_not_contain_the_key() {
     // The last character is missing.
     std::fs::write(&broken, &text[..text.len() - 1]).unwrap();
     let errors = faults(&format!(
-        "[cluster]\nlisten = \"127.0.0.1:0\"\nkey_file = {:?}",
+        r#"[cluster]
+listen = "127.0.0.1:0"
+key_file = {:?}"#,
         broken.display().to_string()
     ));
     let (_, secret) = text.split_once(':').expect("a key begins with its format");

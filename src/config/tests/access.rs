@@ -44,8 +44,16 @@ fn syntax_errors_within_secret_text_do_not_show_the_line() {
         "[\"hunter1\"]\n hunter2 = 3 \\q",
         "[client]\npassword=hunter2 \\q",
     ] {
-        let webhook =
-            format!("[[webhook]]\nname = \"x\"\nformat = \"template\"\ntemplate = \"\"\"\n{{\n{lines}\n}}\"\"\"\n");
+        let webhook = format!(
+            r#"[[webhook]]
+name = "x"
+format = "template"
+template = """
+{{
+{lines}
+}}"""
+"#
+        );
         let errors = faults(of_text(&format!("{GOOD}{webhook}"))).to_string();
         assert!(
             errors.contains("an error in column") && !errors.contains("hunter"),
@@ -57,33 +65,51 @@ fn syntax_errors_within_secret_text_do_not_show_the_line() {
 #[test]
 fn errors_about_users_name_the_cause_and_show_no_secret() {
     let errors = |user: &str| faults(of_text(&format!("{GOOD}[[api.user]]\n{user}"))).to_string();
-    let twice = format!("token_sha256 = \"{}\"\npassword_hash_file = \"hash\"", "ab".repeat(32));
+    let twice = format!(
+        r#"token_sha256 = "{}"
+password_hash_file = "hash""#,
+        "ab".repeat(32)
+    );
     for (user, expected) in [
         ("role = \"admin\"", "name"),
         ("name = \"ada\"\nrole = \"root\"", "\"viewer\", \"operator\", \"admin\""),
         ("name = \"ada\"\nrole = \"admin\"", "evenkeel passwd"),
         (
-            "name = \"ada\"\nrole = \"admin\"\npassword_hash = \"hunter2\"",
+            r#"name = "ada"
+role = "admin"
+password_hash = "hunter2""#,
             "it is not a password hash",
         ),
         (
-            "name = \"ci\"\nrole = \"viewer\"\ntoken_sha256 = \"hunter2\"",
+            r#"name = "ci"
+role = "viewer"
+token_sha256 = "hunter2""#,
             "it is not the SHA-256 of a token",
         ),
         (
-            "name = \"ada\"\nrole = \"admin\"\npassword_hash = hunter2",
+            r#"name = "ada"
+role = "admin"
+password_hash = hunter2"#,
             "write it in quotes",
         ),
         (
-            &format!("name = \"ada\"\nrole = \"admin\"\n{twice}"),
+            &format!(
+                r#"name = "ada"
+role = "admin"
+{twice}"#
+            ),
             "more than one password or token",
         ),
         (
-            "name = \"ada\"\nrole = \"admin\"\npasword = \"hunter2\"",
+            r#"name = "ada"
+role = "admin"
+pasword = "hunter2""#,
             "there is no such key",
         ),
         (
-            "name = \"ci\"\nrole = \"viewer\"\nexpires = \"soon\"",
+            r#"name = "ci"
+role = "viewer"
+expires = "soon""#,
             "neither a date nor a time",
         ),
     ] {
@@ -95,7 +121,14 @@ fn errors_about_users_name_the_cause_and_show_no_secret() {
 
 #[test]
 fn secrets_with_a_wrong_name_or_in_a_wrong_place_are_not_shown() {
-    let pool = |health: &str| format!("[[pool]]\nname = \"web\"\n{health}\n");
+    let pool = |health: &str| {
+        format!(
+            r#"[[pool]]
+name = "web"
+{health}
+"#
+        )
+    };
     for text in [
         pool("health = { type = \"postgres\", user = \"a\", pasword = \"hunter2\" }"),
         pool("health = { type = \"postgres\", user = \"a\", passwd = hunter2 }"),
@@ -104,7 +137,11 @@ fn secrets_with_a_wrong_name_or_in_a_wrong_place_are_not_shown() {
         "webhook = \"https://hooks.example/hunter2\"\n".to_owned(),
         "webhook = { name = \"ops\", url = \"https://hooks.example/hunter2\" }\n".to_owned(),
         "[alerts]\nslack_webhook = \"https://hooks.example/hunter2\"\n".to_owned(),
-        "[cluster]\nlisten = \"127.0.0.1:0\"\nkey = \"hunter2\"\n".to_owned(),
+        r#"[cluster]
+listen = "127.0.0.1:0"
+key = "hunter2"
+"#
+        .to_owned(),
     ] {
         let errors = faults(of_text(&text)).to_string();
         assert!(!errors.contains("hunter"), "{text}{errors}");

@@ -21,8 +21,15 @@ fn variables_of_the_failover_section_are_in_the_document() {
         ("EVENKEEL_FAILOVER_AFTER", "90s"),
         ("EVENKEEL_FAILOVER_ERRORS_PERCENT", "7.5"),
     ];
-    let loaded = with_environment(&format!("{GOOD}[failover]\nstep = \"2m\"\n"), &environment)
-        .unwrap_or_else(|error| panic!("{error}"));
+    let loaded = with_environment(
+        &format!(
+            r#"{GOOD}[failover]
+step = "2m"
+"#
+        ),
+        &environment,
+    )
+    .unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(
         desired(&loaded)["failover"],
         json!({"step": "2m", "after": "90s", "errors_percent": 7.5})
@@ -217,7 +224,12 @@ fn node(number: usize) -> impl Strategy<Value = String> {
         key("max_connections", &["1", "1000000"]),
     );
     lines.prop_map(move |(address, region, weight, backup, max_connections)| {
-        format!("[[pool.node]]\nid = \"n{number}\"\naddress = \"{address}\"\n{region}{weight}{backup}{max_connections}")
+        format!(
+            r#"[[pool.node]]
+id = "n{number}"
+address = "{address}"
+{region}{weight}{backup}{max_connections}"#
+        )
     })
 }
 

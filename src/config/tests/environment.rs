@@ -6,8 +6,15 @@ use super::*;
 
 #[test]
 fn the_environment_overrides_the_file_and_flags_override_both() {
-    let text =
-        format!("[peer]\nid = \"of-file\"\nregion = \"of-file\"\n[log]\nlevel = \"warn\"\nformat = \"json\"\n{GOOD}");
+    let text = format!(
+        r#"[peer]
+id = "of-file"
+region = "of-file"
+[log]
+level = "warn"
+format = "json"
+{GOOD}"#
+    );
     let mut sources = sources(&[
         ("EVENKEEL_PEER_ID", "of-environment"),
         ("EVENKEEL_PEER_REGION", "of-environment"),

@@ -126,9 +126,14 @@ fn a_listener_cannot_use_the_address_of_the_api() {
 
 #[test]
 fn warnings_are_shown_with_errors_unless_an_error_causes_them() {
-    let output = of_text(&format!("{GOOD}[[pool]]\nname = \"b\"\n[log]\nlevel = 7"))
-        .unwrap_err()
-        .to_string();
+    let output = of_text(&format!(
+        r#"{GOOD}[[pool]]
+name = "b"
+[log]
+level = 7"#
+    ))
+    .unwrap_err()
+    .to_string();
     let warning = "warning: evenkeel.toml line 14: pool \"b\": it has no nodes";
     assert!(
         output.starts_with(warning) && output.ends_with("\n\n1 error"),
@@ -141,7 +146,15 @@ fn warnings_are_shown_with_errors_unless_an_error_causes_them() {
         "the listener refers to this pool"
     );
 
-    let many_pools: String = (0..2_000).map(|n| format!("[[pool]]\nname = \"p{n}\"\n")).collect();
+    let many_pools: String = (0..2_000)
+        .map(|n| {
+            format!(
+                r#"[[pool]]
+name = "p{n}"
+"#
+            )
+        })
+        .collect();
     let warnings = of_text(&many_pools).unwrap_err().warnings;
     assert_eq!(warnings.len(), evenkeel_core::settings::FAULTS_MAX + 1);
     assert!(
@@ -155,12 +168,23 @@ fn warnings_are_shown_with_errors_unless_an_error_causes_them() {
 
 #[test]
 fn http_settings_of_a_pool_with_only_tcp_listeners_get_warnings() {
-    let pool = "[[pool]]\nname = \"db\"\nstrategy = \"consistent_hash\"\nhash = \"header:x-user\"\nhost = \"node\"\n\
-                response_timeout = \"9s\"\naccept_invalid_responses = true\n\
-                node = [{ id = \"db-1\", address = \"127.0.0.1:1\" }]\n";
+    let pool = r#"[[pool]]
+name = "db"
+strategy = "consistent_hash"
+hash = "header:x-user"
+host = "node"
+response_timeout = "9s"
+accept_invalid_responses = true
+node = [{ id = "db-1", address = "127.0.0.1:1" }]
+"#;
     let listener = |name: &str, protocol: &str, port: u16| {
         format!(
-            "[[listener]]\nname = \"{name}\"\nprotocol = \"{protocol}\"\npool = \"db\"\nlisten = \"127.0.0.1:{port}\"\n"
+            r#"[[listener]]
+name = "{name}"
+protocol = "{protocol}"
+pool = "db"
+listen = "127.0.0.1:{port}"
+"#
         )
     };
     let warnings = |text: &str| of_text(text).unwrap_or_else(|error| panic!("{error}")).warnings;
@@ -194,7 +218,12 @@ fn http_settings_of_a_pool_with_only_tcp_listeners_get_warnings() {
 
 #[test]
 fn settings_without_effect_get_warnings() {
-    let text = "[[pool]]\nname = \"a\"\nhash = \"uri\"\nexact = true\nstrategy = \"random\"\n";
+    let text = r#"[[pool]]
+name = "a"
+hash = "uri"
+exact = true
+strategy = "random"
+"#;
     let messages: Vec<String> = of_text(text)
         .unwrap()
         .warnings
@@ -320,7 +349,12 @@ fn errors_about_forbidden_files_name_what_is_closed() {
     let settings = [
         format!("[[listener.error_pages.page]]\nstatus = 404\nfile = {file:?}\n"),
         format!("[listener.tls]\ncertificates = {{ certificate_file = {file:?} }}\n"),
-        format!("[cluster]\nlisten = \"127.0.0.1:7940\"\nkey_file = {file:?}\n"),
+        format!(
+            r#"[cluster]
+listen = "127.0.0.1:7940"
+key_file = {file:?}
+"#
+        ),
         format!("[geoip]\nfile = {file:?}\n"),
     ];
     let settings = settings.map(|text| GOOD.replacen("\n[[pool]]", &format!("{text}\n[[pool]]"), 1));
@@ -329,7 +363,10 @@ fn errors_about_forbidden_files_name_what_is_closed() {
         ..SettingsSources::default()
     };
     let site = format!(
-        "{GOOD}[[files]]\nname = \"site\"\nroot = \"{}\"\n",
+        r#"{GOOD}[[files]]
+name = "site"
+root = "{}"
+"#,
         secret.join("site").display()
     );
     let hint_for = |closed: &Path, hint: &str| {

@@ -8,9 +8,21 @@ use super::*;
 fn ten_thousand_nodes_are_accepted_and_one_more_is_rejected() {
     let file = |nodes: usize| {
         let nodes: String = (0..nodes)
-            .map(|n| format!("[[pool.node]]\nid = \"n-{n}\"\naddress = \"10.0.0.1:{}\"\n", n + 1))
+            .map(|n| {
+                format!(
+                    r#"[[pool.node]]
+id = "n-{n}"
+address = "10.0.0.1:{}"
+"#,
+                    n + 1
+                )
+            })
             .collect();
-        format!("[[pool]]\nname = \"web\"\n{nodes}")
+        format!(
+            r#"[[pool]]
+name = "web"
+{nodes}"#
+        )
     };
     assert_eq!(
         of_text(&file(10_000)).unwrap().settings.peer.catalog.nodes().count(),
@@ -30,7 +42,12 @@ fn error_output_is_bounded_for_files_with_many_errors() {
         5 * count + 1,
         "one error per key, and one for the missing listeners and pools"
     );
-    let found = faults(of_text(&format!("[[pool]]\nname = \"{}\"\n", "x y".repeat(1_000_000))));
+    let found = faults(of_text(&format!(
+        r#"[[pool]]
+name = "{}"
+"#,
+        "x y".repeat(1_000_000)
+    )));
     assert!(found.to_string().len() < 2_000, "{}", found.to_string().len());
     let broken: String = (0..count).map(|n| format!("k{n} = [1 2]\n")).collect();
     assert_eq!(
@@ -39,7 +56,15 @@ fn error_output_is_bounded_for_files_with_many_errors() {
         "only the first syntax error is certain"
     );
     let listener_and_pool = |n| {
-        format!("[[listener]]\nname = \"l{n}\"\nlisten = \"[::1]:0\"\npool = \"p{n}\"\n[[pool]]\nname = \"q{n}\"\n")
+        format!(
+            r#"[[listener]]
+name = "l{n}"
+listen = "[::1]:0"
+pool = "p{n}"
+[[pool]]
+name = "q{n}"
+"#
+        )
     };
     let many_sections: String = (0..count).map(listener_and_pool).collect();
     let messages: Vec<String> = faults(of_text(&many_sections))

@@ -7,9 +7,20 @@ type Lines = [&'static str; 4];
 
 fn file([listener, pool, node, sections]: Lines) -> String {
     format!(
-        "[[listener]]\nname = \"web\"\nlisten = \"127.0.0.1:8000\"\npool = \"web\"\n{listener}\n\
-         [[pool]]\nname = \"web\"\n{pool}\n\
-         [[pool.node]]\nid = \"web-1\"\naddress = \"127.0.0.1:3000\"\n{node}\n{sections}\n"
+        r#"[[listener]]
+name = "web"
+listen = "127.0.0.1:8000"
+pool = "web"
+{listener}
+[[pool]]
+name = "web"
+{pool}
+[[pool.node]]
+id = "web-1"
+address = "127.0.0.1:3000"
+{node}
+{sections}
+"#
     )
 }
 
@@ -32,11 +43,16 @@ fn assert_corrected(cases: &[(Lines, &str, Lines)]) {
     }
 }
 
-const REGION: &str = "[[region]]\nname = \"eu\"";
+const REGION: &str = r#"[[region]]
+name = "eu""#;
 
 #[test]
 fn a_route_for_a_region_without_clients_never_matches() {
-    const ROUTE: &str = "[[route]]\nname = \"eu\"\nwhen.region = \"eu\"\nthen.pool = \"web\"\n";
+    const ROUTE: &str = r#"[[route]]
+name = "eu"
+when.region = "eu"
+then.pool = "web"
+"#;
     let text = |sections: &str| file(["", "", "", ""]) + ROUTE + sections;
     let reason = "evenkeel.toml line 16: route \"eu\" when.region: no client is in region \"eu\", because no setting \
                   assigns clients to it;";
@@ -57,7 +73,10 @@ fn a_route_for_a_region_without_clients_never_matches() {
         assert_eq!(warnings(&text(sections)), [""; 0], "{sections}");
     }
     // Other peers, or a proxy, may have clients there.
-    let cluster = warnings(&text("[cluster]\nlisten = \"127.0.0.1:0\""));
+    let cluster = warnings(&text(
+        r#"[cluster]
+listen = "127.0.0.1:0""#,
+    ));
     assert!(
         !cluster.iter().any(|warning| warning.contains("no client")),
         "{cluster:?}"
@@ -85,15 +104,24 @@ fn countries_need_a_geoip_file() {
         );
     }
     // The peers that answer DNS queries locate the clients.
-    let answers = "[dns]\nlisten = []\npublic_addresses = \"203.0.113.10\"\n[cluster]\nlisten = \"127.0.0.1:0\"\n";
+    let answers = r#"[dns]
+listen = []
+public_addresses = "203.0.113.10"
+[cluster]
+listen = "127.0.0.1:0"
+"#;
     let found = warnings(&text(&format!("countries = [\"DE\"]\n{answers}")));
     assert!(!found.iter().any(|warning| warning.contains("[geoip]")), "{found:?}");
 }
 
 #[test]
 fn settings_for_regions_need_nodes_or_proxies_there() {
-    let preferred = "[[route]]\nname = \"eu\"\nthen = { pool = \"web\", region = \"eu\" }";
-    let strict = "[[route]]\nname = \"eu\"\nthen = { pool = \"web\", region = \"eu\", strict = true }";
+    let preferred = r#"[[route]]
+name = "eu"
+then = { pool = "web", region = "eu" }"#;
+    let strict = r#"[[route]]
+name = "eu"
+then = { pool = "web", region = "eu", strict = true }"#;
     let in_eu = "region = \"eu\"";
     assert_corrected(&[
         (
@@ -124,13 +152,22 @@ fn settings_for_regions_need_nodes_or_proxies_there() {
             ["", "strategies = { eu = \"p2c\" }", in_eu, ""],
         ),
         (
-            ["", "", "", "[[region]]\nname = \"eu\"\nweight = 2"],
+            [
+                "",
+                "",
+                "",
+                r#"[[region]]
+name = "eu"
+weight = 2"#,
+            ],
             "15: region \"eu\" weight: it has no effect, because no pool uses it; write region_strategy = \"weighted\"",
             [
                 "",
                 "region_strategy = \"weighted\"",
                 "",
-                "[[region]]\nname = \"eu\"\nweight = 2",
+                r#"[[region]]
+name = "eu"
+weight = 2"#,
             ],
         ),
     ]);
@@ -139,11 +176,20 @@ fn settings_for_regions_need_nodes_or_proxies_there() {
 #[test]
 fn settings_that_need_another_section_get_warnings() {
     let scale = "[alerts]\nremedies = { cpu = \"scale\" }";
-    let compressed = "[[route]]\nname = \"zip\"\nthen = { compression = true }";
-    let rewritten = "[[route]]\nname = \"api\"\nwhen.listener = \"web\"\n\
-                     then.rewrite = { prefix = \"/a/\", to = \"/\" }";
-    let answered = "[[route]]\nname = \"api\"\nwhen.listener = \"web\"\nthen.answer = { status = 200 }";
-    let logged = "[[route]]\nname = \"log\"\nthen = { access_log = true }";
+    let compressed = r#"[[route]]
+name = "zip"
+then = { compression = true }"#;
+    let rewritten = r#"[[route]]
+name = "api"
+when.listener = "web"
+then.rewrite = { prefix = "/a/", to = "/" }"#;
+    let answered = r#"[[route]]
+name = "api"
+when.listener = "web"
+then.answer = { status = 200 }"#;
+    let logged = r#"[[route]]
+name = "log"
+then = { access_log = true }"#;
     assert_corrected(&[
         (
             ["", "strategy = \"random\"", "weight = 5", ""],
@@ -157,7 +203,10 @@ fn settings_that_need_another_section_get_warnings() {
                 "",
                 "failover = {}",
                 "",
-                "[[server]]\nid = \"s\"\nregion = \"eu\"\naddress = \"10.0.0.1\"",
+                r#"[[server]]
+id = "s"
+region = "eu"
+address = "10.0.0.1""#,
             ],
         ),
         (
@@ -225,12 +274,23 @@ fn settings_that_need_another_section_get_warnings() {
 fn names_of_missing_sections_get_warnings_with_their_lines() {
     let check = "health = { type = \"exec\", command = \"ask\" }";
     let notified = "[alerts]\nnotify = [\"ops\"]";
-    let webhook = "[[webhook]]\nname = \"ops\"\nurl = \"https://hooks.example/\"\n[alerts]\nnotify = [\"ops\"]";
+    let webhook = r#"[[webhook]]
+name = "ops"
+url = "https://hooks.example/"
+[alerts]
+notify = ["ops"]"#;
     assert_corrected(&[
         (
             ["", check, "", ""],
             "8: pool \"web\" health.command: this file has no [[command]] with the name \"ask\"",
-            ["", check, "", "[[command]]\nname = \"ask\"\ncommand = [\"/bin/true\"]"],
+            [
+                "",
+                check,
+                "",
+                r#"[[command]]
+name = "ask"
+command = ["/bin/true"]"#,
+            ],
         ),
         (
             ["", "failover.driver = \"vpn\"", "", ""],
@@ -239,7 +299,10 @@ fn names_of_missing_sections_get_warnings_with_their_lines() {
                 "",
                 "failover.driver = \"vpn\"",
                 "",
-                "[[driver]]\nname = \"vpn\"\ntype = \"exec\"\ncommand = [\"/bin/true\"]",
+                r#"[[driver]]
+name = "vpn"
+type = "exec"
+command = ["/bin/true"]"#,
             ],
         ),
         (
@@ -260,8 +323,12 @@ fn names_of_missing_sections_get_warnings_with_their_lines() {
 #[test]
 fn weights_also_count_for_sessions_without_cookies_and_in_dns_answers() {
     let random = |pool, sections| file(["", pool, "weight = 5", sections]);
-    let dns = "[dns]\nlisten = \"127.0.0.1:5353\"\npublic_addresses = \"203.0.113.10\"\n[[dns.name]]\n\
-               name = \"www.example.com\"\npool = \"web\"";
+    let dns = r#"[dns]
+listen = "127.0.0.1:5353"
+public_addresses = "203.0.113.10"
+[[dns.name]]
+name = "www.example.com"
+pool = "web""#;
     for text in [
         random("strategy = \"random\"\nsticky = { by = \"client_ip\" }", ""),
         random("strategy = \"random\"", dns),
@@ -272,13 +339,31 @@ fn weights_also_count_for_sessions_without_cookies_and_in_dns_answers() {
 
 #[test]
 fn sections_that_nothing_uses_get_warnings() {
-    let webhook = "[[webhook]]\nname = \"ops\"\nurl = \"https://hooks.example/\"";
-    let notified = "[[webhook]]\nname = \"ops\"\nurl = \"https://hooks.example/\"\n[alerts]\nnotify = [\"ops\"]";
-    let command = "[[command]]\nname = \"ask\"\ncommand = [\"/bin/true\"]";
-    let driver = "[[driver]]\nname = \"vpn\"\ntype = \"exec\"\ncommand = [\"/bin/true\"]";
-    let folder = "[[files]]\nname = \"site\"\nroot = \"/\"";
-    let served = "[[files]]\nname = \"site\"\nroot = \"/\"\n[[route]]\nname = \"site\"\nwhen.path = \"/site/*\"\n\
-                  then.files.folder = \"site\"";
+    let webhook = r#"[[webhook]]
+name = "ops"
+url = "https://hooks.example/""#;
+    let notified = r#"[[webhook]]
+name = "ops"
+url = "https://hooks.example/"
+[alerts]
+notify = ["ops"]"#;
+    let command = r#"[[command]]
+name = "ask"
+command = ["/bin/true"]"#;
+    let driver = r#"[[driver]]
+name = "vpn"
+type = "exec"
+command = ["/bin/true"]"#;
+    let folder = r#"[[files]]
+name = "site"
+root = "/""#;
+    let served = r#"[[files]]
+name = "site"
+root = "/"
+[[route]]
+name = "site"
+when.path = "/site/*"
+then.files.folder = "site""#;
     assert_corrected(&[
         (
             ["", "", "", webhook],
@@ -318,8 +403,14 @@ fn a_missing_file_for_other_files_and_a_health_path_without_nodes_get_warnings()
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path().display();
     let text = format!(
-        "{}[[files]]\nname = \"site\"\nroot = \"{root}\"\n[[route]]\nname = \"site\"\nwhen.path = \"/app/*\"\n\
-         then.files = {{ folder = \"site\", fallback = \"/index.html\" }}\n",
+        r#"{}[[files]]
+name = "site"
+root = "{root}"
+[[route]]
+name = "site"
+when.path = "/app/*"
+then.files = {{ folder = "site", fallback = "/index.html" }}
+"#,
         file(["", "", "", ""])
     );
     let expected = format!(
@@ -330,9 +421,17 @@ fn a_missing_file_for_other_files_and_a_health_path_without_nodes_get_warnings()
     std::fs::write(folder.path().join("index.html"), "").unwrap();
     assert_eq!(warnings(&text), [""; 0]);
 
-    let without_nodes = "[[listener]]\nname = \"web\"\nlisten = \"127.0.0.1:1\"\npool = \"web\"\n\
-                         health_path = \"/up\"\n[[pool]]\nname = \"web\"\n\
-                         [[route]]\nname = \"all\"\nthen.refuse = 404\n";
+    let without_nodes = r#"[[listener]]
+name = "web"
+listen = "127.0.0.1:1"
+pool = "web"
+health_path = "/up"
+[[pool]]
+name = "web"
+[[route]]
+name = "all"
+then.refuse = 404
+"#;
     let expected = "evenkeel.toml line 5: listener \"web\" health_path: it always responds with 503, because pool \
                     \"web\" has no nodes; remove it, and add a [[route]] with name = \"health\", when.path = \"/up\" \
                     and then.answer.status = 200, before the other routes";

@@ -9,8 +9,19 @@ fn file_with(place: &str, lines: &str) -> String {
     match place {
         "listener" => before("[[pool]]", lines),
         "pool" => before("[[pool.node]]", lines),
-        "health" => before("[[pool.node]]", &format!("[pool.health]\ntype = \"http\"\n{lines}")),
-        "route" => format!("{good}[[route]]\nname = \"r\"\n{lines}"),
+        "health" => before(
+            "[[pool.node]]",
+            &format!(
+                r#"[pool.health]
+type = "http"
+{lines}"#
+            ),
+        ),
+        "route" => format!(
+            r#"{good}[[route]]
+name = "r"
+{lines}"#
+        ),
         "node" | "top" => format!("{good}{lines}"),
         "file" => lines.to_owned(),
         _ => panic!("there is no place {place}"),
@@ -47,7 +58,11 @@ fn each_mistake_gives_one_message_that_names_the_cause() {
 
 #[test]
 fn errors_do_not_show_secrets() {
-    let driver = "[[driver]]\nname = \"x\"\ntype = \"exec\"\ncommand = [\"/bin/true\"]\n";
+    let driver = r#"[[driver]]
+name = "x"
+type = "exec"
+command = ["/bin/true"]
+"#;
     let too_long = format!("health = {{ send = \"{}\" }}", "SeCrEt".repeat(20_000));
     let of_drivers = [
         "envronment = { TOKEN = \"SeCrEt\" }",

@@ -84,7 +84,14 @@ fn a_text_replaces_the_settings_file() {
         ("embedded", "eu")
     );
     assert_eq!(settings.peer.proxy.listeners.len(), 1);
-    let error = load_text("[peer]\nworkers = 0\n[[pool]]\nname = \"web\"", &sources).unwrap_err();
+    let error = load_text(
+        r#"[peer]
+workers = 0
+[[pool]]
+name = "web""#,
+        &sources,
+    )
+    .unwrap_err();
     assert_eq!(error.faults.faults[0].origin.to_string(), "settings line 2");
 }
 

@@ -4,7 +4,14 @@ use super::*;
 
 fn with_pool(lines: &str) -> String {
     format!(
-        "[[listener]]\nname = \"web\"\nlisten = \"127.0.0.1:8000\"\npool = \"web\"\n[[pool]]\nname = \"web\"\n{lines}\n"
+        r#"[[listener]]
+name = "web"
+listen = "127.0.0.1:8000"
+pool = "web"
+[[pool]]
+name = "web"
+{lines}
+"#
     )
 }
 

@@ -10,8 +10,14 @@ use tempfile::TempDir;
 use super::*;
 
 /// A listener without TLS, and its pool.
-const FRONT: &str = "[[pool]]\nname = \"web\"\nnode = [{ id = \"web-1\", address = \"127.0.0.1:3000\" }]\n\
-                     [[listener]]\nname = \"web\"\nlisten = \"127.0.0.1:8443\"\npool = \"web\"\n";
+const FRONT: &str = r#"[[pool]]
+name = "web"
+node = [{ id = "web-1", address = "127.0.0.1:3000" }]
+[[listener]]
+name = "web"
+listen = "127.0.0.1:8443"
+pool = "web"
+"#;
 
 /// A temporary folder with certificates and keys.
 struct Files(TempDir);
@@ -144,7 +150,11 @@ fn missing_and_unknown_tls_values_are_rejected() {
             "it has 0 elements, but 1 to 1024 are allowed",
         ),
         (
-            format!("[listener.tls]\n{certificate}\ndefault = \"blog.test\""),
+            format!(
+                r#"[listener.tls]
+{certificate}
+default = "blog.test""#
+            ),
             "tls.default",
             "no certificate of this listener has this name",
         ),
@@ -154,7 +164,11 @@ fn missing_and_unknown_tls_values_are_rejected() {
             "it is missing",
         ),
         (
-            format!("[listener.tls]\n{certificate}\nmin_version = \"1.1\""),
+            format!(
+                r#"[listener.tls]
+{certificate}
+min_version = "1.1""#
+            ),
             "tls.min_version",
             "it is not one of the allowed values",
         ),
@@ -232,7 +246,10 @@ fn certificates_joined_without_newlines_are_all_read() {
         0o644,
     );
     let found = faults(of_text(&format!(
-        "{FRONT}[[tls]]\nname = \"inner\"\nca_file = {damaged:?}\n"
+        r#"{FRONT}[[tls]]
+name = "inner"
+ca_file = {damaged:?}
+"#
     )));
     assert!(found.faults[0].wrong.contains("has no END"), "{found}");
 }
@@ -280,11 +297,20 @@ fn errors_about_missing_certificate_names_show_the_openssl_command() {
     );
     let (shop, key) = files.certificate("shop", &["shop.test"], 2090);
     let certificate = format!("certificates = {{ certificate_file = {shop:?}, key_file = {key:?} }}");
-    let default = hint(&format!("[listener.tls]\n{certificate}\ndefault = \"192.0.2.5\""));
+    let default = hint(&format!(
+        r#"[listener.tls]
+{certificate}
+default = "192.0.2.5""#
+    ));
     assert!(default.contains("'subjectAltName=IP:192.0.2.5'"), "{default}");
 
     // A client certificate, which this peer sends to nodes, needs no name.
-    let profile = format!("{FRONT}[[tls]]\nname = \"inner\"\ncertificate_file = {file:?}\n");
+    let profile = format!(
+        r#"{FRONT}[[tls]]
+name = "inner"
+certificate_file = {file:?}
+"#
+    );
     assert_eq!(
         of_text(&profile)
             .unwrap_or_else(|error| panic!("{error}"))
@@ -301,7 +327,14 @@ fn an_old_certificate_in_a_ca_file_gets_a_warning_with_the_openssl_command() {
     let files = Files::new();
     let (shop, key) = files.certificate("shop", &["shop.test"], 2090);
     let old = files.write("old.pem", evenkeel_testing::CERTIFICATE_OF_VERSION_1, 0o644);
-    let of_nodes = |file: &Path| format!("{FRONT}[[tls]]\nname = \"inner\"\nca_file = {file:?}\n");
+    let of_nodes = |file: &Path| {
+        format!(
+            r#"{FRONT}[[tls]]
+name = "inner"
+ca_file = {file:?}
+"#
+        )
+    };
     let of_clients = format!(
         "{FRONT}[listener.tls]\ncertificates = {{ certificate_file = {shop:?}, key_file = {key:?} }}\n\
          client_certificates = {{ ca_file = {old:?} }}\n"
@@ -389,15 +422,25 @@ fn tls_that_postgresql_clients_do_not_expect_gets_a_warning() {
     let tls = format!("[listener.tls]\ncertificates = {{ certificate_file = {certificate:?}, key_file = {key:?} }}\n");
     let file = |pool: &str, address: &str, listener: &str| {
         format!(
-            "[[pool]]\nname = \"db\"\n{pool}\nnode = [{{ id = \"pg-1\", address = \"{address}\" }}]\n\
-             [[listener]]\nname = \"db\"\nlisten = \"127.0.0.1:5433\"\nprotocol = \"tcp\"\npool = \"db\"\n{listener}"
+            r#"[[pool]]
+name = "db"
+{pool}
+node = [{{ id = "pg-1", address = "{address}" }}]
+[[listener]]
+name = "db"
+listen = "127.0.0.1:5433"
+protocol = "tcp"
+pool = "db"
+{listener}"#
         )
     };
     let (check, check_with_tls) = (
         "health = { type = \"postgres\" }",
         "health = { type = \"postgres\", tls = true }",
     );
-    let profile = "[[tls]]\nname = \"inner\"\n";
+    let profile = r#"[[tls]]
+name = "inner"
+"#;
     let (plain, https) = ("127.0.0.1:5432", "https://127.0.0.1:5432");
     let address = "pool \"db\" node \"pg-1\" address";
     for (text, expected) in [
@@ -438,7 +481,13 @@ fn a_pool_refers_to_a_tls_profile_of_the_file() {
     let files = Files::new();
     let (ca, _) = files.certificate("ca", &["ca.test"], 2090);
     let front = FRONT.replacen("name = \"web\"", "name = \"web\"\ntls = \"inner\"", 1);
-    let profile = format!("[[tls]]\nname = \"inner\"\nca_file = {ca:?}\nserver_name = \"db.test\"\n");
+    let profile = format!(
+        r#"[[tls]]
+name = "inner"
+ca_file = {ca:?}
+server_name = "db.test"
+"#
+    );
     let loaded = of_text(&format!("{front}{profile}")).unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(loaded.settings.peer.tls.len(), 1);
     assert_eq!(
@@ -455,7 +504,9 @@ fn a_pool_refers_to_a_tls_profile_of_the_file() {
         (1, "pool \"web\" tls"),
         "{found}"
     );
-    let cluster = "[cluster]\nlisten = \"127.0.0.1:0\"\n";
+    let cluster = r#"[cluster]
+listen = "127.0.0.1:0"
+"#;
     let loaded = of_text(&format!("{front}{cluster}")).unwrap_or_else(|error| panic!("{error}"));
     assert!(
         loaded
@@ -472,7 +523,10 @@ fn a_pool_refers_to_a_tls_profile_of_the_file() {
         (1, "tls inner is defined twice")
     );
     let keyless = faults(of_text(&format!(
-        "{front}[[tls]]\nname = \"inner\"\nkey_file = {ca:?}\n"
+        r#"{front}[[tls]]
+name = "inner"
+key_file = {ca:?}
+"#
     )));
     assert_eq!(
         keyless.faults[0].wrong, "there is no certificate for this key",

@@ -16,7 +16,12 @@ fn warnings_about_missing_folders_name_the_line_and_the_key() {
     let (outer, file) = (outer.path().display(), file.display());
     let listener = |name: &str, port: u16, to: &str| {
         format!(
-            "[[listener]]\nname = \"{name}\"\nlisten = \"127.0.0.1:{port}\"\npool = \"web\"\naccess_log.to = \"{to}\"\n"
+            r#"[[listener]]
+name = "{name}"
+listen = "127.0.0.1:{port}"
+pool = "web"
+access_log.to = "{to}"
+"#
         )
     };
     let text = [
@@ -27,8 +32,18 @@ fn warnings_about_missing_folders_name_the_line_and_the_key() {
         listener("d", 4, &format!("syslog:unix:{outer}/log")),
         format!("[api]\nlisten = \"unix:{outer}/run/api.sock\"\n"),
         format!("[peer]\ndata_dir = \"{file}/ams-1\"\n"),
-        format!("[[files]]\nname = \"site\"\nroot = \"{file}\"\n"),
-        "[[route]]\nname = \"site\"\nwhen.path = \"/site/*\"\nthen.files.folder = \"site\"\n".to_owned(),
+        format!(
+            r#"[[files]]
+name = "site"
+root = "{file}"
+"#
+        ),
+        r#"[[route]]
+name = "site"
+when.path = "/site/*"
+then.files.folder = "site"
+"#
+        .to_owned(),
     ]
     .concat();
     let mut actual = warnings(&text);
@@ -73,7 +88,13 @@ fn warnings_about_missing_folders_name_the_line_and_the_key() {
 #[test]
 fn a_route_that_never_matches_gets_a_warning_with_the_reason() {
     let route = |name: &str, when: &str| {
-        format!("[[route]]\nname = \"{name}\"\nwhen = {{ {when} }}\nthen = {{ pool = \"web\" }}\n")
+        format!(
+            r#"[[route]]
+name = "{name}"
+when = {{ {when} }}
+then = {{ pool = "web" }}
+"#
+        )
     };
     let route_warnings = |routes: &[String]| warnings(&format!("{GOOD}{}", routes.concat()));
     assert_eq!(
@@ -108,8 +129,12 @@ fn a_route_that_never_matches_gets_a_warning_with_the_reason() {
             "a tcp listener has only connections",
         ),
     ] {
-        let tcp_listener =
-            "[[listener]]\nname = \"db\"\nlisten = \"127.0.0.1:5432\"\nprotocol = \"tcp\"\npool = \"web\"\n";
+        let tcp_listener = r#"[[listener]]
+name = "db"
+listen = "127.0.0.1:5432"
+protocol = "tcp"
+pool = "web"
+"#;
         let messages = route_warnings(&[tcp_listener.to_owned(), route("it", when)]);
         assert!(
             messages.len() == 1 && messages[0].contains("route \"it\"") && messages[0].contains(reason),
@@ -138,7 +163,13 @@ fn a_route_that_never_matches_gets_a_warning_with_the_reason() {
 #[test]
 fn a_path_that_is_meant_with_all_paths_below_it_gets_a_warning() {
     let file = |when: &str| {
-        format!("{GOOD}[[route]]\nname = \"shop\"\nwhen = {{ {when} }}\nthen = {{ answer.status = 200 }}\n")
+        format!(
+            r#"{GOOD}[[route]]
+name = "shop"
+when = {{ {when} }}
+then = {{ answer.status = 200 }}
+"#
+        )
     };
     for (when, path) in [
         ("path = \"/shop/\"", "/shop/"),
@@ -163,12 +194,28 @@ fn a_path_that_is_meant_with_all_paths_below_it_gets_a_warning() {
 #[test]
 fn a_route_for_the_health_path_of_all_its_listeners_gets_a_warning() {
     let listener = |name: &str, port: u16, more: &str| {
-        format!("[[listener]]\nname = \"{name}\"\nlisten = \"127.0.0.1:{port}\"\npool = \"web\"\n{more}\n")
+        format!(
+            r#"[[listener]]
+name = "{name}"
+listen = "127.0.0.1:{port}"
+pool = "web"
+{more}
+"#
+        )
     };
     let same = "health_path = \"/health\"";
     let file = |other: &str, when: &str| {
-        let pool = "[[pool]]\nname = \"web\"\nnode = [{ id = \"web-1\", address = \"127.0.0.1:3000\" }]\n";
-        let route = format!("[[route]]\nname = \"health\"\nwhen = {{ {when} }}\nthen = {{ answer.status = 200 }}\n");
+        let pool = r#"[[pool]]
+name = "web"
+node = [{ id = "web-1", address = "127.0.0.1:3000" }]
+"#;
+        let route = format!(
+            r#"[[route]]
+name = "health"
+when = {{ {when} }}
+then = {{ answer.status = 200 }}
+"#
+        );
         format!(
             "{}{}{pool}{route}",
             listener("web", 1, same),
@@ -204,8 +251,17 @@ fn a_route_for_the_health_path_of_all_its_listeners_gets_a_warning() {
 fn a_pool_needs_no_nodes_if_routes_handle_all_requests() {
     let file = |when: &str, then: &str| {
         format!(
-            "[[listener]]\nname = \"web\"\nlisten = \"127.0.0.1:1\"\npool = \"web\"\n[[pool]]\nname = \"web\"\n\
-             [[route]]\nname = \"all\"\nwhen = {{ {when} }}\nthen = {{ {then} }}\n"
+            r#"[[listener]]
+name = "web"
+listen = "127.0.0.1:1"
+pool = "web"
+[[pool]]
+name = "web"
+[[route]]
+name = "all"
+when = {{ {when} }}
+then = {{ {then} }}
+"#
         )
     };
     let redirect = "redirect = { to = \"https://{host}{target}\" }";
@@ -222,8 +278,17 @@ fn a_pool_needs_no_nodes_if_routes_handle_all_requests() {
 #[test]
 fn a_route_for_tcp_listeners_that_names_none_gets_a_warning() {
     let text = |when: &str| {
-        let listener = "protocol = \"tcp\"\npool = \"web\"\n\n[[pool]]";
-        let route = format!("[[route]]\nname = \"block\"\nwhen = {{ {when} }}\nthen = {{ refuse = 403 }}\n");
+        let listener = r#"protocol = "tcp"
+pool = "web"
+
+[[pool]]"#;
+        let route = format!(
+            r#"[[route]]
+name = "block"
+when = {{ {when} }}
+then = {{ refuse = 403 }}
+"#
+        );
         GOOD.replace("pool = \"web\"\n\n[[pool]]", listener) + &route
     };
     for when in ["", "client = \"203.0.113.0/24\"", "path = \"/admin\""] {
@@ -260,7 +325,12 @@ fn a_cluster_with_limits_of_each_peer_gets_one_suggestion() {
         format!("{}\n", *evenkeel_core::keys::ClusterKey::generate().unwrap().to_text()),
     )
     .unwrap();
-    let cluster = format!("[cluster]\nlisten = \"127.0.0.1:7946\"\nkey_file = {key:?}\n");
+    let cluster = format!(
+        r#"[cluster]
+listen = "127.0.0.1:7946"
+key_file = {key:?}
+"#
+    );
     for (cluster, count, expected) in [
         ("", "", 0),
         (&cluster, "", 1),
@@ -312,15 +382,32 @@ fn a_route_with_an_invalid_condition_hides_no_other_route() {
 fn http_requests_to_nodes_with_another_protocol_get_warnings() {
     let pool = |health: &str| {
         format!(
-            "[[pool]]\nname = \"other\"\nhealth = {health}\nnode = [{{ id = \"o-1\", address = \"127.0.0.1:9\" }}]\n"
+            r#"[[pool]]
+name = "other"
+health = {health}
+node = [{{ id = "o-1", address = "127.0.0.1:9" }}]
+"#
         )
     };
     let listener = |protocol: &str| {
         format!(
-            "[[listener]]\nname = \"other\"\nlisten = \"127.0.0.1:1\"\nprotocol = \"{protocol}\"\npool = \"other\"\n"
+            r#"[[listener]]
+name = "other"
+listen = "127.0.0.1:1"
+protocol = "{protocol}"
+pool = "other"
+"#
         )
     };
-    let route = |when: &str, then: &str| format!("[[route]]\nname = \"r\"\nwhen = {{ {when} }}\nthen = {{ {then} }}\n");
+    let route = |when: &str, then: &str| {
+        format!(
+            r#"[[route]]
+name = "r"
+when = {{ {when} }}
+then = {{ {then} }}
+"#
+        )
+    };
     let grpc = "{ type = \"grpc\" }";
     for (health, sections, key) in [
         (grpc, listener("http"), Some("line 21: listener \"other\" pool")),
@@ -386,7 +473,12 @@ fn a_check_that_only_connects_to_mysql_gets_a_warning() {
         (3306, "health = { type = \"tcp\", port = 9200 }\n", false),
         (3307, "", false),
     ] {
-        let text = format!("{health}[[pool.node]]\nid = \"db\"\naddress = \"10.0.0.7:{port}\"\n[[pool.node]]");
+        let text = format!(
+            r#"{health}[[pool.node]]
+id = "db"
+address = "10.0.0.7:{port}"
+[[pool.node]]"#
+        );
         let messages = warnings(&GOOD.replacen("[[pool.node]]", &text, 1));
         let is_named = messages
             .iter()
@@ -408,8 +500,13 @@ fn an_error_in_the_protocol_of_a_listener_gives_no_warning_about_it() {
 fn a_variable_in_place_of_a_secret_gets_a_warning() {
     let webhook = |token: &str| {
         format!(
-            "{GOOD}[[webhook]]\nname = \"ops\"\nurl = \"https://hooks.example/\"\n\
-             headers = {{ Authorization = \"Bearer {token}\" }}\n[alerts]\nnotify = [\"ops\"]\n"
+            r#"{GOOD}[[webhook]]
+name = "ops"
+url = "https://hooks.example/"
+headers = {{ Authorization = "Bearer {token}" }}
+[alerts]
+notify = ["ops"]
+"#
         )
     };
     let expected = "evenkeel.toml line 16: webhook \"ops\" headers: variables are not replaced, so it is used as it \
@@ -424,7 +521,14 @@ fn a_variable_in_place_of_a_secret_gets_a_warning() {
 
 #[test]
 fn a_node_in_a_misspelled_region_gets_a_warning() {
-    let file = |region: &str| format!("{GOOD}region = \"{region}\"\n[[region]]\nname = \"us-east\"\n");
+    let file = |region: &str| {
+        format!(
+            r#"{GOOD}region = "{region}"
+[[region]]
+name = "us-east"
+"#
+        )
+    };
     assert_eq!(
         warnings(&file("us-esat")),
         [
@@ -467,7 +571,9 @@ fn a_strict_region_needs_a_check_that_compares_node_ids() {
     };
     let exec = "type = \"exec\"\ncommand = [\"/bin/true\"]";
     let locating = "type = \"exec\"\ncommand = [\"/bin/true\"]\nlocates = true";
-    let docker = "type = \"docker\"\nimage = \"exit\"\nport = 8000";
+    let docker = r#"type = "docker"
+image = "exit"
+port = 8000"#;
     let (failover, scaling) = ("failover.driver = \"exits\"", "scaling.driver = \"exits\"");
     let compared = "health = { type = \"http\", header = \"x-node: {node}\" }\nfailover.driver = \"exits\"";
     let (literal, host_name) = ("192.0.2.1:80", "http://fr.example:80");

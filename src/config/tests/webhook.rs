@@ -5,7 +5,13 @@ use evenkeel_control::alert::MessageFormat;
 use super::*;
 
 fn webhook(lines: &str) -> Result<LoadedSettings, SettingsError> {
-    of_text(&format!("{GOOD}\n[[webhook]]\nname = \"hook\"\n{lines}\n"))
+    of_text(&format!(
+        r#"{GOOD}
+[[webhook]]
+name = "hook"
+{lines}
+"#
+    ))
 }
 
 fn url_and_format(lines: &str) -> (String, MessageFormat) {
@@ -56,7 +62,12 @@ fn each_format_of_a_webhook_has_its_own_keys() {
     let expected = MessageFormat::Template(template.parse().unwrap());
     let template = file("template", template);
     assert_eq!(
-        url_and_format(&format!("{url}\nformat = \"template\"\ntemplate_file = \"{template}\"")).1,
+        url_and_format(&format!(
+            r#"{url}
+format = "template"
+template_file = "{template}""#
+        ))
+        .1,
         expected
     );
 }
@@ -112,8 +123,10 @@ fn missing_invalid_and_unused_webhook_keys_are_errors() {
 
 #[test]
 fn displayed_values_contain_no_secret() {
-    let lines = "url = \"https://hooks.example/S3cret\"\nformat = \"pagerduty\"\nrouting_key = \"S3cretKey\"\nheaders \
-        = { X-Token = \"S3cretToken\" }";
+    let lines = r#"url = "https://hooks.example/S3cret"
+format = "pagerduty"
+routing_key = "S3cretKey"
+headers = { X-Token = "S3cretToken" }"#;
     let loaded = webhook(lines).unwrap();
     let shown: Vec<String> = loaded
         .values
@@ -133,7 +146,9 @@ fn a_url_in_place_of_a_name_or_a_file_is_not_shown() {
         ("[alerts]\nnotify = \"https://hooks.example/S3cret\"", "in brackets"),
         ("[alerts]\nnotify = [https://hooks.example/S3cret]", "in quotes"),
         (
-            "[[webhook]]\nname = \"hook\"\nurl_file = \"https://hooks.example/S3cret\"",
+            r#"[[webhook]]
+name = "hook"
+url_file = "https://hooks.example/S3cret""#,
             "remove _file from the key",
         ),
     ] {
@@ -163,7 +178,11 @@ fn a_pagerduty_key_in_place_of_a_file_is_not_shown() {
 #[test]
 fn a_template_in_place_of_a_file_is_not_shown() {
     let template = r#"{"text": "{{text}}", "password": "S3cret"}"#;
-    let lines = format!("url = \"https://hooks.example/x\"\nformat = \"template\"\ntemplate_file = '{template}'");
+    let lines = format!(
+        r#"url = "https://hooks.example/x"
+format = "template"
+template_file = '{template}'"#
+    );
     let faults = faults(webhook(&lines)).to_string();
     assert!(
         faults.contains("remove _file from the key") && !faults.contains("S3cret"),

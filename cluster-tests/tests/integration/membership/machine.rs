@@ -41,8 +41,18 @@ impl Machine {
         };
         let (id, data) = (&machine.id, machine.path("data"));
         let settings = format!(
-            "# My peer\n[peer]\nid = \"{id}\"\nworkers = 1\nannounce = \"0s\"\ndata_dir = {data:?}\n\
-             [api]\nlisten = \"{}\"\n[[listener]]\nname = \"web\"\nlisten = \"{web}\" # for clients\n{more}",
+            r#"# My peer
+[peer]
+id = "{id}"
+workers = 1
+announce = "0s"
+data_dir = {data:?}
+[api]
+listen = "{}"
+[[listener]]
+name = "web"
+listen = "{web}" # for clients
+{more}"#,
             machine.api
         );
         fs::write(machine.path("evenkeel.toml"), settings).expect("can write the settings");

@@ -27,7 +27,12 @@ const PREFIX: &str = "evenkeel-invite-1:";
 
 /// Returns a catalog with a site that redirects to this path.
 fn site(path: &str) -> String {
-    format!("[[site]]\nhost = \"a.test\"\nredirect = \"{path}\"\n")
+    format!(
+        r#"[[site]]
+host = "a.test"
+redirect = "{path}"
+"#
+    )
 }
 
 /// Returns the path to which the site redirects at a machine.
@@ -55,7 +60,12 @@ fn uses(machine: &Machine) -> usize {
 fn a_machine_that_serves_invites_two_others_and_no_request_fails() {
     let node = TestNode::start("web-1");
     let own = format!(
-        "pool = \"web\"\n[[pool]]\nname = \"web\"\nsticky.by = \"cookie\"\nnodes = [\"{}\"]\n",
+        r#"pool = "web"
+[[pool]]
+name = "web"
+sticky.by = "cookie"
+nodes = ["{}"]
+"#,
         node.address()
     );
     let first = Machine::install(1, &own);
@@ -288,7 +298,11 @@ fn write_seeds(machines: &[Machine]) {
     for machine in machines {
         fs::write(machine.path("cluster.key"), &key).expect("can write a file");
         let cluster = format!(
-            "[cluster]\nlisten = \"{}\"\nseeds = {seeds:?}\nkey_file = \"cluster.key\"\n",
+            r#"[cluster]
+listen = "{}"
+seeds = {seeds:?}
+key_file = "cluster.key"
+"#,
             machine.address
         );
         fs::write(machine.path("evenkeel.toml"), machine.settings() + &cluster).expect("can write a file");
@@ -411,7 +425,11 @@ fn a_listener_without_a_pool_is_healthy_and_knows_only_the_sites() {
     assert!(!shown.contains("warning"), "{shown}");
     wait_served(&machine, "http://b.test/");
     assert_eq!(get("/").status, 404);
-    let shown = machine.apply("[[pool]]\nname = \"web\"\n");
+    let shown = machine.apply(
+        r#"[[pool]]
+name = "web"
+"#,
+    );
     assert!(
         shown.contains("site \"a.test\" (removed):\n  - route \"a.test\""),
         "{shown}"

@@ -18,8 +18,12 @@ use serde_json::Value;
 
 const IPV4: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 77, 0, 250));
 const IPV6: IpAddr = IpAddr::V6(Ipv6Addr::new(0xfd77, 0, 0, 0, 0, 0, 0, 0x250));
-const IPV4_SETTINGS: &str = "[[address]]\naddress = \"10.77.0.250/24\"\n";
-const IPV6_SETTINGS: &str = "[[address]]\naddress = \"fd77::250/64\"\n";
+const IPV4_SETTINGS: &str = r#"[[address]]
+address = "10.77.0.250/24"
+"#;
+const IPV6_SETTINGS: &str = r#"[[address]]
+address = "fd77::250/64"
+"#;
 /// Time after which the client of a measurement tries again.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(100);
 
