@@ -110,7 +110,7 @@ mod tests {
         let page = std::fs::read_to_string(path).unwrap_or_default();
         assert!(
             page == reference(),
-            "{path} is out of date; update it with EVENKEEL_TEST_WRITE_DOCS=1 cargo test --lib config"
+            "{path} is out of date; update it with EVENKEEL_TEST_WRITE_DOCS=1 cargo test --workspace --lib config"
         );
     }
 }
