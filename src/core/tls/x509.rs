@@ -156,7 +156,7 @@ pub(crate) fn parse_certificate(certificate: &[u8]) -> Option<CertificateFields>
 /// The values that come from the extensions of a certificate.
 struct Extensions {
     names: Vec<CertificateName>,
-    /// Whether the certificate is marked as an authority; `None` if it has no basic constraints.
+    /// True if the certificate is marked as an authority; `None` if it has no basic constraints.
     ca_flag: Option<bool>,
     issuer_key_id: Option<Box<[u8]>>,
     purposes: Vec<CertificatePurpose>,

@@ -109,7 +109,7 @@ struct PendingCall<'s> {
 /// A failed attempt, with the error for the program if no other one follows.
 type Failure = (AttemptError, CallError);
 
-/// What follows a failed attempt.
+/// The next step of a call after a failed attempt.
 enum AfterFailure {
     GiveUp,
     RetrySameNode,

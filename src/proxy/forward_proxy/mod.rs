@@ -102,7 +102,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// What the steps of serving an admitted client share.
+/// The state that the steps of serving an admitted client share.
 struct ProxyConnection<'a> {
     worker: &'a Worker,
     listener: &'a OpenListener,

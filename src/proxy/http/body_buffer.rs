@@ -197,7 +197,7 @@ fn start_collecting(exchange: &mut Exchange) {
 /// The memory and the time that reading one body ahead may take.
 struct BufferLimits {
     bytes_max: usize,
-    /// How many times each byte of the body is stored.
+    /// Number of times that each byte of the body is stored.
     copies: u64,
     /// The time at which a body without a length is forwarded, even if it is incomplete.
     wait_until: Option<Instant>,

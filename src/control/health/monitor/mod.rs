@@ -415,7 +415,7 @@ impl HealthMonitor {
     }
 
     /// Records that a node has failed the check with a short timeout that follows another peer's report of silence.
-    /// That is enough to suspect the node, but not to confirm the suspicion. Returns how the suspicion changes.
+    /// Such a failure raises a suspicion, but does not confirm it. Returns how the suspicion changes.
     fn record_failed_quick_check(&mut self, number: usize, finding: Finding, now: Instant) -> Option<SuspicionChange> {
         let checked = &mut self.checks[number];
         checked.record_failure_of_stricter_check(finding, now);
