@@ -254,7 +254,7 @@ pub(crate) const RESULT_COLUMNS: [Column<SpeedTestSummary>; 10] = [
     ("VIA", |result| result.way.to_string()),
     (">LATENCY", |result| format_number(result.latency_ms, " ms")),
     (">DOWNLOAD", |result| format_number(result.download_mbps, " Mbit/s")),
-    (">UPLOAD", |result| format_number(result.upload_mbps, " Mbit/s")),
+    (">UPLOAD", |result| format_speed(result.upload_mbps, result.at_least)),
     ("ENDPOINTS", |result| match result.reaches_endpoints {
         Some(true) => "reached".to_owned(),
         Some(false) => "not reached".to_owned(),
@@ -262,6 +262,16 @@ pub(crate) const RESULT_COLUMNS: [Column<SpeedTestSummary>; 10] = [
     }),
     ("ERROR", |result| or_dash(result.failure.as_ref())),
 ];
+
+/// Formats a speed, which is only a lower bound if its test reached its own rate limit.
+fn format_speed(mbps: Option<f64>, is_lower_bound: bool) -> String {
+    let speed = format_number(mbps, " Mbit/s");
+    if is_lower_bound {
+        format!("at least {speed}")
+    } else {
+        speed
+    }
+}
 
 /// Formats results of speed tests as a table.
 fn results_text(list: &ListResponse<SpeedTestSummary>, color: bool) -> String {
@@ -273,7 +283,7 @@ const MATRIX_COLUMNS: [Column<RegionSpeed>; 6] = [
     ("FROM", |link| link.from.to_string()),
     ("TO", |link| link.to.to_string()),
     (">ROUND TRIP", |link| format_number(link.round_trip_ms, " ms")),
-    (">SPEED", |link| format_number(link.mbps, " Mbit/s")),
+    (">SPEED", |link| format_speed(link.mbps, link.at_least)),
     (">LINKS", |link| link.ways.to_string()),
     ("OLDEST TEST", |link| link.at.to_string()),
 ];
@@ -302,6 +312,15 @@ mod tests {
         assert!(text.ends_with("Incomplete: no response from fra-1\n"), "{text}");
         let empty = results_text(&complete(&json!({ "items": [], "missing_peers": [] })), false);
         assert_eq!(empty, "No speed tests found. Run one with `evenkeel speed-test run`.\n");
+    }
+
+    #[test]
+    fn the_matrix_marks_a_speed_at_the_limit_of_its_test() {
+        for at_least in [false, true] {
+            let link = json!({ "from": "eu", "to": "us", "mbps": 99.5, "at_least": at_least });
+            let text = matrix_text(&complete(&json!({ "items": [link] })), false);
+            assert_eq!(text.contains("at least 99.5 Mbit/s"), at_least, "{text}");
+        }
     }
 
     #[test]

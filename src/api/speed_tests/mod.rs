@@ -7,7 +7,7 @@ pub(crate) mod page;
 pub(crate) mod run;
 
 use evenkeel_control::history::HistoryKind;
-use evenkeel_control::speed_test::{compute_region_links, select_latest_results};
+use evenkeel_control::speed_test::{compute_region_links, is_lower_bound, select_latest_results};
 use evenkeel_core::model::{
     EndpointResult, LatencyResult, NodeId, PeerId, PoolName, RegionName, ServerId, SpeedTestPath, SpeedTestResult,
     SpeedTestSize, SpeedTestSubject,
@@ -153,6 +153,9 @@ struct RegionSpeed {
     to: RegionName,
     round_trip_ms: Option<f64>,
     mbps: Option<f64>,
+    /// True if a test reached its own rate limit, so that the real speed is at least `mbps`.
+    #[serde(default)]
+    at_least: bool,
     /// The number of links that were measured.
     ways: usize,
     /// The time of the oldest test.
@@ -177,6 +180,7 @@ impl Operation for GetSpeedMatrix {
             to: link.to,
             round_trip_ms: link.round_trip_ms,
             mbps: link.mbps,
+            at_least: link.at_least,
             ways: link.ways,
             at: rfc3339_from_ms(link.at_ms),
         });
@@ -210,6 +214,9 @@ pub(crate) struct SpeedTestSummary {
     pub(crate) latency_ms: Option<f64>,
     pub(crate) download_mbps: Option<f64>,
     pub(crate) upload_mbps: Option<f64>,
+    /// True if the test of a link reached its own rate limit, so that the real speed is at least `upload_mbps`.
+    #[serde(default)]
+    pub(crate) at_least: bool,
     pub(crate) reaches_endpoints: Option<bool>,
     pub(crate) bytes: u64,
     pub(crate) took_ms: u64,
@@ -226,6 +233,7 @@ pub(crate) struct EndpointLatencyResponse {
 
 impl From<SpeedTestResult> for SpeedTestSummary {
     fn from(found: SpeedTestResult) -> Self {
+        let at_least = is_lower_bound(&found);
         let (node, pool, server, to_peer) = match found.of {
             SpeedTestSubject::Node { node, pool, server } => (Some(node), Some(pool), server, None),
             SpeedTestSubject::Peer(peer) => (None, None, None, Some(peer)),
@@ -259,6 +267,7 @@ impl From<SpeedTestResult> for SpeedTestSummary {
             latency_ms: found.latency_ms,
             download_mbps: found.download_mbps,
             upload_mbps: found.upload_mbps,
+            at_least,
             reaches_endpoints: found.reaches_endpoints,
             bytes: found.bytes,
             took_ms: found.took_ms,

@@ -24,6 +24,17 @@ const QUEUE_MAX: Duration = Duration::from_millis(40);
 const LOST_AFTER: Duration = Duration::from_secs(1);
 /// Minimum time between two parts of a link test, which limits the rate to 100 Mbit/s.
 const PAUSE_MIN: Duration = Duration::from_micros(1_310);
+/// Fraction of the highest possible rate from which a test counts as limited by itself. Late timers cost the rest.
+const CAP_FRACTION: f64 = 0.85;
+
+/// Returns true if a link test reached the highest rate that it permits itself at this round-trip time, so that the
+/// link may be faster than `mbps`.
+pub(super) fn is_at_rate_cap(mbps: f64, round_trip_ms: f64) -> bool {
+    let pause_by_window = round_trip_ms / 1e3 / WINDOW_MAX;
+    let seconds_per_part = pause_by_window.max(PAUSE_MIN.as_secs_f64());
+    let cap_mbps = PART_BYTES as f64 * 8.0 / seconds_per_part / 1e6;
+    mbps >= CAP_FRACTION * cap_mbps
+}
 
 /// The congestion control of one transfer over the link to another peer.
 #[derive(Clone, Debug)]
@@ -211,6 +222,22 @@ mod tests {
         // The window allows 256 KiB every 200 ms.
         let (measured, _) = simulate_link(1_000.0, Duration::from_millis(200));
         assert!((8.0..=11.0).contains(&measured), "{measured}");
+    }
+
+    #[test]
+    fn only_a_link_that_is_faster_than_its_test_is_at_the_cap() {
+        for (mbps, round_trip_ms, expected) in [
+            (10_000.0, 1_u32, true),
+            (1_000.0, 30, true),
+            (50.0, 200, true),
+            (70.0, 1, false),
+            (10.0, 40, false),
+            (5.0, 200, false),
+        ] {
+            let (measured, _) = simulate_link(mbps, Duration::from_millis(round_trip_ms.into()));
+            let is_at_cap = is_at_rate_cap(measured, round_trip_ms.into());
+            assert_eq!(is_at_cap, expected, "{measured} of {mbps} at {round_trip_ms} ms");
+        }
     }
 
     #[test]

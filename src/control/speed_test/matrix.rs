@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use evenkeel_core::model::{RegionName, SpeedTestPath, SpeedTestResult};
 use serde::Serialize;
 
+use super::congestion::is_at_rate_cap;
 use super::statistics::mean;
 
 /// Latency and speed from one region to another.
@@ -18,6 +19,8 @@ pub struct RegionLink {
     pub round_trip_ms: Option<f64>,
     /// Mean speed over all measured links, in Mbit/s.
     pub mbps: Option<f64>,
+    /// True if a test reached its own rate limit, so that the real speed is at least `mbps`.
+    pub at_least: bool,
     /// Number of links that were measured between the regions.
     pub ways: usize,
     /// Time of the oldest result among the measured links, in milliseconds since 1970.
@@ -44,9 +47,18 @@ pub fn compute_region_links(newest: &[SpeedTestResult]) -> Vec<RegionLink> {
             to: to.clone(),
             round_trip_ms: mean_of(|result| result.latency_ms),
             mbps: mean_of(|result| result.upload_mbps),
+            at_least: results.iter().any(|result| is_lower_bound(result)),
             ways: results.len(),
             at_ms: results.iter().map(|result| result.at_ms).min().unwrap_or_default(),
         }
     });
     links.collect()
+}
+
+/// Returns true if this is the test of a link that reached its own rate limit, so that the link may be faster.
+pub fn is_lower_bound(result: &SpeedTestResult) -> bool {
+    match (result.way, result.upload_mbps, result.latency_ms) {
+        (SpeedTestPath::Link, Some(mbps), Some(round_trip_ms)) => is_at_rate_cap(mbps, round_trip_ms),
+        _ => false,
+    }
 }

@@ -44,7 +44,7 @@ use tokio::sync::mpsc;
 pub use address::AllowedTargets;
 pub use handle::SpeedHandle;
 pub use job::{PeerSelection, SpeedTestEvent, SpeedTestJob};
-pub use matrix::{RegionLink, compute_region_links};
+pub use matrix::{RegionLink, compute_region_links, is_lower_bound};
 pub use node_test::{ContainerMeasurer, MeasurementFuture};
 pub use progress::{SpeedTestProgress, SpeedTestStage};
 pub use results::select_latest_results;
