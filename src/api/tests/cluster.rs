@@ -17,6 +17,10 @@ impl Link for FixedLink {
         unreachable!("the API sends no requests to peers");
     }
 
+    fn can_dial(&self, _: PeerId, _: std::net::SocketAddr) -> LinkFuture<'_, bool> {
+        unreachable!("the API dials no peer");
+    }
+
     fn known(&self) -> LinksSnapshot {
         self.0.clone()
     }

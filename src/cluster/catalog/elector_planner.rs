@@ -1,8 +1,9 @@
 //! Decides which electors the leader adds and removes by itself, one at a time:
 //!
 //! - If the only elector founded the cluster and no user has ever changed the electors, it adds two peers: at once
-//!   if they are its seeds or have joined by invitation, and else after an hour. It does not if the settings name the
-//!   electors, or if a release that does not record the founder created the cluster.
+//!   if they are its seeds, have joined by invitation or have joined early (`early_joiners.rs`), and else after an
+//!   hour. It does not if the settings name the electors, or if a release that does not record the founder created
+//!   the cluster.
 //! - If several electors lost their votes, they wait for each other, because each needs the status of all others. It
 //!   removes them until the last one can vote again, and then adds them again.
 //!
@@ -10,7 +11,6 @@
 //! next leader continues. A change of the electors by a user removes it.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use evenkeel_core::model::{Electors, PeerId, PeerState};
@@ -52,8 +52,8 @@ struct RunningPeer {
 }
 
 impl ElectorPlanner {
-    /// Records the state of the other peers. `seeds` has the addresses of this peer's seeds.
-    pub(super) fn observe(&mut self, rows: &[PeerRow], seeds: &[SocketAddr], now: Instant) {
+    /// Records the state of the other peers. `counts_as_seed` is true for this peer's seeds and early joiners.
+    pub(super) fn observe(&mut self, rows: &[PeerRow], counts_as_seed: impl Fn(&PeerRow) -> bool, now: Instant) {
         let mut running = BTreeMap::new();
         for row in rows.iter().filter(|row| row.state != PeerState::Dead && !row.leaving) {
             let Some(report) = &row.election else { continue };
@@ -62,7 +62,7 @@ impl ElectorPlanner {
                 Some(before) if before.incarnation == row.incarnation && before.memory == report.memory => before.since,
                 _ => now,
             };
-            let is_meant_to_stay = seeds.contains(&row.address) || row.setup.is_some_and(|setup| setup.has_joined);
+            let is_meant_to_stay = counts_as_seed(row) || row.setup.is_some_and(|setup| setup.has_joined);
 
             let peer = RunningPeer {
                 incarnation: row.incarnation,
@@ -182,6 +182,8 @@ fn remove(peer: &PeerId) -> ElectorStep {
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
+
     use evenkeel_core::sys;
 
     use super::*;
@@ -237,7 +239,8 @@ mod tests {
             let mut changes = Vec::new();
             for _ in 0..seconds {
                 self.now += Duration::from_secs(1);
-                self.planner.observe(&self.rows, &self.seeds, self.now);
+                self.planner
+                    .observe(&self.rows, |row| self.seeds.contains(&row.address), self.now);
                 match self
                     .planner
                     .next_step(&"a".parse().unwrap(), &self.electors, self.target.as_ref(), self.now)

@@ -33,6 +33,7 @@
 mod applied;
 mod difference;
 mod discovered;
+mod early_joiners;
 mod elector_faults;
 mod elector_planner;
 mod file;

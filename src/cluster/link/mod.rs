@@ -78,6 +78,10 @@ pub trait Link: Send + Sync + Debug {
         self.ask(to, request, limit)
     }
 
+    /// Returns true if `peer` accepts a new connection at `address`. A link does not show that, because a peer behind
+    /// NAT or a firewall may have dialed it. The attempt has a timeout, and affects no link.
+    fn can_dial(&self, peer: PeerId, address: SocketAddr) -> LinkFuture<'_, bool>;
+
     /// Returns the current state of all links, with the counters and the recent rejections.
     fn known(&self) -> LinksSnapshot;
 

@@ -544,6 +544,17 @@ pub(super) async fn a_peer_that_learns_its_cluster_id_leaves_other_clusters(netw
     assert_eq!(ams.events.try_next(), None, "the link within the cluster stays");
 }
 
+pub(super) async fn a_trial_dial_identifies_the_peer_and_affects_no_link(network: &impl TestNetwork) {
+    let (mut ams, mut waw) = pair(network).await;
+    assert!(ams.link.can_dial(waw.id.clone(), waw.address).await);
+    assert!(!ams.link.can_dial("fra".parse().unwrap(), waw.address).await);
+
+    ams.send_greeting(&waw);
+    assert_eq!(waw.next_message(Channel::Gossip).await.from, ams.id);
+    assert_eq!(ams.events.try_next(), None);
+    assert_eq!(waw.events.try_next(), None);
+}
+
 /// Defines all tests of the suite, each with a new network from `$network`.
 macro_rules! tests_of {
     ($attribute:meta, $network:expr; $($name:ident)*) => {
@@ -570,6 +581,7 @@ macro_rules! tests_of {
             a_request_fails_when_the_link_is_lost
             simultaneous_dials_result_in_one_link
             a_peer_may_be_one_of_its_own_seeds
+            a_trial_dial_identifies_the_peer_and_affects_no_link
             a_forgotten_peer_is_unknown_until_it_reconnects
             a_peer_with_another_cluster_id_is_rejected
             a_peer_that_learns_its_cluster_id_leaves_other_clusters

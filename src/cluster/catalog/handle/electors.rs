@@ -1,19 +1,23 @@
 //! Changes of the electors, the peers that vote in elections.
 
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_core::model::{Electors, PeerId, Term};
 use evenkeel_core::sys;
 use tokio::sync::oneshot;
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::super::early_joiners::{EarlyJoiners, is_founding_period};
 use super::super::elector_faults::describe_few_electors;
 use super::super::elector_planner::{ElectorPlanner, ElectorStep};
 use super::super::write::{Author, CatalogChange, ChangeElectorsError};
 use super::{CatalogHandle, LEADER_WAIT, RETRY_DELAY};
 use crate::election::SeedResolver;
 use crate::election::{ElectionRequest, ElectionRequestError, ProposalError};
-use crate::gossip::Seed;
+use crate::gossip::{PeerRow, Seed};
 use crate::state::State;
 use crate::supervise::ChildSpec;
 use crate::wire::ElectorsChange;
@@ -30,6 +34,8 @@ const NOTE_LIMIT: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 type ChangeElectorsResult = Result<Electors, ChangeElectorsError>;
+/// Dials of early joiners. A dial that succeeds returns the peer and its address.
+type TrialDials = JoinSet<Option<(PeerId, SocketAddr)>>;
 
 impl CatalogHandle {
     /// Adds or removes an elector through the leader, and records the change in the history with `by` as its author.
@@ -72,6 +78,8 @@ impl CatalogHandle {
         let own = &self.context.own.id;
         let mut resolver = None;
         let mut planner = ElectorPlanner::default();
+        let mut early_joiners = EarlyJoiners::default();
+        let mut dials = TrialDials::new();
         let mut last_warning = None;
 
         loop {
@@ -85,20 +93,18 @@ impl CatalogHandle {
             } else {
                 Vec::new()
             };
-            planner.observe(&state.peers, &seed_addresses, now);
+            let has_started_dials = self.dial_early_joiners(&state, &mut early_joiners, &mut dials);
+
+            let counts_as_seed = |row: &PeerRow| {
+                seed_addresses.contains(&row.address)
+                    || early_joiners.counts_as_seed(row, |region| state.applied.catalog.is_private(region))
+            };
+            planner.observe(&state.peers, counts_as_seed, now);
 
             let Some(term) = state.election.leads() else { continue };
             let Some(electors) = &state.election.electors else {
                 continue;
             };
-
-            let warning = describe_few_electors(own, electors, &state.peers);
-            if warning != last_warning {
-                if let Some(warning) = &warning {
-                    tracing::warn!("{warning}");
-                }
-                last_warning = warning;
-            }
 
             let target = state
                 .applied
@@ -106,8 +112,44 @@ impl CatalogHandle {
                 .and_then(|managed| managed.target_electors.as_ref());
             if let Some(step) = planner.next_step(own, electors, target, now) {
                 self.execute_elector_step(step, term).await;
+                continue;
+            }
+
+            // The warning asks the user to add electors, which a dial may be about to make unnecessary.
+            if has_started_dials {
+                continue;
+            }
+            let warning = describe_few_electors(own, electors, &state.peers);
+            if warning != last_warning {
+                if let Some(warning) = &warning {
+                    tracing::warn!("{warning}");
+                }
+                last_warning = warning;
             }
         }
+    }
+
+    /// Records the results of earlier dials, and starts the dials that are due. Returns true if it has started one.
+    fn dial_early_joiners(&self, state: &State, joiners: &mut EarlyJoiners, dials: &mut TrialDials) -> bool {
+        while let Some(result) = dials.try_join_next() {
+            if let Ok(Some((peer, address))) = result {
+                joiners.record_reachable(&peer, address);
+            }
+        }
+
+        let Some(link) = &self.context.link else { return false };
+        if !accepts_early_joiners(state) {
+            return false;
+        }
+
+        let due = joiners.start_dials(&state.peers, sys::now());
+        for row in &due {
+            let link = Arc::clone(link);
+            let peer = row.id.clone();
+            let address = row.address;
+            dials.spawn(async move { link.can_dial(peer.clone(), address).await.then_some((peer, address)) });
+        }
+        !due.is_empty()
     }
 
     /// Executes a step that the leader `term` makes by itself.
@@ -204,7 +246,9 @@ impl CatalogHandle {
             .applied()
             .managed()
             .is_some_and(|managed| managed.target_electors.is_some());
-        if has_target {
+        // A user who adds the second elector just after the leader did must not keep it from adding the third.
+        let is_redundant = matches!(&change, ElectorsChange::Add(peer) if self.is_elector(peer));
+        if has_target && !is_redundant {
             let term = self.context.state.load().election.leads();
             let term = term.ok_or(ChangeElectorsError::NoLeader)?;
             let written = self.write_as_leader(CatalogChange::TargetElectors(None), term).await;
@@ -212,6 +256,15 @@ impl CatalogHandle {
         }
 
         self.propose_electors_change(&change).await
+    }
+
+    fn is_elector(&self, peer: &PeerId) -> bool {
+        let state = self.context.state.load();
+        state
+            .election
+            .electors
+            .as_ref()
+            .is_some_and(|electors| electors.contains(peer))
     }
 
     fn is_transient(&self, peer: &PeerId) -> bool {
@@ -258,6 +311,15 @@ impl CatalogHandle {
     }
 }
 
+/// Returns true if this peer leads a cluster in its founding period, and still has to choose electors.
+fn accepts_early_joiners(state: &State) -> bool {
+    let Some(managed) = state.applied.managed() else {
+        return false;
+    };
+    let chooses_electors = state.election.leads().is_some() && managed.target_electors.is_some();
+    chooses_electors && is_founding_period(managed.founded_at_ms, sys::wall_now_ms())
+}
+
 /// Returns true if this peer leads as the only elector, and has peers to choose a second and third from. Seeds matter
 /// only for that choice.
 fn needs_seed_addresses(state: &State) -> bool {
@@ -282,8 +344,6 @@ fn describe_refusal(refused: &ElectionRequestError, peer: &PeerId) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use evenkeel_core::model::{Member, RegionName};
     use tokio::sync::mpsc;
 

@@ -91,6 +91,10 @@ pub struct ManagedState {
     /// of the cluster, two peers are to join it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target_electors: Option<Electors>,
+    /// Time at which a single elector founded the cluster, in milliseconds since 1970 by its clock. `None` if users
+    /// chose the first electors, or if the founder had a version before 0.3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub founded_at_ms: Option<u64>,
     /// Keys that this version does not know.
     #[serde(flatten)]
     pub other: JsonObject,

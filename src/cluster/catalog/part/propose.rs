@@ -180,7 +180,9 @@ pub(super) async fn propose_first_catalog(
     elector: mpsc::Sender<ElectionRequest>,
 ) -> ProposalOutcome {
     let encode_body = move || {
-        let mut first = CatalogBody::first((*desired).clone(), &own_id, sys::wall_now_ms());
+        let now_ms = sys::wall_now_ms();
+        let mut first = CatalogBody::first((*desired).clone(), &own_id, now_ms);
+        first.managed.founded_at_ms = target_electors.is_some().then_some(now_ms);
         first.managed.target_electors = target_electors;
         first.encode()
     };

@@ -240,6 +240,11 @@ impl Link for MemoryLink {
         })
     }
 
+    fn can_dial(&self, peer: PeerId, address: SocketAddr) -> LinkFuture<'_, bool> {
+        let can_dial = self.if_running(|state| state.can_dial(self.address, &peer, address));
+        Box::pin(std::future::ready(can_dial == Some(true)))
+    }
+
     fn known(&self) -> LinksSnapshot {
         self.if_running(|state| state.snapshot(self.address))
             .unwrap_or_default()

@@ -4,13 +4,14 @@
 //! is read before. In TLS 1.3, the connection is established for the dialing side before the other side has verified
 //! its certificate, so a dial has succeeded only with the welcome.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_core::model::PeerId;
 use evenkeel_core::model::bounds::{HANDSHAKES_MAX, HELLO_BYTES_MAX};
 use evenkeel_core::sys;
-use quinn::{Connection, ConnectionError, Incoming, RecvStream, SendStream};
+use quinn::{Connection, ConnectionError, Endpoint, Incoming, RecvStream, SendStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 
@@ -152,6 +153,27 @@ async fn connect(shared: &QuicState, address: SocketAddr) -> Result<(Connection,
         // The close reason shows whether the other side rejected the certificate.
         Err(ExchangeError::ConnectionEnded) => Err(connection.closed().await.into()),
     }
+}
+
+/// Returns true if `peer` completes a TLS handshake at `address`. No hello follows, so that peer records nothing.
+pub(super) async fn can_dial(shared: &QuicState, own_ip: IpAddr, peer: &PeerId, address: SocketAddr) -> bool {
+    // NAT and firewalls would take packets from the port of the links for responses, and let them pass.
+    let Ok(endpoint) = Endpoint::client(SocketAddr::new(own_ip, 0)) else {
+        return false;
+    };
+
+    let client = shared.client.load_full();
+    let server_name = client.trust.cluster_name.to_str();
+    let Ok(connecting) = endpoint.connect_with(client.config.clone(), address, &server_name) else {
+        return false;
+    };
+    let Ok(Ok(connection)) = timeout(shared.handshake_timeout(), connecting).await else {
+        return false;
+    };
+
+    let is_expected_peer = client.trust.is_connected_to(&connection, peer);
+    connection.close(close::GOODBYE, b"");
+    is_expected_peer
 }
 
 /// Sends the hello and returns the response.

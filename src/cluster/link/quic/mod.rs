@@ -249,6 +249,10 @@ impl Link for QuicLink {
         Box::pin(self.request_with(to, request, limit, ResponseTiming::AtOnce))
     }
 
+    fn can_dial(&self, peer: PeerId, address: SocketAddr) -> LinkFuture<'_, bool> {
+        Box::pin(async move { handshake::can_dial(&self.shared, self.address.ip(), &peer, address).await })
+    }
+
     fn known(&self) -> LinksSnapshot {
         let core = self.shared.lock();
         core.machine.snapshot(sys::now(), |token, link| {

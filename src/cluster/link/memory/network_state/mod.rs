@@ -267,6 +267,14 @@ impl NetworkState {
         })
     }
 
+    pub(super) fn can_dial(&self, from: SocketAddr, peer: &PeerId, to: SocketAddr) -> bool {
+        let Some(process) = self.peers.get(&to) else {
+            return false;
+        };
+        let is_cut = self.cuts.contains(&(from, to)) || self.cuts.contains(&(to, from));
+        !is_cut && process.paused.is_none() && process.machine.own_hello().id == *peer
+    }
+
     pub(super) fn is_running(&self, address: SocketAddr, run: u64) -> bool {
         self.peers.get(&address).is_some_and(|process| process.run == run)
     }
