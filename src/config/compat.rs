@@ -201,7 +201,7 @@ fn read_regional_nodes(reader: &mut DocumentReader, text: &str) -> Vec<Value> {
 }
 
 /// Returns the list under a key; `None` if the key has a value of another type.
-fn find_or_create_list<'d>(
+pub(super) fn find_or_create_list<'d>(
     root: &'d mut DocumentTable,
     key: &str,
     origin: &ValueOrigin,

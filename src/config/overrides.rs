@@ -61,6 +61,28 @@ pub(super) fn apply(reader: &mut DocumentReader, root: &mut DocumentTable, sourc
     compat::apply(reader, root, &sources.environment);
     known.extend(compat::variable_names().map(str::to_owned));
     report_unknown_variables(reader, &sources.environment, &known);
+
+    // This comes last, because a variable of another system may have added the first listener.
+    if let Some(address) = &sources.flags.listen {
+        set_listener_address(root, address);
+    }
+}
+
+/// Sets the address of the first listener. Without any listener, adds one that serves the sites and routes over HTTP.
+fn set_listener_address(root: &mut DocumentTable, address: &str) {
+    let origin = ValueOrigin::Flag { name: "--listen" };
+
+    if let Some(listeners) = compat::find_or_create_list(root, "listener", &origin)
+        && listeners.is_empty()
+    {
+        let mut listener = DocumentTable::default();
+        listener.set("name", ValueContent::from("web").at(&origin));
+        listeners.push(ValueContent::Table(listener).at(&origin));
+    }
+
+    if let Some(first) = root.tables_mut("listener").first_mut() {
+        first.set("listen", ValueContent::Word(address.to_owned()).at(&origin));
+    }
 }
 
 /// Sets a key in a section such as `api.tls`, which is created if it is missing.

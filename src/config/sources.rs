@@ -57,6 +57,13 @@ pub struct SettingsFlags {
     /// Region of the peer; overrides peer.region
     #[cfg_attr(feature = "cli", arg(long))]
     pub region: Option<String>,
+    /// Folder for the votes, catalog and history of this peer; overrides peer.data_dir
+    #[cfg_attr(feature = "cli", arg(long, value_name = "FOLDER"))]
+    pub data_dir: Option<String>,
+    /// Address for client traffic, such as 0.0.0.0:8000; overrides that of the first listener, or adds the HTTP
+    /// listener "web" if there is none
+    #[cfg_attr(feature = "cli", arg(long, value_name = "ADDRESS"))]
+    pub listen: Option<String>,
     /// Address for the API, such as 127.0.0.1:8080; overrides api.listen
     #[cfg_attr(feature = "cli", arg(long, value_name = "ADDRESS"))]
     pub api_listen: Option<String>,
@@ -81,6 +88,7 @@ impl SettingsFlags {
         let (name, value) = match (section, key) {
             ("peer", "id") => ("--id", &self.id),
             ("peer", "region") => ("--region", &self.region),
+            ("peer", "data_dir") => ("--data-dir", &self.data_dir),
             ("api", "listen") => ("--api-listen", &self.api_listen),
             ("log", "level") => ("--log-level", &self.log_level),
             ("cluster", "listen") => ("--cluster-listen", &self.cluster_listen),

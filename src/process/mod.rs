@@ -15,6 +15,7 @@ pub(crate) mod successor;
 pub(crate) mod supervisor;
 
 use std::io::{self, Write};
+use std::path::{self, Path};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
@@ -126,6 +127,9 @@ async fn start(
             .map_err(|error| handover_error(&error))?;
     }
 
+    let data_dir = &settings.peer.data_dir;
+    let data_dir = path::absolute(data_dir).unwrap_or_else(|_| data_dir.clone());
+
     process.set_up_api(sockets.api(), values);
     let running = match start_on(settings, sockets, wait_for_turn_to_accept(predecessor.cloned())).await {
         Ok(running) => running,
@@ -137,7 +141,7 @@ async fn start(
         }
     };
 
-    report_start(&running);
+    report_start(&running, &data_dir);
     Ok((process, running))
 }
 
@@ -149,10 +153,10 @@ async fn wait_for_turn_to_accept(predecessor: Option<Predecessor>) {
 }
 
 /// Prints the addresses of a peer that has started, and logs it if anyone on this machine may change everything.
-fn report_start(running: &Peer) {
+fn report_start(running: &Peer, data_dir: &Path) {
     let handles = running.handles();
     print_now(addresses_text(handles, &running.api().url()));
-    tracing::info!(peer = %handles.id, region = %handles.region, "Peer started");
+    tracing::info!(peer = %handles.id, region = %handles.region, data_dir = %data_dir.display(), "Peer started");
 
     let role_without_users = running.api().settings().load().role_without_users();
     if running.api().is_open() && role_without_users == UserRole::Admin {

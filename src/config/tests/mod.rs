@@ -13,6 +13,7 @@ mod desired;
 mod editors;
 mod environment;
 mod faults;
+mod flags;
 mod hostile;
 mod hosts;
 mod missing_parts;
