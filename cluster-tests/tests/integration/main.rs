@@ -43,6 +43,7 @@ mod new_cluster;
 mod node_slots;
 mod node_tls;
 mod notices;
+mod one_seed;
 mod openapi;
 mod own_answers;
 mod packages;

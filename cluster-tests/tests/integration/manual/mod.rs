@@ -2,6 +2,7 @@
 
 mod examples;
 mod installation;
+mod readme;
 mod settings_file;
 
 use std::fs;
