@@ -1,8 +1,8 @@
 //! The process of `evenkeel run`: starts a peer, reloads its settings, and hands it over to a new process.
 //!
-//! `main_loop/` waits for signals and requests. `file_watcher.rs` and `reload.rs` apply changed files. In a restart,
-//! `launcher.rs` starts the new process, and `handover.rs` has the messages between `predecessor.rs` and
-//! `successor.rs`.
+//! `main_loop/` waits for signals and requests. `file_watcher.rs` and `reload.rs` apply changed files, except for the
+//! settings that `restart_settings.rs` lists. In a restart, `launcher.rs` starts the new process, and `handover.rs` has
+//! the messages between `predecessor.rs` and `successor.rs`.
 
 pub(crate) mod earlier_peers;
 pub(crate) mod file_watcher;
@@ -11,6 +11,7 @@ pub(crate) mod launcher;
 pub(crate) mod main_loop;
 pub(crate) mod predecessor;
 pub(crate) mod reload;
+mod restart_settings;
 pub(crate) mod successor;
 pub(crate) mod supervisor;
 
