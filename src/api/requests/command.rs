@@ -21,6 +21,7 @@ const REMEMBERED_MAX: usize = 20_000;
 #[command(after_help = "\
 Lists responses with 5xx, requests that a peer refused, requests that needed another node, and responses that came \
 later than `response_ms` of the alerts (500 ms). Each peer keeps up to 2,048 in memory, until it restarts.
+Failed TLS handshakes are listed too, with TLS in place of the method.
 
 Examples:
   evenkeel requests --site shop.example.com --status 5xx

@@ -1,6 +1,7 @@
 //! The latest failed and slow requests of a peer, in memory. Workers write them without a lock.
 //!
 //! Requests of one kind share a small ring, so a flood replaces only its own kind, and the kinds with the same hash.
+//! Failed TLS handshakes have separate rings, because scanners cause them all day.
 
 use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -17,13 +18,15 @@ use serde::{Deserialize, Serialize};
 use crate::model::{Catalog, NodeId, Pool, PoolName, RouteName};
 
 const RINGS: usize = 128;
+/// Number of further rings for the handshakes of sites, and again for all other handshakes.
+const HANDSHAKE_RINGS: usize = 8;
 const RING_LENGTH: usize = 16;
 /// Number of rings over which the clients and paths of one cause are spread.
 const RINGS_PER_CAUSE: u64 = 4;
 /// Time for which a request is kept at least. This limits the work that a flood causes.
 const KEPT_MIN: Duration = Duration::from_secs(1);
 
-/// A request that has failed, was refused, needed another node, or was slow.
+/// A request that has failed, was refused, needed another node, or was slow; or a failed TLS handshake.
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub struct FailedRequest {
     /// The id that the error page has shown.
@@ -32,7 +35,7 @@ pub struct FailedRequest {
     pub at_ms: u64,
     /// Address of the client.
     pub client: IpAddr,
-    /// Empty if the request could not be read, like `host` and `path`.
+    /// Empty if the request could not be read, like `host` and `path`. `TLS` for a handshake, which has no path.
     pub method: String,
     /// The host that the client has asked for.
     pub host: String,
@@ -43,7 +46,7 @@ pub struct FailedRequest {
     /// The route that has refused the request, or else the one that has chosen its destination.
     #[schemars(with = "Option<String>")]
     pub route: Option<RouteName>,
-    /// Status of the response; `null` if the client has disconnected before it.
+    /// Status of the response; `null` if the client has disconnected before it, or the handshake has failed.
     pub status: Option<u16>,
     /// The reason why the request is listed.
     pub cause: String,
@@ -51,6 +54,27 @@ pub struct FailedRequest {
     pub duration_ms: f64,
     /// The attempts at nodes, in order. The rest of the duration was spent in logins, queues and pauses.
     pub attempts: Vec<NodeAttempt>,
+}
+
+impl FailedRequest {
+    /// The `method` of a failed TLS handshake.
+    pub const HANDSHAKE_METHOD: &str = "TLS";
+
+    /// Returns a new value for `id`, made of random bits.
+    pub fn format_id(random_bits: u64) -> String {
+        format!("{:012x}", random_bits >> 16)
+    }
+
+    /// Returns a number that is the same for requests that share their turns in [`select_latest`].
+    fn turn_group(&self) -> u64 {
+        let is_handshake = self.method == Self::HANDSHAKE_METHOD && self.path.is_empty();
+        if !is_handshake {
+            return hash((&self.site, &self.route, &self.status, &self.cause));
+        }
+
+        // A scanner gets no further turns by visiting many sites, or by failing in many ways without a site.
+        if self.site.is_some() { hash(&self.cause) } else { 0 }
+    }
 }
 
 /// One attempt of a request at a pool.
@@ -87,10 +111,22 @@ struct RequestRing {
     slots: [ArcSwapOption<(Instant, FailedRequest)>; RING_LENGTH],
 }
 
+impl RequestRing {
+    /// Replaces the oldest request, unless that is younger than [`KEPT_MIN`].
+    fn keep(&self, now: Instant, describe: impl FnOnce() -> FailedRequest) {
+        let oldest = self.slots[self.written.load(Relaxed) % RING_LENGTH].load();
+        if oldest.as_ref().is_none_or(|oldest| now >= oldest.0 + KEPT_MIN) {
+            self.slots[self.written.fetch_add(1, Relaxed) % RING_LENGTH].store(Some(Arc::new((now, describe()))));
+        }
+    }
+}
+
 impl FailedRequests {
     /// Creates an empty list, with the limit for slow requests of this catalog.
     pub fn new(catalog: &Catalog) -> Self {
-        let rings = std::iter::repeat_with(RequestRing::default).take(RINGS).collect();
+        let rings = std::iter::repeat_with(RequestRing::default)
+            .take(RINGS + 2 * HANDSHAKE_RINGS)
+            .collect();
         let requests = Self(Arc::new(RequestRings {
             rings,
             slow_ms: AtomicU64::default(),
@@ -119,10 +155,21 @@ impl FailedRequests {
     pub fn keep(&self, cause: impl Hash, source: impl Hash, now: Instant, describe: impl FnOnce() -> FailedRequest) {
         let kind = hash((cause, hash(source) % RINGS_PER_CAUSE));
         let ring = &self.0.rings[usize::try_from(kind % RINGS as u64).unwrap_or_default()];
-        let oldest = ring.slots[ring.written.load(Relaxed) % RING_LENGTH].load();
-        if oldest.as_ref().is_none_or(|oldest| now >= oldest.0 + KEPT_MIN) {
-            ring.slots[ring.written.fetch_add(1, Relaxed) % RING_LENGTH].store(Some(Arc::new((now, describe()))));
-        }
+        ring.keep(now, describe);
+    }
+
+    /// Keeps a failed TLS handshake like [`Self::keep`]. It never replaces a request, and a handshake without a `site`
+    /// never replaces that of a site.
+    pub fn keep_handshake(
+        &self,
+        cause: &'static str,
+        site: Option<&str>,
+        now: Instant,
+        describe: impl FnOnce() -> FailedRequest,
+    ) {
+        let first_ring = if site.is_some() { RINGS } else { RINGS + HANDSHAKE_RINGS };
+        let offset = usize::try_from(hash((cause, site)) % HANDSHAKE_RINGS as u64).unwrap_or_default();
+        self.0.rings[first_ring + offset].keep(now, describe);
     }
 
     /// Returns requests for which `is_wanted` returns true, as [`select_latest`] chooses them.
@@ -150,9 +197,7 @@ pub fn select_latest<T>(mut items: Vec<T>, count: usize, request: impl Fn(&T) ->
     let mut next_turns: HashMap<u64, usize> = HashMap::new();
     let mut ranked = Vec::with_capacity(items.len());
     for (age, item) in items.into_iter().enumerate() {
-        let failed = request(&item);
-        let cause = hash((&failed.site, &failed.route, &failed.status, &failed.cause));
-        let turn = next_turns.entry(cause).or_default();
+        let turn = next_turns.entry(request(&item).turn_group()).or_default();
         ranked.push((*turn, age, item));
         *turn += 1;
     }
@@ -205,6 +250,39 @@ mod tests {
         assert_eq!(Vec::from_iter(few.iter().flat_map(|of| of.status)), [429, 429, 502]);
         assert!(few[1].at_ms > 9_000, "{few:?}");
         assert_eq!(described, 10 * 4 * RING_LENGTH, "each ring is written once a second");
+    }
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "any instant will do")]
+    fn scanners_hide_neither_requests_nor_the_handshakes_of_sites() {
+        let requests = FailedRequests::new(&Catalog::default());
+        let start = Instant::now();
+        let fail_handshake = |cause: &'static str, site: Option<&str>, second: u64| {
+            requests.keep_handshake(cause, site, start + Duration::from_secs(second), || FailedRequest {
+                method: FailedRequest::HANDSHAKE_METHOD.to_owned(),
+                path: String::new(),
+                site: site.map(str::to_owned),
+                status: None,
+                cause: cause.to_owned(),
+                ..request(0, 1_000 * second)
+            });
+        };
+        requests.keep(502, "/cart", start, || request(502, 0));
+        fail_handshake("name", Some("shop.test"), 1);
+
+        for second in 2..1_000 {
+            for cause in ["name", "version", "closed", "timeout"] {
+                fail_handshake(cause, None, second);
+            }
+        }
+        let few = requests.latest(3, |_| true);
+        assert_eq!(few[1].site.as_deref(), Some("shop.test"));
+        assert_eq!(few[2].status, Some(502));
+
+        for second in 1_000..6_000 {
+            fail_handshake("name", Some(&format!("{second}.test")), second);
+        }
+        assert_eq!(requests.latest(3, |_| true)[2].status, Some(502));
     }
 
     #[test]

@@ -2,15 +2,16 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::model::ConnectionInfo;
 use evenkeel_core::tls::{CHALLENGE_PROTOCOL, UnrecognizedNameError};
 use rustls::Connection;
 use rustls::server::{Accepted, Acceptor};
 use tokio::net::TcpStream;
 use tokio::time::{timeout, timeout_at};
 
+use super::handshake_failure::{HandshakeError, record_failed_handshake};
 use crate::listen::OpenListener;
 use crate::listener_counters::increment;
 use crate::settings::ListenerTls;
@@ -21,38 +22,22 @@ use crate::worker::Worker;
 /// Time for which a client may go on sending after a failed TLS handshake, so that a reset does not overtake the alert.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The reason why a TLS handshake with a client failed.
-#[derive(Debug, thiserror::Error)]
-enum HandshakeError {
-    #[error(transparent)]
-    Unrecognized(#[from] UnrecognizedNameError),
-    #[error(transparent)]
-    Failed(#[from] io::Error),
-}
-
-/// Performs the TLS handshake with a client whose ClientHello was read ahead. On failure counts it, sends an alert to
-/// the client if TLS defines one, and returns `None`.
+/// Performs the TLS handshake with a client whose ClientHello was read ahead. On failure records it, sends an alert to
+/// the client if TLS defines one, and returns `None`. `began` is the time at which the connection was accepted.
 pub(super) async fn accept(
     worker: &Worker,
     listener: &OpenListener,
     tls: &ListenerTls,
     stream: BufferedStream<Stream>,
-    client: SocketAddr,
-    deadline: Instant,
+    info: &ConnectionInfo,
+    began: Instant,
 ) -> Option<Stream> {
-    let failures = &listener.failures;
-    let Ok(handshake) = timeout_at(deadline.into(), perform_handshake(worker, tls, stream)).await else {
-        increment(&failures.timeouts_handshake);
-        return None;
-    };
-    let stream = match handshake {
+    let deadline = began + tls.handshake_timeout;
+    let handshake = timeout_at(deadline.into(), perform_handshake(worker, tls, stream)).await;
+    let stream = match handshake.unwrap_or(Err(HandshakeError::Timeout)) {
         Ok(stream) => stream,
         Err(error) => {
-            increment(match error {
-                HandshakeError::Unrecognized(_) => &failures.names_unrecognized,
-                HandshakeError::Failed(_) => &failures.handshakes_failed,
-            });
-            tracing::debug!(%client, listener = %listener.settings().name, %error, "a TLS handshake failed");
+            record_failed_handshake(worker, listener, info, began, &error);
             return None;
         }
     };
@@ -127,7 +112,11 @@ async fn perform_handshake(
 }
 
 /// Gives the ClientHello in the first bytes of a connection to rustls. Also returns the bytes after it.
-fn accept_client_hello(mut bytes: &[u8], tcp: &TcpStream) -> io::Result<(Accepted, Vec<u8>)> {
+fn accept_client_hello(mut bytes: &[u8], tcp: &TcpStream) -> Result<(Accepted, Vec<u8>), HandshakeError> {
+    if bytes.is_empty() {
+        return Err(HandshakeError::Empty);
+    }
+
     let mut acceptor = Acceptor::default();
     while !bytes.is_empty() && acceptor.read_tls(&mut bytes)? > 0 {
         if let Some(accepted) = acceptor
@@ -137,10 +126,7 @@ fn accept_client_hello(mut bytes: &[u8], tcp: &TcpStream) -> io::Result<(Accepte
             return Ok((accepted, bytes.to_vec()));
         }
     }
-    Err(io::Error::new(
-        io::ErrorKind::InvalidData,
-        "the client sent no complete ClientHello",
-    ))
+    Err(io::Error::new(io::ErrorKind::InvalidData, "the client sent no complete ClientHello").into())
 }
 
 /// Sends a TLS alert to a client, as far as the kernel accepts it immediately, and converts the error.

@@ -11,6 +11,7 @@
 pub(crate) mod client_hello;
 mod forbidden;
 mod handshake;
+mod handshake_failure;
 mod read_ahead;
 
 use std::net::SocketAddr;
@@ -21,6 +22,7 @@ use evenkeel_core::rate_limit::ConcurrencyPermit;
 use evenkeel_core::sys;
 
 use self::client_hello::find_server_name;
+use self::handshake_failure::{HandshakeError, record_failed_handshake};
 use self::read_ahead::ReadAheadError;
 use crate::deadline_timer::DeadlineTimer;
 use crate::listen::OpenListener;
@@ -72,7 +74,8 @@ impl Arrival {
             (None, Protocol::Http(http)) => (http.head_timeout, &listener.failures.timeouts_head),
             (None, Protocol::Tcp(_) | Protocol::Proxy(_)) => (TCP_TIMEOUT, &listener.failures.timeouts_handshake),
         };
-        let deadline = sys::now() + timeout;
+        let began = sys::now();
+        let deadline = began + timeout;
         let mut timer = DeadlineTimer::new(deadline);
 
         let read = async {
@@ -88,6 +91,10 @@ impl Arrival {
                 count_rejection(worker, listener, self.info.client, error);
                 return None;
             }
+            Err(ArrivalError::Timeout) if settings.tls.is_some() && !self.client.input.is_empty() => {
+                record_failed_handshake(worker, listener, &self.info, began, &HandshakeError::Timeout);
+                return None;
+            }
             Err(ArrivalError::Timeout) => {
                 increment(timeout_counter);
                 return None;
@@ -100,7 +107,7 @@ impl Arrival {
             return Some(self);
         }
 
-        let stream = handshake::accept(worker, listener, tls, self.client, self.info.client, deadline).await?;
+        let stream = handshake::accept(worker, listener, tls, self.client, &self.info, began).await?;
         Some(Self {
             client: BufferedStream::new(stream),
             ..self

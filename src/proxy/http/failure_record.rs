@@ -7,13 +7,16 @@ use evenkeel_core::telemetry::failed_requests::{FailedRequest, NodeAttempt};
 use evenkeel_core::view::PickedNode;
 
 use super::client_connection::ConnectionContext;
-use super::exchange::Exchange;
+use super::exchange::{Exchange, UpstreamRequest};
 use super::local_reply::LocalReply;
+use super::status_reply::StatusReply;
 use super::timeline::ms_between;
 use crate::listener_counters::increment;
 
 /// Maximum length of a path or a host that is kept.
 const TEXT_BYTES_MAX: usize = 256;
+/// The start of a TLS record with an alert: its type, and the major version of every TLS.
+const ALERT_RECORD: &[u8] = &[21, 3];
 
 /// Returns true if the current attempt has responded too late for its pool, or has not responded for that long.
 pub(super) fn is_slow(context: &ConnectionContext<'_>, exchange: &Exchange, picked: &PickedNode) -> bool {
@@ -88,6 +91,26 @@ pub(super) fn record_disconnect(context: &ConnectionContext<'_>, exchange: &Exch
     }
 }
 
+/// Describes an attempt that has failed with `reply`, with a hint if the node seems to expect TLS.
+pub(super) fn describe_failed_send(upstream: &UpstreamRequest, reply: StatusReply) -> String {
+    let connection = &upstream.connection;
+    let reason = reply.reason;
+    if connection.setup.tls.is_some() || connection.setup.carry_error().is_some() {
+        return reason.to_owned();
+    }
+    if connection.stream.input.filled().starts_with(ALERT_RECORD) {
+        return "the node expects TLS; write https:// before its address".to_owned();
+    }
+
+    // Servers that use OpenSSL close the connection without an alert, which looks like a crash.
+    let is_closed_silently = reason == StatusReply::BROKEN.reason && !connection.has_received;
+    let has_ever_responded = upstream.picked.node().live.latest_answered_request().is_some();
+    if is_closed_silently && !has_ever_responded {
+        return format!("{reason}; if the node expects TLS, write https:// before its address");
+    }
+    reason.to_owned()
+}
+
 /// Counts a request as an error of its site, at most once.
 fn count_error(Exchange { routed, timeline, .. }: &mut Exchange) {
     if !timeline.is_counted
@@ -133,7 +156,7 @@ fn add_to_failed_requests(
     // The list calls the closure only if it keeps the request, so no other request gets an id.
     let mut kept_id = None;
     failed_requests.keep(failure_kind, (client, path), now, || {
-        let id = format!("{:012x}", context.worker.rng.borrow_mut().bits() >> 16);
+        let id = FailedRequest::format_id(context.worker.rng.borrow_mut().bits());
         kept_id = Some(id.clone());
 
         let printable = |bytes: &[u8]| printable_request_part(exchange, bytes);

@@ -66,7 +66,7 @@ pub(crate) mod silent_nodes;
 pub(crate) mod static_files;
 pub(crate) mod status_reply;
 pub(crate) mod subrequest;
-mod timeline;
+pub(crate) mod timeline;
 mod tunnel;
 mod upload;
 pub(crate) mod upstream;

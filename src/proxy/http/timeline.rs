@@ -103,6 +103,6 @@ impl Timeline {
 }
 
 /// Returns the milliseconds between two times, to a tenth.
-pub(super) fn ms_between(from: Instant, to: Instant) -> f64 {
+pub(crate) fn ms_between(from: Instant, to: Instant) -> f64 {
     (to.saturating_duration_since(from).as_secs_f64() * 10_000.0).round() / 10.0
 }

@@ -1,14 +1,16 @@
 //! `evenkeel requests` names the cause of requests that were made before anybody looked.
 
 use cluster_tests::binary;
+use cluster_tests::certificates::Authority;
 use cluster_tests::node::{Behavior, TestNode, Then};
+use cluster_tests::peer::Peer;
 use cluster_tests::process::Spawn;
 use cluster_tests::raw::RawClient;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{get, output, run, start_three_peers};
+use super::{PORTS, get, output, run, start_three_peers};
 
 #[test]
 fn any_peer_names_the_cause_of_a_crash_a_slow_node_a_limit_and_a_login() {
@@ -154,4 +156,69 @@ fn each_new_request_is_followed_once_and_stays_text() {
         page.contains("/&lt;script&gt;alert(1)") && !page.contains("<script>"),
         "{page}"
     );
+}
+
+#[test]
+fn failed_handshakes_are_listed_with_their_site_and_cause() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = TestNode::start("a");
+    let address = node.address();
+    let authority = Authority::new();
+    let (certificate, key) = authority.issue_to(folder.path(), "wiki", &["wiki.test"]);
+    let settings = format!(
+        r"{PORTS}
+        [[listener]]
+        name = 'https'
+        listen = '127.0.0.1:0'
+        tls.certificate = [{{ certificate_file = {certificate:?}, key_file = {key:?} }}]
+
+        [[site]]
+        host = ['shop.test', '*.shop.test']
+        nodes = ['{address}']
+        "
+    );
+    let peer = Peer::start_file(&settings, &[]);
+    let to = peer.listener("https");
+
+    // Neither a TCP health check nor a successful handshake is listed.
+    drop(RawClient::connect(to));
+    let _served = RawClient::connect_tls(to, &authority.client("wiki.test"));
+    assert!(RawClient::try_connect_tls(to, &authority.client("www.shop.test")).is_err());
+    assert!(RawClient::try_connect_tls(to, &Authority::named("other").client("wiki.test")).is_err());
+    assert!(RawClient::connect(to).request("GET / HTTP/1.1\r\n\r\n").is_err());
+    wait_until("all failures", || {
+        output(&peer, "requests").matches("  TLS ").count() >= 3
+    });
+
+    let text = output(&peer, "requests");
+    assert_eq!(text.matches("handshake at listener https failed").count(), 3, "{text}");
+    assert!(text.contains("it may use plain HTTP"), "{text}");
+    assert!(
+        output(&peer, "requests --site wiki.test").contains("does not trust the issuer"),
+        "{text}"
+    );
+
+    let of_site = output(&peer, "requests --site shop.test");
+    assert!(of_site.contains("  TLS www.shop.test  "), "{text}");
+    assert!(of_site.contains("no certificate has this name"), "{text}");
+}
+
+#[test]
+fn a_node_that_expects_tls_is_told_from_one_that_crashes() {
+    let node = TestNode::start("a");
+    node.set_behavior("/close", Behavior::raw("", Then::Close));
+    node.set_behavior("/alert", Behavior::raw("\x15\x03\x03\x00\x02\x02\x32", Then::Close));
+    let site = format!("[[site]]\nhost = 'shop.test'\nnodes = ['{}']", node.address());
+    let peer = Peer::start_file(&format!("{PORTS}{site}"), &[]);
+    let describe = |place: &str| {
+        let response = get(peer.listener("web"), place, "");
+        assert!(response.status == 502 && !response.text().contains("TLS"));
+        let id = response.field("evenkeel-request-id").unwrap();
+        output(&peer, &format!("requests {id}"))
+    };
+
+    assert!(describe("shop.test/close").contains("was lost; if the node expects TLS, write https://"));
+    assert_eq!(get(peer.listener("web"), "shop.test/", "").status, 200);
+    assert!(!describe("shop.test/close").contains("TLS"));
+    assert!(describe("shop.test/alert").contains(": the node expects TLS; write https://"));
 }

@@ -466,6 +466,23 @@ impl Table {
         })
     }
 
+    /// Returns the first host of the site to which `host` belongs at a listener. Other conditions are not checked.
+    pub fn find_site(&self, listener: &ListenerName, host: &[u8]) -> Option<&HostPattern> {
+        let mut buffer = [0; HOST_BYTES_MAX];
+        let reversed_host = reverse_host(host, &mut buffer);
+        let mut lists = CandidateLists::default();
+        for hosts in self.by_listener.get(listener).into_iter().chain([&self.all_listeners]) {
+            hosts.visit_candidates(reversed_host, b"/", &mut |route_indexes| lists.add(route_indexes));
+        }
+
+        let matches_host =
+            |pattern: &HostPattern| super::glob::matches_pattern(pattern.as_str().as_bytes(), host, true);
+        std::iter::from_fn(|| lists.next())
+            .map(|index| &self.entries[index as usize].route)
+            .filter(|route| route.when.hosts.iter().any(matches_host))
+            .find_map(|route| route.site.as_ref())
+    }
+
     /// Returns the rewrites through which requests for a host may get static files. Other conditions are not checked.
     pub fn file_rewrites(&self, host: &[u8]) -> Vec<&Rewrite> {
         let mut buffer = [0; HOST_BYTES_MAX];

@@ -210,6 +210,7 @@ async fn decide_after_failed_send(
 ) -> NextAttempt {
     connection.exchange.stop_upload(&mut connection.client);
     let carry_error = upstream.connection.setup.carry_error();
+    let description = failure_record::describe_failed_send(&upstream, reply);
     drop(upstream.connection);
 
     // The connection may lead through another peer, the carrier. If the carrier has not connected to the node,
@@ -225,7 +226,7 @@ async fn decide_after_failed_send(
     }
 
     let timeline = &mut connection.exchange.timeline;
-    timeline.record_failure(&upstream.picked, reply.reason);
+    timeline.record_failure(&upstream.picked, description);
     request
         .decide_after_failure(connection, upstream.picked, failure, reply)
         .await
