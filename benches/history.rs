@@ -164,5 +164,6 @@ fn sample(number: u32, at_ms: u64) -> NodeSample {
         cpu_percent: None,
         memory_mb: None,
         up_percent: Some(100.0),
+        observed_s: None,
     }
 }

@@ -1,5 +1,6 @@
 //! Combines the histories of all peers, and names the peers that did not respond.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use evenkeel_control::history::{
@@ -31,15 +32,19 @@ type PartialPage<T> = (HistoryPage<T>, Vec<PeerId>);
 impl Handles {
     /// Returns a page of the events in the histories of all peers, each event once.
     pub async fn timeline(&self, mut query: HistoryQuery) -> PartialPage<TimelineEvent> {
-        // Skip pages whose events were all on earlier pages.
-        for _ in 0..EMPTY_PAGES_MAX {
-            let (page, missing) = self.timeline_page(query.clone()).await;
-            match page.next {
-                Some(next) if page.items.is_empty() => query.after = Some(next),
-                _ => return (page, missing),
+        let mut missing = BTreeSet::new();
+        let mut skipped = 0;
+        loop {
+            let (page, missing_in_page) = self.timeline_page(query.clone()).await;
+            missing.extend(missing_in_page);
+            if !page.items.is_empty() || page.next.is_none() || skipped == EMPTY_PAGES_MAX {
+                return (page, Vec::from_iter(missing));
             }
+
+            // Skip a page whose events were all on earlier pages.
+            query.after = page.next;
+            skipped += 1;
         }
-        self.timeline_page(query).await
     }
 
     /// Queries the peers for events, and merges their reports of the same event. Returns one page of the result, and

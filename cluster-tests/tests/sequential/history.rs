@@ -12,12 +12,13 @@ use cluster_tests::disk::Disk;
 use cluster_tests::environment::is_soak;
 use cluster_tests::load::{Load, Plan};
 use cluster_tests::node::TestNode;
+use cluster_tests::past_traffic::write_month_of_new_names;
 use cluster_tests::peer::{Peer, evenkeel};
 use cluster_tests::raw::get_once;
 use cluster_tests::settings::{Pool, Settings};
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for, wait_until};
-use cluster_tests::{assert_in_time, report};
+use cluster_tests::{assert_in_time, procfs, report};
 use evenkeel::sys;
 use serde_json::Value;
 
@@ -451,4 +452,46 @@ fn history_commands_print_tables() {
     load.stop();
     report::line(&run("history samples --node web-1 --since -1h"));
     report::line(&run("events"));
+}
+
+#[test]
+#[ignore = "system: creates load"]
+fn queries_of_a_month_with_ever_new_nodes_need_bounded_memory() {
+    const GROWTH_MIB_MAX: u64 = 80;
+    const QUERIES: [&str; 6] = [
+        "/api/v1/history/samples?since=-720h&resolution=all",
+        "/api/v1/regions/default/forecast",
+        "/ui/?range=month",
+        "/ui/events?range=month",
+        "/ui/pools/web?range=month",
+        "/ui/nodes/web-1?range=month",
+    ];
+
+    run_beside_others(|| {
+        let names_per_hour = if is_soak() { 360 } else { 12 };
+        let rounds = if is_soak() { 20 } else { 3 };
+        let folder = tempfile::tempdir().unwrap();
+        write_month_of_new_names(&folder.path().join("state"), "p1", names_per_hour);
+        let node = TestNode::start("web");
+        let settings = Settings::default()
+            .peer_line("id = \"p1\"")
+            .with_data_folder(folder.path());
+        let peer = Peer::start(&settings.serve("http", Pool::new("web").nodes([node.address()])));
+
+        // The pages of the program that the queries load do not count.
+        let idle = procfs::forget_peak(peer.pid()) - procfs::resident_file_bytes(peer.pid());
+        for _ in 0..rounds {
+            let month = peer.json("/api/v1/report?hours=744");
+            assert_eq!(month["summary"]["requests"], 30 * 24 * names_per_hour, "{month}");
+            assert_eq!(month["missing_peers"], Value::Array(Vec::new()));
+            for path in QUERIES {
+                assert_eq!(peer.get(path).status, 200, "{path}");
+            }
+        }
+
+        let peak = procfs::peak_resident_bytes(peer.pid()) - procfs::resident_file_bytes(peer.pid());
+        let growth_mib = peak.saturating_sub(idle) >> 20;
+        report::figure("memory for the queries of a month", format!("{growth_mib} MiB"));
+        assert!(growth_mib <= GROWTH_MIB_MAX, "the peer has grown by {growth_mib} MiB");
+    });
 }

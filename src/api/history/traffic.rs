@@ -263,6 +263,7 @@ mod tests {
             cpu_percent: None,
             memory_mb: None,
             up_percent: None,
+            observed_s: None,
         };
         RegionSample { nodes: 1, sample }
     }

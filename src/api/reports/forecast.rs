@@ -65,9 +65,13 @@ impl Operation for GetForecast {
                 now_ms,
             )
         };
-        let (hourly_samples, missing_peers) =
+        let (hourly_samples, mut missing_peers) =
             region_samples(&call.handles, query_last_hours(14 * 24, Resolution::Hour)).await;
-        let (recent_samples, _) = region_samples(&call.handles, query_last_hours(24, Resolution::FiveMinutes)).await;
+        let (recent_samples, missing_recently) =
+            region_samples(&call.handles, query_last_hours(24, Resolution::FiveMinutes)).await;
+        missing_peers.extend(missing_recently);
+        missing_peers.sort_unstable();
+        missing_peers.dedup();
 
         let view = call.handles.view.load();
         // This peer cannot see whether other peers store a history, so any ordinary peer that responded counts.

@@ -2,6 +2,9 @@
 //!
 //! Samples of one moment are stored by column and compressed, so that a node with steady traffic takes a few bytes. The
 //! first byte is the format of the rest; later versions may add formats.
+//!
+//! The column `observed_s` precedes the others in a skippable frame of zstd (RFC 8878, section 3.1.2), which releases
+//! without that column ignore. A record in which all nodes were observed for the whole interval has no such frame.
 
 use std::str::FromStr;
 
@@ -20,6 +23,9 @@ const LEVEL: i32 = 1;
 const COLUMNS: u8 = 1;
 const JSON: u8 = 2;
 const JSON_COMPRESSED: u8 = 3;
+
+/// The first bytes of a skippable frame. Its length follows in four bytes, the least significant first.
+const SKIPPABLE_FRAME: [u8; 4] = 0x184D_2A50_u32.to_le_bytes();
 
 /// The bytes are not a valid record, or one of a later version.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -55,6 +61,9 @@ struct SampleColumns<'r> {
     cpu_percent: Vec<Option<u32>>,
     memory_mb: Vec<Option<u32>>,
     up_percent: Vec<Option<u32>>,
+    /// The content of the skippable frame; empty without one.
+    #[serde(skip)]
+    observed_s: Vec<Option<u32>>,
 }
 
 /// Encodes samples as records, each with the id of its last node. The samples must have the same time and interval, and
@@ -74,9 +83,7 @@ pub(super) fn record_count(samples: &[NodeSample]) -> usize {
 
 fn encode_chunk(part: &[NodeSample], records: &mut Vec<(NodeId, Vec<u8>)>) {
     let Some(last) = part.last() else { return };
-    let packed = write_record::<HISTORY_RECORD_BYTES_MAX>(&SampleColumns::from_samples(part));
-    let packed = packed.ok().and_then(|columns| compress_record(COLUMNS, &columns));
-    match packed {
+    match SampleColumns::from_samples(part).to_record() {
         Some(bytes) if bytes.len() <= HISTORY_VALUE_BYTES_MAX || part.len() == 1 => {
             records.push((last.node.clone(), bytes));
         }
@@ -106,16 +113,38 @@ pub(super) fn decode_samples(
     names: NodeNameMode,
     is_wanted: impl Fn(&str, &PoolName, &RegionName) -> bool,
 ) -> Result<Vec<NodeSample>, RecordError> {
-    let columns = match bytes.split_first() {
-        Some((&COLUMNS, rest)) => decompress(rest)?,
-        _ => return Err(RecordError::new(&"unknown format")),
+    let Some((&COLUMNS, frames)) = bytes.split_first() else {
+        return Err(RecordError::new(&"unknown format"));
     };
-    let columns: SampleColumns<'_> =
-        decode_borrowed::<_, HISTORY_RECORD_BYTES_MAX>(&columns).map_err(|error| RecordError::new(&error))?;
+    let plain = decompress(frames)?;
+    let mut columns: SampleColumns<'_> =
+        decode_borrowed::<_, HISTORY_RECORD_BYTES_MAX>(&plain).map_err(|error| RecordError::new(&error))?;
+    columns.observed_s = decode_observed_seconds(frames).unwrap_or_default();
     columns.to_samples(at_ms, names, is_wanted)
 }
 
+/// Decodes the column `observed_s` from the frames of a record; `None` if the record does not have it.
+fn decode_observed_seconds(frames: &[u8]) -> Option<Vec<Option<u32>>> {
+    let (length, rest) = frames.strip_prefix(&SKIPPABLE_FRAME)?.split_first_chunk::<4>()?;
+    let length = usize::try_from(u32::from_le_bytes(*length)).ok()?;
+    decode_borrowed::<_, HISTORY_RECORD_BYTES_MAX>(rest.get(..length)?).ok()
+}
+
 impl<'r> SampleColumns<'r> {
+    fn to_record(&self) -> Option<Vec<u8>> {
+        let mut record = vec![COLUMNS];
+        if self.observed_s.iter().any(Option::is_some) {
+            let column = write_record::<HISTORY_RECORD_BYTES_MAX>(&self.observed_s).ok()?;
+            record.extend_from_slice(&SKIPPABLE_FRAME);
+            record.extend_from_slice(&u32::try_from(column.len()).ok()?.to_le_bytes());
+            record.extend_from_slice(&column);
+        }
+
+        let plain = write_record::<HISTORY_RECORD_BYTES_MAX>(self).ok()?;
+        record.extend(zstd::bulk::compress(&plain, LEVEL).ok()?);
+        Some(record)
+    }
+
     fn from_samples(samples: &'r [NodeSample]) -> Self {
         let mut columns = Self {
             interval_s: samples.first().map_or(0, |sample| sample.interval_s),
@@ -143,6 +172,7 @@ impl<'r> SampleColumns<'r> {
             columns.cpu_percent.push(sample.cpu_percent.map(to_hundredths));
             columns.memory_mb.push(sample.memory_mb.map(to_hundredths));
             columns.up_percent.push(sample.up_percent.map(to_hundredths));
+            columns.observed_s.push(sample.observed_s);
         }
         columns
     }
@@ -203,6 +233,7 @@ impl<'r> SampleColumns<'r> {
             cpu_percent: column_fraction(&self.cpu_percent, row)?,
             memory_mb: column_fraction(&self.memory_mb, row)?,
             up_percent: column_fraction(&self.up_percent, row)?,
+            observed_s: self.observed_s.get(row).copied().flatten(),
         })
     }
 }
@@ -307,6 +338,7 @@ pub(super) mod tests {
             cpu_percent: None,
             memory_mb: None,
             up_percent: Some(100.0),
+            observed_s: None,
         }
     }
 
@@ -325,6 +357,24 @@ pub(super) mod tests {
         let decoded = records.iter().find(|(last, _)| last.as_str() >= "web-0700").unwrap();
         let decoded = decode_samples(1_000, &decoded.1, NodeNameMode::Each, |node, _, _| node == "web-0700").unwrap();
         assert_eq!(decoded, [written[700].clone()]);
+    }
+
+    #[test]
+    fn observed_seconds_are_stored_where_released_versions_skip_them() {
+        let mut samples = [sample(1, 0), sample(2, 0)];
+        let (_, released) = encode_samples(&samples).remove(0);
+        samples[1].observed_s = Some(7);
+        let (_, record) = encode_samples(&samples).remove(0);
+
+        assert_eq!(
+            decode_samples(0, &record, NodeNameMode::Each, |_, _, _| true).unwrap(),
+            samples
+        );
+        assert_eq!(record[0], released[0]);
+        assert_eq!(
+            zstd::bulk::decompress(&record[1..], 4_096).unwrap(),
+            decompress(&released[1..]).unwrap()
+        );
     }
 
     #[test]

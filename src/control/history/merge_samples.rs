@@ -24,6 +24,8 @@ pub(super) struct SampleMerger {
     sum: NodeSample,
     /// The total length of the added samples.
     length_s: u32,
+    /// The seconds with a verdict: their sum over time, and otherwise their maximum.
+    observed_s: u32,
     means: SampleMeans,
 }
 
@@ -54,6 +56,7 @@ impl SampleMerger {
                 ..first.clone()
             },
             length_s: 0,
+            observed_s: 0,
             means: SampleMeans::default(),
         };
         gathered.add(first);
@@ -67,12 +70,14 @@ impl SampleMerger {
         self.sum.bytes = self.sum.bytes.saturating_add(sample.bytes);
         self.length_s = self.length_s.saturating_add(sample.interval_s);
 
-        let weight = if self.along == MergeDimension::Time {
-            f64::from(sample.interval_s)
-        } else {
-            1.0
+        self.observed_s = match self.along {
+            MergeDimension::Time => self.observed_s.saturating_add(sample.observed_seconds()),
+            MergeDimension::Peers | MergeDimension::Nodes => self.observed_s.max(sample.observed_seconds()),
         };
-        self.add_connections(sample, weight);
+        self.add_connections(sample);
+
+        // A peer or a node that was there for a minute must not count like one that was there for an hour.
+        let weight = sample.time_weight();
         self.means.latency.add(sample.latency_ms, weight);
         #[expect(clippy::cast_precision_loss, reason = "it is a weight")]
         self.means
@@ -92,11 +97,14 @@ impl SampleMerger {
 
     /// Merges the mean and the maximum number of connections. The connections of different nodes add up. Those from
     /// different peers do not, because each peer already counts the connections of all peers.
-    fn add_connections(&mut self, sample: &NodeSample, weight: f64) {
+    fn add_connections(&mut self, sample: &NodeSample) {
         let sum = &mut self.sum;
         let means = [sum.connections_mean, sample.connections_mean].into_iter().flatten();
         match self.along {
-            MergeDimension::Time => self.means.connections.add(sample.connections_mean, weight),
+            MergeDimension::Time => self
+                .means
+                .connections
+                .add(sample.connections_mean, f64::from(sample.interval_s)),
             // The peer with the largest value has the most recent reports of the others.
             MergeDimension::Peers => sum.connections_mean = means.reduce(f64::max),
             MergeDimension::Nodes => sum.connections_mean = means.reduce(|total, mean| total + mean),
@@ -134,6 +142,7 @@ impl SampleMerger {
             cpu_percent: self.means.cpu.get(),
             memory_mb: self.means.memory.get(),
             up_percent: self.means.up.get(),
+            observed_s: (self.observed_s < self.sum.interval_s).then_some(self.observed_s),
             ..self.sum
         }
     }
@@ -212,5 +221,26 @@ mod tests {
         };
         let merged = merge(MergeDimension::Time, &[sample_with(99, 10.0), sample_with(1, 110.0)]);
         assert_eq!((merged.response_ms, merged.latency_ms), (Some(11.0), Some(60.0)));
+    }
+
+    #[test]
+    fn uptime_is_weighted_by_the_observed_time() {
+        let observed = |seconds, percent| NodeSample {
+            observed_s: Some(seconds),
+            up_percent: Some(percent),
+            ..sample(1, 0)
+        };
+        for (along, seconds) in [
+            (MergeDimension::Time, 20),
+            (MergeDimension::Peers, 19),
+            (MergeDimension::Nodes, 19),
+        ] {
+            let merged = merge(along, &[observed(1, 0.0), observed(19, 100.0)]);
+            assert_eq!(
+                (merged.up_percent, merged.observed_s),
+                (Some(95.0), Some(seconds)),
+                "{along:?}"
+            );
+        }
     }
 }

@@ -17,6 +17,8 @@ pub(super) struct Sampler {
     begin_ms: u64,
     /// The number of readings in the interval.
     readings: u32,
+    /// The time of the last reading.
+    read_at_ms: u64,
     nodes: HashMap<NodeId, SampledNode>,
 }
 
@@ -44,6 +46,8 @@ struct IntervalValues {
     cpu: WeightedMean,
     memory: WeightedMean,
     up: WeightedMean,
+    /// The time in which the node had a verdict.
+    observed_ms: u64,
 }
 
 impl Sampler {
@@ -53,16 +57,19 @@ impl Sampler {
             interval_ms: interval_ms.max(1),
             begin_ms: 0,
             readings: 0,
+            read_at_ms: 0,
             nodes: HashMap::new(),
         }
     }
 
     /// Reads every node. Returns the samples of an interval once it has ended, sorted by node.
     pub(super) fn collect_finished_samples(&mut self, view: &View, now_ms: u64) -> Vec<NodeSample> {
+        let elapsed_ms = now_ms.saturating_sub(self.read_at_ms);
+        self.read_at_ms = now_ms;
         self.readings += 1;
         for pool in view.pools() {
             for node in &pool.nodes {
-                self.read_node(pool.settings(), node);
+                self.read_node(pool.settings(), node, elapsed_ms);
             }
         }
 
@@ -105,9 +112,9 @@ impl Sampler {
         }
     }
 
-    fn read_node(&mut self, pool: &Arc<Pool>, node: &Arc<NodeView>) {
+    fn read_node(&mut self, pool: &Arc<Pool>, node: &Arc<NodeView>, elapsed_ms: u64) {
         if let Some(sampled) = self.nodes.get_mut(&node.settings().id) {
-            sampled.read(pool, node);
+            sampled.read(pool, node, elapsed_ms);
             return;
         }
 
@@ -117,7 +124,7 @@ impl Sampler {
             counted: (Traffic::default(), 0),
             values: IntervalValues::default(),
         };
-        sampled.read(pool, node);
+        sampled.read(pool, node, elapsed_ms);
         self.nodes.insert(node.settings().id.clone(), sampled);
     }
 
@@ -133,6 +140,7 @@ impl Sampler {
             } else {
                 None
             };
+            let observed_s = u32::try_from((values.observed_ms + 500) / 1_000).unwrap_or(u32::MAX);
             NodeSample {
                 node: node.settings().id.clone(),
                 pool: pool.name.clone(),
@@ -152,6 +160,7 @@ impl Sampler {
                 cpu_percent: values.cpu.get(),
                 memory_mb: values.memory.get(),
                 up_percent: values.up.get(),
+                observed_s: (observed_s < interval_s).then_some(observed_s),
             }
         });
 
@@ -163,7 +172,7 @@ impl Sampler {
 
 impl SampledNode {
     /// Adds the current measurements of the node to the values of the interval. Each reading has the weight 1.
-    fn read(&mut self, pool: &Arc<Pool>, node: &Arc<NodeView>) {
+    fn read(&mut self, pool: &Arc<Pool>, node: &Arc<NodeView>, elapsed_ms: u64) {
         self.follow_view(pool, node);
 
         let values = &mut self.values;
@@ -180,6 +189,9 @@ impl SampledNode {
         let is_known = node.state.verdict != Verdict::Unknown;
         let up_percent = if is_up { 100.0 } else { 0.0 };
         values.up.add(is_known.then_some(up_percent), 1.0);
+        if is_known {
+            values.observed_ms += elapsed_ms;
+        }
         // A node that is down gets no requests. Its score means nothing, and would improve the one of its region.
         values.score.add(is_up.then(|| node.health_score()), 1.0);
     }
@@ -218,7 +230,7 @@ impl SampledNode {
 
 #[cfg(test)]
 mod tests {
-    use evenkeel_core::model::{Catalog, Member, Members, Node, RegionName};
+    use evenkeel_core::model::{Catalog, Check, CheckKind, Member, Members, Node, RegionName};
     use evenkeel_core::sys;
     use evenkeel_core::view::first_view;
 
@@ -226,6 +238,8 @@ mod tests {
 
     fn view(nodes: &[&str]) -> View {
         let mut pool = Pool::new("web".parse().unwrap());
+        // A node without checks is up at once.
+        pool.checks = Check::of(CheckKind::None).into();
         pool.nodes = nodes
             .iter()
             .map(|id| Node::new(id.parse().unwrap(), "192.0.2.1:80".parse().unwrap()))
@@ -307,5 +321,17 @@ mod tests {
             .map(|sample| sample.connections_mean)
             .collect();
         assert_eq!(means, [Some(12.0)]);
+    }
+
+    #[test]
+    fn a_sample_has_the_observed_part_of_its_interval() {
+        let mut sampler = Sampler::new(10_000);
+        let mut observed = Vec::new();
+        for second in 16..=30 {
+            let nodes: &[&str] = if second > 27 { &["a", "b"] } else { &["a"] };
+            let samples = sampler.collect_finished_samples(&view(nodes), second * 1_000);
+            observed.extend(samples.iter().map(|sample| sample.observed_s));
+        }
+        assert_eq!(observed, [Some(4), None, Some(3)]);
     }
 }

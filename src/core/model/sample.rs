@@ -43,4 +43,20 @@ pub struct NodeSample {
     pub memory_mb: Option<f64>,
     /// Percentage of time in which the verdict was up or degraded. Time without a verdict does not count.
     pub up_percent: Option<f64>,
+    /// Seconds in which the node had a verdict, if they are fewer than `interval_s`. For example, the node or the peer
+    /// started within the interval, or the interval has not ended yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub observed_s: Option<u32>,
+}
+
+impl NodeSample {
+    /// Returns the seconds in which the node had a verdict.
+    pub fn observed_seconds(&self) -> u32 {
+        self.observed_s.unwrap_or(self.interval_s)
+    }
+
+    /// Returns the weight of the sample in a mean over time. It is never 0, so that no measured value is lost.
+    pub fn time_weight(&self) -> f64 {
+        f64::from(self.observed_seconds().max(1))
+    }
 }

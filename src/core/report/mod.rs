@@ -17,10 +17,7 @@ pub use forecast::{Forecast, ForecastError, ForecastPoint, forecast};
 pub use mean::{WeightedMean, round_hundredths};
 pub use series::{SeriesMetric, TimeSeries};
 pub use success::success_score;
-pub use summary::{
-    NodeReport, PoolReport, RegionReport, Report, ReportInputs, ReportSummary, ReportedNode, create_report,
-    nodes_lacking_values,
-};
+pub use summary::{NodeReport, PoolReport, RegionReport, Report, ReportBuilder, ReportSummary, ReportedNode};
 pub use text::format_count;
 pub use traffic::{Counters, Traffic};
 pub use trend::{Trend, TrendDirection, trend};

@@ -126,6 +126,7 @@ pub(super) mod tests {
             cpu_percent: None,
             memory_mb: None,
             up_percent: None,
+            observed_s: None,
         }
     }
 

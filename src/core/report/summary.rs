@@ -1,6 +1,7 @@
 //! Creates the report on a period: traffic, errors, speed and latency by region, pool and node, with recommendations.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use schemars::JsonSchema;
@@ -8,27 +9,12 @@ use serde::{Deserialize, Serialize};
 
 use super::fairness::fairness_over_time;
 use super::traffic::Traffic;
-use super::trend::{POINTS_MIN, Trend, TrendDirection, trend};
+use super::trend::{Trend, TrendDirection, TrendPoints};
 use super::{WeightedMean, round_hundredths, success_score};
 use crate::model::{
-    Event, EventKind, NodeId, NodeSample, PlanEvent, PlanKind, PlanOutcome, PoolName, RegionName, SpeedTestResult,
-    SpeedTestSubject,
+    Event, EventKind, NodeId, NodeSample, PlanEvent, PlanId, PlanKind, PlanOutcome, PoolName, RegionName,
+    SpeedTestResult, SpeedTestSubject,
 };
-
-const HOUR_MS: f64 = 3_600_000.0;
-
-/// Returns the nodes whose latency was measured but has too few values in these samples for a trend.
-pub fn nodes_lacking_values(samples: &[NodeSample]) -> BTreeSet<NodeId> {
-    let mut counts: BTreeMap<&NodeId, usize> = BTreeMap::new();
-    for sample in samples.iter().filter(|sample| sample.latency_ms.is_some()) {
-        *counts.entry(&sample.node).or_default() += 1;
-    }
-    counts
-        .into_iter()
-        .filter(|(_, count)| *count < POINTS_MIN)
-        .map(|(node, _)| node.clone())
-        .collect()
-}
 
 /// Number of connections per node above which a region needs another node.
 const CONNECTIONS_PER_NODE_MANY: f64 = 50.0;
@@ -43,23 +29,6 @@ const UP_PERCENT_LEAST: f64 = 99.0;
 const FAIRNESS_LEAST: f64 = 0.8;
 /// Number of node moves within a region from which its servers are the likely cause.
 const MOVES_MANY: usize = 3;
-
-/// Data that the report on a period is based on.
-#[derive(Clone, Copy, Debug)]
-pub struct ReportInputs<'a> {
-    /// Length of the period before now, in hours.
-    pub period_hours: f64,
-    /// Current state of the nodes in the catalog.
-    pub nodes: &'a [ReportedNode],
-    /// Samples of the period, from all peers.
-    pub samples: &'a [NodeSample],
-    /// Samples with shorter intervals, for nodes that have too few others for a trend. They are used only for trends.
-    pub finer: &'a [NodeSample],
-    /// Speed tests of the period.
-    pub speed_tests: &'a [SpeedTestResult],
-    /// Events of the period.
-    pub events: &'a [Event],
-}
 
 /// Current state of a node, for a report.
 #[derive(Clone, Debug)]
@@ -174,8 +143,39 @@ struct NodeTotals {
     up: WeightedMean,
     response: WeightedMean,
     speed: WeightedMean,
-    latencies: Vec<(f64, f64)>,
-    speeds: Vec<(f64, f64)>,
+    latencies: LatencyPoints,
+    speeds: TrendPoints,
+    /// The current pool of the node, with the requests and the seconds of the node in that pool.
+    pool: Option<PoolName>,
+    pool_requests: u64,
+    pool_seconds: f64,
+}
+
+/// The latencies of a node for its trend.
+#[derive(Default)]
+struct LatencyPoints {
+    points: TrendPoints,
+    /// The period that their samples cover, and the longest interval of these samples.
+    period: Option<Range<u64>>,
+    interval_s: u32,
+}
+
+impl LatencyPoints {
+    fn add(&mut self, sample: &NodeSample) {
+        let Some(latency_ms) = sample.latency_ms else { return };
+        self.points.add(sample.at_ms, latency_ms);
+        self.interval_s = self.interval_s.max(sample.interval_s);
+
+        let end_ms = sample.at_ms + u64::from(sample.interval_s) * 1_000;
+        extend_period(&mut self.period, sample.at_ms..end_ms);
+    }
+}
+
+fn extend_period(period: &mut Option<Range<u64>>, added: Range<u64>) {
+    *period = Some(match period.take() {
+        Some(known) => known.start.min(added.start)..known.end.max(added.end),
+        None => added,
+    });
 }
 
 impl NodeTotals {
@@ -194,9 +194,9 @@ impl NodeTotals {
             avg_response_ms,
             up_percent: self.up.get(),
             avg_latency_ms: self.latency.get(),
-            latency_trend: trend(&self.latencies),
+            latency_trend: self.latencies.points.trend(),
             avg_speed_mbps: self.speed.get(),
-            speed_trend: trend(&self.speeds),
+            speed_trend: self.speeds.trend(),
             ..self.report
         }
     }
@@ -220,41 +220,36 @@ impl RegionTotals {
     }
 }
 
-/// Creates the report on a period. Data about nodes that are no longer in the catalog counts only for their regions and
+/// Adds up the data of a period to a report. It keeps no samples, so its memory depends on the size of the report, and
+/// not on that of the history. Data about nodes that are no longer in the catalog counts only for their regions and
 /// pools.
-pub fn create_report(evidence: &ReportInputs<'_>) -> Report {
-    let mut totals = ReportTotals::default();
-    for node in evidence.nodes {
-        totals.add_node(node);
-    }
-    for sample in evidence.samples {
-        totals.add_sample(sample);
-    }
-    totals.add_latency_points(evidence.samples, evidence.finer);
-    for test in evidence.speed_tests {
-        totals.add_speed_test(test);
-    }
-    for plan in completed_moves(evidence.events) {
-        totals.add_move(plan);
-    }
-
-    let mut report = totals.into_report(evidence);
-    report.recommendations = recommendations(&report);
-    report
-}
-
-/// All intermediate results, while a report is created.
 #[derive(Default)]
-struct ReportTotals<'a> {
+pub struct ReportBuilder {
+    period_hours: f64,
+    nodes: Vec<ReportedNode>,
     summary: ReportSummary,
     by_region: BTreeMap<RegionName, RegionTotals>,
     by_pool: BTreeMap<PoolName, PoolReport>,
     /// Only the nodes in the catalog.
-    by_node: BTreeMap<&'a NodeId, NodeTotals>,
+    by_node: BTreeMap<NodeId, NodeTotals>,
+    counted_moves: BTreeSet<PlanId>,
 }
 
-impl<'a> ReportTotals<'a> {
-    fn add_node(&mut self, node: &'a ReportedNode) {
+impl ReportBuilder {
+    /// Begins a report on the last `period_hours`, with the nodes that are in the catalog now.
+    pub fn new(period_hours: f64, nodes: Vec<ReportedNode>) -> Self {
+        let mut builder = Self::default();
+        for node in &nodes {
+            builder.add_node(node);
+        }
+        Self {
+            period_hours,
+            nodes,
+            ..builder
+        }
+    }
+
+    fn add_node(&mut self, node: &ReportedNode) {
         self.summary.node_count += 1;
         self.summary.total_connections += u64::from(node.connections);
 
@@ -263,16 +258,19 @@ impl<'a> ReportTotals<'a> {
         region.report.total_connections += u64::from(node.connections);
 
         self.by_pool.entry(node.pool.clone()).or_default();
-        self.by_node.insert(&node.node, NodeTotals::default());
+        self.by_node.entry(node.node.clone()).or_default().pool = Some(node.pool.clone());
     }
 
-    fn add_sample(&mut self, sample: &NodeSample) {
+    /// Adds a sample of all peers together. Samples must be added in order of time.
+    pub fn add_sample(&mut self, sample: &NodeSample) {
         self.summary.requests += sample.requests;
         self.summary.errors += sample.errors;
         self.summary.bytes += sample.bytes;
-        self.by_pool.entry(sample.pool.clone()).or_default().requests += sample.requests;
+        if sample.requests > 0 {
+            self.by_pool.entry(sample.pool.clone()).or_default().requests += sample.requests;
+        }
 
-        let seconds = f64::from(sample.interval_s);
+        let seconds = sample.time_weight();
         let region = self.by_region.entry(sample.region.clone()).or_default();
         region.report.requests += sample.requests;
         region.report.errors += sample.errors;
@@ -284,23 +282,41 @@ impl<'a> ReportTotals<'a> {
             node.latency.add(sample.latency_ms, seconds);
             node.up.add(sample.up_percent, seconds);
             node.response.add(sample.response_ms, sample.requests as f64);
-        }
-    }
-
-    /// Collects the latencies for trends. If a node has `finer` samples, they replace its other ones.
-    fn add_latency_points(&mut self, samples: &[NodeSample], finer: &[NodeSample]) {
-        let has_finer: BTreeSet<&NodeId> = finer.iter().map(|sample| &sample.node).collect();
-        let others = samples.iter().filter(|sample| !has_finer.contains(&sample.node));
-        for sample in others.chain(finer) {
-            if let Some(node) = self.by_node.get_mut(&sample.node)
-                && let Some(point) = latency_point(sample)
-            {
-                node.latencies.push(point);
+            node.latencies.add(sample);
+            if node.pool.as_ref() == Some(&sample.pool) {
+                node.pool_requests += sample.requests;
+                node.pool_seconds += seconds;
             }
         }
     }
 
-    fn add_speed_test(&mut self, test: &SpeedTestResult) {
+    /// Empties the latency trends that have too few values, and would get more from samples of `interval_s`. Returns
+    /// their nodes, and the period whose samples to pass to [`Self::add_trend_sample`]; `None` if there are none.
+    pub fn restart_short_trends(&mut self, interval_s: u32) -> Option<(BTreeSet<NodeId>, Range<u64>)> {
+        let mut nodes = BTreeSet::new();
+        let mut period = None;
+        for (id, NodeTotals { latencies, .. }) in &mut self.by_node {
+            if latencies.points.are_too_few()
+                && latencies.interval_s > interval_s
+                && let Some(covered) = latencies.period.clone()
+            {
+                *latencies = LatencyPoints::default();
+                nodes.insert(id.clone());
+                extend_period(&mut period, covered);
+            }
+        }
+        Some((nodes, period?))
+    }
+
+    /// Adds a sample only to the latency trend of its node.
+    pub fn add_trend_sample(&mut self, sample: &NodeSample) {
+        if let Some(node) = self.by_node.get_mut(&sample.node) {
+            node.latencies.add(sample);
+        }
+    }
+
+    /// Adds a speed test. Tests between peers are ignored.
+    pub fn add_speed_test(&mut self, test: &SpeedTestResult) {
         let SpeedTestSubject::Node { node, .. } = &test.of else {
             return;
         };
@@ -311,7 +327,21 @@ impl<'a> ReportTotals<'a> {
             && let Some(mbps) = test.download_mbps
         {
             node.speed.add(Some(mbps), 1.0);
-            node.speeds.push((test.at_ms as f64 / HOUR_MS, mbps));
+            node.speeds.add(test.at_ms, mbps);
+        }
+    }
+
+    /// Counts each completed move of a node to another server once. Moves that were undone are left out.
+    pub fn add_event(&mut self, event: &Event) {
+        if let EventKind::PlanEnded {
+            plan,
+            outcome: PlanOutcome::Done,
+            ..
+        } = &event.happened
+            && plan.plan == PlanKind::Move
+            && self.counted_moves.insert(plan.intent)
+        {
+            self.add_move(plan);
         }
     }
 
@@ -324,72 +354,51 @@ impl<'a> ReportTotals<'a> {
         }
     }
 
-    /// Returns the report without recommendations.
-    fn into_report(self, evidence: &ReportInputs<'_>) -> Report {
+    /// Returns the report, with its recommendations.
+    pub fn finish(mut self) -> Report {
+        self.measure_fairness();
         let Self {
+            period_hours,
             mut summary,
             mut by_region,
-            mut by_pool,
+            by_pool,
             by_node,
+            ..
         } = self;
         summary.error_percent = error_percent(summary.errors, summary.requests);
 
-        // Leave out regions and pools that have no nodes now and had no activity. Errors alone count as activity of a
+        // Leave out regions that have no nodes now and had no activity. Errors alone count as activity of a
         // region, because their requests may have been counted before the period began.
         by_region.retain(|_, RegionTotals { report, .. }| {
             report.node_count > 0 || report.requests > 0 || report.errors > 0 || report.failover_events > 0
         });
-        by_pool.retain(|name, pool| pool.requests > 0 || evidence.nodes.iter().any(|node| node.pool == *name));
-        measure_fairness(&mut by_pool, evidence.nodes, evidence.samples);
 
         let regions = by_region.into_iter().map(|(name, totals)| (name, totals.to_report()));
-        let nodes = by_node.into_iter().map(|(id, totals)| (id.clone(), totals.to_report()));
-        Report {
-            period_hours: evidence.period_hours,
+        let nodes = by_node.into_iter().map(|(id, totals)| (id, totals.to_report()));
+        let mut report = Report {
+            period_hours,
             summary,
             by_region: regions.collect(),
             by_pool,
             nodes: nodes.collect(),
             recommendations: Vec::new(),
+        };
+        report.recommendations = recommendations(&report);
+        report
+    }
+
+    /// Sets the fairness of each pool. A node that was added during the period, or moved from another pool, counts only
+    /// for the time since then.
+    fn measure_fairness(&mut self) {
+        for (name, pool) in &mut self.by_pool {
+            let of_pool = self.nodes.iter().filter(|node| node.pool == *name);
+            let shares = of_pool.filter_map(|node| {
+                let totals = self.by_node.get(&node.node)?;
+                Some((totals.pool_requests, node.weight, totals.pool_seconds))
+            });
+            pool.fairness = fairness_over_time(shares).map(round_hundredths);
         }
     }
-}
-
-/// Sets the fairness of each pool. A node that was added during the period, or moved from another pool, counts only for
-/// the time since then.
-fn measure_fairness(by_pool: &mut BTreeMap<PoolName, PoolReport>, nodes: &[ReportedNode], samples: &[NodeSample]) {
-    let mut work: BTreeMap<(&PoolName, &NodeId), (u64, f64)> = BTreeMap::new();
-    for sample in samples {
-        let (requests, seconds) = work.entry((&sample.pool, &sample.node)).or_default();
-        *requests += sample.requests;
-        *seconds += f64::from(sample.interval_s);
-    }
-    for (name, pool) in by_pool {
-        let of_pool = nodes.iter().filter(|node| node.pool == *name);
-        let shares = of_pool.filter_map(|node| {
-            let (requests, seconds) = work.get(&(name, &node.node))?;
-            Some((*requests, node.weight, *seconds))
-        });
-        pool.fairness = fairness_over_time(shares).map(round_hundredths);
-    }
-}
-
-/// Returns the time of a sample in hours, and the latency of its node.
-fn latency_point(sample: &NodeSample) -> Option<(f64, f64)> {
-    Some((sample.at_ms as f64 / HOUR_MS, sample.latency_ms?))
-}
-
-/// Returns each completed move of a node to another server once. Moves that were undone are left out.
-fn completed_moves(events: &[Event]) -> impl Iterator<Item = &PlanEvent> {
-    let mut seen = BTreeSet::new();
-    events.iter().filter_map(move |event| match &event.happened {
-        EventKind::PlanEnded {
-            plan,
-            outcome: PlanOutcome::Done,
-            ..
-        } if plan.plan == PlanKind::Move && seen.insert(&plan.intent) => Some(plan),
-        _ => None,
-    })
 }
 
 fn recommendations(report: &Report) -> Vec<String> {
@@ -471,14 +480,15 @@ mod tests {
     }
 
     fn report_of(nodes: &[ReportedNode], samples: &[NodeSample]) -> Report {
-        create_report(&ReportInputs {
-            period_hours: 24.0,
-            nodes,
-            samples,
-            finer: &[],
-            speed_tests: &[],
-            events: &[],
-        })
+        builder_of(nodes, samples).finish()
+    }
+
+    fn builder_of(nodes: &[ReportedNode], samples: &[NodeSample]) -> ReportBuilder {
+        let mut builder = ReportBuilder::new(24.0, nodes.to_vec());
+        for sample in samples {
+            builder.add_sample(sample);
+        }
+        builder
     }
 
     #[test]
@@ -490,27 +500,22 @@ mod tests {
         };
         let samples: Vec<NodeSample> = (0..4).map(|hour| measured("b", hour * 3_600_000, 9.0)).collect();
         let samples = [samples, vec![measured("a", 3 * 3_600_000, 20.0), sample("c", 0, 1.0)]].concat();
+        assert_eq!(report_of(&nodes, &samples).nodes["a"].latency_trend, None);
+
+        let mut builder = builder_of(&nodes, &samples);
         assert_eq!(
-            nodes_lacking_values(&samples),
-            [nodes[0].node.clone()].into(),
-            "node c has no measured values at all"
+            builder.restart_short_trends(30),
+            None,
+            "the samples are this fine already"
         );
-        let finer: Vec<NodeSample> = (0..5)
-            .map(|at| measured("a", at * 30_000, 10.0 + 5.0 * at as f64))
-            .collect();
-        let inputs = ReportInputs {
-            period_hours: 24.0,
-            nodes: &nodes,
-            samples: &samples,
-            finer: &[],
-            speed_tests: &[],
-            events: &[],
-        };
-        assert_eq!(create_report(&inputs).nodes["a"].latency_trend, None);
-        let report = create_report(&ReportInputs {
-            finer: &finer,
-            ..inputs
-        });
+        let (short, period) = builder.restart_short_trends(5).unwrap();
+        assert_eq!(short, BTreeSet::from([nodes[0].node.clone()]));
+        assert_eq!(period, 10_800_000..10_830_000);
+        for step in 0..5_u64 {
+            builder.add_trend_sample(&measured("a", period.start + step * 5_000, 10.0 + 5.0 * step as f64));
+        }
+
+        let report = builder.finish();
         let direction = |node: &str| report.nodes[node].latency_trend.map(|trend| trend.direction);
         assert_eq!(
             (direction("a"), direction("b")),
@@ -619,15 +624,11 @@ mod tests {
             ended("i9", "failed"),
         ];
         let nodes = [node("a", "us", 1.0, 0)];
-        let inputs = ReportInputs {
-            period_hours: 24.0,
-            nodes: &nodes,
-            samples: &[],
-            finer: &[],
-            speed_tests: &[],
-            events: &events,
-        };
-        let report = create_report(&inputs);
+        let mut builder = builder_of(&nodes, &[]);
+        for event in &events {
+            builder.add_event(event);
+        }
+        let report = builder.finish();
         assert_eq!((report.summary.failover_events, report.nodes["a"].moves), (1, 1));
     }
 

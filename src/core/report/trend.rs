@@ -9,7 +9,7 @@ use crate::model::StableSort;
 /// which grows with the number of pairs.
 const POINTS_MAX: usize = 200;
 /// Minimum number of measurements from which a trend is calculated.
-pub(super) const POINTS_MIN: usize = 3;
+const POINTS_MIN: usize = 3;
 /// Fraction of its median by which a measured value has to change over the whole time; otherwise it counts as steady.
 const STEADY_SHARE: f64 = 0.10;
 
@@ -32,6 +32,46 @@ pub struct Trend {
     pub direction: TrendDirection,
     /// Change per hour, in the unit of the value.
     pub per_hour: f64,
+}
+
+/// The measurements for a trend, in bounded memory: beyond [`POINTS_MAX`], adjacent ones are averaged.
+#[derive(Debug, Default)]
+pub(super) struct TrendPoints {
+    /// The means of groups of measurements. Only the last group may be incomplete.
+    means: Vec<(f64, f64)>,
+    /// Number of times that the size of the groups was doubled.
+    doublings: u32,
+    count: usize,
+}
+
+impl TrendPoints {
+    /// Adds the next measurement. `at_ms` is its time, in milliseconds since 1970.
+    pub(super) fn add(&mut self, at_ms: u64, value: f64) {
+        if self.count == POINTS_MAX << self.doublings {
+            self.means = self.means.chunks(2).map(mean).collect();
+            self.doublings += 1;
+        }
+
+        let hours = at_ms as f64 / 3_600_000.0;
+        let group_length = self.count % (1_usize << self.doublings) + 1;
+        self.count += 1;
+        match self.means.last_mut() {
+            Some((mean_hours, mean_value)) if group_length > 1 => {
+                *mean_hours += (hours - *mean_hours) / group_length as f64;
+                *mean_value += (value - *mean_value) / group_length as f64;
+            }
+            _ => self.means.push((hours, value)),
+        }
+    }
+
+    /// Returns true if there are too few measurements for a trend.
+    pub(super) fn are_too_few(&self) -> bool {
+        self.count < POINTS_MIN
+    }
+
+    pub(super) fn trend(&self) -> Option<Trend> {
+        trend(&self.means)
+    }
 }
 
 /// Returns the trend of measurements, each a time in hours and a value. It is the median of the slopes between all
@@ -177,5 +217,16 @@ mod tests {
         assert_eq!(trend(&[(1.0, 1.0), (1.0, 2.0), (1.0, 3.0)]), None);
         let many: Vec<f64> = (0..50_000).map(f64::from).collect();
         assert!((trend_of(&many).unwrap().per_hour - 1.0).abs() < 1e-6);
+    }
+
+    #[test]
+    fn many_measurements_keep_their_trend_in_bounded_memory() {
+        let mut points = TrendPoints::default();
+        for hour in 0..10_001_u32 {
+            points.add(u64::from(hour) * 3_600_000, f64::from(hour) * 2.0);
+            assert!(points.means.len() <= POINTS_MAX);
+        }
+        assert_eq!(points.means[..2], [(31.5, 63.0), (95.5, 191.0)]);
+        assert!((points.trend().unwrap().per_hour - 2.0).abs() < 1e-9);
     }
 }

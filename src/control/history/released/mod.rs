@@ -28,6 +28,7 @@ fn samples() -> Vec<NodeSample> {
         cpu_percent: Some(42.0),
         memory_mb: Some(512.0),
         up_percent: Some(99.0),
+        observed_s: None,
     };
     let empty = NodeSample {
         node: "web-2".parse().unwrap(),

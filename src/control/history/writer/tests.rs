@@ -1,6 +1,7 @@
 use std::path::Path;
 
 use evenkeel_core::model::PeerEvent;
+use evenkeel_core::report::{ReportBuilder, ReportedNode};
 use evenkeel_core::sys;
 
 use super::super::encoding::tests::sample;
@@ -306,4 +307,47 @@ fn failed_writes_are_reported_once_and_retried_without_loss() {
         102,
         "no event is lost"
     );
+}
+
+#[test]
+fn the_uptime_of_a_report_does_not_depend_on_where_hours_begin() {
+    let folder = tempfile::tempdir().unwrap();
+    let (mut writer, store, _) = start_writer(folder.path(), Retention::default());
+    // The peer runs from 0:54 to 1:33, and the node is down for the first of these 39 minutes.
+    for tick in 108..186 {
+        let up_percent = Some(if tick < 110 { 0.0 } else { 100.0 });
+        let measured = NodeSample {
+            up_percent,
+            ..sample(1, START_MS + tick * MINUTE / 2)
+        };
+        writer.store_samples(SampleInterval::Measured, &[measured]);
+    }
+    writer.tick(sys::now(), START_MS + 93 * MINUTE);
+
+    for resolution in [
+        Resolution::Measured,
+        Resolution::FiveMinutes,
+        Resolution::Hour,
+        Resolution::Whole,
+    ] {
+        let NodeSample { node, pool, region, .. } = sample(1, 0);
+        let mut report = ReportBuilder::new(
+            24.0,
+            vec![ReportedNode {
+                node,
+                pool,
+                region,
+                weight: 1.0,
+                connections: 0,
+            }],
+        );
+        for stored in read(&store, resolution, START_MS, START_MS + DAY) {
+            report.add_sample(&stored);
+        }
+        assert_eq!(
+            report.finish().nodes["web-0001"].up_percent,
+            Some(97.44),
+            "{resolution:?}"
+        );
+    }
 }
