@@ -47,6 +47,7 @@ pub(crate) mod pages;
 pub(crate) mod peers;
 pub(crate) mod pools;
 pub(crate) mod problems;
+pub(crate) mod reload;
 pub(crate) mod reports;
 pub(crate) mod requests;
 pub(crate) mod restart;

@@ -18,13 +18,16 @@ use crate::api::client::transport::block_on;
 use crate::api::client::{OperationArgs, PoolArgs, RequestArgs};
 use crate::api::{
     addresses, alerts, backup, bans, catalog, certificates, election, events, explain, failover, health, history,
-    instances, maintenance, membership, nodes, peers, pools, reports, requests, restart, sites, speed_tests, users,
+    instances, maintenance, membership, nodes, peers, pools, reload, reports, requests, restart, sites, speed_tests,
+    users,
 };
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Command {
     /// Run one peer until SIGTERM or Ctrl-C
     Run(RunArgs),
+    /// Reload the settings file of a peer, and show the result
+    Reload(reload::command::ReloadArgs),
     /// Restart a peer without downtime, such as after an upgrade
     #[command(after_help = "\
 Starts the installed program, which may be a new version. It first checks its settings. If it cannot start, the old \
@@ -139,6 +142,7 @@ impl Command {
     pub(super) fn run(&self, color: bool, program: &str) -> Result<(), CliError> {
         match self {
             Self::Run(args) => run::run(args.clone()),
+            Self::Reload(args) => block_on(reload::command::reload(args)),
             Self::Restart(args) => block_on(restart::command::restart(args)),
             Self::Check(args) => check::check(args, color),
             Self::Status(args) => block_on(health::command::status(args, color)),

@@ -16,7 +16,7 @@ const GROUPS: [(&str, &str); 6] = [
         "Change",
         "catalog restore certificates bans addresses failover rebalance",
     ),
-    ("Cluster", "invite join leave peers leader electors restart"),
+    ("Cluster", "invite join leave peers leader electors reload restart"),
     (
         "Set up",
         "demo run check keygen passwd token dashboard-setup context completions man",

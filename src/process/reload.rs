@@ -1,6 +1,6 @@
-//! Reloads the settings after SIGHUP or a change of their files. Listeners with their certificates, cluster keys and
-//! other settings that need no restart are applied, and also the catalog in the file if `catalog.follow_file` is
-//! enabled. The log names the changed sections that need a restart.
+//! Reloads the settings on request or after a change of their files. Listeners with their certificates, cluster keys
+//! and other settings that need no restart are applied, and also the catalog in the file if `catalog.follow_file`
+//! is enabled. The log names the changed sections that need a restart.
 //!
 //! If the settings have an error, or a listener cannot be bound, nothing is applied: the log has all errors, and the
 //! peer keeps its current settings.
@@ -18,6 +18,7 @@ use evenkeel_proxy::{ListenersError, OpenListener};
 
 use super::file_watcher::{FileStamp, FileWatcher};
 use super::restart_settings::{cluster_keys, keeps_old_value, sections_needing_restart};
+use crate::api::reload::ReloadResult;
 use crate::config::{self, DocumentFault, LoadedSettings, Settings, SettingsError, SettingsSources};
 use crate::peer::PeerSettings;
 use crate::start::Peer;
@@ -56,8 +57,8 @@ pub(crate) struct SettingsReloader {
 /// Reason why the settings are read again.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum ReloadCause {
-    /// The process received SIGHUP.
-    Signal,
+    /// The process received SIGHUP, or a request of the API.
+    Request,
     /// The settings file, or a file that it names, has changed.
     Files,
 }
@@ -107,7 +108,7 @@ impl SettingsReloader {
     }
 
     /// Reads the settings again, and applies those that need no restart.
-    pub(crate) fn reload(&mut self, cause: ReloadCause, running: &Peer) {
+    pub(crate) fn reload(&mut self, cause: ReloadCause, running: &Peer) -> ReloadResult {
         running.peer().reopen_logs();
 
         // Later writes to the files count as another change.
@@ -127,10 +128,15 @@ impl SettingsReloader {
             }
         };
 
-        let problems = describe_old_settings(rejection, &self.restart_sections);
+        let problems = describe_old_settings(rejection.as_deref(), &self.restart_sections);
         running
             .handles()
             .set_settings(&self.settings.peer, problems, config::find_catalog_warnings);
+
+        match rejection {
+            Some(reason) => Err(reason),
+            None => Ok(self.restart_sections.clone()),
+        }
     }
 
     /// Applies valid settings, and shows them in the API. Returns the reason if all or some of them were rejected.
@@ -397,7 +403,7 @@ impl SettingsReloader {
         let is_edited = self.settings.peer.desired != *desired;
         // A change of another file, such as a renewed certificate, must not apply the catalog again: that would undo
         // the changes that users have made to the catalog since.
-        if self.settings.peer.follow_file && (is_edited || cause == ReloadCause::Signal) {
+        if self.settings.peer.follow_file && (is_edited || cause == ReloadCause::Request) {
             return self.apply_catalog(new_settings, pending_file, running);
         }
 
@@ -501,7 +507,7 @@ fn describe_rejected_part(current: &PeerSettings, read: &PeerSettings) -> Option
 }
 
 /// Describes why the settings in effect differ from the file: a reload was rejected, or sections need a restart.
-fn describe_old_settings(rejection: Option<String>, restart_sections: &[&str]) -> Vec<Problem> {
+fn describe_old_settings(rejection: Option<&str>, restart_sections: &[&str]) -> Vec<Problem> {
     let mut problems = Vec::new();
     if let Some(reason) = rejection {
         let message = format!("This peer has rejected its changed settings file, and keeps old settings: {reason}.");

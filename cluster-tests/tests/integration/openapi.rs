@@ -50,6 +50,8 @@ fn responses_match_the_openapi_document_for_every_role() {
         command.args(["--phases", phases, "--max-examples", examples]);
         // The new process would not end with the test.
         command.args(["--exclude-path", "/api/v1/restart"]);
+        // A reload would undo the changes of other requests.
+        command.args(["--exclude-path", "/api/v1/reload"]);
         command.args([
             "--workers",
             "1",

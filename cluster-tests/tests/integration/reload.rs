@@ -9,7 +9,7 @@ use std::time::Instant;
 use cluster_tests::api::{Api, Request};
 use cluster_tests::binary;
 use cluster_tests::load::{Load, Plan, failures};
-use cluster_tests::node::TestNode;
+use cluster_tests::node::{Behavior, TestNode, Then};
 use cluster_tests::peer::{Peer, evenkeel, write_settings};
 use cluster_tests::process::Spawn;
 use cluster_tests::raw::RawClient;
@@ -455,4 +455,49 @@ fn a_file_changed_while_the_peer_was_down_applies_from_the_first_request() {
         (1, requests),
         "the node of the old file gets no more requests"
     );
+}
+
+#[test]
+fn the_reload_command_waits_for_the_result_and_fails_if_the_settings_are_rejected() {
+    let settings = |body: &str, more: &str| {
+        format!(
+            "api.listen = '127.0.0.1:0'\n\
+             [[listener]]\nname = 'web'\nlisten = '127.0.0.1:0'\n\
+             [[route]]\nname = 'all'\nthen.answer.body = '{body}'\n{more}"
+        )
+    };
+    let mut peer = Peer::start_file(&settings("first", ""), &[]);
+    peer.wait_for_first_commit();
+    let occupant = TestNode::start("a");
+    let occupied = format!("[[listener]]\nname = 'other'\nlisten = '{}'", occupant.address());
+
+    for (body, more, code, message, served) in [
+        ("second", "", 0, "Settings reloaded\n", "second"),
+        ("third", "mistake = 1", 1, "mistake", "second"),
+        ("third", occupied.as_str(), 1, "in use", "second"),
+        ("third", "[peer]\ndrain = '7s'", 0, "[peer] need a restart", "third"),
+    ] {
+        write_settings(peer.process().folder(), &settings(body, more));
+        let output = evenkeel(&["reload", "--api", &peer.api().to_string()], &[]);
+
+        let text = output.out + &output.err;
+        assert_eq!(output.status.code(), Some(code), "{text}");
+        assert!(text.contains(message), "{text}");
+        assert_eq!(RawClient::connect(peer.listener("web")).get("/").text(), served);
+    }
+}
+
+#[test]
+fn the_reload_command_sends_sighup_to_a_process_whose_api_cannot_reload() {
+    let mut peer = Peer::start(&Settings::default().serve("http", Pool::new("web").unchecked()));
+    let old_api = TestNode::start("old");
+    let not_found = "HTTP/1.1 404 Not Found\r\nContent-Length: 2\r\n\r\n{}";
+    old_api.set_behavior("/api/v1/reload", Behavior::raw(not_found, Then::Close));
+    let api = old_api.address().to_string();
+
+    assert_eq!(evenkeel(&["reload", "--api", &api], &[]).status.code(), Some(1));
+    let output = evenkeel(&["reload", "--api", &api, "--process", &peer.pid().to_string()], &[]);
+    assert!(output.status.success(), "{}", output.err);
+    peer.process()
+        .wait_log("the reload", WAIT_TIMEOUT, |log| log.find("Settings reloaded"));
 }

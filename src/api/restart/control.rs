@@ -1,4 +1,4 @@
-//! The channels between the API and the program that restarts the process.
+//! The channels between the API and the program that restarts the process and reloads its settings.
 
 use std::sync::{Arc, OnceLock};
 
@@ -7,14 +7,18 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::api::reload::ReloadRequest;
+
 /// The means to restart the process; empty: a program embeds the peer.
 pub(crate) type RestartCell = Arc<OnceLock<RestartControl>>;
 
-/// The means to restart the process of a peer.
+/// The means to restart the process of a peer, or only to reload its settings.
 #[derive(Clone, Debug)]
 pub(crate) struct RestartControl {
     /// Channel for requests to restart the process.
     pub(crate) requests: mpsc::Sender<RestartRequest>,
+    /// Channel for requests to reload the settings.
+    pub(crate) reloads: mpsc::Sender<ReloadRequest>,
     /// Tells whether the process is restarting, and how that goes.
     pub(crate) status: watch::Receiver<RestartStatus>,
 }

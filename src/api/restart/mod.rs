@@ -175,6 +175,7 @@ mod tests {
         restarts
             .set(RestartControl {
                 requests,
+                reloads: mpsc::channel(1).0,
                 status: watch::channel(status).1,
             })
             .unwrap();

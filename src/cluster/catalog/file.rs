@@ -31,10 +31,12 @@ pub struct CatalogFile {
 struct FileState {
     last_read: Arc<JsonObject>,
     to_apply: Arc<JsonObject>,
-    /// The revision that contains `to_apply`, or `Some(None)` if the leader rejected it; `None`: there is no result
-    /// yet.
-    result: Option<Option<u64>>,
+    /// The result for `to_apply`; `None`: there is none yet.
+    result: Option<FileResult>,
 }
+
+/// The revision that contains a settings file, or the reason why the leader rejected the file.
+type FileResult = Result<u64, String>;
 
 impl CatalogFile {
     /// Keeps this catalog from the settings file.
@@ -72,15 +74,31 @@ impl CatalogFile {
     pub fn pending(&self) -> Option<Arc<JsonObject>> {
         let FileState { to_apply, result, .. } = self.state.borrow().clone();
         let applied = self.catalog.applied().revision().map(Revision::get);
-        result.is_none_or(|revision| applied < revision).then_some(to_apply)
+        result.is_none_or(|result| applied < result.ok()).then_some(to_apply)
     }
 
     /// Waits until this peer serves the settings file that is to be applied. If a newer file arrives meanwhile, waits
     /// for that one. If the leader rejects the file, waits until another one replaces it.
     pub async fn wait_served(self) {
-        let result = self.wait_for_result(|result| result.flatten().is_some()).await;
+        if let Some(Ok(revision)) = self.wait_for_result(Result::is_ok).await {
+            self.wait_for_revision(revision).await;
+        }
+    }
+
+    /// Waits like [`Self::wait_served`], but returns the reason if the leader rejects the file. Returns at once if the
+    /// file is not followed.
+    pub async fn wait_served_or_rejected(&self) -> Result<(), String> {
+        if self.is_followed
+            && let Some(result) = self.wait_for_result(|_| true).await
+        {
+            self.wait_for_revision(result?).await;
+        }
+        Ok(())
+    }
+
+    async fn wait_for_revision(&self, revision: u64) {
         // The leader has committed it. This peer applies it a moment later, or much later if it lags behind.
-        self.catalog.wait_applied(result.flatten().unwrap_or_default()).await;
+        self.catalog.wait_applied(revision).await;
         self.catalog.context().wait_until_view_has_catalog().await;
     }
 
@@ -89,11 +107,7 @@ impl CatalogFile {
     /// was already confirmed to the user.
     pub async fn write_after_file(&self, write: CatalogWrite) -> Result<WriteReceipt, CatalogWriteError> {
         // The file may also be applied through another peer that knows the leader.
-        if self.is_followed
-            && timeout(FILE_WAIT, self.wait_for_result(|result| result.is_some()))
-                .await
-                .is_err()
-        {
+        if self.is_followed && timeout(FILE_WAIT, self.wait_for_result(|_| true)).await.is_err() {
             let message = "the settings file of this peer is not applied yet; see the log of the peer for the reason";
             return Err(match self.catalog.known_leader(Duration::ZERO).await {
                 Some(_) => CatalogWriteError::Unavailable {
@@ -106,10 +120,11 @@ impl CatalogFile {
         self.catalog.write(write).await
     }
 
-    async fn wait_for_result(&self, is_awaited: fn(Option<Option<u64>>) -> bool) -> Option<Option<u64>> {
+    async fn wait_for_result(&self, is_awaited: fn(&FileResult) -> bool) -> Option<FileResult> {
         let mut states = self.state.subscribe();
         // This cannot fail, because `self` has the sender.
-        states.wait_for(|state| is_awaited(state.result)).await.ok()?.result
+        let state = states.wait_for(|state| state.result.as_ref().is_some_and(is_awaited));
+        state.await.ok()?.result.clone()
     }
 
     /// Returns the child that applies the file as soon as there is a leader; `None`: the file is not followed.
@@ -142,19 +157,19 @@ impl CatalogFile {
         // once, and the older file could win.
         while Arc::ptr_eq(&self.state.borrow().to_apply, &to_apply) {
             match try_apply_file(&self.catalog, &mut write).await {
-                ApplyOutcome::Committed { revision } => return self.record_result(&to_apply, Some(revision)),
-                ApplyOutcome::Rejected => return self.record_result(&to_apply, None),
+                ApplyOutcome::Committed { revision } => return self.record_result(&to_apply, Ok(revision)),
+                ApplyOutcome::Rejected { reason } => return self.record_result(&to_apply, Err(reason)),
                 ApplyOutcome::Retry => self.pause_before_retry().await,
             }
         }
     }
 
-    /// Records the revision that contains `sent_file`. `revision` is `None` if the leader rejected the file.
-    fn record_result(&self, sent_file: &Arc<JsonObject>, revision: Option<u64>) {
+    /// Records the result for `sent_file`.
+    fn record_result(&self, sent_file: &Arc<JsonObject>, result: FileResult) {
         self.state.send_modify(|state| {
             // A newer file that has arrived during the attempt has no result yet.
             let is_newest = Arc::ptr_eq(&state.to_apply, sent_file);
-            state.result = is_newest.then_some(revision);
+            state.result = is_newest.then_some(result);
         });
     }
 
@@ -174,7 +189,7 @@ enum ApplyOutcome {
     /// The catalog contains the file in this revision.
     Committed { revision: u64 },
     /// The leader has rejected the file permanently.
-    Rejected,
+    Rejected { reason: String },
     /// The file must be sent again.
     Retry,
 }
@@ -210,11 +225,16 @@ async fn try_apply_file(handle: &CatalogHandle, write: &mut CatalogWrite) -> App
                 ?faults,
                 "Cannot update the catalog from the settings file of this peer: the leader found errors in it"
             );
-            ApplyOutcome::Rejected
+            let first_fault = faults.first().map(|fault| format!("{}: {}", fault.key, fault.wrong));
+            ApplyOutcome::Rejected {
+                reason: first_fault.unwrap_or_default(),
+            }
         }
         Err(refused) => {
             tracing::error!(%refused, "Cannot update the catalog from the settings file of this peer");
-            ApplyOutcome::Rejected
+            ApplyOutcome::Rejected {
+                reason: refused.to_string(),
+            }
         }
     }
 }
@@ -274,20 +294,17 @@ mod tests {
         let (catalog, _) = CatalogHandle::new(&context, CatalogSetup::in_folder(folder.path(), mpsc::channel(1).0));
         let file = CatalogFile::new(catalog, &Arc::default(), true);
         let settle = |revision| file.state.send_modify(|state| state.result = Some(revision));
-        let is_decided = async || {
-            timeout(Duration::ZERO, file.wait_for_result(|of| of.is_some()))
-                .await
-                .is_ok()
-        };
+        let is_decided = async || timeout(Duration::ZERO, file.wait_for_result(|_| true)).await.is_ok();
         assert!(!is_decided().await);
-        settle(Some(1));
+        settle(Ok(1));
         assert!(
             is_decided().await && file.pending().is_some(),
             "this peer has not applied revision 1"
         );
         file.set_last_read(&Arc::default(), true);
         assert!(!is_decided().await, "the second file is not applied yet");
-        settle(None);
+        settle(Err("too new".to_owned()));
+        assert_eq!(file.wait_served_or_rejected().await, Err("too new".to_owned()));
         assert!(
             is_decided().await && file.pending().is_none(),
             "the leader rejected the second file"

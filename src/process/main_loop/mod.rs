@@ -17,6 +17,7 @@ use super::predecessor::Predecessor;
 use super::print_now;
 use super::reload::{ReloadCause, SettingsReloader};
 use crate::api::client::error::CliError;
+use crate::api::reload::{ReloadRequest, ReloadResult};
 use crate::api::{BoundApi, CommandSocket, RestartControl, RestartRequest, RestartStatus};
 use crate::config::{Environment, Setting, Settings};
 use crate::peer::EarlierRequests;
@@ -41,6 +42,8 @@ pub(crate) struct PeerProcess {
     command_socket: Option<PathBuf>,
     /// Receives restart requests from the API.
     requests: mpsc::Receiver<RestartRequest>,
+    /// Receives reload requests from the API.
+    reloads: mpsc::Receiver<ReloadRequest>,
     control: RestartControl,
     status: watch::Sender<RestartStatus>,
     /// The time of a signal for a restart that waits until other peers have restarted.
@@ -68,6 +71,7 @@ impl PeerProcess {
 
         // The API sends one request at a time.
         let (sender, requests) = mpsc::channel(1);
+        let (reload_sender, reloads) = mpsc::channel(1);
         let status = watch::Sender::new(RestartStatus {
             process: process::id(),
             restarting: true,
@@ -82,8 +86,10 @@ impl PeerProcess {
             obstacle,
             command_socket: environment.command_socket(),
             requests,
+            reloads,
             control: RestartControl {
                 requests: sender,
+                reloads: reload_sender,
                 status: status.subscribe(),
             },
             status,
@@ -175,11 +181,16 @@ impl PeerProcess {
                     continue;
                 }
                 () = self.signals.reloads.next() => {
-                    self.reload(ReloadCause::Signal, &running);
+                    // Nobody waits for the result, which is in the log and in the problems of the peer.
+                    let _ = self.reload(ReloadCause::Request, &running);
+                    continue;
+                }
+                Some(request) = self.reloads.recv() => {
+                    let _ = request.send(self.reload(ReloadCause::Request, &running));
                     continue;
                 }
                 () = self.reloader.files_changed() => {
-                    self.reload(ReloadCause::Files, &running);
+                    let _ = self.reload(ReloadCause::Files, &running);
                     continue;
                 }
                 () = self.signals.reopens.next() => {
@@ -219,9 +230,10 @@ impl PeerProcess {
         print_now("ready\n".to_owned());
     }
 
-    fn reload(&mut self, cause: ReloadCause, running: &Peer) {
-        self.reloader.reload(cause, running);
+    fn reload(&mut self, cause: ReloadCause, running: &Peer) -> ReloadResult {
+        let result = self.reloader.reload(cause, running);
         self.store_sockets(running);
+        result
     }
 
     /// Lets systemd keep the listening sockets open while the service restarts.
@@ -242,6 +254,8 @@ impl PeerProcess {
         // Otherwise, the API would accept a restart, and its client would wait for a response in vain.
         self.requests.close();
         while self.requests.try_recv().is_ok() {}
+        self.reloads.close();
+        while self.reloads.try_recv().is_ok() {}
 
         tracing::info!(
             "Shutting down: waiting for active requests. Send the signal again after a second to exit immediately."

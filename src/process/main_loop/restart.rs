@@ -170,6 +170,7 @@ impl PeerProcess {
         while let Ok(request) = self.requests.try_recv() {
             let _ = request.reply.send(Err(RestartError::Busy));
         }
+        while self.reloads.try_recv().is_ok() {}
 
         let shown_settings = running.api().shown_settings().load().to_vec();
         let (released, mut folder_release) = running.stop_except_workers();

@@ -270,6 +270,9 @@ fn the_package_can_be_installed_upgraded_and_removed() {
     machine.wait_page("/", "It is mine");
     sh("sed -i 's/It is mine/It is new/' /etc/evenkeel/evenkeel.toml; systemctl reload evenkeel");
     machine.wait_page("/", "It is new");
+    // A reload of invalid settings fails, and the service goes on.
+    sh("echo 'mistake = 1' >>/etc/evenkeel/evenkeel.toml; ! systemctl reload evenkeel");
+    sh("sed -i '$d' /etc/evenkeel/evenkeel.toml; systemctl reload evenkeel");
     use_documented_features(&machine);
     widen_an_address(&machine);
 
