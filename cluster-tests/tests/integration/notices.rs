@@ -5,7 +5,7 @@ use std::path::Path;
 
 use cluster_tests::node::{Behavior, TestNode};
 use cluster_tests::peer::{Peer, evenkeel, write_settings};
-use cluster_tests::raw::get_once;
+use cluster_tests::raw::{RawClient, get_once};
 use cluster_tests::wait::wait_until;
 use rustix::process::Signal;
 
@@ -419,6 +419,18 @@ fn metrics_count_failed_checks_recoveries_moves_and_shifts() {
     }
     wait_until("the move and the shift", || metric(moves) > 0.0 && metric(shifts) > 0.0);
     assert_eq!([moves, shifts, "recoveries_total"].map(metric), [1.0; 3]);
+
+    // The failed checks at the old address still count at the new one.
+    let failed_before = metric(failed);
+    let body = format!(r#"{{"id": "far", "address": "{}", "region": "us"}}"#, first.address());
+    let head = "PUT /api/v1/nodes/far HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json";
+    let request = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    let response = RawClient::connect(peer.api()).request(request).unwrap();
+    assert_eq!(response.status, 200, "{}", response.text());
+    wait_until("the new address", || {
+        peer.json("/api/v1/nodes/far")["address"] == first.address().to_string()
+    });
+    assert!(metric(failed) >= failed_before);
 }
 
 #[test]

@@ -29,8 +29,8 @@ const COUNTERS: [MetricReader<NodeView, u64>; 10] = [
     (metrics::NODE_BYTES_RECEIVED, |node| {
         node.live.counts.bytes_received.load(Relaxed)
     }),
-    (metrics::NODE_CHECKS, |node| node.observation.checks_total),
-    (metrics::NODE_FAILED_CHECKS, |node| node.observation.checks_failed),
+    (metrics::NODE_CHECKS, |node| node.checks_total),
+    (metrics::NODE_FAILED_CHECKS, |node| node.checks_failed),
 ];
 
 /// States of a node that are true or false. The value is `None` if it is not known.

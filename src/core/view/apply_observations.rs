@@ -47,6 +47,8 @@ impl ViewDraft<'_> {
 
         let node = self.node_mut(place);
         if let Some(observation) = change.observation {
+            node.checks_total += observation.checks_total.saturating_sub(node.observation.checks_total);
+            node.checks_failed += observation.checks_failed.saturating_sub(node.observation.checks_failed);
             node.observation = observation;
         }
 

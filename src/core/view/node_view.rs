@@ -34,6 +34,10 @@ pub struct NodeView {
     pub state: NodeState,
     /// Result of this peer's own health checks of the node.
     pub observation: Observation,
+    /// Number of this peer's health checks of the node. Unlike that in `observation`, it continues after a move.
+    pub checks_total: u64,
+    /// Number of these checks that have failed.
+    pub checks_failed: u64,
     /// Reports of other peers, sorted by slot.
     pub(super) reports: Vec<StoredReport>,
     /// Key of the node at its address, if its host name leads to a single instance. Other peers may resolve the name to

@@ -90,6 +90,9 @@ impl<'v> ViewDraft<'v> {
         let Some(previous) = previous_node.filter(|previous| previous.settings().is_at_same_place(node)) else {
             let new = NodeView {
                 is_from_start: self.previous.pools.is_empty(),
+                // Failed checks cause a move within seconds, often before anybody has read their counter.
+                checks_total: previous_node.map_or(0, |previous| previous.checks_total),
+                checks_failed: previous_node.map_or(0, |previous| previous.checks_failed),
                 ..new_node(node, pool, now)
             };
             // An address is stale if the node's container is no longer there. The new address inherits that mark until
@@ -139,6 +142,8 @@ pub(super) fn new_node(node: &Node, pool: &Pool, now: Instant) -> NodeView {
             vote: (!pool.checks.are_periodic()).then_some(Health::Up),
             ..Observation::default()
         },
+        checks_total: 0,
+        checks_failed: 0,
         reports: Vec::new(),
         address_key: None,
         address_reports: Vec::new(),
