@@ -36,39 +36,42 @@ pub(super) fn report_conflicts(reader: &mut DocumentReader, traffic: &TrafficSec
     }
 
     if let Some(dns) = &traffic.dns {
-        report_dns_conflicts(reader, &dns.listen, used);
+        report_dns_conflicts(reader, &dns.listen, &used);
     }
     report_request_loops(reader, traffic);
 }
 
 /// Reports addresses in `listen` of the DNS server that conflict with each other or with `used`, which has the TCP
 /// addresses in use and their owners. The DNS server listens on TCP as well as UDP.
-fn report_dns_conflicts(reader: &mut DocumentReader, listen: &[SocketAddr], mut used: Vec<(SocketAddr, String)>) {
-    for address in listen {
-        let conflict = used
-            .iter()
-            .filter(|(other, _)| !are_separated_by_ip_version(*address, *other, listen))
-            .find_map(|(other, owner)| conflict_reason(*address, *other, owner));
-        if let Some(why) = conflict {
+fn report_dns_conflicts(reader: &mut DocumentReader, listen: &[SocketAddr], used: &[(SocketAddr, String)]) {
+    for (index, address) in listen.iter().enumerate() {
+        if let Some(why) = find_dns_conflict(listen, index, used) {
             let hint = "remove it, or choose another address or port";
             reader.error("dns.listen", format!("{address}: {why}"), hint);
         }
-
-        used.push((*address, "this list".to_owned()));
     }
 }
 
-/// Returns true if one address is IPv4 and the other accepts only IPv6. An address such as `[::]:53` accepts only IPv6
-/// if `dns_listen` also has an IPv4 address with the same port.
-fn are_separated_by_ip_version(first: SocketAddr, second: SocketAddr, dns_listen: &[SocketAddr]) -> bool {
-    if first.is_ipv4() == second.is_ipv4() {
-        return false;
-    }
+/// Returns the reason why the DNS server cannot listen on `listen[index]`, beside `used` and its earlier addresses.
+fn find_dns_conflict(listen: &[SocketAddr], index: usize, used: &[(SocketAddr, String)]) -> Option<String> {
+    let address = listen[index];
 
-    let ipv6 = if first.is_ipv6() { first } else { second };
-    dns_listen
+    // `[::]:53` of the DNS server accepts only IPv6 if the list has an IPv4 address with the same port. `[::]:53` of a
+    // listener or of the API always accepts both.
+    let has_ipv4 = listen
         .iter()
-        .any(|address| address.is_ipv4() && address.port() == ipv6.port())
+        .any(|other| other.is_ipv4() && other.port() == address.port());
+    let accepts_ipv4 = address.is_ipv4() || !has_ipv4;
+    let with_others = used
+        .iter()
+        .filter(|(other, _)| accepts_ipv4 || other.is_ipv6())
+        .find_map(|(other, owner)| conflict_reason(address, *other, owner));
+
+    let within_list = listen[..index]
+        .iter()
+        .filter(|other| other.is_ipv4() == address.is_ipv4())
+        .find_map(|other| conflict_reason(address, *other, "this list"));
+    with_others.or(within_list)
 }
 
 /// Warns of sockets at an address that the machine does not have, and of floating addresses at which nothing listens.
@@ -242,6 +245,24 @@ mod tests {
         ] {
             assert_eq!(conflict_reason(at(a), at(b), "a").is_some(), conflicts, "{a} {b}");
             assert_eq!(conflict_reason(at(b), at(a), "a").is_some(), conflicts, "{b} {a}");
+        }
+    }
+
+    #[test]
+    fn only_sockets_of_the_dns_server_leave_ipv4_to_each_other() {
+        for (dns, listener, conflicts) in [
+            ("0.0.0.0:53", "[::]:53", true),
+            ("127.0.0.1:53", "[::]:53", true),
+            ("[::]:53", "127.0.0.1:53", true),
+            ("0.0.0.0:53 127.0.0.1:53", "[::]:80", true),
+            ("0.0.0.0:53", "[::1]:53", false),
+            ("[::]:53 0.0.0.0:53", "[::]:80", false),
+            ("127.0.0.2:53 [::]:53", "127.0.0.1:53", false),
+        ] {
+            let listen: Vec<SocketAddr> = dns.split(' ').map(at).collect();
+            let used = [(at(listener), String::new())];
+            let found = (0..listen.len()).find_map(|index| find_dns_conflict(&listen, index, &used));
+            assert_eq!(found.is_some(), conflicts, "{dns} beside {listener}");
         }
     }
 
