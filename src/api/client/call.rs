@@ -142,6 +142,14 @@ pub(crate) enum ApiCallError {
     NoResponse(ApiRequestError),
 }
 
+/// The error of a write, after all of its attempts.
+#[derive(Debug)]
+pub(crate) struct WriteCallError {
+    pub(crate) error: CliError,
+    /// True if the change may have been made nevertheless.
+    pub(crate) may_be_written: bool,
+}
+
 impl ApiCallError {
     /// Returns the error that the API has sent, if it has sent one.
     pub(crate) fn response(&self) -> Option<ErrorResponse> {
@@ -264,6 +272,13 @@ impl ApiConnection {
         self.send_to_route(request, &O::ROUTE).await.map(Reply::new)
     }
 
+    /// Calls an idempotent write, for commands that have to clean up if its outcome is unknown.
+    pub(crate) async fn try_write<O: Callable>(&self, operation: &O) -> Result<Reply<O::Response>, WriteCallError> {
+        self.send_with_retries(ApiRequest::of(operation), &O::ROUTE)
+            .await
+            .map(Reply::new)
+    }
+
     /// Calls an operation that exists only at the command socket.
     pub(crate) async fn call_at_command_socket<O: Callable>(
         &self,
@@ -352,12 +367,14 @@ impl ApiConnection {
         if !route.is_idempotent {
             return self.send_once(&request, route).await.map_err(convert);
         }
-        self.send_with_retries(request, route).await
+        self.send_with_retries(request, route)
+            .await
+            .map_err(|failure| failure.error)
     }
 
     /// Sends a write, and repeats it while its outcome is unknown. An idempotency key keeps the cluster from applying
     /// the write twice.
-    async fn send_with_retries(&self, mut request: ApiRequest, route: &ApiRoute) -> Result<Value, CliError> {
+    async fn send_with_retries(&self, mut request: ApiRequest, route: &ApiRoute) -> Result<Value, WriteCallError> {
         let idempotency_key = IdempotencyId::random(&mut Rng::new()).to_string();
         request.headers.push(("idempotency-key", idempotency_key));
 
@@ -372,7 +389,8 @@ impl ApiConnection {
             let has_unknown_attempt = !last_error.is_empty();
             let may_be_written = has_unknown_attempt || error.may_have_succeeded();
             if !may_be_written {
-                return Err(error.into_cli_error(self, route.path));
+                let error = error.into_cli_error(self, route.path);
+                return Err(WriteCallError { error, may_be_written });
             }
             last_error = match error.response() {
                 Some(response) => response.message,
@@ -380,10 +398,14 @@ impl ApiConnection {
             };
         }
 
-        Err(CliError::new(
+        let error = CliError::new(
             format_args!("It is not known whether the change was made: {last_error}"),
             "Before you run the command again, check `evenkeel catalog history`, on another peer with --api if needed.",
-        ))
+        );
+        Err(WriteCallError {
+            error,
+            may_be_written: true,
+        })
     }
 
     /// Joins all pages of a list. The result names the missing peers of every page, and its other fields are those of

@@ -351,7 +351,7 @@ impl DeployArgs {
         Ok(are_applied)
     }
 
-    /// Starts the drain of one node, and adds the node to `deployment.drained` unless the request fails.
+    /// Starts the drain of one node, and adds the node to `deployment.drained` unless it is certainly not drained.
     async fn start_drain(&self, id: &NodeId, deployment: &mut Deployment) -> Result<WriteReceipt, CliError> {
         let drain = DrainNode {
             node: id.to_string(),
@@ -361,11 +361,13 @@ impl DeployArgs {
 
         // Add the node first: a signal may cancel this future after the peer has received the request.
         deployment.drained.push(id.clone());
-        match self.request.api.call(&drain).await {
+        match self.request.api.try_write(&drain).await {
             Ok(reply) => reply.read(),
-            Err(error) => {
-                deployment.drained.pop();
-                Err(error)
+            Err(failure) => {
+                if !failure.may_be_written {
+                    deployment.drained.pop();
+                }
+                Err(failure.error)
             }
         }
     }
@@ -644,7 +646,37 @@ fn find_failure(results: &[NodeCheckResponse]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::client::address::ApiAddress;
     use crate::api::tests::complete;
+
+    #[tokio::test]
+    async fn a_drain_is_remembered_if_its_outcome_is_unknown() {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("api.sock");
+        let args = DeployArgs {
+            pool: "web".to_owned(),
+            nodes: Vec::new(),
+            drain_timeout: CHECK_INTERVAL,
+            check_timeout: CHECK_INTERVAL,
+            force: false,
+            request: RequestArgs {
+                api: ApiAddress::Unix(socket.clone()).into(),
+                json: false,
+            },
+            command: Vec::new(),
+        };
+        let node: NodeId = "web-1".parse().unwrap();
+        let mut deployment = Deployment::default();
+
+        assert!(args.start_drain(&node, &mut deployment).await.is_err());
+        assert!(deployment.drained.is_empty(), "no peer has received the request");
+
+        let listener = tokio::net::UnixListener::bind(socket).unwrap();
+        let crash = async move { drop(listener.accept().await) };
+        let (result, ()) = tokio::join!(args.start_drain(&node, &mut deployment), crash);
+        assert!(result.is_err());
+        assert_eq!(deployment.drained, [node]);
+    }
 
     #[test]
     fn a_round_passes_if_most_peers_have_no_failed_check() {
