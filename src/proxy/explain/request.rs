@@ -139,6 +139,10 @@ impl RoutedRequest<'_> {
             view, request, routed, ..
         } = *self;
 
+        if request.announces_body_over(routed.max_body_at(view, &upstream.pool)) {
+            return ExplainedAction::Refuse(StatusReply::BODY_TOO_LARGE.status);
+        }
+
         let mut ask = PickContext::of(routed.client, sys::now());
         let mut no_retry = None;
         if let Some(pool) = view.pool(&upstream.pool) {

@@ -51,9 +51,8 @@ pub(super) fn exceeds_max_body(worker: &Worker, exchange: &mut Exchange, target:
         return false;
     }
 
-    let pool_limit = || worker.with_view(|view| view.pool(&target.pool)?.settings().max_body);
-    routed.max_body = routed.max_body.or_else(pool_limit);
-    matches!((request.length, routed.max_body), (Length::Counted(length), Some(max)) if length > max)
+    routed.max_body = worker.with_view(|view| routed.max_body_at(view, &target.pool));
+    request.announces_body_over(routed.max_body)
 }
 
 /// Reads the body of a request before a node is picked, if the pool permits that.

@@ -113,6 +113,11 @@ pub(crate) struct RequestHead {
 }
 
 impl RequestHead {
+    /// Returns true if the length of the body is known, and exceeds this limit.
+    pub(crate) fn announces_body_over(&self, max_body: Option<u64>) -> bool {
+        matches!((self.length, max_body), (Length::Counted(length), Some(max)) if length > max)
+    }
+
     /// Clears the buffers of the request head, and frees memory that only a large request needed.
     pub(crate) fn clear_and_shrink(&mut self) {
         self.method = Method::Get;

@@ -222,3 +222,30 @@ fn a_node_that_expects_tls_is_told_from_one_that_crashes() {
     assert!(!describe("shop.test/close").contains("TLS"));
     assert!(describe("shop.test/alert").contains(": the node expects TLS; write https://"));
 }
+
+#[test]
+fn explain_refuses_a_body_over_the_limit_of_its_route_or_pool() {
+    let catalog = r"
+        [[pool]]
+        name = 'web'
+        max_body = 10
+
+        [[route]]
+        name = 'upload'
+        when.path = '/upload'
+        then = { pool = 'web', max_body = 20 }
+        ";
+    let peer = Peer::start_file(&format!("{PORTS}pool = 'web'{catalog}"), &[]);
+
+    for (path, length, is_refused) in [
+        ("", 10, false),
+        ("", 11, true),
+        ("upload", 20, false),
+        ("upload", 21, true),
+    ] {
+        let text = peer.explain(&format!(
+            "http://shop.test/{path} --header Content-Length:{length} --json"
+        ));
+        assert_eq!(text.contains(r#""status":413"#), is_refused, "{text}");
+    }
+}

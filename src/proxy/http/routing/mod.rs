@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use evenkeel_core::geo::GeoCell;
 use evenkeel_core::login::Claims;
-use evenkeel_core::model::{Actions, ListName, ListenerName, RegionName, Scheme, SecurityHeaders};
+use evenkeel_core::model::{Actions, ListName, ListenerName, PoolName, RegionName, Scheme, SecurityHeaders};
 use evenkeel_core::rate_limit::ConcurrencyPermit;
 use evenkeel_core::route::{RequestFacts, RequestTarget, RouteDecision, RouteEntry, host_of, path};
 use evenkeel_core::sys::{self, Rng};
@@ -101,6 +101,11 @@ impl Default for RoutingResult {
 }
 
 impl RoutingResult {
+    /// Returns the maximum size of the request body at a pool: that of the routes, or else that of the pool.
+    pub(crate) fn max_body_at(&self, view: &View, pool: &PoolName) -> Option<u64> {
+        self.max_body.or_else(|| view.pool(pool)?.settings().max_body)
+    }
+
     /// Matches a request, with the claims of its token if they are known, against the routes of a view.
     pub(crate) fn match_routes(
         context: RoutingContext<'_>,
