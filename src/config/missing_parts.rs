@@ -53,6 +53,7 @@ pub(super) fn warn_of_missing_catalog_parts(reader: &mut DocumentReader, peer: &
     let found = [
         find_missing_servers(peer),
         find_impossible_remedies(peer),
+        find_missing_speed_tests(peer),
         find_unused_node_weights(peer),
         find_unused_region_weights(peer),
         node_regions::find_shared_addresses(peer),
@@ -106,6 +107,33 @@ fn find_impossible_remedies(peer: &PeerSettings) -> Vec<MissingPart> {
             message: message.to_owned(),
         })
         .collect()
+}
+
+/// Finds pools that use `fastest`, always or during an alert, but measure no download speed.
+fn find_missing_speed_tests(peer: &PeerSettings) -> Vec<MissingPart> {
+    let mut found = Vec::new();
+    for pool in peer.catalog.pools() {
+        if pool.speed_test.as_ref().is_some_and(|test| test.download.is_some()) {
+            continue;
+        }
+
+        let alerts = peer.catalog.alerts_of(pool);
+        let is_switched = alerts.remedies.values().any(|remedy| *remedy == Remedy::SwitchStrategy);
+        let key = if pool.strategy == Strategy::Fastest {
+            "strategy"
+        } else if pool.uses_strategy(Strategy::Fastest) {
+            "strategies"
+        } else if is_switched && alerts.strategy == Strategy::Fastest {
+            "alerts"
+        } else {
+            continue;
+        };
+
+        let message = "fastest treats all nodes as equally fast, because no speed test downloads anything; set \
+            `download` in `speed_test` of a [[pool]] with these nodes";
+        found.push(MissingPart::new("pool", pool.name.as_str(), key, message));
+    }
+    found
 }
 
 /// Finds pools whose strategy does not use the weights of their nodes.

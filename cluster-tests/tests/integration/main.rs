@@ -21,6 +21,7 @@ mod every_day;
 mod example_responses;
 mod examples;
 mod failing_nodes;
+mod fastest;
 mod first_process;
 mod fuzz_targets;
 mod grpc;

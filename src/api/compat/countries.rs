@@ -1,13 +1,14 @@
 //! Exit nodes by country, for clients of the systems that Evenkeel replaces.
 
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 
 use axum::http::StatusCode;
 use evenkeel_cluster::catalog::{JsonObject, ResourceKind};
+use evenkeel_core::balance::hash::hash_address;
 use evenkeel_core::model::{NodeId, RegionName, RunState, StableSort, Strategy};
-use evenkeel_core::view::NodeView;
+use evenkeel_core::sys::Rng;
+use evenkeel_core::view::{NodeView, recommend_node};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -15,8 +16,8 @@ use serde_json::{Value, json};
 use super::{CompatObject, pool_of_region};
 use crate::api::operation::write::find_resource_mut;
 use crate::api::operation::{
-    Admin, ApiError, ApiRoute, Call, NameText, Operation, PoolNode, find_name, find_pool, group_by_region, now_rfc3339,
-    to_ms,
+    Admin, ApiError, ApiRoute, Call, IpText, NameText, Operation, PoolNode, find_name, find_pool, group_by_region,
+    now_rfc3339, parse_client_ip, to_ms,
 };
 
 /// Name of the node label with the address of a node in a Tailscale network.
@@ -123,18 +124,40 @@ fn describe_node(node: &NodeView) -> Value {
     })
 }
 
-/// Selects the node with the best score, and then with the fewest connections. Backups count only if there is no other.
+/// Selects a node by the strategy of the country. Backups count only if there is no other.
 #[derive(Deserialize, JsonSchema)]
 pub(super) struct GetBestNode {
     country: String,
     /// Pool to use. Default: all pools, or the only one that is possible.
     pool: Option<NameText>,
+    /// Strategy for this request, such as `round_robin`. Default: that of the country.
+    strategy: Option<String>,
+    /// IP address of the client, for `ip_hash` and `consistent_hash`. Without it, `health_score` replaces them.
+    client: Option<IpText>,
+}
+
+impl GetBestNode {
+    /// Returns the strategy that selects among these nodes of a region.
+    fn strategy_for(&self, region: &RegionName, nodes: &[PoolNode<'_>]) -> Result<Strategy, ApiError> {
+        let strategy: Strategy = match &self.strategy {
+            Some(name) => name
+                .parse()
+                .map_err(|_| ApiError::bad_parameter("strategy", name, strategy_hint()))?,
+            None => common_strategy(region, nodes).unwrap_or(Strategy::HealthScore),
+        };
+
+        // The caller asks for many clients, so a hash of its own address would send them all to one node.
+        if strategy.is_by_hash() && self.client.is_none() {
+            return Ok(Strategy::HealthScore);
+        }
+        Ok(strategy)
+    }
 }
 
 impl Operation for GetBestNode {
     const ROUTE: ApiRoute = ApiRoute::get(
         "/api/load-balancer/best-node/{country}",
-        "Get the healthy node with the best health score in a country",
+        "Get the healthy node that the strategy of a country selects",
     );
     type Response = CompatObject;
 
@@ -144,11 +167,10 @@ impl Operation for GetBestNode {
         let by_region = group_by_region(&view, pool.as_ref());
         let region = find_name("region", &self.country, by_region.keys().copied())?;
 
-        let best = by_region[&region]
-            .iter()
-            .map(|(_, node)| node)
-            .filter(|node| node.is_usable())
-            .max_by(|a, b| compare_quality(a, b));
+        let nodes = &by_region[&region];
+        let strategy = self.strategy_for(&region, nodes)?;
+        let hash = parse_client_ip("client", self.client.as_deref())?.map_or(0, hash_address);
+        let best = recommend_node(nodes, strategy, hash, &mut Rng::new());
         let Some(best) = best else {
             let message = format!("No healthy node is available in {region}");
             let hint = format!(
@@ -166,19 +188,22 @@ impl Operation for GetBestNode {
                 "address": best.settings().address,
                 "health_score": best.health_score(),
             },
-            "strategy": Strategy::HealthScore,
+            "strategy": strategy,
             "country": region,
         });
         Ok(CompatObject(answer))
     }
 }
 
-/// The better node is the greater one: it is no backup, then has the higher score, then has fewer connections.
-fn compare_quality(a: &NodeView, b: &NodeView) -> Ordering {
-    let by_backup = b.settings().backup.cmp(&a.settings().backup);
-    by_backup
-        .then_with(|| a.health_score().total_cmp(&b.health_score()))
-        .then_with(|| b.live.in_flight_everywhere().cmp(&a.live.in_flight_everywhere()))
+/// Returns the strategy in a region, if the pools of all these nodes have the same.
+fn common_strategy(region: &RegionName, nodes: &[PoolNode<'_>]) -> Option<Strategy> {
+    let mut strategies = nodes.iter().map(|(pool, _)| pool.settings().strategy_in(region));
+    let first = strategies.next()?;
+    strategies.all(|strategy| strategy == first).then_some(first)
+}
+
+fn strategy_hint() -> String {
+    format!("Use one of {}.", Strategy::ALL.map(|(name, _)| name).join(", "))
 }
 
 /// Describes a load-balancing strategy for users.
@@ -197,6 +222,7 @@ fn description(strategy: Strategy) -> &'static str {
         Strategy::PowerOfTwo => "Of two random nodes, the one with fewer connections",
         Strategy::IpHash => "The same node for the same client address",
         Strategy::ConsistentHash => "The same node for the same path, header, cookie or session",
+        Strategy::Fastest => "A random node, in proportion to its download speed, unless it is busier than others",
     }
 }
 
@@ -233,12 +259,10 @@ impl Operation for SetStrategy {
     type Response = CompatObject;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let strategy: Strategy = self.strategy.parse().map_err(|error| {
-            ApiError::bad_body(format!(
-                "{error}. Use one of {}.",
-                Strategy::ALL.map(|(name, _)| name).join(", ")
-            ))
-        })?;
+        let strategy: Strategy = self
+            .strategy
+            .parse()
+            .map_err(|error| ApiError::bad_body(format!("{error}. {}", strategy_hint())))?;
         let pool = pool_of_region(&call.handles.view.load(), &self.country, self.pool.as_deref())?;
 
         let change = |desired: &mut JsonObject| {

@@ -15,6 +15,7 @@ use self::writer::{EncodeResult, MetricsWriter};
 use super::operation::{ApiError, ApiRoute, ApiState, Call, Endpoint, Operation, endpoints_of};
 use super::{
     addresses, alerts, catalog, certificates, dns, election, failover, health, history, listeners, peers, pools,
+    speed_tests,
 };
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
@@ -65,6 +66,7 @@ impl Collector for MetricsCollector {
             alerts::write_metrics,
             peers::metrics::write_metrics,
             pools::metrics::write_metrics,
+            speed_tests::metrics::write_metrics,
             listeners::write_metrics,
             dns::write_metrics,
         ];

@@ -6,6 +6,7 @@ use super::{ListNodes, NodeAddressResponse, NodeResponse, NodeStateResponse};
 use crate::api::client::{CliError, Column, PoolArgs, format_list, format_ms, format_number, or_dash};
 use crate::api::instances::{ListInstances, SourceResponse};
 use crate::api::operation::{NameText, Open};
+use crate::api::peers::ListPeers;
 use crate::api::pools::command::selected_pool;
 
 /// Runs `evenkeel nodes`.
@@ -20,10 +21,20 @@ pub(crate) async fn nodes(args: &PoolArgs, color: bool) -> Result<(), CliError> 
     let hints = if args.request.json {
         String::new()
     } else {
-        refusal_hints(args).await
+        refusal_hints(args).await + counting_hint(args).await
     };
     args.request
         .print_reply(&nodes, |list| nodes_table(&list.items, color) + &hints)
+}
+
+/// Says whose requests the table counts, if there are other peers.
+async fn counting_hint(args: &PoolArgs) -> &'static str {
+    let peers = args.request.api.list_if_supported(&ListPeers {}).await;
+    if peers.len() > 1 {
+        "  Requests are counted at this peer only. `evenkeel top` shows those of all peers.\n"
+    } else {
+        ""
+    }
 }
 
 /// Names the instances that are no nodes at the peer, with the reasons.
@@ -46,7 +57,7 @@ async fn refusal_hints(args: &PoolArgs) -> String {
     hints
 }
 
-const COLUMNS: [Column<NodeResponse>; 14] = [
+const COLUMNS: [Column<NodeResponse>; 16] = [
     ("NODE", |node| node.id.to_string()),
     ("~POOL", |node| node.pool.to_string()),
     ("REGION", |node| node.region.to_string()),
@@ -62,6 +73,8 @@ const COLUMNS: [Column<NodeResponse>; 14] = [
     ("~>WEIGHT", |node| format_number(node.effective_weight, "")),
     (">SCORE", |node| format_number(node.health_score, "")),
     (">LATENCY", |node| format_number(node.latency_ms, " ms")),
+    (DOWNLOAD, |node| format_number(download_mbps(node), " Mbit/s")),
+    (UPLOAD, |node| format_number(upload_mbps(node), " Mbit/s")),
     (">IN FLIGHT", |node| node.in_flight.to_string()),
     ("~>REQUESTS", |node| node.totals.requests.to_string()),
     (ROLE, format_role),
@@ -76,6 +89,17 @@ const ROLE: &str = "ROLE";
 /// Titles of the columns that only discovered nodes need.
 const SOURCE: &str = "SOURCE";
 const UNTIL: &str = "UNTIL";
+/// Titles of the columns that only nodes with speed tests need.
+const DOWNLOAD: &str = ">DOWNLOAD";
+const UPLOAD: &str = "~>UPLOAD";
+
+fn download_mbps(node: &NodeResponse) -> Option<f64> {
+    node.speed.as_ref()?.download_mbps
+}
+
+fn upload_mbps(node: &NodeResponse) -> Option<f64> {
+    node.speed.as_ref()?.upload_mbps
+}
 
 /// Formats the nodes, with hints for former primaries and nodes that are down below the table.
 fn nodes_table(nodes: &[NodeResponse], color: bool) -> String {
@@ -91,6 +115,8 @@ fn nodes_table(nodes: &[NodeResponse], color: bool) -> String {
         ROLE => nodes.iter().any(|node| node.role.is_some()),
         SOURCE => nodes.iter().any(|node| node.source.peer.is_some()),
         UNTIL => nodes.iter().any(|node| node.source.until.is_some()),
+        DOWNLOAD => nodes.iter().any(|node| download_mbps(node).is_some()),
+        UPLOAD => nodes.iter().any(|node| upload_mbps(node).is_some()),
         _ => true,
     };
     let columns: Vec<_> = COLUMNS.into_iter().filter(|(title, _)| is_needed(title)).collect();
@@ -140,6 +166,7 @@ fn address_row(node: &NodeResponse, at_address: NodeAddressResponse) -> NodeResp
         // Only the whole node has these.
         health_score: f64::NAN,
         role: None,
+        speed: None,
         source: SourceResponse::default(),
         ..node.clone()
     }

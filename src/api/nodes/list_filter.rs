@@ -86,6 +86,7 @@ pub(crate) struct NodeRow<'v> {
     pub(crate) score: f64,
     pub(crate) connections: u32,
     pub(crate) latency_ms: Option<f64>,
+    pub(crate) download_mbps: Option<f64>,
     pub(crate) cpu_percent: Option<f64>,
     pub(crate) traffic: Option<NodeTraffic>,
 }
@@ -105,12 +106,13 @@ pub(crate) enum SortColumn {
     Errors,
     ResponseTime,
     Latency,
+    Download,
     Cpu,
     Weight,
 }
 
 impl SortColumn {
-    pub(crate) const ALL: [(Self, &'static str); 12] = [
+    pub(crate) const ALL: [(Self, &'static str); 13] = [
         (Self::State, "state"),
         (Self::Name, "name"),
         (Self::Pool, "pool"),
@@ -121,6 +123,7 @@ impl SortColumn {
         (Self::Errors, "errors"),
         (Self::ResponseTime, "response"),
         (Self::Latency, "latency"),
+        (Self::Download, "download"),
         (Self::Cpu, "cpu"),
         (Self::Weight, "weight"),
     ];
@@ -156,6 +159,7 @@ impl SortColumn {
             Self::Errors => by_value(|row| row.traffic?.errors_percent),
             Self::ResponseTime => by_value(|row| row.traffic?.response_ms),
             Self::Latency => by_value(|row| row.latency_ms),
+            Self::Download => by_value(|row| row.download_mbps),
             Self::Cpu => by_value(|row| row.cpu_percent),
             Self::Weight => a.weight.cmp(&b.weight),
         }
@@ -279,6 +283,7 @@ mod tests {
             score: 100.0,
             connections: 0,
             latency_ms: None,
+            download_mbps: None,
             cpu_percent: None,
             traffic: per_second.map(|per_second| NodeTraffic {
                 per_second,

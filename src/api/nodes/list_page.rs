@@ -32,7 +32,7 @@ struct DetailColumn {
     needs_wide_screen: bool,
 }
 
-const DETAIL_COLUMNS: [DetailColumn; 9] = [
+const DETAIL_COLUMNS: [DetailColumn; 10] = [
     DetailColumn {
         sort: SortColumn::Requests,
         title: "Requests",
@@ -67,6 +67,12 @@ const DETAIL_COLUMNS: [DetailColumn; 9] = [
         sort: SortColumn::Latency,
         title: "Latency",
         text: |row| format_measurement(row.latency_ms, "ms"),
+        needs_wide_screen: true,
+    },
+    DetailColumn {
+        sort: SortColumn::Download,
+        title: "Download",
+        text: |row| format_measurement(row.download_mbps, "Mbit/s"),
         needs_wide_screen: true,
     },
     DetailColumn {
@@ -151,6 +157,7 @@ impl PageContext {
             .unwrap_or_default();
 
         let view = dashboard.handles.view.load();
+        let cluster = dashboard.handles.state();
         let nodes = view
             .pools()
             .flat_map(|pool| pool.nodes.iter().map(move |node| (pool, node)));
@@ -166,6 +173,9 @@ impl PageContext {
             score: node.health_score(),
             connections: node.live.in_flight_everywhere(),
             latency_ms: node.latency.map(|latency| latency.as_secs_f64() * 1_000.0),
+            download_mbps: cluster
+                .speed_of(node.settings())
+                .and_then(|(_, speed)| speed.download_mbps),
             cpu_percent: node.usage.cpu_percent,
             traffic: traffic.get(&node.settings().id).copied(),
         });
@@ -238,12 +248,14 @@ fn table(rows: &[NodeRow<'_>], filter: &NodeFilter, query: &PageQuery, path: &st
         let (link, order) = sort_link(column, filter, query, path);
         html! { th.(class) scope="col" aria-sort=[order] { a href=(link) data-part { (title) } } }
     };
-    // The page of a pool has its name at the top, and the CPU usage of most nodes is not known.
+    // The page of a pool has its name at the top, and the CPU usage and speed of most nodes are not known.
     let has_pool = filter.pool.is_none();
     let has_cpu = rows.iter().any(|row| row.cpu_percent.is_some());
+    let has_speed = filter.sort == SortColumn::Download || rows.iter().any(|row| row.download_mbps.is_some());
     let details: Vec<DetailColumn> = DETAIL_COLUMNS
         .into_iter()
         .filter(|column| has_cpu || column.sort != SortColumn::Cpu)
+        .filter(|column| has_speed || column.sort != SortColumn::Download)
         .collect();
 
     html! {

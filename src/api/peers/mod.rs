@@ -29,7 +29,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
 }
 
 #[derive(Deserialize, JsonSchema, Serialize)]
-struct ListPeers {}
+pub(crate) struct ListPeers {}
 
 impl Operation for ListPeers {
     const ROUTE: ApiRoute = ApiRoute::list("/api/v1/peers", "List peers, including refused ones");

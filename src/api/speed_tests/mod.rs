@@ -2,6 +2,7 @@
 
 #[cfg(feature = "cli")]
 pub(crate) mod command;
+pub(crate) mod metrics;
 #[cfg(feature = "dashboard")]
 pub(crate) mod page;
 pub(crate) mod run;

@@ -74,6 +74,7 @@ async fn a_scrape_has_every_metric_exactly_once() {
         .limited
         .by_rate
         .store(6, Relaxed);
+    add_speed_test(&handles, "web-1");
     let response = ask(&handles, get("/metrics")).await;
     assert!(
         response.headers()[header::CONTENT_TYPE]
@@ -118,6 +119,8 @@ async fn a_scrape_has_every_metric_exactly_once() {
         "evenkeel_node_up{pool=\"web\",node=\"web-2\"} 0.0",
         "evenkeel_node_requests_total{pool=\"web\",node=\"web-1\"} 12.0",
         "evenkeel_node_answers_total{pool=\"web\",node=\"web-1\",class=\"2xx\"} 11.0",
+        "evenkeel_node_download_bytes_per_second{pool=\"web\",node=\"web-1\"} 6250000.0",
+        "evenkeel_node_upload_bytes_per_second{pool=\"web\",node=\"web-1\"} 250000.0",
         "evenkeel_node_latency_seconds{pool=\"web\",node=\"web-1\"} 0.0015",
         "evenkeel_node_primary{pool=\"web\",node=\"web-1\"} 0.0",
         "evenkeel_node_replication_lag_seconds{pool=\"web\",node=\"web-1\"} 1.5",
@@ -165,4 +168,21 @@ fn every_count_of_a_listener_has_a_metric() {
         .map(|(name, _)| *name)
         .collect();
     assert_eq!(counted, shown);
+}
+
+/// Adds a speed test of a node with 50 Mbit/s for the download, and 2 for the upload.
+fn add_speed_test(handles: &Handles, id: &str) {
+    let view = handles.view.load();
+    let node = view.node(&id.parse().unwrap()).unwrap().1.settings();
+    let key = NodeKey::of_placement(&node.id, &node.address, node.server.as_ref());
+    let speed = evenkeel_core::model::NodeSpeed {
+        at_s: 1,
+        latency_ms: None,
+        download_mbps: Some(50.0),
+        upload_mbps: Some(2.0),
+        reaches_endpoints: None,
+    };
+    handles.context().state.update(|state| {
+        Arc::make_mut(&mut state.report.speeds).insert(key, speed);
+    });
 }

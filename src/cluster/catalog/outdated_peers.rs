@@ -167,6 +167,29 @@ mod tests {
     }
 
     #[test]
+    fn the_strategy_fastest_needs_version_0_3_in_every_key() {
+        for desired in [
+            r#"{"pool":[{"name":"a","strategy":"NAME"}]}"#,
+            r#"{"pool":[{"name":"a","strategies":{"us":"NAME"}}]}"#,
+            r#"{"pool":[{"name":"a","alerts":{"strategy":"NAME"}}]}"#,
+            r#"{"alerts":{"strategy":"NAME"}}"#,
+        ] {
+            for (name, expected) in [("fastest", Some(CatalogLevel::V0_3)), ("random", None)] {
+                let body = CatalogBody {
+                    desired: parse_object(desired.replace("NAME", name).as_bytes()).unwrap(),
+                    ..CatalogBody::default()
+                };
+                let catalog = body.resolve().unwrap().catalog;
+                assert_eq!(
+                    catalog.key_levels().values().max().copied(),
+                    expected,
+                    "{name} in {desired}"
+                );
+            }
+        }
+    }
+
+    #[test]
     fn only_a_change_that_adds_a_misread_key_is_rejected() {
         let claim = r#""when":{"not":{"claim":{"name":"admin"}}},"then":{"refuse":403}"#;
         for (before, after, key) in [

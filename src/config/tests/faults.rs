@@ -62,7 +62,7 @@ trusted_proxies = ["10.0.0.0/40", "x"]
 name = "a"
 [[pool]]
 name = "web"
-strategy = "fastest"
+strategy = "nicest"
 hash = "header"
 exact = "yes"
 health = { type = "htp", path = "health", statuses = "2xx", rise = 300 }

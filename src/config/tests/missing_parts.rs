@@ -220,6 +220,16 @@ address = "10.0.0.1""#,
             ["", "speed_test = {}", "", "[alerts]\nspeed_mbps = 50"],
         ),
         (
+            ["", "strategy = \"fastest\"\nspeed_test = {}", "", ""],
+            "8: pool \"web\" strategy: fastest treats all nodes as equally fast,",
+            [
+                "",
+                "strategy = \"fastest\"\nspeed_test = { download = \"/file\" }",
+                "",
+                "",
+            ],
+        ),
+        (
             ["", "queue = 0\nqueue_timeout = \"3s\"", "", ""],
             "9: pool \"web\" queue_timeout: it has no effect, because no request waits with queue = 0",
             ["", "queue = 9\nqueue_timeout = \"3s\"", "", ""],

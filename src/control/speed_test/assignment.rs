@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use evenkeel_core::model::{
     AdminState, Member, NodeId, NodeKey, PeerId, Pool, RegionName, SpeedTestPath, SpeedTestPeers, SpeedTestSize,
-    SpeedTestSubject,
+    SpeedTestSubject, Strategy,
 };
 use evenkeel_core::report::format_count;
 use evenkeel_core::view::observers::ObservedNode;
@@ -30,6 +30,7 @@ pub(super) fn list_regular_tests(view: &View, peers_every: Option<Duration>) -> 
             tests.push(RegularTest {
                 subject: TestTarget::Peer(peer.clone()),
                 placement: None,
+                steers_traffic: false,
                 every,
             });
         }
@@ -57,6 +58,7 @@ fn list_regular_node_tests(view: &View) -> Vec<RegularTest> {
         tests.extend(nodes_to_test.map(|node| RegularTest {
             subject: TestTarget::Node(node.settings().id.clone()),
             placement: Some(placement_key(node)),
+            steers_traffic: pool.settings().uses_strategy(Strategy::Fastest),
             every,
         }));
     }

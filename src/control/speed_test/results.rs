@@ -8,13 +8,21 @@ use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::state::State;
 use evenkeel_core::model::bounds::{HISTORY_ITEMS_MAX, QUERY_LIST_BYTES_MAX, SPEED_TESTS_KEPT_MAX};
 use evenkeel_core::model::{
-    EndpointResult, LatencyResult, NodeId, PeerId, SpeedTestPath, SpeedTestResult, SpeedTestSubject, StableSort,
+    EndpointResult, LatencyResult, NodeId, NodeSpeed, PeerId, SpeedTestPath, SpeedTestResult, SpeedTestSubject,
+    StableSort,
 };
 use evenkeel_core::sys;
 use evenkeel_core::view::{Event, View};
 
 use super::slots::TestTarget;
 use crate::history::{History, HistoryFilter, HistoryKind, HistoryQuery, HistoryResponse};
+
+/// Number of test intervals for which a download speed counts, so that it outlasts two skipped tests.
+const RECENT_INTERVALS: u32 = 3;
+/// Minimum time for which a download speed counts. Its age is measured with the clocks of two peers.
+const RECENT_MIN: Duration = Duration::from_secs(3_600);
+/// Time for which a download speed counts in a pool that is tested only on request.
+const RECENT_WITHOUT_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
 
 /// The last speed test results of a peer. Cheap to clone; all clones share the same results.
 #[derive(Clone, Debug, Default)]
@@ -144,6 +152,33 @@ pub(super) fn report_latencies_through(context: &PeerContext, state: &State) {
     }
 }
 
+/// Sends the view an event for each node whose download speed has changed, or is too old to count.
+pub(super) fn report_download_speeds(context: &PeerContext, state: &State, now_ms: u64) {
+    for pool in context.view.load().pools() {
+        for node in &pool.nodes {
+            let mbps = pool.settings().speed_test.as_ref().and_then(|testing| {
+                let (_peer, speed) = state.speed_of(node.settings())?;
+                recent_download_mbps(speed, testing.every, now_ms)
+            });
+            if mbps != node.download_mbps {
+                // If the queue is full, the next call sends it.
+                let _ = context
+                    .view_events
+                    .try_send(Event::DownloadSpeed { node: node.key, mbps });
+            }
+        }
+    }
+}
+
+/// Returns the download speed of a result, unless it is too old for a pool that is tested at the interval `every`.
+fn recent_download_mbps(speed: NodeSpeed, every: Option<Duration>, now_ms: u64) -> Option<f64> {
+    let age = Duration::from_millis(now_ms).saturating_sub(Duration::from_secs(speed.at_s.into()));
+    let age_max = every.map_or(RECENT_WITHOUT_INTERVAL, |every| {
+        (every * RECENT_INTERVALS).max(RECENT_MIN)
+    });
+    if age <= age_max { speed.download_mbps } else { None }
+}
+
 /// Returns an upper estimate of the encoded size of a speed test result in bytes.
 fn estimate_encoded_size(result: &SpeedTestResult) -> usize {
     /// Size in bytes of all fields of a result with their names, for ids of maximum length.
@@ -195,6 +230,16 @@ pub(super) mod tests {
             bytes: 0,
             took_ms: 1,
             failure: download_mbps.is_none().then(|| "connection refused".to_owned()),
+        }
+    }
+
+    #[test]
+    fn a_download_speed_counts_for_three_intervals() {
+        let speed = NodeSpeed::from(&test_result(Some(50.0)));
+        for (every_s, hours) in [(Some(3_600), 3), (Some(60), 1), (None, 24)] {
+            let every = every_s.map(Duration::from_secs);
+            assert_eq!(recent_download_mbps(speed, every, hours * 3_600_000), Some(50.0));
+            assert_eq!(recent_download_mbps(speed, every, hours * 3_600_000 + 1), None);
         }
     }
 

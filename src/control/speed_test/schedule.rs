@@ -11,6 +11,9 @@ use super::slots::TestTarget;
 
 /// Delay before the speed test of a node that moved to another server.
 const MOVED_AFTER: Duration = Duration::from_secs(5);
+/// Maximum delay before the first speed test of a node whose speed steers traffic. Results end with the peer that
+/// measured them, so it also limits the time without a speed after a restart.
+const STEERING_WITHIN: Duration = Duration::from_secs(30);
 /// Delay before a speed test is repeated after it failed once. It doubles with each further failure.
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(60);
 /// Maximum delay before a failed speed test is repeated.
@@ -24,6 +27,8 @@ pub(super) struct RegularTest {
     pub subject: TestTarget,
     /// Address and server of the tested node.
     pub placement: Option<NodeKey>,
+    /// True if the pool of the node has the strategy `fastest`.
+    pub steers_traffic: bool,
     pub every: Duration,
 }
 
@@ -34,6 +39,7 @@ pub(super) struct TestSchedule(BTreeMap<TestTarget, ScheduleEntry>);
 #[derive(Clone, Copy, Debug)]
 struct ScheduleEntry {
     placement: Option<NodeKey>,
+    steers_traffic: bool,
     every: Duration,
     at: Instant,
     /// Delay before the test is repeated if it fails the next time.
@@ -48,14 +54,16 @@ impl TestSchedule {
         for RegularTest {
             subject,
             placement,
+            steers_traffic,
             every,
         } in tests
         {
-            // A test whose interval has changed counts as new.
+            // A test whose interval has changed, or that begins to steer traffic, counts as new.
             let previous = previous_entries
                 .get(&subject)
-                .filter(|previous| previous.every == every);
+                .filter(|previous| previous.every == every && (previous.steers_traffic || !steers_traffic));
             let (at, retry_delay) = match previous {
+                None if steers_traffic => (now + STEERING_WITHIN.mul_f64(rng.fraction()), RETRY_DELAY_MIN),
                 None => (now + every.mul_f64(rng.fraction()), RETRY_DELAY_MIN),
                 // The node has moved to another server or address, so it is tested soon.
                 Some(previous) if previous.placement != placement => {
@@ -67,6 +75,7 @@ impl TestSchedule {
                 subject,
                 ScheduleEntry {
                     placement,
+                    steers_traffic,
                     every,
                     at,
                     retry_delay,
@@ -141,7 +150,25 @@ mod tests {
         RegularTest {
             subject: TestTarget::Node(id),
             placement: Some(key),
+            steers_traffic: false,
             every: HOUR,
+        }
+    }
+
+    #[test]
+    fn tests_that_begin_to_steer_traffic_run_soon_and_then_at_their_interval() {
+        let now = sys::now();
+        let mut rng = Rng::from_seed(7);
+        let mut schedule = TestSchedule::default();
+        let mut tests: Vec<RegularTest> = (0..10).map(|number| regular_test(number, None)).collect();
+        schedule.replace_tests(tests[..5].to_vec(), now, &mut rng);
+
+        for test in &mut tests {
+            test.steers_traffic = true;
+        }
+        for expected in [10, 0] {
+            schedule.replace_tests(tests.clone(), now, &mut rng);
+            assert_eq!(schedule.take_due_tests(now + STEERING_WITHIN, &mut rng).len(), expected);
         }
     }
 

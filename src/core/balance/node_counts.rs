@@ -12,6 +12,8 @@ pub struct NodeCounts {
     pub requests: AtomicU64,
     /// Requests that `round_robin` distributed since that strategy was last selected.
     pub turns: AtomicU64,
+    /// Recommendations by `round_robin` among this node and those after it. They take turns apart from requests.
+    pub recommendations: AtomicU64,
     /// Responses by status class: `[0]` is 1xx, `[4]` is 5xx.
     pub answers: [AtomicU64; 5],
     /// Responses with status 501: the node does not support the request, which is not a failure.

@@ -40,6 +40,8 @@ const CROWDED_MIN: u32 = 9;
 const EXPLORE_ONE_IN: usize = 64;
 /// Minimum latency of health checks, in ms. Below it, differences within one network are mostly noise.
 const LATENCY_MS_MIN: f64 = 1.0;
+/// Minimum download speed in Mbit/s, so that every share is positive.
+const MBPS_MIN: f64 = 0.001;
 
 /// A node that can be picked.
 #[derive(Clone, Debug)]
@@ -54,6 +56,8 @@ pub struct PickCandidate {
     pub effective_weight: f64,
     /// Latency of the node.
     pub latency: Option<Duration>,
+    /// Its download speed in Mbit/s; `None` without a recent measurement.
+    pub download_mbps: Option<f64>,
     /// Its health score.
     pub score: HealthScore,
     /// Factor for its weight by outlier detection: above 0 and at most 1.
@@ -73,6 +77,7 @@ impl PickCandidate {
             Strategy::LeastLatency | Strategy::LeastResponseTime | Strategy::WeightedLatency => {
                 self.latency == other.latency
             }
+            Strategy::Fastest => self.download_mbps == other.download_mbps,
             _ => true,
         };
         Arc::ptr_eq(&self.live, &other.live)
@@ -131,6 +136,9 @@ struct CandidateStats {
 enum PickAlgorithm {
     RoundRobin(RoundRobinSchedule),
     WeightedRandom(AliasTable),
+    /// Draws by share, and lets a second draw relieve a busy candidate. Unlike a comparison of loads, it does not
+    /// prefer a candidate with a tiny share whenever that is idle.
+    RandomUnlessBusy(AliasTable),
     LeastCost {
         cost: PickCost,
         table: AliasTable,
@@ -169,9 +177,10 @@ impl Picker {
     /// Prepares `strategy`. `exact`: `health_score` picks the best score of all candidates instead of comparing two
     /// random ones.
     pub fn new(strategy: Strategy, exact: bool, candidates: Vec<PickCandidate>) -> Self {
+        let mean_mbps = mean(candidates.iter().filter_map(|candidate| candidate.download_mbps)).unwrap_or(1.0);
         let shares: Vec<f64> = candidates
             .iter()
-            .map(|candidate| weight_for_draws(strategy, exact, candidate))
+            .map(|candidate| weight_for_draws(strategy, exact, candidate, mean_mbps))
             .collect();
 
         let keys = || candidates.iter().map(|candidate| candidate.key).collect::<Vec<u64>>();
@@ -191,6 +200,7 @@ impl Picker {
             Strategy::Random | Strategy::Weighted | Strategy::WeightedLatency => {
                 PickAlgorithm::WeightedRandom(AliasTable::new(&shares))
             }
+            Strategy::Fastest => PickAlgorithm::RandomUnlessBusy(AliasTable::new(&shares)),
             Strategy::HealthScore if exact => least(PickCost::Score),
             Strategy::HealthScore | Strategy::PowerOfTwo => better_of_two(PickCost::Load),
             Strategy::LeastConnections => least(PickCost::Load),
@@ -260,6 +270,7 @@ impl Picker {
             PickAlgorithm::WeightedRandom(table) => {
                 pick.pick_first_free((0..PROPOSALS_MAX).map_while(|_| table.draw(rng)))
             }
+            PickAlgorithm::RandomUnlessBusy(table) => pick.pick_random_unless_busy(table, rng),
             PickAlgorithm::LeastCost { cost, table, scope } => pick.explore(*cost, table, rng).or_else(|| {
                 if self.has_reduced_share {
                     pick.pick_least_by_share(*cost, table, *scope, rng)
@@ -275,11 +286,40 @@ impl Picker {
 
         // The quick attempt has not taken a slot, so compare all candidates.
         let cost = match self.algorithm {
-            PickAlgorithm::RoundRobin(_) | PickAlgorithm::WeightedRandom(_) => PickCost::Nothing,
+            PickAlgorithm::RoundRobin(_) | PickAlgorithm::WeightedRandom(_) | PickAlgorithm::RandomUnlessBusy(_) => {
+                PickCost::Nothing
+            }
             PickAlgorithm::LeastCost { cost, .. } => cost,
             PickAlgorithm::Hash(_) => PickCost::Hash(hash),
         };
         pick.pick_least_of_all(cost, rng)
+    }
+
+    /// Returns the candidate that the strategy prefers, for a client that connects by itself. Takes no slot, and
+    /// ignores the limits of this peer. `turn`: the position of `round_robin`.
+    pub fn recommend(&self, turn: usize, hash: u64, rng: &mut Rng) -> Option<usize> {
+        let stats = &self.stats;
+        if stats.is_empty() {
+            return None;
+        }
+
+        match &self.algorithm {
+            PickAlgorithm::RoundRobin(rotation) => rotation.next(&AtomicUsize::new(turn)),
+            PickAlgorithm::WeightedRandom(table) => table.draw(rng),
+            PickAlgorithm::RandomUnlessBusy(table) => {
+                Some(first_unless_busy(stats, table.draw(rng)?, table.draw(rng)?))
+            }
+            PickAlgorithm::LeastCost { cost, table, scope } => {
+                let cost_of = |index: usize| stats[index].cost(*cost, stats[index].live.slots_in_use());
+                match scope {
+                    ComparisonScope::Two => least_cost::least_of_drawn::<2>(table, rng, cost_of),
+                    ComparisonScope::All => {
+                        least_cost::least_of_all(stats.len(), rng, |index| stats[index].share, cost_of)
+                    }
+                }
+            }
+            PickAlgorithm::Hash(maglev) => maglev.candidates_for(hash).next(),
+        }
     }
 }
 
@@ -304,6 +344,19 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
 
     fn pick_first_free(&self, mut proposals: impl Iterator<Item = usize>) -> Option<usize> {
         proposals.find(|&index| self.try_take_slot(index))
+    }
+
+    /// Takes a slot at one of two available candidates that are drawn by share. Both may be the same, so that no
+    /// candidate gets more than twice its share of the picks.
+    fn pick_random_unless_busy(&self, table: &AliasTable, rng: &mut Rng) -> Option<usize> {
+        let mut available = (0..PROPOSALS_MAX)
+            .map_while(|_| table.draw(rng))
+            .filter(|&index| self.cost_if_available(index, PickCost::Nothing).is_finite());
+        let first = available.next()?;
+        let second = available.next().unwrap_or(first);
+
+        let picked = first_unless_busy(self.stats, first, second);
+        self.try_take_slot(picked).then_some(picked)
     }
 
     /// Returns the first candidate that is not overloaded, or if all are, the first one with a free slot.
@@ -475,14 +528,25 @@ impl CandidateStats {
     }
 }
 
+/// Returns `first`, unless its load is already as high as that of `second` would be with one more request.
+fn first_unless_busy(stats: &[CandidateStats], first: usize, second: usize) -> usize {
+    let load = |index: usize| stats[index].live.load_everywhere() as f32 * stats[index].load_per_request;
+    let is_busy = load(first) >= load(second) + stats[second].load_per_request;
+    // A node that fails its requests fast only looks idle.
+    let is_second_failing = stats[second].outlier_factor < 1.0;
+    if is_busy && !is_second_failing { second } else { first }
+}
+
 /// Returns the probability of a candidate in random draws, relative to the others. `exact`: see [`Picker::new`].
-fn weight_for_draws(strategy: Strategy, exact: bool, candidate: &PickCandidate) -> f64 {
+/// `mean_mbps` counts for a candidate without a measured speed.
+fn weight_for_draws(strategy: Strategy, exact: bool, candidate: &PickCandidate, mean_mbps: f64) -> f64 {
     match strategy {
         Strategy::Random => candidate.effective_weight / candidate.weight,
         Strategy::WeightedLatency => {
             candidate.effective_weight * (200.0 - candidate.latency.map_or(LATENCY_MS_MIN, milliseconds)).max(1.0)
         }
         Strategy::HealthScore if !exact => candidate.effective_weight * candidate.score.weight_factor(),
+        Strategy::Fastest => candidate.effective_weight * candidate.download_mbps.unwrap_or(mean_mbps).max(MBPS_MIN),
         _ => candidate.effective_weight,
     }
 }

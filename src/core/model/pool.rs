@@ -71,10 +71,15 @@ section! {
         /// First host of the `[[site]]` that this pool was made for. It is only a label.
         site: Option<HostPattern> = site_key(),
         /// Strategy that selects a node. `health_score` takes the better of two random nodes, by latency and load.
-        /// `consistent_hash` sends the same client or resource to the same node.
-        strategy: Strategy = Strategy::SETTING.default_value(Strategy::default()),
+        /// `consistent_hash` sends the same client or resource to the same node. `fastest` prefers nodes by the download
+        /// speed that `speed_test` measures, and needs version 0.3 at all peers.
+        strategy: Strategy = Strategy::SETTING
+            .default_value(Strategy::default())
+            .since_if(CatalogLevel::V0_3, Strategy::is_since_v0_3),
         /// Other strategies for some regions, by name of the region.
-        strategies: BTreeMap<RegionName, Strategy> = Strategy::BY_REGION.default_empty(),
+        strategies: BTreeMap<RegionName, Strategy> = Strategy::BY_REGION
+            .default_empty()
+            .since_if(CatalogLevel::V0_3, |strategies| strategies.values().any(Strategy::is_since_v0_3)),
         /// Strategy that selects a region, if the pool has nodes in several. `nearest`: the region of the client, then
         /// those in its `prefer`, then that of the peer, then the others by their distance. Regions without a node that
         /// can take the request are skipped.
@@ -222,6 +227,11 @@ impl Pool {
     pub fn strategy_in(&self, region: &RegionName) -> Strategy {
         self.strategies.get(region).copied().unwrap_or(self.strategy)
     }
+
+    /// Returns true if the pool uses this strategy, as its own or in some region.
+    pub fn uses_strategy(&self, strategy: Strategy) -> bool {
+        self.strategy == strategy || self.strategies.values().any(|of_region| *of_region == strategy)
+    }
 }
 
 /// Warns of `max_body = 0`, because the same value means "no limit" in nginx.
@@ -238,11 +248,7 @@ const MYSQL_PORT: u16 = 3306;
 impl Pool {
     /// Warns of keys that have no effect, and of addresses that are probably a mistake.
     fn check(&self, s: &mut SectionReader<'_>) {
-        let has_scores = self
-            .strategies
-            .values()
-            .chain([&self.strategy])
-            .any(|strategy| *strategy == Strategy::HealthScore);
+        let has_scores = self.uses_strategy(Strategy::HealthScore);
         s.warn_if_unused(
             "hash",
             self.strategy != Strategy::ConsistentHash,

@@ -38,6 +38,8 @@ pub enum Strategy {
     IpHash,
     /// The node that a hash of the pool's [`HashKey`] selects.
     ConsistentHash,
+    /// A random node in proportion to its measured download speed, unless it is busier than another for its speed.
+    Fastest,
 }
 
 impl Strategy {
@@ -69,7 +71,7 @@ impl Strategy {
     };
 
     /// All balancing strategies, with their names in settings.
-    pub const ALL: [(&'static str, Self); 11] = [
+    pub const ALL: [(&'static str, Self); 12] = [
         ("round_robin", Self::RoundRobin),
         ("random", Self::Random),
         ("weighted", Self::Weighted),
@@ -81,6 +83,7 @@ impl Strategy {
         ("p2c", Self::PowerOfTwo),
         ("ip_hash", Self::IpHash),
         ("consistent_hash", Self::ConsistentHash),
+        ("fastest", Self::Fastest),
     ];
 
     /// Alternative names of balancing strategies, which other load balancers use.
@@ -93,6 +96,11 @@ impl Strategy {
     /// Returns whether the strategy always selects the same node for the same client or resource.
     pub fn is_by_hash(self) -> bool {
         matches!(self, Self::IpHash | Self::ConsistentHash)
+    }
+
+    /// Returns true if peers before version 0.3 do not know the strategy.
+    pub(super) fn is_since_v0_3(&self) -> bool {
+        *self == Self::Fastest
     }
 
     /// Returns the name of the balancing strategy in settings.
@@ -223,6 +231,6 @@ mod tests {
         ] {
             assert_eq!(alias.parse(), Ok(strategy));
         }
-        assert_eq!("fastest".parse::<Strategy>(), Err(StrategyError("fastest".into())));
+        assert_eq!("nicest".parse::<Strategy>(), Err(StrategyError("nicest".into())));
     }
 }

@@ -216,6 +216,12 @@ metrics! {
     NODE_LATENCY = Gauge "evenkeel_node_latency_seconds" ["pool", "node"]
         "Time to connect in health checks (moving average), or the latency through the node if speed tests measure it. \
          Absent until measured.";
+    NODE_DOWNLOAD_SPEED = Gauge "evenkeel_node_download_bytes_per_second" ["pool", "node"]
+        "Download speed in the latest speed test by any peer. Absent if that test did not measure it.";
+    NODE_UPLOAD_SPEED = Gauge "evenkeel_node_upload_bytes_per_second" ["pool", "node"]
+        "Upload speed in the latest speed test by any peer. Absent if that test did not measure it.";
+    NODE_SPEED_TEST_TIME = Gauge "evenkeel_node_speed_test_timestamp_seconds" ["pool", "node"]
+        "Time of the latest speed test by any peer, in seconds since 1970. Absent until tested.";
     NODE_EJECTED = Gauge "evenkeel_node_ejected" ["pool", "node"]
         "1 if this peer has excluded the node from load balancing because its requests failed, regardless of health \
             checks.";

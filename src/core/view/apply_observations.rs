@@ -66,6 +66,9 @@ impl ViewDraft<'_> {
         if let Some(share) = change.share {
             node.share = share;
         }
+        if let Some(mbps) = change.download_mbps {
+            node.download_mbps = mbps;
+        }
         if let Some(latency) = change.latency_through {
             node.latency_through = latency;
         }

@@ -51,6 +51,13 @@ pub enum Event {
         /// The latency; `None` if there is no result for the node on its current server.
         latency: Option<Duration>,
     },
+    /// A speed test of any peer measured the download speed of a node, or the last measurement no longer counts.
+    DownloadSpeed {
+        /// The tested node.
+        node: NodeKey,
+        /// The speed in Mbit/s; `None` if there is no recent result for the node on its current server.
+        mbps: Option<f64>,
+    },
     /// This peer's own health part runs on schedule.
     OwnSwept {
         /// Time of the health part's report.

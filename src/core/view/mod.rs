@@ -31,6 +31,7 @@ mod peer_reports;
 mod pending_changes;
 mod pick;
 mod rebalance;
+mod recommend;
 mod region_strategy;
 mod regions;
 #[cfg(test)]
@@ -59,6 +60,7 @@ pub use overflow::RegionLoad;
 pub use pending_changes::ViewChanges;
 pub use pick::{Affinity, AttemptedNodes, PickContext, PickRequest, PickedNode, PreferredNode, UnavailableError};
 pub use rebalance::{RebalanceRun, RebalanceScope};
+pub use recommend::recommend_node;
 pub use regions::{Distances, Regions};
 pub use roles::ConnectionClosure;
 pub use snapshot::{PeerObservation, PoolView, View};

@@ -54,6 +54,8 @@ pub struct NodeView {
     /// Latency through the node. If it was not tested, the moving average of the time in which health checks connect to
     /// it; the median over all observers.
     pub latency: Option<Duration>,
+    /// Download speed in Mbit/s, if the latest speed test is recent and has measured it.
+    pub download_mbps: Option<f64>,
     /// CPU and memory usage; the median over all observers.
     pub usage: ResourceUsage,
     /// Replication role and timeline of a PostgreSQL server, combined from all observers.

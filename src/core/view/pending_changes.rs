@@ -42,6 +42,8 @@ pub(super) struct NodeChange {
     pub(super) share: Option<f64>,
     /// The latency through the node, or `None` in it if that is no longer known.
     pub(super) latency_through: Option<Option<Duration>>,
+    /// The download speed of the node, or `None` in it if that is no longer known.
+    pub(super) download_mbps: Option<Option<f64>>,
     /// Revision that began the node's drain, and the earliest time since which a peer has known of it.
     pub(super) drain: Option<(Revision, Instant)>,
 }
@@ -106,6 +108,9 @@ impl ViewChanges {
                 self.update_node(view, node, |change| change.merge_drain(begun, since));
             }
             Event::Share { node, share } => self.update_node(view, node, |change| change.share = Some(share)),
+            Event::DownloadSpeed { node, mbps } => {
+                self.update_node(view, node, |change| change.download_mbps = Some(mbps));
+            }
             Event::LatencyThrough { node, latency } => {
                 self.update_node(view, node, |change| change.latency_through = Some(latency));
             }
@@ -254,7 +259,11 @@ impl View {
                 .is_none_or(|slot| self.renews_reports(slot, *at)),
             Event::Members(members) => *members != self.members,
             Event::Forgotten { observer } => self.observers.find(observer).is_some(),
-            Event::Share { .. } | Event::LatencyThrough { .. } | Event::Load { .. } | Event::Demand { .. } => false,
+            Event::Share { .. }
+            | Event::LatencyThrough { .. }
+            | Event::DownloadSpeed { .. }
+            | Event::Load { .. }
+            | Event::Demand { .. } => false,
         }
     }
 

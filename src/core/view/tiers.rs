@@ -407,13 +407,14 @@ fn is_new(node: &NodeView) -> bool {
         || node.settings().origin != NodeOrigin::Catalog && !node.observation.reached_before
 }
 
-fn new_candidate(node: &NodeView) -> PickCandidate {
+pub(super) fn new_candidate(node: &NodeView) -> PickCandidate {
     PickCandidate {
         live: Arc::clone(&node.live),
         key: node.instance_hash(),
         weight: f64::from(node.settings().weight.get()),
         effective_weight: node.effective_weight,
         latency: node.latency,
+        download_mbps: node.download_mbps,
         score: node.score(),
         share: node.outlier_weight_factor(),
         max_in_flight: node.settings().max_connections.get(),

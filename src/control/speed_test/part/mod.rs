@@ -22,12 +22,12 @@ use super::assignment::list_regular_tests;
 use super::handle::{ANSWER_LIMIT, SpeedHandle, SpeedPartRequest};
 use super::messages::{SpeedTestRequest, SpeedTestResponse};
 use super::queue::{QueueAction, TestQueue, TestRequest, TestStatus};
-use super::results::report_latencies_through;
+use super::results::{report_download_speeds, report_latencies_through};
 use super::schedule::TestSchedule;
 use super::setup::SpeedSetup;
 use super::slots::{SLOT_LASTS, SlotFence, SlotResponse, SpeedTestSlots, TestTarget};
 
-/// Interval at which scheduled speed tests become due, and at which the latencies through nodes reach the view.
+/// Interval at which scheduled speed tests become due, and at which their results reach the view.
 const SCHEDULE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which a new leader repeats its request to peers that have not reported their running speed test.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(500);
@@ -139,6 +139,7 @@ impl SpeedTests {
             self.schedule_at = now + SCHEDULE_INTERVAL;
             self.update_schedule(&step.state, now);
             report_latencies_through(&self.context, &step.state);
+            report_download_speeds(&self.context, &step.state, sys::wall_now_ms());
             for subject in self.schedule.take_due_tests(now, &mut self.rng) {
                 let request = TestRequest {
                     id: self.next_test_id(),

@@ -149,6 +149,7 @@ pub(super) fn new_node(node: &Node, pool: &Pool, now: Instant) -> NodeView {
         address_reports: Vec::new(),
         share: 1.0,
         latency_through: None,
+        download_mbps: None,
         effective_weight: f64::from(node.weight.get()),
         latency: None,
         usage: ResourceUsage::default(),

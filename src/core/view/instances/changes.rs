@@ -307,11 +307,13 @@ pub(in crate::view) fn update_instances_from_nodes(
         let is_current = *instance.settings() == settings
             && instance.state.admin == node.state.admin
             && instance.state.run == node.state.run
+            && instance.download_mbps == node.download_mbps
             && instance.drain == node.drain;
         if !is_current {
             let instance = Arc::make_mut(instance);
             instance.node = settings;
             instance.drain = node.drain;
+            instance.download_mbps = node.download_mbps;
             instance.state.admin = node.state.admin;
             instance.state.run = node.state.run;
         }

@@ -2,6 +2,7 @@
 
 mod across_regions;
 mod building;
+mod fastest;
 mod unavailable;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -417,6 +418,7 @@ fn a_node_that_fails_fast_gets_only_its_reduced_share() {
         (Strategy::HealthScore, 6),
         (Strategy::PowerOfTwo, 6),
         (Strategy::LeastConnections, 6),
+        (Strategy::Fastest, 90),
         // They avoid such a node until the others are busy.
         (Strategy::LeastLatency, 90),
         (Strategy::LeastResponseTime, 90),
