@@ -170,7 +170,7 @@ fn failed_handshakes_are_listed_with_their_site_and_cause() {
         [[listener]]
         name = 'https'
         listen = '127.0.0.1:0'
-        tls.certificate = [{{ certificate_file = {certificate:?}, key_file = {key:?} }}]
+        tls.certificates = [{{ certificate_file = {certificate:?}, key_file = {key:?} }}]
 
         [[site]]
         host = ['shop.test', '*.shop.test']
