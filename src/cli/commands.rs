@@ -133,7 +133,7 @@ that use sticky sessions, hashing or PostgreSQL checks.")]
     Completions(CompletionsArgs),
     /// Print the manual page, or write a page for each command
     Man(ManualArgs),
-    /// Run a demo cluster of three peers and three sample nodes in one process
+    /// Run a demo cluster in one process, with speed tests and failover
     Demo(DemoArgs),
 }
 

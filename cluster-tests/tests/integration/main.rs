@@ -14,6 +14,7 @@ mod catalog_cli;
 mod checks;
 mod compression;
 mod damaged;
+mod demo;
 mod docker_driver;
 mod drain;
 mod embedding;

@@ -469,26 +469,6 @@ fn a_peer_keeps_serving_when_standard_output_is_closed() {
 }
 
 #[test]
-fn a_demo_without_a_terminal_lists_no_keys() {
-    let demo = Spawn::new("the demo", &binary::evenkeel(), Signal::KILL).arg("demo");
-    let mut demo = demo.start(tempfile::tempdir().unwrap());
-    demo.wait_log("the line that says how to stop the demo", WAIT_TIMEOUT, |log| {
-        log.contains("To stop the demo").then_some(())
-    });
-    assert_eq!(demo.terminate().code(), Some(0));
-    assert!(
-        demo.log().contains("curl") && !demo.log().contains("Keys"),
-        "{}",
-        demo.log()
-    );
-    assert!(
-        demo.log().contains("in a browser to see the dashboard"),
-        "{}",
-        demo.log()
-    );
-}
-
-#[test]
 fn the_settings_of_the_package_may_name_pools_that_only_the_catalog_has() {
     let folder = tempfile::tempdir().unwrap();
     let token = folder.path().join("token").display().to_string();

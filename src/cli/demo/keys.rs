@@ -6,13 +6,27 @@ use rustix::process::getpgrp;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcgetpgrp, tcsetattr};
 use tokio::sync::mpsc;
 
+/// The list of keys, for the help text and the screen.
+pub(super) const KEYS: &str = "\
+Keys:  1 2 3  kill or start a node's server    l  kill the leader    h  help
+       a b c  kill or start a peer             r  kill a region      q  quit
+       s      start all that was killed";
+
 /// Action of a key press in the demo.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum KeyAction {
-    /// Stop or start the node with this index.
+    /// Kill the server of the node with this index, or start the killed servers of its region.
     Node(usize),
-    /// Stop or start the peer with this index.
+    /// Kill or start the peer with this index.
     Peer(usize),
+    /// Kill the peer that is the leader.
+    KillLeader,
+    /// Kill the peer and the servers of a region.
+    KillRegion,
+    /// Start everything that was killed.
+    StartAll,
+    /// List the keys.
+    Help,
     /// End the demo.
     Quit,
 }
@@ -20,8 +34,12 @@ pub(super) enum KeyAction {
 impl KeyAction {
     fn from_byte(byte: u8) -> Option<Self> {
         match byte {
-            b'1'..=b'9' => Some(Self::Node(usize::from(byte - b'1'))),
+            b'1'..=b'3' => Some(Self::Node(usize::from(byte - b'1'))),
             b'a'..=b'c' => Some(Self::Peer(usize::from(byte - b'a'))),
+            b'l' | b'L' => Some(Self::KillLeader),
+            b'r' => Some(Self::KillRegion),
+            b's' => Some(Self::StartAll),
+            b'h' | b'?' => Some(Self::Help),
             b'q' | b'Q' => Some(Self::Quit),
             _ => None,
         }

@@ -14,11 +14,10 @@ use evenkeel_cluster::link::{Protocols, TrustSource};
 use evenkeel_control::history::HistorySettings;
 use evenkeel_control::speed_test::PeerSpeedSettings;
 use evenkeel_core::keys::KeyRing;
-use evenkeel_core::model::{Electors, ListenerName, PeerId, PoolName, Preset, RegionName};
+use evenkeel_core::model::{Electors, ListenerName, PeerId, PoolName, Preset};
 use evenkeel_proxy::{ConnectionPoolSettings, HttpSettings, ListenerSettings, Protocol, ProxySettings};
-use serde_json::{Value, json};
 
-use super::node::SampleNode;
+use super::region::{DemoRegion, first_catalog};
 use super::{PEERS, log_settings};
 use crate::api::ApiSettings;
 use crate::peer::{self, PeerSettings};
@@ -26,6 +25,10 @@ use crate::{Peer, StartError, config};
 
 /// API port of the first peer, if it is free.
 const API_PORT: u16 = 8080;
+/// Maximum number of attempts to start a killed peer.
+const START_ATTEMPTS_MAX: u32 = 50;
+/// Pause between two attempts to start a killed peer.
+const START_PAUSE: Duration = Duration::from_millis(100);
 
 /// A peer of the demo.
 pub(super) struct DemoPeer {
@@ -39,11 +42,11 @@ impl DemoPeer {
     /// Starts a new peer. `number` counts from 0; `seeds` are peers that already run.
     pub(super) async fn start_new(
         number: u16,
-        nodes: &[SampleNode],
+        regions: &[DemoRegion],
         seeds: Vec<Seed>,
         folder: &Path,
     ) -> Result<Self, Box<dyn std::error::Error>> {
-        let mut settings = settings(number, nodes, folder)?;
+        let mut settings = settings(number, regions, folder)?;
         if let Some(cluster) = &mut settings.peer.cluster {
             cluster.seeds = seeds;
         }
@@ -84,7 +87,7 @@ impl DemoPeer {
     }
 
     /// Starts the peer, and stores its actual addresses, so that it has the same ones after a restart.
-    pub(super) async fn start(&mut self) -> Result<(), StartError> {
+    async fn start(&mut self) -> Result<(), StartError> {
         let running = crate::start(self.settings.clone()).await?;
         let handles = running.handles();
 
@@ -106,10 +109,22 @@ impl DemoPeer {
         Ok(())
     }
 
-    /// Stops the peer as in a crash: without a drain, and without a message to other peers. Returns false if it is not
-    /// running.
-    pub(super) fn crash(&mut self) -> bool {
-        self.running.take().is_some()
+    /// Starts a killed peer. Its earlier threads may hold its ports and its folder for a moment, so this retries.
+    pub(super) async fn start_again(&mut self) -> Result<(), StartError> {
+        let mut attempts = 1;
+        loop {
+            let started = self.start().await;
+            if started.is_ok() || attempts == START_ATTEMPTS_MAX {
+                return started;
+            }
+            attempts += 1;
+            tokio::time::sleep(START_PAUSE).await;
+        }
+    }
+
+    /// Stops the peer as in a crash: without a drain, and without a message to other peers.
+    pub(super) fn crash(&mut self) {
+        self.running = None;
     }
 
     /// Drains and stops the peer.
@@ -120,21 +135,13 @@ impl DemoPeer {
     }
 }
 
-/// Returns the settings of a demo peer: one listener, and one pool with the sample nodes. The health checks run often,
-/// so that changes are visible soon.
-fn settings(number: u16, nodes: &[SampleNode], folder: &Path) -> Result<config::Settings, Box<dyn std::error::Error>> {
-    let nodes: Vec<Value> = nodes
-        .iter()
-        .map(|node| json!({"id": node.name(), "address": node.address().to_string()}))
-        .collect();
-    let desired = json!({"pool": [{
-        "name": "web",
-        "strategy": "round_robin",
-        "slow_start": "5s",
-        "health": {"type": "http", "path": "/health", "interval": "1s", "timeout": "1s", "rise": 1, "fall": 2},
-        "node": nodes,
-    }]});
-    let desired = desired.as_object().cloned().unwrap_or_default();
+/// Returns the settings of a demo peer, which has one listener and is in the region with its number.
+fn settings(
+    number: u16,
+    regions: &[DemoRegion],
+    folder: &Path,
+) -> Result<config::Settings, Box<dyn std::error::Error>> {
+    let desired = first_catalog(regions).as_object().cloned().unwrap_or_default();
     let catalog = schema::read_catalog(&desired, UnknownKeys::Refused)?.catalog;
 
     let web = ListenerSettings {
@@ -171,7 +178,7 @@ fn settings(number: u16, nodes: &[SampleNode], folder: &Path) -> Result<config::
             }),
             speed: PeerSpeedSettings::default(),
             id,
-            region: RegionName::default(),
+            region: regions[usize::from(number)].name.parse()?,
             proxy: ProxySettings {
                 workers: NonZeroUsize::MIN,
                 listeners: vec![web],
@@ -227,6 +234,7 @@ mod tests {
     use evenkeel_core::telemetry::log;
 
     use super::*;
+    use crate::cli::demo::region::start_regions;
 
     #[test]
     fn a_port_in_use_is_replaced_by_any_free_port() {
@@ -236,10 +244,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_demo_peer_has_one_pool_with_the_sample_nodes() {
-        let node = SampleNode::start_new("web-1").await.unwrap();
-        let settings = settings(0, std::slice::from_ref(&node), Path::new("/nowhere")).unwrap();
+        let regions = start_regions().await.unwrap();
+        let settings = settings(1, &regions, Path::new("/nowhere")).unwrap();
         let pool = &settings.peer.catalog.pools()[0];
-        assert_eq!(pool.nodes[0].address.literal(), Some(node.address()));
+        assert_eq!(pool.nodes[0].address.literal(), Some(regions[0].servers[0].address()));
+        assert_eq!(settings.peer.region.as_str(), "us");
         assert_eq!(settings.peer.proxy.listeners[0].pool, pool.name);
         assert_eq!(
             (pool.checks.first().kind.name(), pool.checks.first().interval),

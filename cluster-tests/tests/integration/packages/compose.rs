@@ -223,6 +223,12 @@ fn a_compose_cluster_serves_while_a_peer_and_a_node_are_killed() {
         (peers_at("peer-1") == states(["alive", "dead", "alive"])).then_some(())
     });
     compose.run(&["kill", "node-1"]);
+    wait_for("the move of the killed node to its spare", COMMAND_TIMEOUT, || {
+        compose
+            .evenkeel("peer-1", &["nodes"])
+            .contains("spare-1:9001")
+            .then_some(())
+    });
     clients.wait_for_requests();
     let [first, killed, last] = clients.stop();
     assert_eq!(
