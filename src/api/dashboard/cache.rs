@@ -13,6 +13,8 @@ use tokio::time::timeout;
 
 /// Maximum number of different queries whose results are kept.
 const ENTRIES_MAX: usize = 64;
+/// Time after which a result that no page uses gives way to a new query.
+const UNUSED_MAX: Duration = Duration::from_secs(120);
 
 /// The latest result of each query, by its key.
 #[derive(Debug)]
@@ -122,6 +124,7 @@ impl<V: Send + Sync + 'static> QueryCache<V> {
             return Arc::clone(entry);
         }
 
+        entries.retain(|_, entry| now < entry.lock().used + UNUSED_MAX);
         if entries.len() >= ENTRIES_MAX {
             let oldest = entries
                 .iter()
@@ -242,5 +245,15 @@ mod tests {
         }
         assert_eq!(cache.0.lock().unwrap().len(), ENTRIES_MAX);
         assert!(!cache.0.lock().unwrap().contains_key("0"));
+    }
+
+    #[test]
+    fn results_about_replaced_nodes_do_not_pile_up() {
+        let cache = QueryCache::<u32>::default();
+        let began = sys::now();
+        for node in 0..100 {
+            cache.get_or_insert_entry(&format!("web-{node}"), began + Duration::from_secs(10 * node));
+        }
+        assert_eq!(sys::lock(&cache.0).len(), 12);
     }
 }

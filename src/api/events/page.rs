@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use axum::response::Response;
 use evenkeel_control::history::{HistoryFilter, HistoryKind, HistoryPage, HistoryQuery, TimelineEvent};
-use evenkeel_core::model::bounds::HISTORY_ITEMS_MAX;
 use evenkeel_core::model::{EventKind, IdError, PeerId, RegionName};
 use evenkeel_core::sys;
 use evenkeel_core::view::View;
@@ -25,6 +24,8 @@ use crate::peer::Handles;
 
 /// Number of events that one page shows.
 const EVENTS_MAX: usize = 300;
+/// Number of events that one query reads. Each takes some kilobytes for every peer that responds.
+const EVENTS_PER_QUERY: usize = 1_024;
 /// Number of pages of the history after which a list skips older events, because the history has too many.
 const PAGES_MAX: usize = 16;
 /// Time after which a list is read again.
@@ -71,7 +72,7 @@ where
         from_ms: period.start,
         until_ms: period.end,
         after: None,
-        limit: HISTORY_ITEMS_MAX,
+        limit: EVENTS_PER_QUERY,
         only,
     };
     let mut list = EventList::default();
@@ -104,6 +105,8 @@ where
     }
 
     list.events.reverse();
+    // The list stays in the cache, and had room for a whole query.
+    list.events.shrink_to_fit();
     list.missing.sort_unstable();
     list.missing.dedup();
     list

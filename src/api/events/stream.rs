@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use evenkeel_control::history::{
-    HistoryFilter, HistoryKind, HistoryQuery, TimelineEvent, TimelineItem, TimelinePosition,
+    HistoryFilter, HistoryKind, HistoryQuery, LATE_MS, TimelineEvent, TimelineItem, TimelinePosition,
 };
 use evenkeel_core::model::bounds::HISTORY_ITEMS_MAX;
 use evenkeel_core::sys;
@@ -139,7 +139,7 @@ struct ClientStream {
     only: HistoryFilter,
     out: mpsc::Sender<Bytes>,
     position: StreamPosition,
-    /// Names of the events that were read from the history. The subscription may deliver the same events again.
+    /// Names of the recent events that were read from the history. The subscription may deliver them again.
     replayed: HashSet<String>,
 }
 
@@ -150,12 +150,15 @@ impl ClientStream {
         handles: &Handles,
         resumed_from: &StreamPosition,
     ) -> Result<(), SendError<Bytes>> {
+        let recent_from_ms = sys::wall_now_ms().saturating_sub(LATE_MS + LATE_MAX_MS);
         let mut after = None;
         loop {
             let query = events_query(resumed_from.since_ms(), after, self.only.clone());
             let (page, _) = handles.timeline(query).await;
             for event in page.items {
-                self.replayed.extend(event.places().map(|place| place.name));
+                if event.event.at_ms >= recent_from_ms {
+                    self.replayed.extend(event.places().map(|place| place.name));
+                }
                 let event = visible_event(&self.caller, event);
                 let was_delivered = event.places().any(|place| resumed_from.was_delivered(&place));
                 if !was_delivered {

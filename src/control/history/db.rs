@@ -6,7 +6,8 @@
 //! - Its background thread, which cleans up and syncs, ends for good after a disk error, and nothing is written any
 //!   more. Only a flush reports that. After such an error the caller has to drop the database and open it again.
 //! - A flush survives the end of the process, but not a crash of the machine. [`Db::sync`] survives both.
-//! - Its default cache is a gigabyte.
+//! - Its default cache is a gigabyte. It evicts nothing before some 16,000 pages were read, whatever its size, so only
+//!   closing a database reliably frees the records that a query has read.
 
 use std::fs::File;
 use std::io::ErrorKind;

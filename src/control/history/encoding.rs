@@ -299,6 +299,14 @@ pub(super) fn decode_json<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Resul
     }
 }
 
+/// Returns false if a record of [`encode_json`] certainly lacks a name. This is much faster than decoding the record.
+pub(super) fn may_contain_name(record: &[u8], name: &str) -> bool {
+    match record.split_first() {
+        Some((&JSON, json)) => str::from_utf8(json).is_ok_and(|json| json.contains(name)),
+        _ => true,
+    }
+}
+
 fn compress_record(format: u8, bytes: &[u8]) -> Option<Vec<u8>> {
     let mut record = vec![format];
     record.extend(zstd::bulk::compress(bytes, LEVEL).ok()?);
@@ -383,6 +391,7 @@ pub(super) mod tests {
             let record = encode_json(&text).unwrap();
             assert!(record.len() <= HISTORY_VALUE_BYTES_MAX);
             assert_eq!(decode_json::<String>(&record).unwrap(), text);
+            assert!(may_contain_name(&record, &text[..4]));
         }
         assert_eq!(encode_json(&"x".repeat(HISTORY_RECORD_BYTES_MAX)), None);
     }

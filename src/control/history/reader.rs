@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
 use evenkeel_core::model::bounds::HISTORY_ITEMS_MAX;
-use evenkeel_core::model::{Event, NodeId, NodeSample, RegionName, SpeedTestResult};
+use evenkeel_core::model::{Event, NodeId, NodeSample, PoolName, RegionName, SpeedTestResult};
 
 use super::db::DbError;
 use super::encoding::{self, NodeNameMode};
@@ -21,16 +21,27 @@ pub(super) fn read_events(store: &HistoryStore, query: &HistoryQuery) -> Result<
     let from = key(query.from_ms, &[]);
     let until = key(query.until_ms, &[]);
     let mut page = PageBuilder::new(query);
-    store.scan(
-        RecordSeries::Events,
-        &from,
-        &until,
-        &mut |_, value| match encoding::decode_json::<Event>(value) {
+    let HistoryFilter { kind, node, pool, .. } = &query.only;
+    let names = [
+        kind.as_deref(),
+        node.as_ref().map(NodeId::as_str),
+        pool.as_ref().map(PoolName::as_str),
+    ];
+
+    store.scan(RecordSeries::Events, &from, &until, &mut |_, value| {
+        if !names
+            .iter()
+            .flatten()
+            .all(|name| encoding::may_contain_name(value, name))
+        {
+            return ControlFlow::Continue(());
+        }
+        match encoding::decode_json::<Event>(value) {
             Ok(event) if query.matches_event(&event) => page.push(event),
             // Unknown events of a later version are skipped.
             Ok(_) | Err(_) => ControlFlow::Continue(()),
-        },
-    )?;
+        }
+    })?;
     Ok(page.into_page())
 }
 
@@ -285,7 +296,8 @@ fn scan_samples(
 ) -> Result<(), DbError> {
     let Some(interval_ms) = interval.interval_ms() else {
         // These are the finest samples, so there are none to compute them from.
-        return scan_stored_samples(store, &query.only, interval, names, from_ms..query.until_ms, take);
+        scan_stored_samples(store, &query.only, interval, names, from_ms..query.until_ms, take)?;
+        return Ok(());
     };
 
     // The first interval may begin before the requested time.
@@ -293,7 +305,7 @@ fn scan_samples(
     let range = begin_ms..query.until_ms;
     let mut stored_until_ms = begin_ms;
     let mut has_visitor_stopped = false;
-    scan_stored_samples(store, &query.only, interval, names, range, &mut |sample| {
+    let last_record_ms = scan_stored_samples(store, &query.only, interval, names, range, &mut |sample| {
         stored_until_ms = sample.at_ms + interval_ms;
         let next = take(sample);
         has_visitor_stopped = next.is_break();
@@ -303,7 +315,9 @@ fn scan_samples(
     if has_visitor_stopped {
         Ok(())
     } else {
-        compute_samples(store, &query.only, interval, stored_until_ms..query.until_ms, take)
+        // If the stored intervals lack a node, so do their finer samples. Only the last one may be partly written.
+        let pending_from_ms = stored_until_ms.max(last_record_ms);
+        compute_samples(store, &query.only, interval, pending_from_ms..query.until_ms, take)
     }
 }
 
@@ -400,6 +414,7 @@ impl IntervalMerger {
 }
 
 /// Reads the stored samples of a resolution. Records that cannot contain the requested node are not decompressed.
+/// Returns the time of the last record that it has passed, or 0.
 fn scan_stored_samples(
     store: &HistoryStore,
     only: &HistoryFilter,
@@ -407,7 +422,7 @@ fn scan_stored_samples(
     names: NodeNameMode,
     range: Range<u64>,
     take: SampleVisitor<'_>,
-) -> Result<(), DbError> {
+) -> Result<u64, DbError> {
     let from = key(range.start, &[]);
     let until = key(range.end, &[]);
     // The time and the last node of the previous record.
@@ -437,7 +452,8 @@ fn scan_stored_samples(
             take(sample)?;
         }
         ControlFlow::Continue(())
-    })
+    })?;
+    Ok(previous_at_ms)
 }
 
 #[cfg(test)]

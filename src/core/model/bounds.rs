@@ -54,17 +54,19 @@ pub const HISTORY_RECORD_BYTES_MAX: usize = 256 * 1024;
 /// Maximum size of history records that are not known to be on disk yet, in bytes.
 pub const HISTORY_HELD_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Maximum size of a window of the history, in bytes. A window is a folder with the records of a period.
-pub const HISTORY_WINDOW_BYTES_MAX: u64 = 32 * 1024 * 1024;
+pub const HISTORY_WINDOW_BYTES_MAX: u64 = 8 * 1024 * 1024;
 /// Minimum size of a window of the history, in bytes.
 pub const HISTORY_WINDOW_BYTES_MIN: u64 = 1024 * 1024;
 /// Maximum number of history windows that stay open. More are open only while they are read.
 pub const HISTORY_OPEN_MAX: usize = 6;
+/// Maximum size of the completed history windows that stay open when another is opened, in bytes.
+pub const HISTORY_OPEN_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// Maximum number of damaged history windows that are kept for inspection.
 pub const HISTORY_DAMAGED_MAX: usize = 3;
 /// Maximum number of items in a peer's response to a history query.
 pub const HISTORY_ITEMS_MAX: usize = 4_096;
 /// Maximum number of history queries that a peer handles at the same time.
-pub const HISTORY_QUESTIONS_MAX: usize = 8;
+pub const HISTORY_QUESTIONS_MAX: usize = 4;
 /// Maximum number of operator requests that wait in the queue of failover, and of speed tests.
 pub const OPERATIONS_WAITING_MAX: usize = 64;
 /// Maximum number of floating addresses of a peer.

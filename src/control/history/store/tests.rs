@@ -3,6 +3,7 @@ use std::fs::OpenOptions;
 use std::io::{Seek, SeekFrom, Write};
 use std::time::Duration;
 
+use evenkeel_core::model::bounds::HISTORY_WINDOW_BYTES_MAX;
 use evenkeel_core::sys::Rng;
 
 use super::*;
@@ -263,4 +264,20 @@ fn a_window_damaged_while_open_stays_usable() {
     );
     assert_eq!(store.take_losses(), [""; 0]);
     store.put(&[&record(50_000)]).unwrap();
+}
+
+#[test]
+fn a_scan_closes_the_large_windows_that_it_has_read() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = HistoryStore::new(folder.path(), retention());
+    put(&store, 0..1_100);
+    for (bytes, expected) in [(1_000, 4), (HISTORY_WINDOW_BYTES_MAX, 1)] {
+        store.close();
+        for window in store.lock().by_id.values_mut() {
+            window.bytes = bytes;
+        }
+        assert_eq!(read(&store, 0, u64::MAX).len(), 1_100);
+        let open = store.lock().by_id.values().filter(|window| window.db.is_some()).count();
+        assert_eq!(open, expected, "windows of {bytes} bytes");
+    }
 }

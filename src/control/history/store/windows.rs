@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use evenkeel_core::model::bounds::HISTORY_OPEN_MAX;
+use evenkeel_core::model::bounds::{HISTORY_OPEN_BYTES_MAX, HISTORY_OPEN_MAX};
 
 use crate::history::db::Db;
 use crate::history::series::{RecordSeries, Retention};
@@ -40,12 +40,15 @@ impl WindowIndex {
         self.by_id.range((series, 0)..=(series, u64::MAX))
     }
 
+    fn is_last(&self, id: WindowId) -> bool {
+        self.of_series(id.0).next_back().is_some_and(|(last, _)| *last == id)
+    }
+
     /// Returns the window for a record of this time, and creates one if necessary.
     pub(super) fn find_or_create_window(&mut self, series: RecordSeries, at_ms: u64, keep: &Retention) -> WindowId {
         let before = self.by_id.range((series, 0)..=(series, at_ms)).next_back();
         if let Some((&id, window)) = before {
-            let is_last = self.of_series(series).next_back().is_some_and(|(last, _)| *last == id);
-            let is_full = is_last && window.bytes >= keep.window_bytes_max() && id.1 != at_ms;
+            let is_full = self.is_last(id) && window.bytes >= keep.window_bytes_max() && id.1 != at_ms;
             if at_ms - id.1 < keep.window_ms(series) && !is_full && !window.is_lost {
                 return id;
             }
@@ -103,7 +106,8 @@ impl WindowIndex {
         self.of_series(largest).next().map(|(id, _)| *id)
     }
 
-    /// Closes the least recently used windows if too many are open.
+    /// Closes the least recently used windows if the open ones are too many or too large. An open window keeps the
+    /// records that were read in memory.
     pub(super) fn close_least_recently_used(&mut self) {
         let mut open: Vec<(u64, WindowId)> = self
             .by_id
@@ -112,9 +116,18 @@ impl WindowIndex {
             .map(|(id, window)| (window.used, *id))
             .collect();
         open.sort_unstable();
-        let more = (open.len() + 1).saturating_sub(HISTORY_OPEN_MAX);
-        for (_, id) in open.into_iter().take(more) {
-            if let Some(window) = self.by_id.get_mut(&id) {
+
+        for (_, id) in open {
+            let still_open = || self.by_id.iter().filter(|(_, window)| window.db.is_some());
+            let are_too_many = still_open().count() >= HISTORY_OPEN_MAX;
+            // The last window of a series does not count, because the next write would open it again.
+            let completed = still_open().filter(|(id, _)| !self.is_last(**id));
+            let completed_bytes: u64 = completed.map(|(_, window)| window.bytes).sum();
+            let are_too_large = completed_bytes > HISTORY_OPEN_BYTES_MAX && !self.is_last(id);
+
+            if (are_too_many || are_too_large)
+                && let Some(window) = self.by_id.get_mut(&id)
+            {
                 close_if_idle(window);
             }
         }
