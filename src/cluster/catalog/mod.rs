@@ -63,10 +63,10 @@ pub use file::CatalogFile;
 pub use handle::CatalogHandle;
 pub use json::{Etag, EtagError, JsonError, JsonObject, encode_canonical, parse_object};
 pub use managed::{
-    AlertChange, ContainerAddressChange, DrillChange, DrillEnd, EarlierPlans, FailedMove, ManagedAlert, ManagedAlerts,
-    ManagedDrill, ManagedNode, ManagedServer, ManagedShift, ManagedSilence, ManagedState, NodeContainer, NodeLoad,
-    NodeMove, Plan, PlanAttempt, PlanChange, ScalingResults, ServerFailures, ServerSnapshot, ShiftChange,
-    SilenceChange, StartedNode, StrategySwitch,
+    AlertChange, ContainerAddressChange, DrillChange, DrillEnd, EarlierPlans, Evacuation, FailedMove, ManagedAlert,
+    ManagedAlerts, ManagedDrill, ManagedNode, ManagedServer, ManagedShift, ManagedSilence, ManagedState, NodeContainer,
+    NodeLoad, NodeMove, PlacementObstacle, Plan, PlanAttempt, PlanChange, ScalingResults, ServerFailures,
+    ServerSnapshot, ShiftChange, SilenceChange, StartedNode, StrategySwitch,
 };
 pub use outdated_peers::common_level;
 pub use part::CatalogSetup;

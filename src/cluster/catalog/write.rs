@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use evenkeel_core::model::bounds::AUTHOR_BYTES_MAX;
-use evenkeel_core::model::{Electors, NodeId, PeerId, ServerId};
+use evenkeel_core::model::{Electors, NodeId, PeerId, PlanId, ServerId};
 use evenkeel_core::settings::DocumentError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -101,6 +101,8 @@ pub enum CatalogChange {
     Containers(BTreeMap<NodeId, Option<NodeContainer>>),
     /// Sets the electors that the leader establishes by itself. Only the leader writes this.
     TargetElectors(Option<Electors>),
+    /// Forgets the move of a failed node, so that its old server no longer counts as down. Only the leader writes this.
+    EndEvacuation(PlanId),
 }
 
 impl CatalogChange {
@@ -128,6 +130,7 @@ impl CatalogChange {
             Self::Plan(_)
             | Self::Relocate(_)
             | Self::Containers(_)
+            | Self::EndEvacuation(_)
             | Self::TargetElectors(_)
             | Self::Alert(_)
             | Self::Shift(ShiftChange::Turn { .. }) => true,
@@ -156,6 +159,7 @@ impl CatalogChange {
             | Self::Plan(_)
             | Self::Relocate(_)
             | Self::Containers(_)
+            | Self::EndEvacuation(_)
             | Self::TargetElectors(_)
             | Self::Alert(_)
             | Self::Silence(_) => None,
@@ -190,6 +194,7 @@ impl CatalogChange {
             Self::Drill(drilling) => drilling.summary(),
             Self::Plan(progress) => progress.summary(),
             Self::Relocate(_) => "addresses of containers".to_owned(),
+            Self::EndEvacuation(_) => "recovery of a server".to_owned(),
             Self::Containers(_) => "containers of nodes".to_owned(),
             Self::TargetElectors(_) => "electors to establish".to_owned(),
             Self::Alert(_) => "alerts".to_owned(),

@@ -53,12 +53,15 @@ impl EffectRunner {
     /// and responses to operators are handled by the caller instead.
     pub(super) async fn perform(self, output: Output, term: Term) -> Option<Input> {
         match output {
-            Output::Probe(probe) => {
-                let preparation = probe.preparation;
-                Some(Input::Probed {
-                    preparation,
-                    found: self.probe_servers(probe, term).await,
-                })
+            Output::Probe { preparation, probe } => Some(Input::Probed {
+                preparation,
+                found: self.probe_servers(probe, term).await,
+            }),
+            Output::ProbeRecovery { plan_id, probe } => {
+                let results = self.probe_servers(probe, term).await.ok()?;
+                let (server, _) = results.iter().find(|(_, result)| result.is_ok())?;
+                tracing::info!(%server, "A server that counted as down has passed its probe");
+                self.perform_write(FailoverWrite::EndEvacuation(plan_id), term).await
             }
             Output::Write(write) => self.perform_write(write, term).await,
             Output::Ask {
@@ -164,6 +167,11 @@ impl EffectRunner {
             FailoverWrite::Drill(change) => Some(Input::Shifted {
                 written: drop_revision(self.write_change(CatalogChange::Drill(change), term).await),
             }),
+            FailoverWrite::EndEvacuation(plan_id) => {
+                // After a failure, the next probe repeats the write.
+                let _ = self.write_change(CatalogChange::EndEvacuation(plan_id), term).await;
+                None
+            }
             FailoverWrite::Relocate(relocated) => {
                 self.write_new_addresses(&relocated, term).await;
                 None
@@ -239,7 +247,7 @@ impl EffectRunner {
 
     /// Probes servers. Returns the results, or the peer that was to probe them and did not respond.
     async fn probe_servers(&self, probe: ServerProbe, term: Term) -> ProbeResults {
-        let ServerProbe { pool, servers, by, .. } = probe;
+        let ServerProbe { pool, servers, by } = probe;
         match by {
             ProbeMethod::Check(addresses) => {
                 let mut checking = JoinSet::new();

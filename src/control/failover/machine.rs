@@ -49,6 +49,7 @@ pub struct Machine {
     pub(super) lost: super::lost_nodes::LostNodes,
     pub(super) shifting: super::shift::ShiftTracker,
     pub(super) containers: super::container_addresses::ContainerTracker,
+    recovery: super::server_recovery::RecoveryProbes,
     pub(super) stop_orders: super::copies::StopOrders,
 }
 
@@ -85,6 +86,9 @@ impl Machine {
         self.scale_pools(facts, now, &mut out);
         self.stop_orphans(facts, now, &mut out);
         self.shift_traffic(facts, now, &mut out);
+        if let Some(output) = self.recovery.tick(facts, now) {
+            out.push(output);
+        }
         out
     }
 

@@ -12,6 +12,7 @@
 //! nodes. `part/` collects the facts (`facts.rs`), `effect_runner.rs` carries out the outputs, and `handle.rs`
 //! forwards requests of operators to the leader. Everything that outlasts a leader is in the catalog
 //! (`catalog/managed/`). `view/shifts.rs` keeps the traffic away from a shifted region.
+//! `server_recovery.rs` probes the servers that failed nodes have left.
 
 mod condition_timers;
 mod constraint;
@@ -42,6 +43,7 @@ mod replacement;
 mod report;
 mod scale;
 mod server_ranking;
+mod server_recovery;
 mod shift;
 mod started_nodes;
 mod surplus;

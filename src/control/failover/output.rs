@@ -11,11 +11,23 @@ use evenkeel_driver::{DriverAction, Effect, ExecutorResponse};
 use super::operation::{ManualOperation, OperationError, OperationResponse};
 
 /// An action of the failover machine that the leader has to carry out. Each one leads to an [`Input`], except events,
-/// responses and stops of copies.
+/// responses, stops of copies, and the recovery of servers.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Output {
     /// Probes servers for a node that could move there, all at the same time.
-    Probe(ServerProbe),
+    Probe {
+        /// Number of the preparation that needs a server.
+        preparation: u64,
+        /// The servers, and the way to probe them.
+        probe: ServerProbe,
+    },
+    /// Probes the server that a failed node has left, and writes [`FailoverWrite::EndEvacuation`] if it passes.
+    ProbeRecovery {
+        /// Id of the plan that moved the node.
+        plan_id: PlanId,
+        /// The server, and the way to probe it.
+        probe: ServerProbe,
+    },
     /// Writes a change to the catalog, in the leader's term.
     Write(FailoverWrite),
     /// Sends a request to a driver, after the elector has confirmed that this peer is still the leader.
@@ -115,6 +127,8 @@ pub enum FailoverWrite {
         /// Change of the catalog that ends the plan as resolved by an operator.
         progress: PlanChange,
     },
+    /// Forgets the move of a failed node, so that its old server no longer counts as down.
+    EndEvacuation(PlanId),
     /// Changes a traffic shift.
     Shift(ShiftChange),
     /// Changes a drill.
@@ -142,8 +156,6 @@ pub enum FailoverWriteError {
 /// Servers to probe for a node that could move there.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ServerProbe {
-    /// Number of the preparation that needs a server.
-    pub preparation: u64,
     /// Pool of the node. Its health checks are used.
     pub pool: PoolName,
     /// Servers to probe, the best first.

@@ -14,7 +14,7 @@ use super::constraint::find_owner;
 use super::facts::Facts;
 use super::output::{FailoverWrite, Output, ProbeMethod, ServerProbe};
 use super::plan_steps::{drain_timeout_ms, effect_server, make_effect};
-use super::server_ranking::{ServerRanking, address_on_server};
+use super::server_ranking::ServerRanking;
 use super::trigger::PlanReason;
 
 /// A plan that is being prepared: its servers are probed, or it is being written.
@@ -105,7 +105,7 @@ impl PendingPlan {
 
         // Users need not write the server of a node. Without a driver, it is the one whose address the node has.
         let mut servers = facts.catalog.servers().iter();
-        let server = servers.find(|server| address_on_server(&server.address, node, facts) == node.address)?;
+        let server = servers.find(|server| facts.managed.address_on_server(&server.address, node) == node.address)?;
         Some(server.id.clone())
     }
 
@@ -180,7 +180,7 @@ impl PendingPlan {
             return None;
         }
         let server = facts.catalog.server(to?)?;
-        Some(address_on_server(&server.address, node?, facts).to_string())
+        Some(facts.managed.address_on_server(&server.address, node?).to_string())
     }
 }
 
@@ -240,13 +240,7 @@ fn count_nodes_and_plans(peer: &PeerId, facts: &Facts<'_>) -> usize {
 }
 
 /// Creates the probe of the candidate servers for a plan.
-pub(super) fn make_probe(
-    number: u64,
-    node: Option<&Node>,
-    pool: &Pool,
-    pending: &PendingPlan,
-    facts: &Facts<'_>,
-) -> ServerProbe {
+pub(super) fn make_probe(node: Option<&Node>, pool: &Pool, pending: &PendingPlan, facts: &Facts<'_>) -> ServerProbe {
     let servers = pending.ranked.best.clone();
     let by = match (&pending.driver, &pending.executor, node) {
         (Some(driver), Some(executor), _) => {
@@ -269,14 +263,13 @@ pub(super) fn make_probe(
         (_, _, Some(node)) => ProbeMethod::Check(
             servers
                 .iter()
-                .map(|server| address_on_server(&server.address, node, facts))
+                .map(|server| facts.managed.address_on_server(&server.address, node))
                 .collect(),
         ),
         (_, _, None) => ProbeMethod::Check(Vec::new()),
     };
 
     ServerProbe {
-        preparation: number,
         pool: pool.name.clone(),
         servers,
         by,

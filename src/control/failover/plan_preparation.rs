@@ -60,8 +60,8 @@ impl Machine {
 
         if needs_server {
             limit_probed_servers(&mut pending.ranked, request.pool);
-            let probe = make_probe(preparation, request.node, request.pool, &pending, facts);
-            out.push(Output::Probe(probe));
+            let probe = make_probe(request.node, request.pool, &pending, facts);
+            out.push(Output::Probe { preparation, probe });
         } else {
             let plan = pending.make_plan(request.node, request.pool, None, Vec::new(), facts);
             out.push(pending.begin_write(preparation, plan, facts));

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use evenkeel_cluster::catalog::{PlanAttempt, ServerFailures};
 use evenkeel_core::model::bounds::CANDIDATES_TOLD_MAX;
 use evenkeel_core::model::{
-    FailoverDriver, Node, NodeAddress, PlanKind, PlanOutcome, Pool, RegionName, Server, ServerAddress, ServerCandidate,
-    ServerId, StableSort,
+    FailoverDriver, Node, NodeAddress, PlanKind, PlanOutcome, Pool, RegionName, Server, ServerCandidate, ServerId,
+    StableSort,
 };
 
 use super::facts::Facts;
@@ -114,39 +114,22 @@ pub(super) fn exclusion_reason(server: &Server, placement: &PlacementRequest<'_>
     if facts.catalog.server(&server.id).is_none() {
         return Some("it was removed from the catalog".to_owned());
     }
-    if server.region != *placement.region {
-        return Some(format!("it is in region \"{}\"", server.region));
-    }
-    if facts.managed.is_blacklisted(&server.id, facts.wall_now_ms) {
-        return Some(match facts.managed.servers.get(&server.id) {
-            Some(entry) if !entry.reason.is_empty() => format!("blacklisted: {}", entry.reason),
-            _ => "blacklisted".to_owned(),
-        });
+    if let Some(obstacle) = facts
+        .managed
+        .server_obstacle(server, placement.region, facts.wall_now_ms)
+    {
+        return Some(obstacle.to_string());
     }
 
     let node = placement.node?;
-    if node.server.as_ref() == Some(&server.id) {
-        return Some("the node is already on this server".to_owned());
+    let node_at = |address: &NodeAddress| placement.pool.nodes.iter().find(|other| other.address == *address);
+    if let Some(obstacle) = facts.managed.move_obstacle(server, node, placement.by, &node_at) {
+        return Some(obstacle.to_string());
     }
     if was_left_with_same_load(server, node, placement.reason, facts) {
         return Some("the node left it within the last day because of its load, which came along".to_owned());
     }
-
-    if *placement.by == FailoverDriver::Static {
-        return find_address_conflict(server, node, placement.pool, facts);
-    }
     None
-}
-
-/// Returns an explanation if a node of `pool` already has the address that `node` would get on `server`.
-fn find_address_conflict(server: &Server, node: &Node, pool: &Pool, facts: &Facts<'_>) -> Option<String> {
-    let address = address_on_server(&server.address, node, facts);
-    if address == node.address {
-        return Some("the node already has the address of this server".to_owned());
-    }
-    let mut neighbors = pool.nodes.iter().filter(|neighbor| neighbor.id != node.id);
-    let neighbor = neighbors.find(|neighbor| neighbor.address == address)?;
-    Some(format!("node \"{}\" already uses {address}", neighbor.id))
 }
 
 /// Returns whether the node left this server within the last day because of its load, and has brought the load along to
@@ -174,18 +157,6 @@ fn was_left_with_same_load(server: &Server, node: &Node, reason: &PlanReason, fa
             && facts.wall_now_ms.abs_diff(attempt.ended_ms) < DAY_MS
     };
     load_came_along && moves.clone().any(left_server_under_load)
-}
-
-/// Returns the address of a node that is moved by the catalog alone: the host of the server, with the port of the
-/// server or else the one that users wrote for the node. The node may have another port now, from an earlier server.
-pub(super) fn address_on_server(server: &ServerAddress, node: &Node, facts: &Facts<'_>) -> NodeAddress {
-    let moved = facts
-        .managed
-        .nodes
-        .get(&node.id)
-        .and_then(|managed| managed.moved.as_ref());
-    let written = moved.and_then(|moved| moved.from_address.parse::<NodeAddress>().ok());
-    server.node_address(written.as_ref().unwrap_or(&node.address))
 }
 
 /// Returns the number of nodes on each server that has any.

@@ -140,7 +140,7 @@ const ROWS: [MoveTrigger; 5] = [
         may_follow_node: false,
     },
     MoveTrigger {
-        name: "endpoints_unreachable",
+        name: Plan::ENDPOINTS_UNREACHABLE,
         sees: |node, _| match node.reaches_endpoints {
             Some(false) => TriggerState::Holds("no speed test endpoint is reachable through the node".to_owned()),
             Some(true) => TriggerState::No,

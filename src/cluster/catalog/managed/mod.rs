@@ -6,8 +6,10 @@ mod alert_changes;
 mod container;
 mod drill;
 mod earlier_plans;
+mod evacuation;
 mod node;
 mod node_changes;
+mod placement;
 mod plan;
 mod plan_changes;
 mod region_changes;
@@ -26,7 +28,9 @@ pub use alert::{AlertChange, ManagedAlert, ManagedAlerts};
 pub use container::NodeContainer;
 pub use drill::{DrillChange, DrillEnd, ManagedDrill};
 pub use earlier_plans::{EarlierPlans, FailedMove, ScalingResults, ServerFailures};
+pub use evacuation::Evacuation;
 pub use node::{ContainerAddressChange, ManagedNode, NodeLoad, NodeMove, StartedNode};
+pub use placement::PlacementObstacle;
 pub use plan::{Plan, PlanAttempt, PlanChange, ServerSnapshot};
 pub use server::ManagedServer;
 pub use shift::{ManagedShift, ShiftChange};
@@ -74,6 +78,9 @@ pub struct ManagedState {
     /// Results of the plans before them.
     #[serde(default, skip_serializing_if = "EarlierPlans::is_empty")]
     pub earlier: EarlierPlans,
+    /// Moves of failed nodes whose old servers are not known to work again, the newest last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub evacuations: Vec<Evacuation>,
     /// Alerts that are active, or whose end is not yet known to every receiver.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub alerts: ManagedAlerts,

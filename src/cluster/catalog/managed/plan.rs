@@ -205,6 +205,8 @@ impl Plan {
     pub const REMEDY: &'static str = "remedy";
     /// The [`Self::trigger`] of plans that were made because the node is down.
     pub const VERDICT_DOWN: &'static str = "verdict_down";
+    /// The [`Self::trigger`] of plans that were made because a speed test reached no endpoint through the node.
+    pub const ENDPOINTS_UNREACHABLE: &'static str = "endpoints_unreachable";
 
     /// Returns true if the plan is running, so that no other plan can begin in its region.
     pub fn is_under_way(&self) -> bool {

@@ -225,6 +225,10 @@ impl ManagedState {
             _ => {}
         }
 
+        if outcome == PlanOutcome::Done && plan.is_evacuation() {
+            self.record_evacuation(id, &plan, write.at_ms);
+        }
+
         // A finished attempt keeps only the IDs of its servers, without their snapshots.
         let plan = Plan {
             from_server: None,

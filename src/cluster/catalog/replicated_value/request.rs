@@ -64,6 +64,7 @@ impl CatalogBody {
                 }
             }
             CatalogChange::TargetElectors(target) => managed.target_electors.clone_from(target),
+            CatalogChange::EndEvacuation(plan) => managed.evacuations.retain(|moved| moved.plan != *plan),
             CatalogChange::Electors { .. }
             | CatalogChange::Shift(_)
             | CatalogChange::Drill(_)

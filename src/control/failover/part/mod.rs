@@ -372,18 +372,17 @@ fn is_traffic_returning(applied: &AppliedCatalog) -> bool {
 }
 
 /// Returns whether the catalog has anything that a leader must watch: pools with failover or scaling, several
-/// regions, a drill, or plans and shifts in progress.
+/// regions, a drill, servers that are down, or plans and shifts in progress.
 fn needs_leader(applied: &AppliedCatalog) -> bool {
     let catalog = &applied.catalog;
     let mut regions = catalog.nodes().map(|(_, node)| &node.region);
     let first = regions.next();
-    applied
-        .managed()
-        .is_some_and(|managed| !managed.plans.is_empty() || !managed.shifts.is_empty())
-        || catalog
-            .pools()
-            .iter()
-            .any(|pool| pool.failover.is_some() || pool.scaling.is_some())
+    applied.managed().is_some_and(|managed| {
+        !managed.plans.is_empty() || !managed.shifts.is_empty() || !managed.evacuations.is_empty()
+    }) || catalog
+        .pools()
+        .iter()
+        .any(|pool| pool.failover.is_some() || pool.scaling.is_some())
         || catalog.regions().iter().any(|region| region.drill.is_some())
         || regions.any(|region| Some(region) != first)
 }

@@ -52,7 +52,7 @@ pub(super) struct Hand {
 pub(super) struct World {
     pub(super) body: CatalogBody,
     /// The catalog that `body` describes.
-    catalog: Rc<Catalog>,
+    pub(super) catalog: Rc<Catalog>,
     pub(super) revision: u64,
     pub(super) term: u64,
     /// True if the leader can write no plans, because the leadership is changing.
@@ -110,6 +110,8 @@ pub(super) struct World {
     /// The output at which the leader fails: before it (`false`), or after it and before its result arrives (`true`).
     pub(super) dies: Option<(u32, bool)>,
     pub(super) deaths: u32,
+    /// The number of probes of servers that count as down.
+    pub(super) recovery_probes: u32,
 }
 
 impl World {
@@ -154,6 +156,7 @@ impl World {
             performed: 0,
             dies: None,
             deaths: 0,
+            recovery_probes: 0,
         }
     }
 
@@ -364,14 +367,20 @@ impl World {
 
     fn perform_output(&mut self, output: Output, term: u64) -> Option<Input> {
         match output {
-            Output::Probe(probe) => {
-                let addresses: Vec<String> = match &probe.by {
-                    ProbeMethod::Check(addresses) => addresses.iter().map(ToString::to_string).collect(),
-                    ProbeMethod::Driver { effects, .. } => effects
-                        .iter()
-                        .map(|effect| effect.to.as_ref().expect("a server").address.clone())
-                        .collect(),
-                };
+            Output::ProbeRecovery { plan_id, probe } => {
+                self.recovery_probes += 1;
+                if self.dead.contains(&probed_addresses(&probe.by)[0]) {
+                    return None;
+                }
+                self.perform_output(Output::Write(FailoverWrite::EndEvacuation(plan_id)), term)
+            }
+            Output::Write(FailoverWrite::EndEvacuation(plan_id)) => {
+                self.write(CatalogChange::EndEvacuation(plan_id))
+                    .expect("the recovery is written");
+                None
+            }
+            Output::Probe { preparation, probe } => {
+                let addresses = probed_addresses(&probe.by);
                 let probed = probe
                     .servers
                     .iter()
@@ -398,7 +407,7 @@ impl World {
                 };
                 self.hand.is_silent |= silent.is_some();
                 Some(Input::Probed {
-                    preparation: probe.preparation,
+                    preparation,
                     found: silent.map_or(Ok(found), Err),
                 })
             }
@@ -626,6 +635,16 @@ impl World {
             _ => None,
         });
         refused.collect()
+    }
+}
+
+fn probed_addresses(method: &ProbeMethod) -> Vec<String> {
+    match method {
+        ProbeMethod::Check(addresses) => addresses.iter().map(ToString::to_string).collect(),
+        ProbeMethod::Driver { effects, .. } => effects
+            .iter()
+            .map(|effect| effect.to.as_ref().expect("a server").address.clone())
+            .collect(),
     }
 }
 
