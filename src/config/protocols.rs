@@ -18,12 +18,13 @@ const GRPC: &str = "gRPC";
 const POSTGRES: &str = "PostgreSQL";
 
 /// The keys of a pool that concern only HTTP requests.
-const HTTP_KEYS: [&str; 9] = [
+const HTTP_KEYS: [&str; 10] = [
     "idle_connections",
     "host",
     "response_timeout",
     "avoid_silent_nodes",
     "avoid_failing_nodes",
+    "avoid_failing_regions",
     "accept_invalid_responses",
     "http2",
     "max_body",

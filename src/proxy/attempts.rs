@@ -54,6 +54,14 @@ pub(crate) enum RetryDecision {
 }
 
 impl Attempts {
+    /// Creates the attempts of a connection of a TCP listener or a forward proxy.
+    pub(crate) fn for_relay() -> Self {
+        Self {
+            nodes: AttemptedNodes::for_relay(),
+            ..Self::default()
+        }
+    }
+
     /// Returns the nodes at which the request or connection was tried.
     pub(crate) fn nodes(&self) -> &AttemptedNodes {
         &self.nodes

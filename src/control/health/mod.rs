@@ -10,13 +10,14 @@
 //! with the resources in `node_checker.rs`. `manual.rs` runs the checks that operators request, independently of all
 //! that.
 //!
-//! Three children watch the view: `outliers.rs` for nodes that fail requests, `dead_nodes.rs` for machines that are
-//! gone, and `role_changes.rs` for new PostgreSQL primaries.
+//! Three children watch the view: `outliers.rs` with `failing_regions.rs` for nodes and regions that fail requests,
+//! `dead_nodes.rs` for machines that are gone, and `role_changes.rs` for new PostgreSQL primaries.
 
 mod aggregate;
 mod check_addresses;
 mod dead_nodes;
 mod dns;
+mod failing_regions;
 mod far_regions;
 mod hints;
 mod machines;

@@ -7,12 +7,14 @@ use std::time::{Duration, Instant};
 
 use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::supervise::ChildSpec;
-use evenkeel_core::balance::{NodeStats, OutlierDetector};
+use evenkeel_core::balance::{NodeStats, OutlierDetector, RegionFailureDetector};
 use evenkeel_core::model::{NodeKey, Pool, PoolName};
 use evenkeel_core::sys;
 use evenkeel_core::view::{self, NodeView, PoolView, ViewCell};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
+
+use super::failing_regions::update_failing_regions;
 
 /// Interval at which the request counters of the nodes in each pool are compared.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -32,6 +34,20 @@ struct SeenTraffic {
     quiet_checks: u32,
 }
 
+/// The detectors that judge the requests of one pool.
+#[derive(Default)]
+struct PoolDetectors {
+    /// `None` if the pool does not avoid failing nodes.
+    nodes: Option<OutlierDetector>,
+    regions: RegionFailureDetector,
+}
+
+impl PoolDetectors {
+    fn is_at_rest(&self) -> bool {
+        self.nodes.as_ref().is_none_or(OutlierDetector::is_at_rest) && self.regions.is_at_rest()
+    }
+}
+
 /// Returns the child that finds nodes which perform worse than the others in their pool.
 pub fn outliers_child(context: &PeerContext) -> ChildSpec {
     ChildSpec::task("outliers", context.clone(), |context| {
@@ -41,7 +57,7 @@ pub fn outliers_child(context: &PeerContext) -> ChildSpec {
 
 /// Updates the hanging and the excluded nodes of each pool regularly, for as long as the peer runs.
 async fn watch_for_outliers(view: ViewCell, view_events: mpsc::Sender<view::Event>) {
-    let mut detectors: HashMap<PoolName, OutlierDetector> = HashMap::new();
+    let mut detectors: HashMap<PoolName, PoolDetectors> = HashMap::new();
     let mut hanging: HashSet<NodeKey> = HashSet::new();
     let mut traffic: HashMap<PoolName, SeenTraffic> = HashMap::new();
     loop {
@@ -121,17 +137,16 @@ fn update_hanging_nodes(pool: &PoolView, hanging: &mut HashSet<NodeKey>, now: In
     pool.live.set_has_hanging_nodes(has_hanging_nodes);
 }
 
-/// Excludes failing nodes of a pool from load balancing, or includes them again. Returns an event for each node whose
-/// share of the requests changes.
+/// Excludes failing nodes and regions of a pool from load balancing, or includes them again. Returns an event for each
+/// node whose share of the requests changes.
 fn update_excluded_nodes(
     pool: &PoolView,
     view: &view::View,
-    detectors: &mut HashMap<PoolName, OutlierDetector>,
+    detectors: &mut HashMap<PoolName, PoolDetectors>,
 ) -> Vec<view::Event> {
-    let name = &pool.settings().name;
+    let detectors = detectors.entry(pool.settings().name.clone()).or_default();
     if !pool.settings().avoid_failing_nodes {
-        detectors.remove(name);
-        return include_all_nodes(pool);
+        detectors.nodes = None;
     }
 
     let finished_requests = pool
@@ -140,20 +155,25 @@ fn update_excluded_nodes(
         .map(|node| node.live.counts.finished_and_failed_requests())
         .map(|(finished, _failed)| finished)
         .sum();
-    if detectors
-        .get(name)
-        .is_some_and(|detector| detector.needs_no_update(finished_requests))
-    {
+    let are_nodes_unchanged = detectors
+        .nodes
+        .as_ref()
+        .is_some_and(|nodes| nodes.needs_no_update(finished_requests));
+    if are_nodes_unchanged && detectors.regions.is_at_rest() {
         return Vec::new();
     }
 
-    let stats = collect_node_stats(pool, view);
+    let mut stats = collect_node_stats(pool, view);
     let now = sys::now();
-    let decisions = detectors
-        .entry(name.clone())
-        .or_default()
-        .update(&stats, is_busy(pool), now);
+    update_failing_regions(pool, &mut detectors.regions, &mut stats, now);
+    if !pool.settings().avoid_failing_nodes {
+        return include_all_nodes(pool);
+    }
 
+    let decisions = detectors
+        .nodes
+        .get_or_insert_default()
+        .update(&stats, is_busy(pool), now);
     let mut share_changes = Vec::new();
     for (node, decision) in pool.instances.iter().zip(decisions) {
         apply_exclusion(pool, node, decision.excluded_until, now);
@@ -213,7 +233,7 @@ fn collect_node_stats<'v>(pool: &'v PoolView, view: &'v view::View) -> Vec<NodeS
         let (finished, failed) = node.live.counts.finished_and_failed_requests();
         NodeStats {
             node: node.key,
-            region: view.region_of(node.settings()),
+            region: view.region_for_picks(node),
             finished,
             failed,
             response_time: node.live.response_time(),

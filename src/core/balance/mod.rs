@@ -3,6 +3,7 @@
 
 mod cache_padded;
 mod excess;
+mod failing_regions;
 mod hang;
 pub mod hash;
 mod least_cost;
@@ -24,6 +25,7 @@ pub use maglev::MaglevTable;
 
 pub use cache_padded::CachePadded;
 pub use excess::{excess_connections, own_share_of_excess};
+pub use failing_regions::{Detour, PoolFailures, RegionFailureDetector};
 pub use hang::HangEvidence;
 pub use node_activity::NodeActivity;
 pub use node_counts::NodeCounts;

@@ -91,13 +91,15 @@ impl NodeCounts {
     /// Returns the number of finished HTTP requests, and how many of them failed. Connections that could not be opened
     /// do not count, because health checks detect them.
     pub fn finished_and_failed_requests(&self) -> (u64, u64) {
-        let [.., failed_answers] = &self.answers;
+        // Each counter is read once, so that a response that arrives meanwhile cannot change sides.
+        let [_, answers @ ..] = self.answers.each_ref().map(|count| count.load(Relaxed));
+        let [.., failed_answers] = answers;
         // This includes timeouts, except those of requests that another node took over.
         let broken = self.exchange_failures.load(Relaxed);
-        let answered: u64 = self.answers[1..].iter().map(|count| count.load(Relaxed)).sum();
+        let answered: u64 = answers.iter().sum();
         let unsupported = self.unsupported.load(Relaxed);
         let finished = (answered + broken).saturating_sub(self.incomplete.load(Relaxed));
-        let failed = failed_answers.load(Relaxed).saturating_sub(unsupported) + broken;
+        let failed = failed_answers.saturating_sub(unsupported) + broken;
         (finished, failed)
     }
 

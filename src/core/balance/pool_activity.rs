@@ -4,10 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 
+use arc_swap::ArcSwapOption;
+
 use super::cache_padded::CachePadded;
+use super::failing_regions::PoolFailures;
 use super::node_activity::NodeActivity;
 use super::queue::RequestQueue;
 use super::response_times::ResponseTimeHistogram;
+use crate::model::RegionName;
 
 /// Change of [`InFlightCounts::here`] when a slot is taken.
 const SLOT_TAKEN: u64 = (1 << 32) + 1;
@@ -20,6 +24,8 @@ pub struct PoolActivity {
     in_flight: CachePadded<InFlightCounts>,
     /// Retries in flight.
     retrying: AtomicU32,
+    /// The failures that requests have shown; `None` if there are none.
+    failures: ArcSwapOption<PoolFailures>,
     /// Requests that wait for a slot because every node is full.
     pub queue: RequestQueue,
     /// Connections that wait for a node that accepts writes.
@@ -60,6 +66,8 @@ struct InFlightCounts {
     elsewhere: AtomicU32,
     /// True if a node hangs. Every request reads it, and this cache line too.
     has_hanging_nodes: AtomicBool,
+    /// True if a region has a detour. Every request reads it too.
+    has_detours: AtomicBool,
 }
 
 impl PoolActivity {
@@ -97,6 +105,34 @@ impl PoolActivity {
     pub fn set_has_hanging_nodes(&self, has_hanging_nodes: bool) {
         if self.has_hanging_nodes() != has_hanging_nodes {
             self.in_flight.has_hanging_nodes.store(has_hanging_nodes, Relaxed);
+        }
+    }
+
+    /// Returns true if [`Self::failures`] has a detour, at the cost of one load.
+    pub fn has_detours(&self) -> bool {
+        self.in_flight.has_detours.load(Relaxed)
+    }
+
+    /// Returns the failures that the requests of this peer have shown; `None` if there are none.
+    pub fn failures(&self) -> Option<Arc<PoolFailures>> {
+        self.failures.load_full()
+    }
+
+    /// Returns true if a region has lost its requests because it fails them.
+    pub fn is_region_moved(&self, region: &RegionName) -> bool {
+        self.has_detours()
+            && self
+                .failures()
+                .is_some_and(|failures| failures.moved_regions().any(|moved| moved == region))
+    }
+
+    /// Publishes the latest decisions about failing regions.
+    pub fn set_failures(&self, failures: PoolFailures) {
+        let has_detours = !failures.detours.is_empty();
+        let has_failures = has_detours || failures.are_all_failing;
+        if has_failures || self.failures().is_some() {
+            self.failures.store(has_failures.then(|| Arc::new(failures)));
+            self.in_flight.has_detours.store(has_detours, Relaxed);
         }
     }
 

@@ -137,6 +137,11 @@ section! {
         /// timeouts, broken connections) or is far slower, and none for 30 s or longer to a node that fails most of
         /// them. See docs/manual/nodes.md.
         avoid_failing_nodes: bool = Bool.default(true),
+        /// Moves the requests of a region to other regions while its nodes fail nearly all of them, and samples of the
+        /// same requests succeed elsewhere. See docs/reference/regions.md.
+        avoid_failing_regions: bool = Bool
+            .derived_default(avoid_failing_nodes != Some(false), "the value of `avoid_failing_nodes`")
+            .since(CatalogLevel::V0_3),
         /// Sends requests and HTTP checks to the nodes over HTTP/2, as gRPC servers need it: negotiated by ALPN over
         /// TLS, otherwise in clear text. Requests share connections. WebSockets always use HTTP/1.1.
         http2: bool = Bool.default(false),

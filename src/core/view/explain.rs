@@ -164,6 +164,11 @@ impl View {
             candidates.extend(pool.region_order(self.regions(), request));
         }
 
+        // A region that has lost its requests gets only those that have no other choice.
+        if !is_strict || candidates.iter().any(|name| !pool.live.is_region_moved(name)) {
+            candidates.retain(|name| !pool.live.is_region_moved(name));
+        }
+
         let mut order = Vec::new();
         for name in candidates {
             if !order.contains(&name) {
@@ -232,6 +237,9 @@ impl View {
         let Some((pool, _)) = self.node_by_key(node.key) else {
             return reasons;
         };
+        if pool.live.is_region_moved(self.region_for_picks(node)) {
+            reasons.push("region_failing");
+        }
         let is_avoided = |instance: &NodeView| {
             instance.state.verdict == Verdict::Down || instance.is_out_of_reach() || instance.live.is_avoided()
         };

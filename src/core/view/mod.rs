@@ -19,6 +19,7 @@ mod assessment;
 mod builder;
 mod cell;
 mod change_log;
+mod detours;
 mod event;
 mod explain;
 mod instances;

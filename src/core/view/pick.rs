@@ -9,12 +9,13 @@ use std::time::Instant;
 
 use serde::{Deserialize, Serialize};
 
+use super::detours::AvoidedRegions;
 use super::node_view::NodeView;
 use super::region_strategy::RegionChooser;
 use super::regions::Regions;
 use super::snapshot::{PoolView, View};
 use super::tiers::{RegionTiers, Tier, Tiers, id_hash};
-use crate::balance::{NodeActivity, PickError, hash};
+use crate::balance::{NodeActivity, NodeCounts, PickError, hash};
 use crate::model::{
     AdminState, ListenerRole, NodeId, NodeKey, PanicMode, PoolName, RegionChoice, RegionName, RegionStrategy, Strategy,
 };
@@ -123,6 +124,10 @@ pub struct AttemptedNodes {
     count: usize,
     /// Keys that do not fit into `keys`, and those of excluded nodes.
     more: BTreeSet<u64>,
+    /// Regions whose nodes are all excluded, during the pick for a detour.
+    pub(super) avoided_regions: Option<Box<AvoidedRegions>>,
+    /// True for traffic that stays in a region which fails its requests.
+    pub(super) ignores_detours: bool,
 }
 
 /// Reason why no node was picked for a request.
@@ -147,6 +152,8 @@ pub struct PickedNode {
     /// Strategy that picked the node; `None` if something else decided, such as session affinity.
     strategy: Option<Strategy>,
     permit: Permit,
+    /// The side of a detour for which the request counts too.
+    pub(super) detour_counts: Option<Arc<NodeCounts>>,
 }
 
 /// The state of the permit of a picked node.
@@ -164,6 +171,7 @@ impl PickedNode {
             index,
             strategy: None,
             permit: Permit::Request,
+            detour_counts: None,
         }
     }
 
@@ -238,11 +246,40 @@ impl PickedNode {
 
     /// Counts a request or connection that is sent to the picked node.
     pub fn count_request(&self) {
-        let counts = &self.node().live.counts;
-        counts.requests.fetch_add(1, Relaxed);
+        self.count(|counts| {
+            counts.requests.fetch_add(1, Relaxed);
+        });
         if self.strategy == Some(Strategy::RoundRobin) {
-            counts.turns.fetch_add(1, Relaxed);
+            self.node().live.counts.turns.fetch_add(1, Relaxed);
         }
+    }
+
+    /// Counts that the request has failed after it was sent.
+    pub fn count_exchange_failure(&self) {
+        self.count(|counts| {
+            counts.exchange_failures.fetch_add(1, Relaxed);
+        });
+    }
+
+    /// Counts that the response with this status has not arrived completely.
+    pub fn count_incomplete_response(&self, status: u16) {
+        self.count(|counts| counts.count_incomplete_response(status));
+    }
+
+    /// Calls `update` with all totals to which the outcome of the request belongs: those of its node and of its detour.
+    #[inline]
+    pub fn count(&self, update: impl Fn(&NodeCounts)) {
+        update(&self.node().live.counts);
+        if let Some(counts) = &self.detour_counts {
+            update(counts);
+        }
+    }
+
+    /// Releases this node for another one of the same region, which takes its place in a detour.
+    #[must_use]
+    pub fn replace_with(mut self, mut other: Self) -> Self {
+        other.detour_counts = self.detour_counts.take();
+        other
     }
 }
 
@@ -253,6 +290,15 @@ impl Drop for PickedNode {
 }
 
 impl AttemptedNodes {
+    /// Creates the empty list for a connection of a TCP listener or a forward proxy. Failed HTTP requests say nothing
+    /// about such a connection, so it follows no detour.
+    pub fn for_relay() -> Self {
+        Self {
+            ignores_detours: true,
+            ..Self::default()
+        }
+    }
+
     /// Records that the request was sent to this node.
     pub fn add(&mut self, picked: &PickedNode) {
         let key = picked.node().instance_hash();
@@ -280,7 +326,12 @@ impl AttemptedNodes {
     }
 
     pub(super) fn contains(&self, key: u64) -> bool {
-        self.keys[..self.count].contains(&key) || self.more.contains(&key)
+        self.keys[..self.count].contains(&key)
+            || self.more.contains(&key)
+            || self
+                .avoided_regions
+                .as_ref()
+                .is_some_and(|regions| regions.contains_node(key))
     }
 }
 
@@ -324,14 +375,19 @@ impl View {
         };
 
         // While traffic is shifted away from some regions, `away` is the pool without the nodes of those regions.
-        match (picked, &pool.away) {
+        let picked = match (picked, &pool.away) {
             (Ok(picked), Some(unshifted)) => Ok(self.redirect_if_shifted(picked, unshifted, request, attempted, rng)),
             (Err(UnavailableError::Full), Some(unshifted)) => {
                 let elsewhere = self.redirect_from_full_node(pool, unshifted, request, attempted, rng);
                 elsewhere.ok_or(UnavailableError::Full)
             }
             (picked, _) => picked,
+        }?;
+
+        if pool.live.has_detours() {
+            return Ok(self.follow_detour(picked, pool, request, attempted, rng));
         }
+        Ok(picked)
     }
 
     /// Returns the position of a node in `pool`; `None` if the node is unknown or belongs to another pool.

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::node_view::{LocalStatus, NodeView};
 use super::pick::{Affinity, AttemptedNodes, PickRequest, PickedNode};
 use super::snapshot::{PoolView, View};
-use crate::model::{RegionChoice, RetainedShare, Shift};
+use crate::model::{RegionChoice, RegionName, RetainedShare, Shift};
 use crate::sys::Rng;
 
 impl View {
@@ -84,15 +84,25 @@ impl View {
             regions: choice.as_ref().or(request.regions),
             ..*request
         };
+        self.pick_as_guest(&shift.region, unshifted, &request, attempted, rng)
+    }
 
-        // A session by hash gets the same node each time while the shift lasts.
+    /// Picks a node for a request that leaves the region `home`, which `pool` or `attempted` must rule out.
+    pub(super) fn pick_as_guest(
+        &self,
+        home: &RegionName,
+        pool: &Arc<PoolView>,
+        request: &PickRequest<'_>,
+        attempted: &AttemptedNodes,
+        rng: &mut Rng,
+    ) -> Option<PickedNode> {
+        // A session by hash gets the same node each time.
         if let Affinity::Key(hash) = request.ask.stick
-            && let Some(settled) =
-                unshifted.pick_by_session_hash(hash, &self.regions, &request, attempted, Some(&shift.region))
+            && let Some(settled) = pool.pick_by_session_hash(hash, &self.regions, request, attempted, Some(home))
         {
             return settled.ok();
         }
-        unshifted.pick_by_region(&self.regions, &request, attempted, rng).ok()
+        pool.pick_by_region(&self.regions, request, attempted, rng).ok()
     }
 
     /// Returns whether all traffic is shifted away from the region of a node, so that its sessions move to other
@@ -104,9 +114,9 @@ impl View {
     }
 }
 
-/// Returns whether a request leaves a shifted region for this node. The verdict of the cluster does not tell whether
+/// Returns whether a request leaves its region for this node. The verdict of the cluster does not tell whether
 /// this peer can reach the node. So after a failed attempt, a request leaves only for one that it has reached before.
-fn is_worth_leaving_for(node: &NodeView, attempted: &AttemptedNodes) -> bool {
+pub(super) fn is_worth_leaving_for(node: &NodeView, attempted: &AttemptedNodes) -> bool {
     let has_responded = || node.live.last_response().is_some() || node.live.counts.bytes_received.load(Relaxed) > 0;
     let was_reached = || node.observation.reached_before || has_responded();
     node.is_usable() && node.local() == LocalStatus::Admitted && (attempted.is_empty() || was_reached())
@@ -143,9 +153,7 @@ mod tests {
     use std::net::{IpAddr, Ipv4Addr};
 
     use super::*;
-    use crate::model::{
-        Catalog, Check, Health, Member, Members, Node, NodeKey, Observation, Pool, RegionName, RegionStrategy,
-    };
+    use crate::model::{Catalog, Check, Health, Member, Members, Node, NodeKey, Observation, Pool, RegionStrategy};
     use crate::sys;
     use crate::view::{Event, PickContext, ViewChanges, first_view};
 

@@ -18,7 +18,6 @@ use tokio::time::sleep;
 use super::{CallError, NodeStream, ProgramCaller};
 use crate::attempts::is_healthy;
 use crate::http::exchange::count_response;
-use crate::listener_counters::increment;
 use crate::pick::{NoNodeError, pick_next_now, pick_or_queue};
 use crate::pick_source::PickSource;
 
@@ -159,7 +158,10 @@ impl CallTarget {
             node: Some(PreferredNode { id, strict: true }),
             ..*request
         };
-        pick_next_now(&*self.caller, &preferred, tried).unwrap_or(picked)
+        match pick_next_now(&*self.caller, &preferred, tried) {
+            Ok(session_node) => picked.replace_with(session_node),
+            Err(_) => picked,
+        }
     }
 }
 
@@ -240,7 +242,7 @@ impl Node {
     /// Reports that the node has failed. Picks avoid it until it passes a health check, which this peer and those that
     /// observe the node run at once. A node that fails much more often than the others is excluded for longer.
     pub fn failed(&self) {
-        increment(&self.picked.node().live.counts.exchange_failures);
+        self.picked.count_exchange_failure();
         self.caller.report_failed_node(self.picked.node());
     }
 }

@@ -78,7 +78,7 @@ impl Body for PoolResponseBody {
                 let carrier = connection.setup.carrier.as_ref();
                 let is_fault_of_node = carrier.is_none_or(|carrier| carrier.error().is_none());
                 if is_fault_of_node {
-                    picked.node().live.counts.count_incomplete_response(this.status);
+                    picked.count_incomplete_response(this.status);
                 }
 
                 let error = CallError::from_hyper(&picked.node().settings().id, &error);

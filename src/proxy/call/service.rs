@@ -352,7 +352,7 @@ impl PendingCall<'_> {
         if failure.is_node_failure(&self.method, self.body.is_replayable(), idle_time) {
             let caller = &self.service.target.caller;
             let node = picked.node();
-            increment(&node.live.counts.exchange_failures);
+            picked.count_exchange_failure();
             // The request may be the cause, so a health check decides.
             let _ = caller.suspects.try_send(TrafficFailure::Soft(node.key));
         }

@@ -72,7 +72,7 @@ impl ExitSearch<'_> {
         mut pick_request: PickRequest<'_>,
         has_fallback: bool,
     ) -> Result<Outbound, ProxyError> {
-        let mut attempts = Attempts::default();
+        let mut attempts = Attempts::for_relay();
         let mut last_error: Option<ProxyError> = None;
 
         loop {

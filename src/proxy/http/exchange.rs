@@ -139,10 +139,11 @@ impl Replay {
 
 /// Counts a response by its status class, and status 501 separately.
 pub(crate) fn count_response(status: u16, picked: &PickedNode) {
-    let counts = &picked.node().live.counts;
     let class = usize::from(status / 100).clamp(1, 5) - 1;
-    increment(&counts.answers[class]);
-    if status == 501 {
-        increment(&counts.unsupported);
-    }
+    picked.count(|counts| {
+        increment(&counts.answers[class]);
+        if status == 501 {
+            increment(&counts.unsupported);
+        }
+    });
 }

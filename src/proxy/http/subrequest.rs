@@ -167,7 +167,7 @@ fn record_failure(
 ) {
     let is_replayable = true;
     if failure.is_node_failure(&message.request.method, is_replayable, connection.idle_time) {
-        increment(&picked.node().live.counts.exchange_failures);
+        picked.count_exchange_failure();
     }
     if failure == AttemptError::Broken && !connection.has_received {
         worker.request_health_check(picked.node());

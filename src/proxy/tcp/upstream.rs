@@ -111,7 +111,7 @@ async fn connect_to_pool(
     mode: ConnectMode,
     client: &mut WaitingClient<'_>,
 ) -> Result<ReachedNode, ExchangeEnd> {
-    let mut attempts = Attempts::default();
+    let mut attempts = Attempts::for_relay();
     let mut last_failure = None;
 
     loop {

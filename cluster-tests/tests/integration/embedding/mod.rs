@@ -3,6 +3,7 @@
 
 mod calls;
 mod debug_output;
+mod failing_regions;
 mod joining;
 mod services;
 

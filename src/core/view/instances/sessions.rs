@@ -77,7 +77,10 @@ impl View {
             .node_by_key(session_node)
             .filter(|(its_pool, _)| its_pool.settings().name == *pool);
         node.is_some_and(|(its_pool, node)| {
-            !node.is_group() && node.keeps_sessions() && !self.is_fully_shifted(its_pool, node)
+            !node.is_group()
+                && node.keeps_sessions()
+                && !self.is_fully_shifted(its_pool, node)
+                && !its_pool.live.is_region_moved(self.region_for_picks(node))
         })
     }
 }

@@ -167,8 +167,9 @@ fn report_cut_response(connection: &ClientConnection<'_>, upstream: &ResponseSou
     // The node is not to blame if a peer in between has lost the connection.
     let carry_error = node_connection.and_then(|node| node.setup.carry_error());
     if carry_error.is_none() {
-        let counts = &upstream.picked.node().live.counts;
-        counts.count_incomplete_response(connection.exchange.response.status);
+        upstream
+            .picked
+            .count_incomplete_response(connection.exchange.response.status);
         if let Some(cause) = cause {
             log_rejected_response(&upstream.picked, cause);
         }
@@ -183,9 +184,8 @@ fn report_idle_response(connection: &mut ClientConnection<'_>, upstream: &Respon
 
     // A response without a length may be a stream that has nothing to send.
     if matches!(exchange.response.length, Length::Counted(_)) && exchange.is_waiting_for_node(upstream.upload_broken) {
-        let counts = &upstream.picked.node().live.counts;
-        increment(&counts.timeouts);
-        counts.count_incomplete_response(exchange.response.status);
+        increment(&upstream.picked.node().live.counts.timeouts);
+        upstream.picked.count_incomplete_response(exchange.response.status);
         let cause = "the node stopped in the middle of its response";
         record_failed_body(context, exchange, &upstream.picked, status, cause);
     }

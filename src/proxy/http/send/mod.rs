@@ -372,7 +372,7 @@ impl RequestSender<'_, '_> {
             && self.upstream.connection.setup.carrier.is_none()
             && SilenceMonitor::is_hanging(live, sent, now)
         {
-            increment(&live.counts.exchange_failures);
+            self.upstream.picked.count_exchange_failure();
         }
     }
 

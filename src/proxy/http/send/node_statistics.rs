@@ -67,7 +67,7 @@ impl RequestSender<'_, '_> {
                 }
             }
             (SendResult::Failed(failure, _), _) if self.is_node_failure(*failure) => {
-                increment(&node.live.counts.exchange_failures);
+                self.upstream.picked.count_exchange_failure();
                 // A connection that breaks after it was established is no proof of a failure. Otherwise a single bad
                 // request could take every node out of service. A health check decides.
                 if *failure == AttemptError::Broken && !self.upstream.connection.has_received {
