@@ -16,6 +16,8 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use crate::raw::TlsClient;
 
+const DAY: Duration = Duration::from_secs(24 * 3_600);
+
 /// Creates a self-signed certificate for this key, as PEM. It is marked as an authority, as by `openssl req -x509`.
 pub fn self_signed(names: &[&str], key: &KeyPair) -> String {
     let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
@@ -92,14 +94,20 @@ impl Authority {
 
     /// Issues a certificate as public authorities do, for some days from yesterday on. Returns it with its key as PEM.
     pub fn issue_for_days(&self, names: &[&str], days: u32) -> String {
+        self.issue_since_yesterday(names, DAY * days)
+    }
+
+    /// Issues a certificate that expires after this time. Returns it with its key as PEM.
+    pub fn issue_expiring_in(&self, names: &[&str], time_left: Duration) -> String {
+        self.issue_since_yesterday(names, DAY + time_left)
+    }
+
+    fn issue_since_yesterday(&self, names: &[&str], lifetime: Duration) -> String {
         let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
         let mut parameters = CertificateParams::new(names).expect("the names are valid host names");
-        let (day, key) = (
-            Duration::from_secs(24 * 3_600),
-            KeyPair::generate().expect("can generate a key"),
-        );
-        parameters.not_before = (sys::wall_now() - day).into();
-        parameters.not_after = parameters.not_before + day * days;
+        let key = KeyPair::generate().expect("can generate a key");
+        parameters.not_before = (sys::wall_now() - DAY).into();
+        parameters.not_after = parameters.not_before + lifetime;
         parameters.use_authority_key_identifier_extension = true;
         parameters
             .signed_by(&key, &self.issuer)

@@ -8,6 +8,7 @@ mod flags;
 mod joined_cluster;
 mod json_output;
 mod metrics;
+mod mixed_outages;
 mod mixed_shared_state;
 mod mixed_versions;
 mod openapi;

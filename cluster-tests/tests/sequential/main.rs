@@ -47,6 +47,7 @@ mod many_nodes;
 mod missing_parts;
 mod node_death;
 mod nothing_lost;
+mod outages;
 mod parts;
 mod postgres_roles;
 mod private_regions;

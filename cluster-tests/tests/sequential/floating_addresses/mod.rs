@@ -2,6 +2,7 @@
 
 mod failures;
 mod handovers;
+mod listeners;
 mod obstacles;
 
 use std::io::{Read, Write};

@@ -1,0 +1,20 @@
+//! Tests that `evenkeel health` and the receivers of alerts learn of each outage that clients notice, and of no other.
+//!
+//! `seeded.rs` causes the `faults.rs` one after another, `many_sites.rs` breaks 1,000 sites at once, and `routine.rs`
+//! does work that is no outage. `machines.rs` runs their peers, and `clients.rs` sends their requests.
+
+mod clients;
+mod faults;
+mod machines;
+mod many_sites;
+mod routine;
+mod seeded;
+
+use std::time::Duration;
+
+/// Time after the first failed request within which all peers and the receiver have to know of an outage.
+const REPORTED_WITHIN: Duration = Duration::from_secs(30);
+/// Keys of `[alerts]` that shorten a test.
+const SHORT_TIMERS: &str = "lasts_for = '5s'\nclear_after = '1s'";
+/// Time after which a lasting problem has caused its notification, with [`SHORT_TIMERS`].
+const NOTIFIED_AFTER: Duration = Duration::from_secs(9);

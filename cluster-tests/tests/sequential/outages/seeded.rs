@@ -1,0 +1,250 @@
+//! Breaks one thing after another, and compares what clients get with what the peers and the receiver report.
+//!
+//! `CLUSTER_SEED=7` sets the order of the faults and their peers, and `CLUSTER_FAULTS=NoPath,DeadServer` selects some.
+//! With `EVENKEEL_SOAK=1`, the seed is random and alerts have their default timers.
+
+use std::time::{Duration, Instant};
+
+use cluster_tests::environment::{is_soak, variable};
+use cluster_tests::turns::run_beside_others;
+use cluster_tests::wait::pause;
+use cluster_tests::{assert_in_time, report};
+use evenkeel::sys;
+use serde_json::Value;
+
+use super::clients::{Failures, Visitors, visit};
+use super::faults::{Breakage, FaultKind, Installation, SITES};
+use super::machines::{Machines, peer_id};
+use super::{REPORTED_WITHIN, SHORT_TIMERS};
+
+const FOLDER_NAMED_WITHIN: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(400);
+
+/// The timers of alerts, and the times of the test that depend on them.
+struct Pace {
+    timers: &'static str,
+    /// Time for which a fault stays after its notification, to see a second or a premature one.
+    hold: Duration,
+    /// Time limit of each step.
+    timeout: Duration,
+}
+
+const SHORT_PACE: Pace = Pace {
+    timers: SHORT_TIMERS,
+    hold: Duration::from_secs(2),
+    timeout: Duration::from_secs(60),
+};
+const DEFAULT_PACE: Pace = Pace {
+    timers: "",
+    hold: Duration::from_secs(70),
+    timeout: Duration::from_secs(400),
+};
+
+#[test]
+#[ignore = "system: needs root"]
+fn each_outage_that_clients_notice_is_reported_once_until_they_are_served_again() {
+    run_beside_others(|| {
+        let pace = if is_soak() { &DEFAULT_PACE } else { &SHORT_PACE };
+        let mut installation = Installation::start(pace.timers);
+        let visitors = Visitors::start(&SITES, &installation.authority);
+        installation
+            .machines
+            .wait_until("all sites", || visitors.failures().is_empty());
+
+        let mut violations = Vec::new();
+        for fault in choose_faults() {
+            let mut trial = FaultTrial {
+                first_notification: installation.machines.notifications().len(),
+                installation: &mut installation,
+                visitors: &visitors,
+                fault: &fault,
+                pace,
+            };
+            for step in [FaultTrial::cause, FaultTrial::repair] {
+                if let Err(violation) = step(&mut trial) {
+                    report::print_error(&format!("{fault:?}: {violation}\n{}", trial.describe()));
+                    violations.push(format!("{fault:?}: {violation}"));
+                }
+            }
+        }
+        assert!(violations.is_empty(), "{violations:#?}");
+    });
+}
+
+fn choose_faults() -> Vec<Breakage> {
+    let seed = match variable("CLUSTER_SEED") {
+        Some(seed) => seed.to_string_lossy().parse().expect("a seed is a decimal number"),
+        None if is_soak() => fastrand::u64(..),
+        None => 1,
+    };
+    report::figure("seed", seed);
+
+    let mut rng = fastrand::Rng::with_seed(seed);
+    let mut faults = Vec::from(FaultKind::ALL.map(|kind| Breakage::new(kind, &mut rng)));
+    rng.shuffle(&mut faults);
+    if let Some(selected) = variable("CLUSTER_FAULTS") {
+        faults.retain(|fault| selected.to_string_lossy().contains(&format!("{:?}", fault.kind)));
+    }
+    faults
+}
+
+/// One fault, from its start until all is healthy again.
+struct FaultTrial<'t> {
+    installation: &'t mut Installation,
+    visitors: &'t Visitors,
+    fault: &'t Breakage,
+    pace: &'t Pace,
+    /// Number of notifications before the fault.
+    first_notification: usize,
+}
+
+impl FaultTrial<'_> {
+    /// Causes the fault, and checks that it is reported in time and for as long as it lasts.
+    fn cause(&mut self) -> Result<(), String> {
+        let fault = self.fault;
+        self.installation.cause(fault);
+        let caused_at = sys::now();
+
+        self.wait_until("the sites to fail", || self.do_only_broken_sites_fail())?;
+        let failed_at = self.failures().into_values().min().unwrap_or(caused_at);
+        let named = self.wait_until("health to name it", || self.machines().all_report(&fault.names()))? - failed_at;
+        let notified = self.wait_until("a notification", || !self.notifications("raised").is_empty())? - failed_at;
+        report::line(&format!(
+            "{fault:?}: named after {named:.1?}, notified after {notified:.1?}"
+        ));
+
+        if !fault.broken_sites().is_empty() {
+            assert_in_time!(notified <= REPORTED_WITHIN, "{fault:?} was reported after {notified:?}");
+        }
+        if matches!(fault.kind, FaultKind::FolderNotInSettings | FaultKind::FolderNotOnDisk) {
+            assert_in_time!(named <= FOLDER_NAMED_WITHIN, "{fault:?} was named after {named:?}");
+        }
+
+        pause(self.pace.hold);
+        self.wait_until("the other sites to be served", || self.do_only_broken_sites_fail())?;
+        self.check_health()?;
+        self.check_notification()
+    }
+
+    fn check_health(&self) -> Result<(), String> {
+        let machines = self.machines();
+        if !machines.all_report(&self.fault.names()) {
+            return Err("health no longer names it".to_owned());
+        }
+        if self.is_at_all_peers() {
+            return Ok(());
+        }
+
+        let affected: Vec<String> = self.fault.peers.iter().copied().map(peer_id).collect();
+        for peer in machines.peers.keys().filter(|peer| !self.fault.peers.contains(peer)) {
+            let health = machines.run(*peer, "health");
+            if health.status.code() != Some(1) || !affected.iter().all(|id| health.out.contains(id)) {
+                return Err(format!("{} is not degraded because of {affected:?}", peer_id(*peer)));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_notification(&self) -> Result<(), String> {
+        if !self.notifications("cleared").is_empty() {
+            return Err("an alert was resolved before the repair".to_owned());
+        }
+        let raised = self.notifications("raised");
+        let [notification] = &raised[..] else {
+            return Err(format!("one cause gave {} notifications", raised.len()));
+        };
+
+        let is_served_nowhere = self.is_at_all_peers() && !self.fault.broken_sites().is_empty();
+        let level = if is_served_nowhere { "critical" } else { "warning" };
+        if notification["level"] != level {
+            return Err(format!("the level is not {level}"));
+        }
+
+        let text = notification["text"].to_string();
+        match self.fault.names().iter().find(|name| !text.contains(*name)) {
+            Some(name) => Err(format!("the notification does not name {name}")),
+            None => Ok(()),
+        }
+    }
+
+    /// Repairs the fault, and checks that its alert ends, but not before clients are served.
+    fn repair(&mut self) -> Result<(), String> {
+        let raised = self.notifications("raised").len();
+        self.installation.repair(self.fault);
+        let repaired_at = sys::now();
+
+        let is_resolved = || self.notifications("cleared").len() >= self.notifications("raised").len();
+        let resolved = self.wait_until("the end of the alert", is_resolved)? - repaired_at;
+        let were_served = self.fault.broken_sites().iter().all(|site| self.is_served_now(site));
+        let is_healthy = || self.failures().is_empty() && self.machines().are_healthy();
+        let healthy = self.wait_until("healthy peers", is_healthy)? - repaired_at;
+        report::line(&format!(
+            "{:?}: resolved after {resolved:.1?}, healthy by {healthy:.1?}",
+            self.fault
+        ));
+
+        if !were_served {
+            return Err("the alert was resolved while clients failed".to_owned());
+        }
+        if self.notifications("raised").len() > raised {
+            return Err("an alert was raised after the repair".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Returns the time at which a condition holds. Until then, a balancer in front has to keep all peers.
+    fn wait_until(&self, what: &str, holds: impl Fn() -> bool) -> Result<Instant, String> {
+        let deadline = sys::now() + self.pace.timeout;
+        while sys::now() < deadline {
+            for (peer, running) in &self.machines().peers {
+                if running.get("/health").status != 200 {
+                    return Err(format!("/health fails at {}", peer_id(*peer)));
+                }
+            }
+            if holds() {
+                return Ok(sys::now());
+            }
+            pause(POLL_INTERVAL);
+        }
+        Err(format!("waited in vain for {what}"))
+    }
+
+    fn machines(&self) -> &Machines {
+        &self.installation.machines
+    }
+
+    fn is_at_all_peers(&self) -> bool {
+        self.fault.peers.len() == self.machines().peers.len()
+    }
+
+    /// Returns the failures of clients at the peers that run.
+    fn failures(&self) -> Failures {
+        let mut failures = self.visitors.failures();
+        failures.retain(|(_, peer), _| self.machines().peers.contains_key(peer));
+        failures
+    }
+
+    /// Returns true if clients fail exactly where the fault is.
+    fn do_only_broken_sites_fail(&self) -> bool {
+        let sites = self.fault.broken_sites().iter();
+        let expected = sites.flat_map(|site| self.fault.peers.iter().map(move |peer| (*site, *peer)));
+        self.failures().into_keys().eq(expected)
+    }
+
+    fn is_served_now(&self, site: &str) -> bool {
+        let tls = self.installation.authority.client(site);
+        let is_served_at = |peer: &usize| visit(site, *peer, &tls).is_some_and(|response| response.status == 200);
+        self.fault.peers.iter().all(is_served_at)
+    }
+
+    fn notifications(&self, state: &str) -> Vec<Value> {
+        let mut notifications = self.machines().notifications().split_off(self.first_notification);
+        notifications.retain(|notification| notification["state"] == state);
+        notifications
+    }
+
+    fn describe(&self) -> String {
+        let reports = self.machines().describe(self.first_notification);
+        format!("clients fail at {:?}\n{reports}\n", self.failures().keys())
+    }
+}
