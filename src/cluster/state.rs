@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use evenkeel_core::model::PoolName;
-use evenkeel_core::model::{Catalog, Electors, Member, Members, Node, NodeKey, NodeSpeed, PeerId};
+use evenkeel_core::model::{Catalog, Electors, Member, Members, Node, NodeKey, NodeSpeed, PeerId, PeerSummary};
 use evenkeel_core::sys;
 use tokio::sync::watch;
 
@@ -61,6 +61,8 @@ pub struct OwnReport {
     pub containers: Arc<ContainerReport>,
     /// The addresses that this peer opens to the cluster. Others learn only whether they limit its checks.
     pub carry_policy: Arc<CarryPolicy>,
+    /// The listeners and problems of this peer; `None` while it starts.
+    pub summary: Option<Arc<PeerSummary>>,
     /// True if this peer restarts, or is about to.
     pub is_restarting: bool,
     /// True if this peer shuts down.

@@ -113,7 +113,15 @@ pub(crate) async fn pick_or_queue(
 
     match pick_result {
         Ok(picked) => Ok(picked),
-        Err(UnavailableError::NoNode) => Err(NoNodeError::Unusable),
+        Err(UnavailableError::NoNode) => {
+            // A failed attempt has been counted as an error of its node.
+            if attempted.is_empty()
+                && let Some(pool) = source.current_pool(pick_request.pool)
+            {
+                increment(&pool.live.without_node);
+            }
+            Err(NoNodeError::Unusable)
+        }
         Err(UnavailableError::OverCapacity) => {
             if let Some(pool) = source.current_pool(pick_request.pool) {
                 count_rejection(&pool.live, &pool.live.turned_away_over_capacity);

@@ -171,13 +171,16 @@ fn describe_unused_region(region: &RegionName, catalog: &Catalog) -> Option<Stri
 }
 
 fn parse_condition(name: &str) -> Result<String, ApiError> {
-    let names = AlertCondition::ALL.map(AlertCondition::name);
+    let names: Vec<&str> = AlertCondition::monitored().map(AlertCondition::name).collect();
     if names.contains(&name) {
         return Ok(name.to_owned());
     }
-    let hint = match find_nearest(name, names) {
+    let hint = match find_nearest(name, names.iter().copied()) {
         Some(near) => format!("Did you mean {near}?"),
-        None => format!("Use one of {}.", names.join(", ")),
+        None => format!(
+            "Use one of {}, or the code of a problem.",
+            AlertCondition::ALL.map(AlertCondition::name).join(", ")
+        ),
     };
     Err(ApiError::bad_body(format!(
         "Unknown condition {:?}. {hint}",

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use evenkeel_core::model::{AdminState, NodeHealthReport, NodeKey, NodeSpeed};
+use evenkeel_core::model::{AdminState, NodeHealthReport, NodeKey, NodeSpeed, PeerSummary};
 use evenkeel_core::view::{NodeView, PoolView, View, ViewCell};
 
 use super::publisher::Publisher;
@@ -43,6 +43,7 @@ pub(super) struct Announced {
 pub(super) struct Announcer {
     speeds: Arc<BTreeMap<NodeKey, NodeSpeed>>,
     containers: Arc<ContainerReport>,
+    summary: Option<Arc<PeerSummary>>,
     check_interval: Duration,
     check_at: Instant,
     previous_view: Option<Arc<View>>,
@@ -61,6 +62,7 @@ impl Announcer {
         Self {
             speeds: Arc::default(),
             containers: Arc::default(),
+            summary: None,
             check_interval: gossip_interval / CHECKS_PER_INTERVAL,
             check_at: now,
             previous_view: None,
@@ -128,6 +130,11 @@ impl Announcer {
     fn announce_report(&mut self, state: &State, publisher: &mut Publisher) -> bool {
         let OwnReport { speeds, containers, .. } = &state.report;
         let mut has_changes = publisher.set_status(state.applied.revision(), &state.report);
+
+        if self.summary != state.report.summary {
+            self.summary.clone_from(&state.report.summary);
+            has_changes |= publisher.set_summary(self.summary.as_deref());
+        }
 
         let previous_containers = std::mem::replace(&mut self.containers, Arc::clone(containers));
         if !Arc::ptr_eq(&previous_containers, containers) {

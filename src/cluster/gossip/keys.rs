@@ -38,6 +38,8 @@ pub(super) const LOCATED: &str = "located";
 pub(super) const UNCHANGED: &str = "unchanged";
 /// Addresses at which clients reach the peer, for DNS answers.
 pub(super) const PUBLIC: &str = "public";
+/// The listeners of the peer, and its problems.
+pub(super) const SUMMARY: &str = "summary";
 /// Prefix for the number of a page of observations.
 const PAGE: &str = "page.";
 /// Prefix for the number of a page of speed test results.
@@ -55,7 +57,7 @@ const CONNECTIONS: &str = "connections.";
 /// Number of pages of exact connection counts.
 pub(super) const CONNECTION_PAGES: u8 = 12;
 /// Number of keys without pages.
-const SINGLE_KEYS: usize = 17;
+const SINGLE_KEYS: usize = 18;
 
 const _: () = assert!(
     HEARD_PAGES_MAX + SPEED_PAGES as usize + FIGURE_PAGES as usize + CONNECTION_PAGES as usize + SINGLE_KEYS
@@ -140,6 +142,7 @@ mod tests {
             CATALOG,
             STALE,
             PUBLIC,
+            SUMMARY,
             PAGE,
             SPEED,
             FIGURES,

@@ -1,8 +1,9 @@
 //! The facts that a peer publishes about itself.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
-use evenkeel_core::model::Revision;
+use evenkeel_core::model::{PeerSummary, Revision};
 use evenkeel_core::settings::CatalogLevel;
 
 use super::description::PeerDescription;
@@ -19,6 +20,7 @@ pub(super) struct PeerFacts {
     /// The addresses at which clients reach the peer.
     pub(super) public_addresses: Vec<IpAddr>,
     pub(super) catalog: Option<Revision>,
+    pub(super) summary: Option<Arc<PeerSummary>>,
 }
 
 impl PeerFacts {
@@ -36,6 +38,10 @@ impl PeerFacts {
             keys::LEVEL => {
                 self.description_in_words = PeerDescription::from_words(text);
                 return Some(self.description_in_words.is_some());
+            }
+            keys::SUMMARY => {
+                self.summary = serde_json::from_str(text).ok().map(Arc::new);
+                return Some(self.summary.is_some() || text.is_empty());
             }
             keys::CATALOG => {
                 let Some(revision) = text.parse().ok().and_then(Revision::new) else {

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use evenkeel_core::model::{Electors, PeerId, PeerState, RegionName, Revision};
+use evenkeel_core::model::{Electors, PeerId, PeerState, PeerSummary, RegionName, Revision};
 use evenkeel_core::settings::CatalogLevel;
 
 use super::description::PeerSetup;
@@ -37,6 +38,8 @@ pub struct PeerRow {
     pub public_addresses: Vec<IpAddr>,
     /// The catalog revision that it serves, once published.
     pub catalog: Option<Revision>,
+    /// Its listeners and problems, once published. Peers of earlier releases do not publish them.
+    pub summary: Option<Arc<PeerSummary>>,
     /// Number of its incarnation. Each start of a peer has another one.
     pub incarnation: u64,
     /// Time when the heartbeat of the peer last increased, or when the peer was first seen.
@@ -102,6 +105,7 @@ impl PeerRow {
             setup: None,
             public_addresses: Vec::new(),
             catalog: None,
+            summary: None,
             incarnation: 1,
             heard,
             is_transient: false,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use chitchat::NodeState;
-use evenkeel_core::model::{ClusterId, NodeHealthReport, NodeKey, NodeSpeed, RequestRates, Revision};
+use evenkeel_core::model::{ClusterId, NodeHealthReport, NodeKey, NodeSpeed, PeerSummary, RequestRates, Revision};
 
 use super::connection_counts::OwnConnections;
 use super::description::{PeerDescription, PeerSetup};
@@ -79,6 +79,11 @@ impl Publisher {
     /// Sets the rates of the requests that this peer receives. Returns true if they have changed.
     pub(super) fn set_demand(&mut self, demand: RequestRates) -> bool {
         self.set_text(keys::DEMAND, request_rates::encode(demand))
+    }
+
+    /// Sets the listeners and problems of this peer. Returns true if they have changed.
+    pub(super) fn set_summary(&mut self, summary: Option<&PeerSummary>) -> bool {
+        self.set_text(keys::SUMMARY, summary.map(PeerSummary::to_json))
     }
 
     /// Sets the id of the cluster to which this peer belongs.

@@ -1,6 +1,7 @@
 //! A problem, with its kind and its importance.
 
-use evenkeel_core::model::{AlertCondition, AlertSubject, PoolName, RegionName};
+use evenkeel_core::model::{AlertCondition, AlertSubject, PeerId, PoolName, RegionName};
+pub use evenkeel_core::model::{ProblemCode, Severity};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -18,98 +19,34 @@ pub enum HealthStatus {
     Unhealthy,
 }
 
-/// The importance of a problem, from most to least important.
-#[derive(Clone, Copy, Debug, Eq, JsonSchema, Ord, PartialEq, PartialOrd, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Severity {
-    /// Requests fail or may fail soon, or nothing can be changed.
-    Critical,
-    /// Requests are served, but something is broken.
-    Warning,
-    /// Nothing needs to be repaired, for example because somebody did this on purpose.
-    Notice,
-}
-
-/// The kind of a problem.
-#[derive(Clone, Copy, Debug, Eq, Hash, JsonSchema, PartialEq, Serialize)]
-#[schemars(rename = "ReasonCode")]
-#[serde(rename_all = "snake_case")]
-#[expect(missing_docs, reason = "the manual has a table of the codes")]
-pub enum ProblemCode {
-    Starting,
-    Draining,
-    PoolWithoutUsableNodes,
-    NodesMissing,
-    AddressesMissing,
-    NodesNotResponding,
-    NodesExcluded,
-    NodesOutOfReach,
-    FormerPrimary,
-    ListenerWithoutPool,
-    WriterWithoutPrimary,
-    PoolWithoutTls,
-    PeersMissing,
-    NobodyLeads,
-    FewElectors,
-    PresetUnsuitable,
-    VotesLost,
-    DiskFailing,
-    CatalogBehind,
-    PeersOutdated,
-    ChildRestarting,
-    ChildGivenUp,
-    NodesFull,
-    NodesDraining,
-    PoolFull,
-    RegionFull,
-    RegionShifted,
-    RegionUnreachable,
-    PathMissing,
-    CertificateLate,
-    CertificateExpired,
-    AddressNotHeld,
-    AddressUnusable,
-    ListenerWithoutAddress,
-    DiscoveryFailing,
-    ListFailing,
-    CatalogWarning,
-    ReloadRejected,
-    RestartDue,
-    SecretsUnreadable,
-    LoginWithoutUsers,
-    PasswordsMissing,
-    LoginsIgnored,
-    LoginWithoutProvider,
-    ProviderFailing,
-    Maintenance,
-    Alert,
-}
-
-impl ProblemCode {
-    /// Returns the usual importance of such a problem, and its effect on the health status.
-    fn weight(self) -> (Severity, Option<HealthStatus>) {
-        match self {
-            Self::PoolWithoutUsableNodes
-            | Self::ListenerWithoutPool
-            | Self::WriterWithoutPrimary
-            | Self::AddressNotHeld
-            | Self::CertificateExpired
-            | Self::LoginsIgnored
-            | Self::ChildGivenUp => (Severity::Critical, Some(HealthStatus::Degraded)),
-            Self::Starting | Self::Draining => (Severity::Notice, Some(HealthStatus::Degraded)),
-            // Nothing has failed yet.
-            Self::FewElectors | Self::RegionUnreachable => (Severity::Notice, Some(HealthStatus::Healthy)),
-            // Another program may move the address here when it is needed.
-            Self::ListenerWithoutAddress => (Severity::Warning, Some(HealthStatus::Healthy)),
-            Self::NodesFull | Self::PoolFull | Self::RegionFull | Self::CertificateLate | Self::Alert => {
-                (Severity::Warning, None)
-            }
-            Self::NodesDraining | Self::RegionShifted | Self::Maintenance | Self::PresetUnsuitable => {
-                (Severity::Notice, None)
-            }
-            Self::CatalogWarning | Self::RestartDue | Self::PasswordsMissing => (Severity::Notice, None),
-            _ => (Severity::Warning, Some(HealthStatus::Degraded)),
+/// Returns the usual importance of such a problem, and its effect on the health status.
+fn weight(code: ProblemCode) -> (Severity, Option<HealthStatus>) {
+    use ProblemCode as Code;
+    match code {
+        Code::PoolWithoutUsableNodes
+        | Code::ListenerWithoutPool
+        | Code::WriterWithoutPrimary
+        | Code::AddressNotHeld
+        | Code::CertificateExpired
+        | Code::LoginsIgnored
+        | Code::ListenerMissing
+        | Code::RequestsFailing
+        | Code::ChildGivenUp => (Severity::Critical, Some(HealthStatus::Degraded)),
+        Code::Starting | Code::Draining => (Severity::Notice, Some(HealthStatus::Degraded)),
+        // Nothing has failed yet.
+        Code::FewElectors | Code::RegionUnreachable => (Severity::Notice, Some(HealthStatus::Healthy)),
+        // Another program may move the address here when it is needed.
+        Code::ListenerWithoutAddress => (Severity::Warning, Some(HealthStatus::Healthy)),
+        Code::NodesFull | Code::PoolFull | Code::RegionFull | Code::CertificateLate | Code::Alert => {
+            (Severity::Warning, None)
         }
+        Code::NodesDraining | Code::RegionShifted | Code::Maintenance | Code::PresetUnsuitable => {
+            (Severity::Notice, None)
+        }
+        Code::CatalogWarning | Code::ListenersDiffer | Code::RestartDue | Code::PasswordsMissing => {
+            (Severity::Notice, None)
+        }
+        _ => (Severity::Warning, Some(HealthStatus::Degraded)),
     }
 }
 
@@ -130,6 +67,14 @@ pub struct Problem {
     pub name: String,
     /// The affected nodes or peers.
     pub of: Vec<String>,
+    /// The peers that have the problem; empty if it is a problem of the whole cluster.
+    pub peers: Vec<PeerId>,
+    /// True if this peer knows the problem only from the summary of another peer.
+    pub is_remote: bool,
+    /// The sites that are not served because of the problem, and others as `listener NAME` or `route NAME`; sorted.
+    pub unserved: Vec<String>,
+    /// The number of further unserved sites, whose names did not fit into a summary.
+    pub more_unserved: usize,
     /// Description of the problem and its cause, in whole sentences.
     pub message: String,
     /// Advice on how to solve the problem, in whole sentences.
@@ -156,7 +101,7 @@ pub struct RaisedAlert {
 impl Problem {
     /// Creates a problem with the usual importance of its kind.
     pub fn new(code: ProblemCode, message: impl Into<String>, advice: impl Into<String>) -> Self {
-        let (severity, health) = code.weight();
+        let (severity, health) = weight(code);
         Self {
             code,
             severity,
@@ -165,6 +110,10 @@ impl Problem {
             region: None,
             name: String::new(),
             of: Vec::new(),
+            peers: Vec::new(),
+            is_remote: false,
+            unserved: Vec::new(),
+            more_unserved: 0,
             message: message.into(),
             advice: advice.into(),
             since_ms: None,
@@ -182,13 +131,31 @@ impl Problem {
         }
     }
 
+    /// Returns the problem with the name that distinguishes it from others of its kind.
+    #[must_use]
+    pub fn named(self, name: impl Into<String>) -> Self {
+        Self {
+            name: name.into(),
+            ..self
+        }
+    }
+
+    /// Returns the number of sites, listeners and routes that are not served because of this problem.
+    pub fn unserved_count(&self) -> usize {
+        self.unserved.len().saturating_add(self.more_unserved)
+    }
+
+    /// Returns true if clients fail because of this problem.
+    pub fn is_outage(&self) -> bool {
+        self.unserved_count() > 0
+    }
+
     /// Returns the kind and the subject, such as `nodes_missing:web:eu-west`. They stay when the message changes.
     pub fn key(&self) -> String {
-        let code = serde_json::to_value(self.code).unwrap_or_default();
         let pool = self.pool.as_ref().map(PoolName::as_str);
         let region = self.region.as_ref().map(RegionName::as_str);
         let name = Some(self.name.as_str()).filter(|name| !name.is_empty());
-        [code.as_str(), pool, region, name]
+        [Some(self.code.name()), pool, region, name]
             .into_iter()
             .flatten()
             .collect::<Vec<_>>()
@@ -218,6 +185,10 @@ impl Problem {
 
     /// Returns whether an alert with this subject is about this problem.
     pub fn is_reported_by(&self, alert: &AlertSubject) -> bool {
+        if let AlertCondition::Problem(code) = alert.condition {
+            return code == self.code && (alert.pool.is_none() || alert.pool == self.pool);
+        }
+
         let is_same_kind = match (self.code, alert.condition) {
             (ProblemCode::NodesMissing | ProblemCode::AddressesMissing, AlertCondition::NodeDown)
             | (ProblemCode::PoolWithoutUsableNodes, AlertCondition::PoolDown)

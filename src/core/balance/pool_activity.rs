@@ -52,6 +52,9 @@ pub struct PoolActivity {
     pub turned_away_queue_timeout: AtomicU64,
     /// Those of `turned_away` that needed a PostgreSQL primary, and found the queue for it full.
     pub turned_away_no_primary: AtomicU64,
+    /// Requests and connections rejected because no node was usable, in total. They are no sign of load, and so no part
+    /// of `turned_away`.
+    pub without_node: AtomicU64,
     /// Histogram of the times to the response head.
     pub times: CachePadded<ResponseTimeHistogram>,
 }

@@ -43,6 +43,16 @@ impl<T: Send + Sync + 'static> CachedDocument<T> {
         self.failure.load_full()
     }
 
+    /// Returns true if a read has ever succeeded.
+    pub(super) fn has_document(&self) -> bool {
+        self.current.load().is_some()
+    }
+
+    /// Allows the next read at once. Clients must not be able to cause this call.
+    pub(super) async fn end_pause(&self) {
+        *self.next_read_at.lock().await = sys::now();
+    }
+
     /// Returns the cached document. If it is missing or `is_enough` rejects it, first waits for `read`, unless the last
     /// read was too recent. So the result may still be missing or not enough.
     pub(super) async fn get<F>(&self, is_enough: impl Fn(&T) -> bool, read: impl FnOnce() -> F) -> Option<Arc<T>>

@@ -3,6 +3,8 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
@@ -75,6 +77,8 @@ pub struct OidcProvider {
     settings: OidcSettings,
     metadata: CachedDocument<ProviderMetadata>,
     logins: Semaphore,
+    /// True if a browser was sent to the provider since the last refresh.
+    has_visitors: AtomicBool,
     /// The error of the last exchange of a code, if no visitor can have caused it, and its time.
     exchange_failure: ArcSwapOption<(Arc<String>, Instant)>,
     tls: NodeTlsCell,
@@ -86,6 +90,7 @@ impl OidcProvider {
             settings: settings.clone(),
             metadata: CachedDocument::new(&format!("oidc {}", settings.name)),
             logins: Semaphore::new(LOGINS_MAX),
+            has_visitors: AtomicBool::new(false),
             exchange_failure: ArcSwapOption::empty(),
             tls: tls.clone(),
         }
@@ -104,6 +109,7 @@ impl OidcProvider {
 
     /// Returns the URL at which a browser logs in; `None`: the provider has never responded.
     pub async fn login_url(&self, redirect_uri: &str, verifier: &CodeVerifier) -> Option<String> {
+        self.has_visitors.store(true, Relaxed);
         let metadata = self.metadata().await?;
 
         let has_groups = metadata
@@ -300,6 +306,11 @@ impl OidcProvider {
 
     /// Reads the discovery document, at most once a minute if there is one, to find out whether the provider responds.
     pub async fn refresh(&self) {
+        // A browser that is sent to a dead provider never returns, so only a read shows the outage, and its end.
+        if self.has_visitors.swap(false, Relaxed) || self.metadata.failure().is_some() {
+            self.metadata.end_pause().await;
+        }
+
         self.metadata
             .get(|_| false, || read_metadata(self.settings.clone(), self.tls.clone()))
             .await;

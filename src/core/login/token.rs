@@ -215,6 +215,11 @@ impl TokenIssuer {
         self.keys(|_| self.failure().is_none()).await;
     }
 
+    /// Returns true if tokens can be verified, perhaps with the keys of an earlier read.
+    pub fn has_keys(&self) -> bool {
+        self.keys.has_document()
+    }
+
     /// Returns the reason why the last read of the keys has failed.
     pub fn failure(&self) -> Option<Arc<String>> {
         self.keys.failure()

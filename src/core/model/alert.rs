@@ -1,15 +1,15 @@
 //! Alerts: the conditions that cause them, their limits, and automatic reactions.
 
+use std::borrow::Cow;
 use std::fmt;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::model::{PoolName, RegionName};
+use crate::model::{PoolName, ProblemCode, RegionName};
 
 /// A problem that can cause an alert.
-#[derive(Clone, Copy, Debug, Deserialize, Eq, Hash, JsonSchema, Ord, PartialEq, PartialOrd, Serialize)]
-#[serde(rename_all = "snake_case")]
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum AlertCondition {
     /// Nodes are down, according to the cluster's verdict.
     NodeDown,
@@ -51,15 +51,16 @@ pub enum AlertCondition {
     DiscoveryFailing,
     /// The cluster has no leader, so no node is moved or scaled, and the catalog cannot be changed.
     NoLeader,
+    /// A problem lasts, and no other condition reports it. The condition has the name of its code.
+    Problem(ProblemCode),
     /// No problem: a user sends a test notification.
     Test,
     /// A condition that this version does not know.
-    #[serde(other)]
     Unknown,
 }
 
 impl AlertCondition {
-    /// All conditions for alerts that the cluster monitors.
+    /// All conditions that the cluster monitors, except for those that stand for the code of a problem.
     pub const ALL: [Self; 20] = [
         Self::NodeDown,
         Self::PoolDown,
@@ -82,6 +83,13 @@ impl AlertCondition {
         Self::DiscoveryFailing,
         Self::NoLeader,
     ];
+
+    /// Returns all conditions that the cluster monitors, each name once.
+    pub fn monitored() -> impl Iterator<Item = Self> {
+        let is_name_free = |code: &ProblemCode| Self::ALL.iter().all(|condition| condition.name() != code.name());
+        let codes = ProblemCode::ALL.iter().copied().filter(is_name_free);
+        Self::ALL.into_iter().chain(codes.map(Self::Problem))
+    }
 
     /// Returns the name of the alert condition in JSON.
     pub fn name(self) -> &'static str {
@@ -106,12 +114,13 @@ impl AlertCondition {
             Self::CertificateLate => "certificate_late",
             Self::DiscoveryFailing => "discovery_failing",
             Self::NoLeader => "no_leader",
+            Self::Problem(code) => code.name(),
             Self::Test => "test",
             Self::Unknown => "unknown",
         }
     }
 
-    /// Returns the severity of alerts with this condition.
+    /// Returns the severity of alerts with this condition. An alert about a critical problem is critical too.
     pub fn level(self) -> AlertLevel {
         match self {
             Self::PoolDown | Self::RivalPrimaries | Self::NoPrimary | Self::PlanAbandoned | Self::NoLeader => {
@@ -119,6 +128,40 @@ impl AlertCondition {
             }
             _ => AlertLevel::Warning,
         }
+    }
+}
+
+impl Serialize for AlertCondition {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
+}
+
+impl<'de> Deserialize<'de> for AlertCondition {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let name = String::deserialize(deserializer)?;
+        let mut known = Self::monitored().chain([Self::Test]);
+        Ok(known
+            .find(|condition| condition.name() == name)
+            .unwrap_or(Self::Unknown))
+    }
+}
+
+impl JsonSchema for AlertCondition {
+    fn schema_name() -> Cow<'static, str> {
+        "AlertCondition".into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        let names: Vec<&str> = Self::monitored()
+            .chain([Self::Test, Self::Unknown])
+            .map(Self::name)
+            .collect();
+        json_schema!({
+            "description": "The cause of an alert: a condition, or the code of a problem that lasts.",
+            "type": "string",
+            "enum": names,
+        })
     }
 }
 
@@ -236,6 +279,15 @@ mod tests {
         assert_eq!(of(Some("web"), None), "node_down:web");
         assert_eq!(of(None, Some("eu")), "node_down::eu");
         assert_eq!(of(None, None), "node_down");
+    }
+
+    #[test]
+    fn every_condition_is_read_back_from_its_name() {
+        for condition in AlertCondition::monitored() {
+            let json = serde_json::to_value(condition).unwrap();
+            assert_eq!(json, condition.name());
+            assert_eq!(serde_json::from_value::<AlertCondition>(json).unwrap(), condition);
+        }
     }
 
     #[test]

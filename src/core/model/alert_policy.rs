@@ -49,7 +49,8 @@ section! {
         /// Time for which CPU or memory usage of a node must be above its limit before an alert is raised.
         hot_for: Duration = duration("0s", "24h").default("5m"),
         /// Time for which connections, latency or health score of a node must be outside of their limits before an
-        /// alert is raised.
+        /// alert is raised. A problem without an alert condition of its own must last as long, but at least 5 s, and at
+        /// most 15 s if a site or listener is not served.
         lasts_for: Duration = duration("0s", "24h").default("1m"),
         /// Time for which the problem must be gone before the alert is over. Measured values must be better than their
         /// limits by 10 %.
@@ -84,7 +85,7 @@ section! {
     pub struct AlertLimits {
         /// Alert if more than this percentage of the responses of a pool's nodes in a region are errors (5xx or no
         /// response), or if more than this percentage of the requests to a pool are rejected because all of its nodes
-        /// are full or its regions are at capacity. Measured over one minute, with at least five errors.
+        /// are full or unusable, or its regions are at capacity. Measured over one minute, with at least five errors.
         errors_percent: Option<f64> = Never(Positive(100.0)).default(1),
         /// Alert if the 95th percentile of a pool's response times (until the response headers) is above this many
         /// milliseconds. Measured over one minute, with at least `responses_min` responses.

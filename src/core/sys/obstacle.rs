@@ -73,6 +73,11 @@ impl Obstacle {
         Self::check_folder(folder, Access::empty(), OPEN_FILES)
     }
 
+    /// Returns what is wrong, as a part of a sentence.
+    pub fn reason(&self) -> &str {
+        &self.why
+    }
+
     fn check_folder(folder: &Path, rights: Access, purpose: &str) -> Option<Self> {
         if folder.exists() && !folder.is_dir() {
             return Some(Self::from_errno(Errno::NOTDIR, purpose, folder));

@@ -94,6 +94,10 @@ metrics! {
     ADDRESS_HELD = Gauge "evenkeel_address_held" ["address"]
         "1 if this peer holds a floating address of its settings, otherwise 0. The sum over all peers should be 1.";
 
+    PROBLEMS = Gauge "evenkeel_problems" ["code", "severity", "peer"]
+        "Problems of all peers. `peer` is empty for problems of the whole cluster.";
+    UNSERVED = Gauge "evenkeel_unserved" ["site", "peer", "code"]
+        "1 for each site, listener or route that a peer cannot serve, with the code of the cause.";
     ALERTS = Gauge "evenkeel_alerts" ["condition", "level", "pool", "region"]
         "1 for each active alert.";
     ALERTS_SILENCED = Gauge "evenkeel_alerts_silenced" ["condition", "level", "pool", "region"]

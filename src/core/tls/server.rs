@@ -332,6 +332,23 @@ impl TlsServer {
         Some(config)
     }
 
+    /// Returns the validity of the certificate that most clients get for a host or IP address; `None` if no certificate
+    /// has that name.
+    pub fn validity_for(&self, host: &str) -> Option<ValidityPeriod> {
+        let (exact, wildcard) = self.certificates_for(host);
+        let by_address = || {
+            self.addresses
+                .get(&host.trim_matches(['[', ']']).parse::<IpAddr>().ok()?)
+        };
+        let first = exact.or(wildcard).or_else(by_address)?.first()?;
+        Some(self.certificates[*first].0.validity())
+    }
+
+    /// Returns true if clients get a certificate even if none has the name that they request.
+    pub fn has_default(&self) -> bool {
+        !self.default.is_empty()
+    }
+
     /// Returns the certificates with exactly this name, and those with a matching wildcard.
     fn certificates_for(&self, name: &str) -> (Option<&Vec<usize>>, Option<&Vec<usize>>) {
         let lower;

@@ -321,7 +321,7 @@ impl AttemptedNodes {
     }
 
     /// Returns whether the request was not sent to any node yet.
-    pub(super) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 

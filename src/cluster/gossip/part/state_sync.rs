@@ -182,6 +182,7 @@ impl Gossip {
                     software: facts.software,
                     public_addresses: facts.public_addresses,
                     catalog: facts.catalog,
+                    summary: facts.summary,
                     incarnation: peer.sighting.incarnation,
                     heard: peer.last_heartbeat,
                     is_transient: peer.sighting.is_transient,

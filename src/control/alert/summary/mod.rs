@@ -253,6 +253,7 @@ pub(super) fn summarize_end(alert: &Alert) -> String {
         AlertCondition::CertificateLate => format!("the certificates for {names} are issued, or no longer wanted"),
         AlertCondition::DiscoveryFailing => format!("discovery works again at {names}"),
         AlertCondition::NoLeader => "the cluster has a leader again; failover, scaling and changes work".to_owned(),
+        AlertCondition::Problem(code) => format!("{} is over for {names}", code.name()),
         AlertCondition::Test => "this was only a test; no action is needed".to_owned(),
         // The leader, which knows this condition, has described its end.
         AlertCondition::Unknown => alert.summary.clone(),
