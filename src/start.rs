@@ -13,6 +13,7 @@ use evenkeel_core::telemetry::events::EventSubscription;
 use evenkeel_proxy::call::ProgramCaller;
 use tokio::runtime::{Builder, Runtime};
 
+use crate::api::problems::finder::Problems;
 use crate::api::{self, BoundApi, ListenAddress};
 use crate::config::{Settings, Warning, find_catalog_warnings};
 use crate::peer::goodbye::Goodbye;
@@ -180,9 +181,10 @@ pub(crate) async fn start_on(
         .set_settings(&settings.peer, Vec::new(), find_catalog_warnings);
     peer.set_certificate_validity(certificates);
 
+    let problems = Problems::new(peer.handles().clone());
+    peer.add(problems.child()).await?;
     if let Some(api_runtime) = service.0.as_ref().map(|runtime| runtime.handle().clone()) {
-        peer.add(api::child(peer.handles().clone(), bound_api.clone(), api_runtime))
-            .await?;
+        peer.add(api::child(problems, bound_api.clone(), api_runtime)).await?;
     }
     peer.open(allowed);
 

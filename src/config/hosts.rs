@@ -6,8 +6,7 @@ use std::{iter, ptr};
 
 use evenkeel_control::discovery::is_route_of_label;
 use evenkeel_core::model::{
-    Catalog, Conditions, FinalAction, Forward, ForwardTarget, HostPattern, PoolName, Route, Scheme, TemplateSegment,
-    TemplateVariable,
+    Catalog, Conditions, FinalAction, Forward, ForwardTarget, HostPattern, PoolName, Route, Scheme,
 };
 use evenkeel_core::route::{EndSearch, Table, matches_pattern};
 use evenkeel_core::settings::DocumentReader;
@@ -144,7 +143,7 @@ impl<'p> Hosts<'p> {
 
     /// Warns of hosts that are redirected to HTTPS and have no certificate, at most once for each route.
     fn warn_of_missing_certificates(&self, reader: &mut DocumentReader, search: &EndSearch<'p>) {
-        if !self.routes.iter().any(|route| is_redirect_to_https(route)) {
+        if !self.routes.iter().any(|route| route.is_redirect_to_https()) {
             return;
         }
 
@@ -154,7 +153,7 @@ impl<'p> Hosts<'p> {
                 continue;
             }
 
-            for host in named_hosts(&route.when) {
+            for host in route.when.named_hosts() {
                 if host.as_str().contains('*') {
                     continue;
                 }
@@ -177,7 +176,7 @@ impl<'p> Hosts<'p> {
     /// login does not cover, the client reaches the same pool.
     fn check_login_for_bypass(&self, search: &EndSearch<'p>, position: usize) -> Option<String> {
         let login_route = self.routes[position];
-        let login_hosts = named_hosts(&login_route.when);
+        let login_hosts = login_route.when.named_hosts();
         // The requests for a dashboard reach no pool.
         if login_route.then.dashboard.is_some() || login_hosts.is_empty() {
             return None;
@@ -189,7 +188,7 @@ impl<'p> Hosts<'p> {
             .iter()
             .copied()
             .filter(|&route| self.forwards_to_any(route, &protected))
-            .flat_map(|route| named_hosts(&route.when));
+            .flat_map(|route| route.when.named_hosts());
 
         // Try requests like those that need the login, but at every listener and for other hosts: first a host that no
         // route names, then the hosts of the routes to the protected pools.
@@ -349,7 +348,7 @@ impl<'p> Hosts<'p> {
             catch_all_routes.push(catch_all);
         }
 
-        catch_all_routes.into_iter().find(|route| !is_redirect_to_https(route))
+        catch_all_routes.into_iter().find(|route| !route.is_redirect_to_https())
     }
 
     /// Returns the last route that requests for an unknown host can reach at an entrance. Returns `None` if some of
@@ -366,7 +365,7 @@ impl<'p> Hosts<'p> {
             .filter(|entrance| !entrance.scheme.is_secure() && entrance.listener.is_none_or(is_direct))
             .flat_map(|&entrance| self.find_ends(search, entrance, host))
             .flatten()
-            .any(is_redirect_to_https)
+            .any(Route::is_redirect_to_https)
     }
 }
 
@@ -382,33 +381,4 @@ pub(super) fn matches_host(pattern: &HostPattern, host: &HostPattern) -> bool {
 /// Returns true if a route lets only some users pass.
 pub(super) fn is_protecting(route: &Route) -> bool {
     route.then.login.is_some() || route.then.check.is_some()
-}
-
-/// Returns true if a route redirects to the same host with HTTPS.
-fn is_redirect_to_https(route: &Route) -> bool {
-    use TemplateSegment::{Text, Variable};
-    use TemplateVariable::{Authority, Host};
-
-    let Some(FinalAction::Redirect(redirect)) = &route.then.end else {
-        return false;
-    };
-    match redirect.to.pieces() {
-        [Text(scheme), Variable(Host | Authority), ..] => &**scheme == "https://",
-        [Text(url), ..] => {
-            let host = url
-                .strip_prefix("https://")
-                .and_then(|rest| rest.split(['/', ':']).next());
-            matches!(&route.when.hosts[..], [only] if host == Some(only.as_str()))
-        }
-        _ => false,
-    }
-}
-
-/// Returns the hosts and server names of which a request must have one.
-fn named_hosts(when: &Conditions) -> Vec<&HostPattern> {
-    when.hosts
-        .iter()
-        .chain(&when.server_names)
-        .chain(when.any.iter().flat_map(named_hosts))
-        .collect()
 }

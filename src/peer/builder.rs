@@ -310,6 +310,7 @@ impl<'p> PartBuilder<'p> {
             failover: failover.clone(),
             own: watch::Sender::new(Arc::clone(&saved.alerts)),
             current: Arc::default(),
+            found_problems: Arc::default(),
             notifier: self.notifier.clone(),
             history: history.clone(),
             writer_pools: Arc::new(move || {

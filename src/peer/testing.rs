@@ -57,6 +57,7 @@ pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, Ch
         failover: failover.clone(),
         own: watch::Sender::default(),
         current: Arc::default(),
+        found_problems: Arc::default(),
         notifier: Notifier::new(Receivers::default(), tls.clone()),
         history: history.clone(),
         writer_pools: Arc::new(BTreeSet::new),

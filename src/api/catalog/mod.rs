@@ -17,6 +17,7 @@ use evenkeel_cluster::catalog::{
     AppliedCatalog, CatalogChange, CatalogDiff, CatalogHistoryEntry, CatalogSource, Etag, JsonObject, ManagedState,
     WriteReceipt, common_level, compare_documents, encode_canonical,
 };
+use evenkeel_control::problems::PeerSetups;
 use evenkeel_core::model::{Catalog, Revision};
 use evenkeel_core::settings::{CatalogLevel, Warning};
 use evenkeel_core::telemetry::metrics;
@@ -246,6 +247,7 @@ impl Operation for DiffCatalog {
 
         let mut warnings = renames::describe_renames(&call.handles.catalog.applied(), &catalog);
         warnings.extend(format_catalog_warnings(&call.handles, &catalog, &read.warnings));
+        warnings.extend(PeerSetups::from_state(&call.handles.state()).warn_of_missing_parts(catalog.routes()));
         Ok(DiffResponse { difference, warnings })
     }
 }

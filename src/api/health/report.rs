@@ -63,9 +63,13 @@ impl HealthArea {
             | ProblemCode::ReloadRejected
             | ProblemCode::ChildRestarting
             | ProblemCode::ChildGivenUp => Self::Peer,
-            ProblemCode::ListenerWithoutPool | ProblemCode::WriterWithoutPrimary | ProblemCode::LoginWithoutUsers => {
-                Self::Listeners
-            }
+            ProblemCode::ListenerWithoutPool
+            | ProblemCode::WriterWithoutPrimary
+            | ProblemCode::LoginWithoutUsers
+            | ProblemCode::ListenerMissing
+            | ProblemCode::StandbyWithoutListener
+            | ProblemCode::FolderMissing
+            | ProblemCode::CertificateMissing => Self::Listeners,
             ProblemCode::PeersMissing => Self::Peers,
             ProblemCode::NobodyLeads | ProblemCode::FewElectors | ProblemCode::VotesLost => Self::Leader,
             ProblemCode::CatalogBehind => Self::Catalog,
@@ -139,7 +143,7 @@ impl HealthResponse {
         let other_problems = problems.iter().filter(|problem| problem.health.is_none());
         let given_up = problems
             .iter()
-            .filter(|problem| problem.code == ProblemCode::ChildGivenUp);
+            .filter(|problem| problem.code == ProblemCode::ChildGivenUp && !problem.is_remote);
 
         Self {
             status: health_status(problems).into(),

@@ -15,7 +15,7 @@ use self::writer::{EncodeResult, MetricsWriter};
 use super::operation::{ApiError, ApiRoute, ApiState, Call, Endpoint, Operation, endpoints_of};
 use super::{
     addresses, alerts, catalog, certificates, dns, election, failover, health, history, listeners, peers, pools,
-    speed_tests,
+    problems, speed_tests,
 };
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
@@ -63,6 +63,7 @@ impl Collector for MetricsCollector {
             election::write_metrics,
             catalog::write_metrics,
             failover::write_metrics,
+            problems::metrics::write_metrics,
             alerts::write_metrics,
             peers::metrics::write_metrics,
             pools::metrics::write_metrics,

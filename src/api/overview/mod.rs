@@ -60,7 +60,7 @@ pub(crate) async fn show(page: PageContext) -> Response {
     let node_traffic = node_traffic.unwrap_or_default();
 
     let cards = problem_cards(&problems);
-    let sites = all_sites(&dashboard.handles);
+    let sites = all_sites(&dashboard.api.problems);
     let regions = region_rows(&view, &problems, &node_traffic);
     let peers = PeerList {
         peers: &peers,

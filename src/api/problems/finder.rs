@@ -3,21 +3,19 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use evenkeel_cluster::catalog::ManagedState;
 use evenkeel_control::alert::ActiveAlert;
-use evenkeel_control::problems::{self, Now, Problem, ProblemCode, StartTimes};
+use evenkeel_control::problems::{self, ClusterProblems, Now, PeerSetups, Problem, ProblemCode, StartTimes};
 use evenkeel_core::model::{AlertCondition, NodeId, StableSort};
 use evenkeel_core::sys;
 use evenkeel_core::view::{PoolView, View};
 use tokio::time::sleep;
 
+use super::folders::ClosedFolders;
 use super::own::{self, is_serving};
-use super::{earlier_outages, providers, setup};
+use super::{earlier_outages, providers, serving, setup};
 use crate::peer::Handles;
-
-/// Interval at which problems are searched while nobody asks for them, in units of the interval for work that visits
-/// every node. A problem may have begun this much earlier than its time says.
-const SEARCH_INTERVALS: u32 = 3;
 
 /// Time after the start at which the history is read, for outages that are older than this peer. By then the other
 /// peers are connected.
@@ -28,6 +26,16 @@ const HISTORY_AFTER: Duration = Duration::from_secs(20);
 pub(crate) struct Problems {
     handles: Handles,
     times: Arc<Mutex<StartTimes>>,
+    pub(super) closed_folders: Arc<ArcSwap<ClosedFolders>>,
+}
+
+/// The result of one search for problems.
+pub(super) struct FoundProblems {
+    /// The problems that this peer finds itself.
+    pub(super) own: Vec<Problem>,
+    /// The same together with those of other peers and of alerts, the most important first.
+    shown: Vec<Problem>,
+    alerts: Vec<ActiveAlert>,
 }
 
 impl Problems {
@@ -35,6 +43,7 @@ impl Problems {
         Self {
             handles,
             times: Arc::default(),
+            closed_folders: Arc::default(),
         }
     }
 
@@ -49,15 +58,33 @@ impl Problems {
 
     /// Also returns the alerts that the problems are made from. A second reading might have other values.
     pub(crate) fn current_with_alerts(&self) -> (Vec<Problem>, Vec<ActiveAlert>) {
+        let found = self.search();
+        (found.shown, found.alerts)
+    }
+
+    /// Returns the problems of all peers, each peer's separately.
+    pub(crate) fn by_peer(&self) -> Vec<Problem> {
+        ClusterProblems::new(self.find_own(Now::read()), &self.handles.state()).current
+    }
+
+    /// Finds all problems, and notes the beginning of the new ones.
+    pub(super) fn search(&self) -> FoundProblems {
         // With the lock, a search that began earlier cannot end problems that a later one has found.
         let mut times = self.times();
         let now = Now::read();
-        let alerts = self.handles.alerts.raised();
+        let handles = &self.handles;
+        let alerts = handles.alerts.raised();
 
-        let mut problems = find_problems(&self.handles, &alerts, now);
-        times.update(&mut problems, now.ms);
-        problems.stable_sort_by_key(|problem| problem.severity);
-        (problems, alerts)
+        let own = self.find_own(now);
+        let mut shown = ClusterProblems::new(own.clone(), &handles.state()).merged();
+        merge_alerts(&mut shown, &alerts, &handles.view.load(), now.ms_at(handles.started));
+        times.update(&mut shown, now.ms);
+        shown.stable_sort_by_key(|problem| problem.severity);
+        FoundProblems { own, shown, alerts }
+    }
+
+    fn find_own(&self, now: Now) -> Vec<Problem> {
+        find_problems(&self.handles, &self.closed_folders.load_full(), now)
     }
 
     /// Returns the time since which a node is down.
@@ -65,34 +92,17 @@ impl Problems {
         self.times().down_since_ms(node.as_str())
     }
 
-    /// Looks for problems, for as long as the API runs.
-    pub(crate) async fn keep_updated(self) {
-        tokio::join!(self.note_start_times(), providers::keep_refreshed(&self.handles));
-    }
-
-    /// Notes the beginning of each problem.
-    async fn note_start_times(&self) {
-        let mut history_at = Some(sys::now() + HISTORY_AFTER);
-        loop {
-            let is_any_down = self
-                .current()
-                .iter()
-                .any(|problem| problem.code == ProblemCode::NodesMissing);
-
-            // The history is read at most once.
-            if history_at.is_some_and(|due| due <= sys::now()) {
-                history_at = None;
-                if is_any_down {
-                    self.backdate_outages().await;
-                }
-            }
-
-            sleep(self.handles.view.load().pass_interval() * SEARCH_INTERVALS).await;
-        }
-    }
-
     /// Takes the beginning of the outages that are older than this peer from the history.
-    async fn backdate_outages(&self) {
+    pub(crate) async fn backdate_outages(self) {
+        sleep(HISTORY_AFTER).await;
+        if self
+            .current()
+            .iter()
+            .all(|problem| problem.code != ProblemCode::NodesMissing)
+        {
+            return;
+        }
+
         let started_ms = Now::read().ms_at(self.handles.started);
         for (node, at_ms) in earlier_outages::down_times(&self.handles).await {
             if at_ms < started_ms {
@@ -106,8 +116,8 @@ impl Problems {
     }
 }
 
-/// Returns all problems that this peer sees now, including those that it knows only from `alerts`.
-fn find_problems(handles: &Handles, alerts: &[ActiveAlert], now: Now) -> Vec<Problem> {
+/// Returns the problems that this peer finds itself.
+fn find_problems(handles: &Handles, closed_folders: &ClosedFolders, now: Now) -> Vec<Problem> {
     let view = handles.view.load();
     let state = handles.state();
     let empty_state = ManagedState::default();
@@ -150,7 +160,11 @@ fn find_problems(handles: &Handles, alerts: &[ActiveAlert], now: Now) -> Vec<Pro
     found.extend(setup::setup_problems(handles, &view));
     found.extend(problems::region_problems(&view, managed, now.at));
 
-    merge_alerts(&mut found, alerts, &view, now.ms_at(handles.started));
+    let setups = PeerSetups::from_state(&state);
+    found.extend(setups.sites_without_listener(state.applied.catalog.routes()));
+    found.extend(setups.differences());
+
+    serving::mark_unserved(&mut found, handles, &view, closed_folders, now.ms);
     found
 }
 
@@ -184,7 +198,10 @@ fn merge_alerts(problems: &mut Vec<Problem>, alerts: &[ActiveAlert], view: &View
 fn is_known_here(alert: &ActiveAlert, view: &View) -> bool {
     let subject = &alert.alert.alert.subject;
     match subject.condition {
-        AlertCondition::NodeDown | AlertCondition::NoLeader | AlertCondition::CertificateLate => true,
+        AlertCondition::NodeDown
+        | AlertCondition::NoLeader
+        | AlertCondition::CertificateLate
+        | AlertCondition::Problem(_) => true,
         AlertCondition::PoolDown => subject
             .pool
             .iter()

@@ -3,20 +3,24 @@
 
 pub(crate) mod earlier_outages;
 pub(crate) mod finder;
+mod folders;
+pub(crate) mod metrics;
 pub(crate) mod own;
 #[cfg(feature = "dashboard")]
 pub(crate) mod page;
 pub(crate) mod providers;
+mod serving;
 pub(crate) mod setup;
+mod watcher;
 
-use evenkeel_control::problems::{Problem, ProblemCode, Severity};
+use evenkeel_control::problems::{Problem, ProblemCode, Severity, describe_unserved};
 use evenkeel_core::model::bounds::ALERT_NAMES_MAX;
-use evenkeel_core::model::{PoolName, RegionName};
+use evenkeel_core::model::{PeerId, PoolName, RegionName};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::operation::{
-    ApiError, ApiRoute, Call, Endpoint, ListResponse, NameText, Open, Operation, endpoints_of, parse_name,
+    ApiError, ApiRoute, Call, Endpoint, ListResponse, NameText, Open, Operation, endpoints_of, join_values, parse_name,
     parse_pool_filter, rfc3339_from_ms,
 };
 
@@ -75,6 +79,15 @@ pub(crate) struct ProblemResponse {
     /// The first of the affected nodes or peers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) of: Vec<String>,
+    /// The peers that have the problem; absent for a problem of the whole cluster.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) peers: Vec<PeerId>,
+    /// The first of the sites that are not served because of the problem; others as `listener NAME` or `route NAME`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unserved: Vec<String>,
+    /// The number of all that are not served.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unserved_count: Option<usize>,
     /// The name of the active alert that reports the problem.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) alert: Option<String>,
@@ -95,6 +108,9 @@ impl ProblemResponse {
             pool: problem.pool.clone(),
             region: problem.region.clone(),
             of: problem.of.iter().take(ALERT_NAMES_MAX).cloned().collect(),
+            peers: problem.peers.clone(),
+            unserved: problem.unserved.iter().take(ALERT_NAMES_MAX).cloned().collect(),
+            unserved_count: problem.is_outage().then(|| problem.unserved_count()),
             alert: problem.alert.as_ref().map(|alert| alert.name.clone()),
             alert_raised_at: problem.alert.as_ref().map(|alert| rfc3339_from_ms(alert.at_ms)),
         }
@@ -104,7 +120,13 @@ impl ProblemResponse {
 /// Formats a problem as an indented line. Peers of earlier releases report no advice, and seldom the beginning.
 pub(crate) fn format_problem(
     ProblemResponse {
-        message, advice, since, ..
+        message,
+        advice,
+        since,
+        peers,
+        unserved,
+        unserved_count,
+        ..
     }: &ProblemResponse,
 ) -> String {
     let since = if since.is_empty() {
@@ -112,5 +134,17 @@ pub(crate) fn format_problem(
     } else {
         format!(" This began at {since}.")
     };
-    format!("  {}{since}\n", format!("{message} {advice}").trim_end())
+    let extent = describe_extent(peers, unserved, unserved_count.unwrap_or_default());
+
+    let mut sentences = vec![message.as_str(), advice, &extent];
+    sentences.retain(|sentence| !sentence.is_empty());
+    format!("  {}{since}\n", sentences.join(" "))
+}
+
+/// Names the unserved sites of a problem, or else its peers if it has several.
+fn describe_extent(peers: &[PeerId], unserved: &[String], unserved_count: usize) -> String {
+    if unserved_count == 0 && peers.len() > 1 {
+        return format!("Affected peers: {}.", join_values(peers));
+    }
+    describe_unserved(peers, unserved, unserved_count)
 }

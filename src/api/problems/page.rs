@@ -4,6 +4,7 @@ use evenkeel_control::problems::{Problem, ProblemCode, Severity};
 use evenkeel_core::http_client::percent_encode;
 use maud::{Markup, html};
 
+use super::describe_extent;
 use crate::api::dashboard::{TimeStyle, elapsed_time, link, time_element, with_code};
 
 /// A problem, and the others with the same cause.
@@ -43,6 +44,8 @@ pub(crate) fn problem_list(cards: &[ProblemCard<'_>], now_ms: u64) -> Markup {
                         span.mark { span aria-hidden="true" { (symbol) } " " (word) }
                         div {
                             p { strong { (with_code(&problem.message)) } }
+                            @let extent = describe_extent(&problem.peers, &problem.unserved, problem.unserved_count());
+                            @if !extent.is_empty() { p { (extent) } }
                             p.quiet { (times(problem, now_ms)) (with_code(&problem.advice)) }
                             @for detail in details {
                                 p data-key=(detail.key()) { (with_code(&detail.message)) }
@@ -99,12 +102,12 @@ fn page_about_cause(problem: &Problem) -> (String, String) {
             "These nodes",
         ),
         (ProblemCode::PeersMissing, [peer], ..) => page_of_item("/ui/peers#peer-", "Peer", peer),
-        (ProblemCode::CertificateLate | ProblemCode::CertificateExpired, ..) => {
+        (ProblemCode::CertificateLate | ProblemCode::CertificateExpired | ProblemCode::CertificateMissing, ..) => {
             page("/ui/certificates", "Certificates")
         }
         (ProblemCode::Maintenance, ..) => page_of_item("/ui/sites/", "Site", &problem.name),
         (ProblemCode::Starting, ..) => page("/ui/nodes", "Nodes"),
-        (ProblemCode::ListenerWithoutPool, ..) => page("/ui/listeners", "Listeners"),
+        (ProblemCode::ListenerWithoutPool | ProblemCode::ListenerMissing, ..) => page("/ui/listeners", "Listeners"),
         (ProblemCode::CatalogWarning | ProblemCode::LoginWithoutUsers, ..) => page("/ui/routes", "Routes"),
         (_, _, Some(pool), _) => page_of_item("/ui/pools/", "Pool", pool.as_str()),
         (_, _, None, Some(region)) => page_of_item("/ui/regions/", "Region", region.as_str()),

@@ -37,7 +37,7 @@ fn find_used(handles: &Handles) -> [BTreeSet<ProviderName>; 2] {
     [oidc, jwt]
 }
 
-/// Reads the providers that are in use, for as long as the API runs.
+/// Reads the providers that are in use, for as long as the peer runs.
 pub(crate) async fn keep_refreshed(handles: &Handles) {
     let logins = &handles.users.logins;
     loop {

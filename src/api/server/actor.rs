@@ -16,15 +16,13 @@ use super::{BoundApi, serve};
 use crate::api::access::Authenticator;
 use crate::api::operation::ApiState;
 use crate::api::problems::finder::Problems;
-use crate::peer::Handles;
 
 /// Time that active API requests have to finish when the peer stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Returns the specification of the supervised child that serves the API on `bound`, with the data of `handles`, on the
-/// runtime `service`.
-pub(crate) fn child(handles: Handles, bound: BoundApi, service: runtime::Handle) -> ChildSpec {
-    let make = move || (ApiActor, (handles.clone(), bound.clone(), service.clone()));
+/// Returns the specification of the supervised child that serves the API on `bound`, on the runtime `service`.
+pub(crate) fn child(problems: Problems, bound: BoundApi, service: runtime::Handle) -> ChildSpec {
+    let make = move || (ApiActor, (problems.clone(), bound.clone(), service.clone()));
     ChildSpec::new("api", make).stop_timeout(STOP_TIMEOUT)
 }
 
@@ -36,7 +34,7 @@ struct AcceptLoopEnded;
 struct ApiTask {
     stop: watch::Sender<()>,
     accept_loop: AbortHandle,
-    /// Tasks that note the beginning of each problem, and serve the sites that show the dashboard.
+    /// Tasks that read earlier outages from the history, and serve the sites that show the dashboard.
     _background: JoinSet<()>,
     /// Task that ends when the accept loop has ended.
     watcher: JoinHandle<()>,
@@ -52,13 +50,13 @@ impl Drop for ApiTask {
 impl Actor for ApiActor {
     type Msg = AcceptLoopEnded;
     type State = ApiTask;
-    type Arguments = (Handles, BoundApi, runtime::Handle);
+    type Arguments = (Problems, BoundApi, runtime::Handle);
 
     /// Starts the accept loop and the background tasks of the API, and a task that tells the actor when the loop ends.
     async fn pre_start(
         &self,
         myself: ActorRef<AcceptLoopEnded>,
-        (handles, bound, runtime): Self::Arguments,
+        (problems, bound, runtime): Self::Arguments,
     ) -> Result<ApiTask, ActorProcessingErr> {
         let listener = {
             // A socket must be registered on the runtime that uses it.
@@ -66,12 +64,11 @@ impl Actor for ApiActor {
             bound.to_listener()?
         };
 
-        let limiter = Arc::clone(&handles.limits.limiter);
+        let limiter = Arc::clone(&problems.handles().limits.limiter);
         let authenticator = Authenticator::new(Arc::clone(bound.settings()), Arc::clone(&limiter));
-        let problems = Problems::new(handles);
 
         let mut background = JoinSet::new();
-        background.spawn_on(problems.clone().keep_updated(), &runtime);
+        background.spawn_on(problems.clone().backdate_outages(), &runtime);
         let api = ApiState::new(problems, bound.shown_settings(), bound.restart_cell());
         #[cfg(feature = "dashboard")]
         background.spawn_on(

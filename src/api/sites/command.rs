@@ -4,7 +4,7 @@ use super::{ListSites, SiteResponse};
 use crate::api::client::{CliError, Column, RequestArgs, format_list, or_dash};
 use crate::api::operation::join_values;
 
-const COLUMNS: [Column<SiteResponse>; 7] = [
+const COLUMNS: [Column<SiteResponse>; 8] = [
     ("SITE", |site| site.name.clone()),
     ("SERVES", |site| join_values(&site.serves)),
     ("USABLE NODES", |site| {
@@ -18,6 +18,7 @@ const COLUMNS: [Column<SiteResponse>; 7] = [
     ("MAINTENANCE UNTIL", |site| {
         or_dash(site.maintenance.as_ref().map(|period| &period.until))
     }),
+    ("OUTAGE", |site| or_dash(site.describe_outages())),
     ("~POOLS", |site| {
         let has_pools = !site.pools.is_empty();
         or_dash(has_pools.then(|| join_values(&site.pools)))

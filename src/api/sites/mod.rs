@@ -2,21 +2,23 @@
 
 #[cfg(feature = "cli")]
 pub(crate) mod command;
+mod outages;
 #[cfg(feature = "dashboard")]
 pub(crate) mod page;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evenkeel_core::model::{FinalAction, Forward, ForwardTarget, HostPattern, PoolName, Route};
+use evenkeel_core::model::{FinalAction, Forward, ForwardTarget, HostPattern, PeerId, PoolName, Route};
 use evenkeel_core::view::View;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use self::outages::{SiteOutage, add_outages};
 use super::certificates::{CertificateResponse, all_certificates};
 use super::maintenance::MaintenanceResponse;
 use super::nodes::counts::VerdictCounts;
 use super::operation::{ApiError, ApiRoute, Call, Endpoint, ListResponse, Operation, endpoints_of};
-use crate::peer::Handles;
+use super::problems::finder::Problems;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
     endpoints_of![ListSites]
@@ -39,6 +41,12 @@ pub(crate) struct SiteResponse {
     /// The certificate for its first host, which is ordered or in a file of the peer that responds.
     pub(crate) certificate: Option<CertificateResponse>,
     pub(crate) maintenance: Option<MaintenanceResponse>,
+    /// The peers that cannot serve the site or one of its paths, each with the cause.
+    #[serde(default)]
+    pub(crate) outages: Vec<SiteOutage>,
+    /// The peers that have too many unserved sites to name them all. Their own list is complete.
+    #[serde(default)]
+    pub(crate) unknown_at: Vec<PeerId>,
 }
 
 impl SiteResponse {
@@ -73,6 +81,8 @@ impl SiteResponse {
             login: routes.iter().any(|route| route.then.login.is_some()),
             certificate: None,
             maintenance: None,
+            outages: Vec::new(),
+            unknown_at: Vec::new(),
         }
     }
 
@@ -90,7 +100,8 @@ impl SiteResponse {
 }
 
 /// Returns all sites, sorted by name.
-pub(crate) fn all_sites(handles: &Handles) -> Vec<SiteResponse> {
+pub(crate) fn all_sites(problems: &Problems) -> Vec<SiteResponse> {
+    let handles = problems.handles();
     let view = handles.view.load();
     let certificates = all_certificates(handles);
     let maintenance_periods = handles.maintenance.active();
@@ -113,6 +124,8 @@ pub(crate) fn all_sites(handles: &Handles) -> Vec<SiteResponse> {
             ..site
         });
     }
+
+    add_outages(&mut sites, &problems.by_peer());
     sites
 }
 
@@ -151,6 +164,6 @@ impl Operation for ListSites {
     type Response = ListResponse<SiteResponse>;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        Ok(call.paginate(all_sites(&call.handles), |site| site.name.clone(), |site| site))
+        Ok(call.paginate(all_sites(&call.api.problems), |site| site.name.clone(), |site| site))
     }
 }

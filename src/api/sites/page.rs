@@ -25,9 +25,9 @@ const REQUESTS_SHOWN: u16 = 10;
 /// Number of pools whose history the page of a site shows.
 const PLOTTED_POOLS_MAX: usize = 4;
 
-/// Shows the sites. Those with missing nodes come first.
+/// Shows the sites. Those with outages or missing nodes come first.
 pub(crate) fn site_table(mut sites: Vec<SiteResponse>, traffic: Option<&LiveTraffic>) -> Markup {
-    sites.stable_sort_by_key(|site| site.nodes.usable == site.nodes.total);
+    sites.stable_sort_by_key(|site| (site.outages.is_empty(), site.nodes.usable == site.nodes.total));
     let columns = [
         ("Site", None),
         ("Usable nodes", None),
@@ -49,6 +49,7 @@ pub(crate) fn site_table(mut sites: Vec<SiteResponse>, traffic: Option<&LiveTraf
                                 th scope="row" {
                                     a href=(SubjectKind::Site.page_path(&site.name)) { (site.name) }
                                     @if site.maintenance.is_some() { " " span.badge.empty { "maintenance" } }
+                                    @if !site.outages.is_empty() { " " span.badge.degraded { "outage" } }
                                 }
                                 td { (destination(site)) }
                                 td.number { (requests) }
@@ -97,7 +98,7 @@ fn certificate(site: &SiteResponse) -> Markup {
 /// `GET /ui/sites/{site}`: a site, or another host that is in maintenance.
 pub(crate) async fn show(page: PageContext, Path(name): Path<String>) -> Result<Response, PageError> {
     let dashboard = &page.dashboard;
-    let sites = all_sites(&dashboard.handles);
+    let sites = all_sites(&dashboard.api.problems);
     let site = sites.iter().find(|site| site.name == name);
     let maintenance = match site {
         Some(site) => site.maintenance.clone(),
@@ -130,6 +131,11 @@ pub(crate) async fn show(page: PageContext, Path(name): Path<String>) -> Result<
     let content = html! {
         h1 { "Site " (name) }
         div { @if let Some(maintenance) = maintenance { (maintenance_notice(&maintenance)) } }
+        div {
+            @if let Some(outages) = site.and_then(SiteResponse::describe_outages) {
+                p.banner.degraded { strong { "Outage: " } (outages) ". " a href="/ui/" { "All problems" } }
+            }
+        }
         @if let Some(site) = site { (site_facts(site, traffic.as_deref())) }
         (maintenance_buttons)
         (requests)

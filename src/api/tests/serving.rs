@@ -32,7 +32,11 @@ async fn the_api_responds_again_after_it_was_killed_but_not_after_a_stop() {
         .await
         .unwrap();
     supervisor
-        .add(crate::api::child(handles, bound, service.handle().clone()))
+        .add(crate::api::child(
+            crate::api::problems::finder::Problems::new(handles),
+            bound,
+            service.handle().clone(),
+        ))
         .await
         .unwrap();
     assert!(exchange(address, READY).await.unwrap().starts_with("HTTP/1.1 200"));

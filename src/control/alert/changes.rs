@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use evenkeel_cluster::catalog::{AlertChange, ManagedAlert, ManagedAlerts};
 use evenkeel_core::model::bounds::{ALERT_NAMES_MAX, ALERTS_MAX};
-use evenkeel_core::model::{Alert, AlertLevel, AlertSubject, ReceiverName, Remedy};
+use evenkeel_core::model::{Alert, AlertCondition, AlertLevel, AlertSubject, ReceiverName, Remedy};
 
+use super::conditions::lasting_problems::level_of;
 use super::conditions::{AlertInputs, ObservedCondition, build_alert, evaluate_conditions};
 use super::current::refresh_active_alerts;
 use super::machine::{AlertMachine, AlertTransition};
-use super::summary::summarize_end;
+use super::summary::{names_of, summarize_end};
 use crate::problems::address_name::includes;
 
 /// The results of one evaluation of all conditions.
@@ -44,7 +45,8 @@ fn find_changes(
 ) -> Vec<AlertChange> {
     let alerts = &inputs.managed.alerts;
     let clear_after = |subject: &AlertSubject| clear_after(subject, inputs);
-    let transitions = machine.find_transitions(observed, alerts, clear_after, inputs.now.at);
+    let mut transitions = machine.find_transitions(observed, alerts, clear_after, inputs.now.at);
+    add_escalations(&mut transitions, observed, inputs);
 
     limit_new_alerts(transitions, alerts)
         .into_iter()
@@ -52,13 +54,41 @@ fn find_changes(
         .collect()
 }
 
+/// Adds a change for each warning whose problem has become critical.
+fn add_escalations(transitions: &mut Vec<AlertTransition>, observed: &[ObservedCondition], inputs: &AlertInputs<'_>) {
+    for (name, managed) in &inputs.managed.alerts {
+        let Alert { subject, level, .. } = &managed.alert;
+        if managed.cleared_ms.is_some() || !matches!(subject.condition, AlertCondition::Problem(_)) {
+            continue;
+        }
+
+        let conditions = observed
+            .iter()
+            .filter(|observed| observed.is_over && observed.subject == *subject);
+        let of: Vec<_> = conditions.map(|observed| (observed.affected.clone(), None)).collect();
+        let is_changing = transitions
+            .iter()
+            .any(|transition| matches!(transition, AlertTransition::Change { name: changing, .. } if changing == name));
+        if !is_changing && level_of(subject, &names_of(&of), inputs) > *level {
+            transitions.push(AlertTransition::Change {
+                name: name.clone(),
+                begun: managed.begun,
+                subject: subject.clone(),
+                of,
+            });
+        }
+    }
+}
+
 /// Returns the transitions without the raises that would exceed [`ALERTS_MAX`] alerts. Critical alerts get the free
-/// slots first.
+/// slots first, and so do the few alerts about problems.
 fn limit_new_alerts(transitions: Vec<AlertTransition>, alerts: &ManagedAlerts) -> Vec<AlertTransition> {
     let (raises, other_transitions): (Vec<_>, Vec<_>) = transitions
         .into_iter()
         .partition(|transition| raised_subject(transition).is_some());
-    let is_critical = |subject: &AlertSubject| subject.condition.level() == AlertLevel::Critical;
+    let is_critical = |subject: &AlertSubject| {
+        subject.condition.level() == AlertLevel::Critical || matches!(subject.condition, AlertCondition::Problem(_))
+    };
     let (critical_raises, warning_raises): (Vec<_>, Vec<_>) = raises
         .into_iter()
         .partition(|raise| raised_subject(raise).is_some_and(is_critical));
@@ -181,6 +211,11 @@ fn needs_new_notification(notified: &ManagedAlert, current: &Alert) -> bool {
         };
         current.of.iter().filter(|name| !includes(named, name)).count()
     };
+
+    // An alert about problems covers unrelated sites, so that each further one is news.
+    if matches!(current.subject.condition, AlertCondition::Problem(_)) {
+        return new > 0 || current.count > notified.alert.count || current.level > notified.alert.level;
+    }
     new > 0 && new.saturating_mul(4) >= count
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use evenkeel_cluster::catalog::{ManagedAlert, ManagedAlerts, ManagedSilence};
 use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::link::PeerCall;
@@ -35,6 +36,8 @@ pub struct AlertHandle {
     pub own: watch::Sender<Arc<ManagedAlerts>>,
     /// The current values of the alerts in the catalog.
     pub current: Arc<CurrentAlerts>,
+    /// The problems that this peer has found in its last search.
+    pub found_problems: Arc<ArcSwap<Vec<Problem>>>,
     /// The notification receivers in this peer's file.
     pub notifier: Notifier,
     /// The history of this peer, whose failure is an alert.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use evenkeel_cluster::catalog::ManagedAlerts;
-use evenkeel_core::model::{Alert, AlertSubject};
+use evenkeel_core::model::{Alert, AlertCondition, AlertSubject};
 
 use super::conditions::ObservedCondition;
 use crate::problems::address_name::{includes, is_address_of, split_address_name};
@@ -126,7 +126,9 @@ impl AlertMachine {
             }
 
             let changed_since = self.changed.get(name).copied().unwrap_or(now);
-            let is_due = affects_more_nodes(&alert.alert, &conditions)
+            // Every further site causes a notification, so those that fail within a short time are collected.
+            let is_about_problems = matches!(subject.condition, AlertCondition::Problem(_));
+            let is_due = (!is_about_problems && affects_more_nodes(&alert.alert, &conditions))
                 || now.saturating_duration_since(changed_since) >= CHANGED_FOR;
             if !is_due {
                 postponed.insert(name.clone(), changed_since);

@@ -16,7 +16,7 @@ const WINDOW: Duration = Duration::from_secs(60);
 /// The length of one part of that period.
 const PART: Duration = Duration::from_secs(5);
 /// Time without rejections after which a pool has room again, so that its earlier ones no longer count.
-const ROOM_AFTER: Duration = Duration::from_secs(15);
+pub(super) const ROOM_AFTER: Duration = Duration::from_secs(15);
 
 /// A peer's report for the leader.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
@@ -75,6 +75,9 @@ pub struct RejectionCauses {
     pub queue_timeout: u64,
     /// There was no PostgreSQL primary, and the queue for it was full.
     pub no_primary: u64,
+    /// No node was usable.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub no_node: u64,
 }
 
 impl RejectionCauses {
@@ -84,6 +87,7 @@ impl RejectionCauses {
             queue_full: live.turned_away_queue_full.load(Relaxed),
             queue_timeout: live.turned_away_queue_timeout.load(Relaxed),
             no_primary: live.turned_away_no_primary.load(Relaxed),
+            no_node: live.without_node.load(Relaxed),
         }
     }
 
@@ -101,6 +105,7 @@ impl Counters for RejectionCauses {
         self.queue_timeout
             .add_increase(&before.queue_timeout, &now.queue_timeout);
         self.no_primary.add_increase(&before.no_primary, &now.no_primary);
+        self.no_node.add_increase(&before.no_node, &now.no_node);
     }
 }
 
@@ -119,11 +124,12 @@ impl PeerStatusReport {
 
         for pool in view.pools() {
             let name = &pool.settings().name;
-            let turned_away = pool.live.turned_away.load(Relaxed);
+            let causes = RejectionCauses::from_counters(&pool.live);
+            let turned_away = pool.live.turned_away.load(Relaxed) + causes.no_node;
             if turned_away > 0 {
                 let traffic = pools.entry(name.clone()).or_default();
                 traffic.turned_away = turned_away;
-                traffic.turned_away_by = RejectionCauses::from_counters(&pool.live);
+                traffic.turned_away_by = causes;
             }
             if let Some(traffic) = pools.get_mut(name) {
                 traffic.times = pool.live.times.counts().to_vec();

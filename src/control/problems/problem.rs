@@ -71,7 +71,7 @@ pub struct Problem {
     pub peers: Vec<PeerId>,
     /// True if this peer knows the problem only from the summary of another peer.
     pub is_remote: bool,
-    /// The sites that are not served because of the problem, and others as `listener NAME` or `route NAME`; sorted.
+    /// The sites that are not served because of the problem, and others as `listener NAME` or `route NAME`.
     pub unserved: Vec<String>,
     /// The number of further unserved sites, whose names did not fit into a summary.
     pub more_unserved: usize,

@@ -1,5 +1,7 @@
 //! Evaluates the alert conditions at one moment: each condition is a row of one table, or a function beside it. Pure.
 
+pub(super) mod lasting_problems;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -13,10 +15,11 @@ use evenkeel_core::model::{
 use evenkeel_core::report::Traffic;
 use evenkeel_core::view::{NodeView, PoolView, View};
 
-use super::summary::{Affected, measured_limit, round_value, summarize};
-use super::traffic::{ClusterReport, PoolTraffic};
+use self::lasting_problems::{OUTAGE_LASTS_MAX, evaluate_problems, has_known_outage, level_of, may_still_fail};
+use super::summary::{Affected, measured_limit, names_of, round_value, summarize};
+use super::traffic::{ClusterReport, PoolTraffic, ROOM_AFTER};
 use crate::problems::address_name::format_address_name;
-use crate::problems::{Now, is_enabled};
+use crate::problems::{ClusterProblems, Now, is_enabled};
 
 /// Minimum number of errors within a minute for an alert about errors, whatever their share of the responses.
 const ERRORS_MIN: u64 = 5;
@@ -39,6 +42,8 @@ pub(super) struct AlertInputs<'a> {
     pub speed_of: &'a dyn Fn(&Node) -> Option<NodeSpeed>,
     /// Peers that are unreachable and did not shut down cleanly.
     pub lost: &'a BTreeSet<PeerId>,
+    /// The problems of all peers.
+    pub problems: &'a ClusterProblems,
     /// The current time.
     pub now: Now,
 }
@@ -207,6 +212,7 @@ pub(super) fn evaluate_conditions(inputs: &AlertInputs<'_>) -> Vec<ObservedCondi
     }
     keep_nodes_with_unknown_speed(&mut observed);
     evaluate_cluster(inputs, &mut observed);
+    evaluate_problems(inputs, &mut observed);
 
     // An alert ends when its condition is missing from the result. If this peer lacks the data to tell, a condition
     // without a value keeps the alert active.
@@ -236,6 +242,7 @@ fn is_end_unknown(alert: &Alert, inputs: &AlertInputs<'_>) -> bool {
         AlertCondition::Errors | AlertCondition::ResponseTime => {
             inputs.cluster_report.is_none_or(|report| report.is_partial)
         }
+        AlertCondition::PoolDown | AlertCondition::Problem(_) => may_still_fail(alert, inputs),
         // A peer that is lost cannot report that its disk works again, or that its certificate was replaced.
         AlertCondition::HistoryFailing
         | AlertCondition::CertificateExpiring
@@ -429,7 +436,7 @@ fn evaluate_traffic(
         return;
     };
 
-    let mut observe = |condition, region: Option<&RegionName>, value: f64, position: LimitPosition| {
+    let mut observe = |condition, region: Option<&RegionName>, value: f64, position: LimitPosition, lasts| {
         let subject = AlertSubject {
             condition,
             pool: Some(name.clone()),
@@ -440,13 +447,28 @@ fn evaluate_traffic(
             affected: String::new(),
             value: Some(value),
             is_over: position == LimitPosition::Over,
-            lasts: Duration::ZERO,
+            lasts,
         });
     };
 
     for (region, share) in error_shares(pool, pool_traffic) {
-        if let Some((value, position)) = over_or_near_maximum(Some(share.percent), policy.limits.errors_percent) {
-            observe(AlertCondition::Errors, region, value, position);
+        let Some((value, position)) = over_or_near_maximum(Some(share.percent), policy.limits.errors_percent) else {
+            continue;
+        };
+
+        // Clients that find no usable node mostly have a problem as their cause, whose alert says more.
+        let lacks_nodes = share.are_rejections && pool_traffic.turned_away_by.no_node == pool_traffic.turned_away;
+        if !lacks_nodes {
+            observe(AlertCondition::Errors, region, value, position, Duration::ZERO);
+        } else if !has_known_outage(name, inputs) {
+            // Rejections still count for a while after the end of their problem.
+            observe(
+                AlertCondition::Errors,
+                region,
+                value,
+                position,
+                ROOM_AFTER + OUTAGE_LASTS_MAX,
+            );
         }
     }
 
@@ -454,7 +476,7 @@ fn evaluate_traffic(
         && let Some((value, position)) =
             over_or_near_maximum(percentile_ms(&pool_traffic.times, 95.0), policy.limits.response_ms)
     {
-        observe(AlertCondition::ResponseTime, None, value, position);
+        observe(AlertCondition::ResponseTime, None, value, position, Duration::ZERO);
     }
 }
 
@@ -579,6 +601,12 @@ fn evaluate_cluster(inputs: &AlertInputs<'_>, observed: &mut Vec<ObservedConditi
 /// Builds an alert from the nodes or peers that are affected now.
 pub(super) fn build_alert(subject: &AlertSubject, mut affected: Vec<Affected>, inputs: &AlertInputs<'_>) -> Alert {
     let lower_is_worse = matches!(subject.condition, AlertCondition::Speed | AlertCondition::HealthScore);
+    // Several peers may report the same site.
+    if matches!(subject.condition, AlertCondition::Problem(_)) {
+        affected.stable_sort_by(|(a, _), (b, _)| a.cmp(b));
+        affected.dedup();
+    }
+
     // The worst value comes first, and unknown values come last.
     let unknown = if lower_is_worse { f64::INFINITY } else { 0.0 };
     affected.stable_sort_by(|(_, a), (_, b)| {
@@ -594,7 +622,7 @@ pub(super) fn build_alert(subject: &AlertSubject, mut affected: Vec<Affected>, i
 
     Alert {
         subject: subject.clone(),
-        level: subject.condition.level(),
+        level: level_of(subject, &names_of(&affected), inputs),
         of: names.cloned().collect(),
         count: u32::try_from(affected.len()).unwrap_or(u32::MAX),
         value: affected

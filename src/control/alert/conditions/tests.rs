@@ -104,6 +104,7 @@ pub(in crate::alert) fn with_inputs<T>(
         managed: &ManagedState::default(),
         cluster_report: Some(report),
         speed_of: &|_| None,
+        problems: &ClusterProblems::default(),
         lost: &BTreeSet::new(),
         now: Now { at: now, ms: NOW_MS },
     })

@@ -31,7 +31,7 @@ use super::handle::AlertHandle;
 use super::machine::AlertMachine;
 use super::summary::summarize_end;
 use super::traffic::PeerStatusReport;
-use crate::problems::Now;
+use crate::problems::{ClusterProblems, Now};
 
 /// Interval at which a peer that does not lead requests the current values of active alerts.
 const LEADER_ALERTS_INTERVAL: Duration = Duration::from_secs(5);
@@ -311,6 +311,7 @@ impl AlertRunner {
         let mut machine = std::mem::take(&mut self.machine);
         let body = Arc::clone(body);
         let term = self.term();
+        let own_problems = self.handle.found_problems.load_full();
 
         self.is_evaluating = true;
         step.compute(move || {
@@ -321,6 +322,7 @@ impl AlertRunner {
                 cluster_report: cluster_report.as_ref(),
                 speed_of: &|node| state.speed_of(node).map(|(_, speed)| speed),
                 lost: &lost,
+                problems: &ClusterProblems::new(own_problems.to_vec(), &state),
                 now: Now {
                     at: now,
                     ms: sys::wall_now_ms(),

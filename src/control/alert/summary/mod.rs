@@ -1,6 +1,8 @@
 //! Texts of alerts for people. Each says what happened, to what, and what to do. Problems that every peer can find by
 //! itself have their words in [`crate::problems`].
 
+mod lasting_problems;
+
 use std::collections::BTreeSet;
 
 use evenkeel_core::model::{Alert, AlertCondition, AlertSubject, PeerId, PlanStep, Pool, RegionName, StableSort};
@@ -14,6 +16,11 @@ use crate::problems::{self, format_time, is_enabled, join_names};
 
 /// An affected node or peer with its measured value. The name is empty if the alert is about a pool as a whole.
 pub(super) type Affected = (String, Option<f64>);
+
+/// Returns the names of the affected nodes, peers or sites.
+pub(super) fn names_of(affected: &[Affected]) -> BTreeSet<&str> {
+    affected.iter().map(|(name, _)| name.as_str()).collect()
+}
 
 /// Describes a problem from the nodes or peers that are affected now, the worst first.
 pub(super) fn summarize(subject: &AlertSubject, affected: &[Affected], inputs: &AlertInputs<'_>) -> String {
@@ -63,6 +70,7 @@ pub(super) fn summarize(subject: &AlertSubject, affected: &[Affected], inputs: &
                 cause.map_or("Run `evenkeel health` there.", String::as_str)
             )
         }
+        AlertCondition::Problem(code) => lasting_problems::describe_problems(code, subject, affected, inputs),
         AlertCondition::NoLeader | AlertCondition::Test | AlertCondition::Unknown => {
             subject.condition.name().to_owned()
         }
@@ -119,7 +127,7 @@ fn describe_duplicate_nodes(names: &str, affected: &[Affected], inputs: &AlertIn
 
 /// Describes nodes that are down, and nodes of which only some addresses are down.
 fn describe_down_nodes(pool: &PoolView, region: Option<&RegionName>, affected: &[Affected]) -> String {
-    let names: BTreeSet<&str> = affected.iter().map(|(name, _)| name.as_str()).collect();
+    let names = names_of(affected);
     let nodes: Vec<&NodeView> = pool
         .nodes
         .iter()
@@ -253,7 +261,7 @@ pub(super) fn summarize_end(alert: &Alert) -> String {
         AlertCondition::CertificateLate => format!("the certificates for {names} are issued, or no longer wanted"),
         AlertCondition::DiscoveryFailing => format!("discovery works again at {names}"),
         AlertCondition::NoLeader => "the cluster has a leader again; failover, scaling and changes work".to_owned(),
-        AlertCondition::Problem(code) => format!("{} is over for {names}", code.name()),
+        AlertCondition::Problem(code) => format!("the problem {} no longer affects {names}", code.name()),
         AlertCondition::Test => "this was only a test; no action is needed".to_owned(),
         // The leader, which knows this condition, has described its end.
         AlertCondition::Unknown => alert.summary.clone(),
@@ -384,11 +392,14 @@ fn explain_rejections(subject: &AlertSubject, inputs: &AlertInputs<'_>) -> Strin
     let no_primary_text =
         "it has no PostgreSQL primary, and the queue for one is full. Promote a replica, or start the last primary.";
 
+    let no_node_text = "none of the nodes that may serve these requests is usable. Run `evenkeel requests`.";
+
     let explanations = [
         (rejections.over_capacity, explain_capacity(view, inputs)),
         (rejections.queue_full, queue_full_text),
         (rejections.queue_timeout, queue_timeout_text),
         (rejections.no_primary, no_primary_text.to_owned()),
+        (rejections.no_node, no_node_text.to_owned()),
     ];
     describe_main_cause(explanations)
 }

@@ -123,6 +123,15 @@ fn nested_conditions(depth: usize) -> Field<'static, Vec<Conditions>> {
 }
 
 impl Conditions {
+    /// Returns the hosts and server names of which a request must have one.
+    pub fn named_hosts(&self) -> Vec<&HostPattern> {
+        self.hosts
+            .iter()
+            .chain(&self.server_names)
+            .chain(self.any.iter().flat_map(Self::named_hosts))
+            .collect()
+    }
+
     /// Returns whether only HTTP requests can match, because something is compared that other connections do not have.
     pub fn needs_http(&self) -> bool {
         !(self.hosts.is_empty()

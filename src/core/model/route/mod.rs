@@ -108,4 +108,24 @@ impl Route {
     pub fn needs_identity(&self) -> bool {
         self.enabled && (self.then.login.is_some() || self.when.needs_claims())
     }
+
+    /// Returns true if the route redirects to the same host with HTTPS.
+    pub fn is_redirect_to_https(&self) -> bool {
+        use TemplateSegment::{Text, Variable};
+        use TemplateVariable::{Authority, Host};
+
+        let Some(FinalAction::Redirect(redirect)) = &self.then.end else {
+            return false;
+        };
+        match redirect.to.pieces() {
+            [Text(scheme), Variable(Host | Authority), ..] => &**scheme == "https://",
+            [Text(url), ..] => {
+                let host = url
+                    .strip_prefix("https://")
+                    .and_then(|rest| rest.split(['/', ':']).next());
+                matches!(&self.when.hosts[..], [only] if host == Some(only.as_str()))
+            }
+            _ => false,
+        }
+    }
 }

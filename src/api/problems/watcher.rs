@@ -1,0 +1,132 @@
+//! Looks for problems while nobody asks, and passes them to the alerts of this peer and to the other peers.
+
+use std::collections::HashSet;
+use std::panic::resume_unwind;
+use std::sync::Arc;
+use std::time::Duration;
+
+use evenkeel_cluster::supervise::ChildSpec;
+use evenkeel_control::problems::{Problem, ProblemCode, Severity, summarize_peer};
+use evenkeel_core::model::{ListenerSummary, PeerSummary, Scheme, ServingSetup};
+use evenkeel_core::sys;
+use evenkeel_proxy::Protocol;
+use tokio::time::sleep;
+
+use super::finder::Problems;
+use super::{folders, providers};
+use crate::peer::{Handles, PeerSettings};
+
+/// Interval between searches while nothing is wrong, in units of the interval for work that visits every node. A
+/// problem may have begun this much earlier than its time says.
+const QUIET_INTERVALS: u32 = 3;
+/// While something is wrong, searches are more frequent, but pause for this multiple of the time that they take.
+const PAUSE_TIMES: u32 = 25;
+
+impl Problems {
+    /// Returns the child that looks for problems. It also runs in a peer without an API.
+    pub(crate) fn child(&self) -> ChildSpec {
+        ChildSpec::task("problems", self.clone(), |problems| async move {
+            let handles = problems.handles();
+            tokio::join!(
+                keep_searching(&problems),
+                folders::keep_checked(handles, &problems.closed_folders),
+                providers::keep_refreshed(handles),
+            );
+        })
+    }
+}
+
+async fn keep_searching(problems: &Problems) {
+    loop {
+        let problems = problems.clone();
+        match sys::spawn_blocking(move || search_and_publish(&problems)).await {
+            Ok(pause) => sleep(pause).await,
+            Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+            Err(_) => return,
+        }
+    }
+}
+
+/// Searches once, and returns the pause until the next search.
+fn search_and_publish(problems: &Problems) -> Duration {
+    let began = sys::now();
+    let handles = problems.handles();
+    let interval = handles.view.load().pass_interval();
+
+    let found = Arc::new(problems.search().own);
+    // A peer that starts or stops lacks things for a moment.
+    if found
+        .iter()
+        .any(|problem| matches!(problem.code, ProblemCode::Starting | ProblemCode::Draining))
+    {
+        return interval;
+    }
+
+    // The other peers need not hear of a problem that the next search no longer finds. The first summary waits for
+    // that search, so that a restart ends no alert.
+    let previous = handles.alerts.found_problems.swap(Arc::clone(&found));
+    let previous: HashSet<String> = previous.iter().map(Problem::key).collect();
+    let published = handles.state().report.summary.clone();
+    let is_confirmed = |problem: &&Problem| previous.contains(&problem.key());
+    let confirmed: Vec<Problem> = found.iter().filter(is_confirmed).cloned().collect();
+    if published.is_none() && previous.is_empty() && !found.is_empty() {
+        return interval;
+    }
+
+    let summary = summarize(handles, &confirmed);
+    if published.as_deref() != Some(&summary) {
+        handles
+            .context()
+            .state
+            .update(|state| state.report.summary = Some(Arc::new(summary)));
+    }
+
+    let quiet_interval = interval * QUIET_INTERVALS;
+    if found.iter().all(|problem| problem.severity == Severity::Notice) {
+        return quiet_interval;
+    }
+    (sys::now().saturating_duration_since(began) * PAUSE_TIMES).clamp(interval, quiet_interval)
+}
+
+fn summarize(handles: &Handles, problems: &[Problem]) -> PeerSummary {
+    let Some(status) = handles.settings.load_full() else {
+        return summarize_peer(ServingSetup::default(), problems);
+    };
+
+    // Transient peers come and go, so neither their problems nor their listeners concern the others.
+    let settings = &status.settings;
+    if settings.is_transient() {
+        return PeerSummary {
+            setup: settings.proxy.listeners.is_empty().then(ServingSetup::default),
+            problems: Vec::new(),
+        };
+    }
+    summarize_peer(describe_setup(handles, settings), problems)
+}
+
+fn describe_setup(handles: &Handles, settings: &PeerSettings) -> ServingSetup {
+    let listeners = &settings.proxy.listeners;
+    let summaries = listeners.iter().map(|listener| {
+        let http = matches!(listener.protocol, Protocol::Http(_));
+        ListenerSummary {
+            name: listener.name.to_string(),
+            address: listener.address,
+            http,
+            https: http && listener.may_have_scheme(Scheme::Https),
+        }
+    });
+
+    ServingSetup {
+        listeners: summaries.collect(),
+        addresses: handles
+            .addresses
+            .list()
+            .into_iter()
+            .map(|(address, _)| address)
+            .collect(),
+        folders: folders::folders_of(listeners)
+            .iter()
+            .map(|folder| folder.name.to_string())
+            .collect(),
+    }
+}
