@@ -159,6 +159,8 @@ fn find_problems(handles: &Handles, closed_folders: &ClosedFolders, now: Now) ->
     found.extend(handles.maintenance.problems());
     found.extend(setup::setup_problems(handles, &view));
     found.extend(problems::region_problems(&view, managed, now.at));
+    let home = view.members().default_node_region();
+    found.extend(problems::server_problems(&state.applied.catalog, managed, home, now.ms));
 
     let setups = PeerSetups::from_state(&state);
     found.extend(setups.sites_without_listener(state.applied.catalog.routes()));

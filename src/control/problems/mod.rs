@@ -21,6 +21,7 @@ mod pools;
 mod preset;
 mod problem;
 mod regions;
+mod servers;
 mod start_times;
 mod trunks;
 
@@ -37,5 +38,6 @@ pub use pools::{no_primary, pool_full, pool_outage, rival_primaries};
 pub use preset::{LAN_ROUND_TRIP_MAX, unsuitable_preset};
 pub use problem::{HealthStatus, Problem, ProblemCode, RaisedAlert, Severity};
 pub use regions::{OtherRegionsStatus, region_problems};
+pub use servers::server_problems;
 pub use start_times::StartTimes;
 pub use trunks::trunk_problems;
