@@ -6,7 +6,7 @@ use axum::routing::get;
 use super::dashboard::{Action, Dashboard};
 use super::{
     catalog, certificates, events, explain, failover, listeners, maintenance, nodes, overview, peers, pools, requests,
-    routes, sites,
+    routes, sites, speed_tests,
 };
 
 /// Returns the pages of the dashboard.
@@ -19,6 +19,8 @@ pub(crate) fn pages() -> Router<Dashboard> {
         .route("/ui/nodes/{node}", get(nodes::page::show))
         .route("/ui/pools/{pool}", get(pools::page::show_pool))
         .route("/ui/regions/{region}", get(pools::page::show_region))
+        .route("/ui/failover", get(failover::page::show))
+        .route("/ui/speed", get(speed_tests::matrix_page::show))
         .route("/ui/routes", get(routes::show))
         .route("/ui/listeners", get(listeners::page::show))
         .route("/ui/certificates", get(certificates::page::show))
@@ -30,10 +32,11 @@ pub(crate) fn pages() -> Router<Dashboard> {
 }
 
 /// The actions that users can start in the dashboard.
-pub(crate) static ACTIONS: [&[Action]; 5] = [
+pub(crate) static ACTIONS: [&[Action]; 6] = [
     &maintenance::actions::ALL,
     &nodes::actions::ALL,
     &failover::actions::ALL,
     &certificates::page::ACTIONS,
+    &[speed_tests::matrix_page::MEASURE_LINKS],
     &[catalog::page::ROLLBACK],
 ];

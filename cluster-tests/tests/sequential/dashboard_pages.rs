@@ -15,7 +15,7 @@ use super::dashboard_setup::{self, DashboardCluster};
 /// Text that would be markup or code if a page did not escape it.
 const MARKUP: &str = "\"><script>window.hacked=1</script><img src=x onerror=window.hacked=1>";
 
-pub(super) const PAGES: [&str; 19] = [
+pub(super) const PAGES: [&str; 21] = [
     "/ui/",
     "/ui/requests",
     "/ui/sites/shop.example",
@@ -28,6 +28,8 @@ pub(super) const PAGES: [&str; 19] = [
     "/ui/pools/web",
     "/ui/regions/us-east",
     "/ui/peers",
+    "/ui/failover",
+    "/ui/speed",
     "/ui/events",
     "/ui/changes",
     "/ui/changes/1",

@@ -64,6 +64,12 @@ pub(crate) async fn show_form(page: PageContext, Path(name): Path<String>) -> Re
         _ => None,
     };
 
+    let options_of = |field: &ActionField| match field.kind {
+        FieldKind::Region => regions.iter().copied().map(str::to_owned).collect(),
+        FieldKind::Choice(list) => list(&page, subject),
+        _ => Vec::new(),
+    };
+
     let title = action.title_of(subject);
     let content = html! {
         h1 { (title) }
@@ -71,7 +77,7 @@ pub(crate) async fn show_form(page: PageContext, Path(name): Path<String>) -> Re
         form.action method="post" action=(format!("/ui/actions/{}", action.name)) {
             (hidden_fields(&page.visitor, action, subject, None))
             @for (index, field) in action.fields.iter().enumerate() {
-                (input(field, index == 0, &regions, weight.as_deref()))
+                (input(field, index == 0, &options_of(field), weight.as_deref()))
             }
             p.buttons {
                 button autofocus[action.fields.is_empty()] { (action.title) }
@@ -98,7 +104,7 @@ pub(crate) fn hidden_fields(visitor: &Visitor, action: &Action, subject: &str, e
 }
 
 /// Returns the input for a field. The first one has the focus.
-fn input(field: &ActionField, is_first: bool, regions: &[&str], value: Option<&str>) -> Markup {
+fn input(field: &ActionField, is_first: bool, options: &[String], value: Option<&str>) -> Markup {
     let ActionField {
         name,
         label,
@@ -125,10 +131,10 @@ fn input(field: &ActionField, is_first: bool, regions: &[&str], value: Option<&s
                     input id=(id) name=(name) autofocus[is_first] type="number" min=(min) max=(max)
                         required[if_empty.is_none()] value=[value] aria-describedby=[hint_id.as_ref()];
                 }
-                FieldKind::Region => {
+                FieldKind::Region | FieldKind::Choice(_) => {
                     select id=(id) name=(name) autofocus[is_first] aria-describedby=[hint_id.as_ref()] {
                         @if if_empty.is_some() { option value="" { "\u{2013}" } }
-                        @for region in regions { option { (region) } }
+                        @for text in options { option { (text) } }
                     }
                 }
             }

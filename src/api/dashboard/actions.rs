@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use super::Dashboard;
 use super::layout::PageError;
+use super::page_context::PageContext;
 use super::query::link;
 use super::runs::ActionOutcome;
 use super::visitor::{ConfirmedForm, Visitor};
@@ -25,6 +26,11 @@ pub(crate) enum SubjectKind {
     Region,
     Pool,
     Certificate,
+    Server,
+    /// A move, start or stop of a node.
+    Plan,
+    /// The connections between the peers of a cluster.
+    Links,
     /// A revision of the catalog.
     Revision,
 }
@@ -37,6 +43,9 @@ impl SubjectKind {
             Self::Region => "region",
             Self::Pool => "pool",
             Self::Certificate => "certificate",
+            Self::Server => "server",
+            Self::Plan => "plan",
+            Self::Links => "cluster",
             Self::Revision => "revision",
         }
     }
@@ -49,6 +58,8 @@ impl SubjectKind {
             Self::Region => "regions",
             Self::Pool => "pools",
             Self::Certificate => return "/ui/certificates".to_owned(),
+            Self::Server | Self::Plan => return "/ui/failover".to_owned(),
+            Self::Links => return "/ui/speed".to_owned(),
             Self::Revision => "changes",
         };
         format!("/ui/{folder}/{}", percent_encode(subject))
@@ -87,7 +98,7 @@ impl SubjectKind {
 }
 
 /// The input of a field.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) enum FieldKind {
     Text,
     /// A duration such as `30s`.
@@ -96,6 +107,8 @@ pub(crate) enum FieldKind {
     Number(u32, u32),
     /// A region of the cluster.
     Region,
+    /// One of the values that the function returns for the subject of the action.
+    Choice(fn(&PageContext, &str) -> Vec<String>),
 }
 
 /// A field in the form of an action.

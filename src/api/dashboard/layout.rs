@@ -20,10 +20,12 @@ const REFRESH_MS: u32 = 2_000;
 
 const REQUESTS: &str = "/ui/requests";
 /// Pages in the navigation.
-const NAVIGATION: [(&str, &str); 10] = [
+const NAVIGATION: [(&str, &str); 12] = [
     ("/ui/", "Overview"),
     (REQUESTS, "Requests"),
     ("/ui/nodes", "Nodes"),
+    ("/ui/failover", "Failover"),
+    ("/ui/speed", "Speed"),
     ("/ui/routes", "Routes"),
     ("/ui/listeners", "Listeners"),
     ("/ui/certificates", "Certificates"),

@@ -11,7 +11,7 @@ use crate::api::access::{Credential, PasswordHash, User, UserList, UserRole};
 use crate::api::server::router::router;
 use crate::api::tests::{gate, handles};
 
-const PAGES: [&str; 17] = [
+const PAGES: [&str; 22] = [
     "/ui/",
     "/ui/routes",
     "/ui/listeners",
@@ -23,9 +23,14 @@ const PAGES: [&str; 17] = [
     "/ui/pools/web?range=day&until=1795262823004",
     "/ui/regions/eu-west",
     "/ui/peers",
+    "/ui/failover",
+    "/ui/speed",
     "/ui/events?kind=verdict_changed&node=web-1",
     "/ui/changes",
     "/ui/explain",
+    "/ui/actions/move?node=web-1",
+    "/ui/actions/blacklist?server=host-a",
+    "/ui/actions/resolve?plan=i7",
     "/ui/actions/drain?node=web-1",
     "/ui/actions/shift?region=eu-west",
     "/ui/actions/weight?node=web-1",
@@ -159,6 +164,14 @@ async fn the_overview_says_what_is_wrong_and_links_to_the_cause() {
         assert!(page.contains(part), "{part} in {page}");
     }
     assert!(!page.contains("Healthy"));
+}
+
+#[tokio::test]
+async fn failover_without_servers_shows_how_to_add_one() {
+    let page = Browser::new(UserList::default()).get("/ui/failover").await.text;
+    for part in ["There are no spare servers.", "[[server]]", "No node has been moved"] {
+        assert!(page.contains(part), "{part} in {page}");
+    }
 }
 
 #[tokio::test]

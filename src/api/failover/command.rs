@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 use evenkeel_cluster::catalog::WriteReceipt;
-use evenkeel_core::model::FailoverMode;
+use evenkeel_core::model::{FailoverMode, describe_trigger};
 
 use super::plans::{MoveNode, PlanResponse, ResolvePlan, ScalePool};
 use super::regions::{DrillRegion, RestoreRegion, ShiftRegion};
@@ -168,8 +168,11 @@ const PLANS: [Column<PlanStatus>; 8] = [
     ("REGION", |plan| plan.region.to_string()),
     ("FROM", |plan| or_dash(plan.from.as_ref())),
     ("TO", |plan| or_dash(plan.to.as_ref())),
-    ("STEP", |plan| plan.step.to_string()),
-    ("REASON", |plan| plan.trigger.to_string()),
+    ("STEP", |plan| match plan.step.known() {
+        Some(step) => step.describe().to_owned(),
+        None => plan.step.words(),
+    }),
+    ("REASON", |plan| describe_trigger(&plan.trigger).to_owned()),
 ];
 
 const SHIFTS: [Column<ShiftStatus>; 7] = [
@@ -226,9 +229,9 @@ const ENDED_PLANS: [Column<EndedPlan>; 9] = [
     ("NODE", |ended| ended.plan.node.to_string()),
     ("FROM", |ended| or_dash(ended.plan.from.as_ref())),
     ("TO", |ended| or_dash(ended.plan.to.as_ref())),
-    ("OUTCOME", |ended| ended.outcome.to_string()),
+    ("OUTCOME", |ended| ended.outcome.words()),
     ("ENDED", |ended| ended.ended.to_string()),
-    ("REASON", |ended| ended.plan.trigger.to_string()),
+    ("REASON", |ended| describe_trigger(&ended.plan.trigger).to_owned()),
     ("ERROR", |ended| or_dash(ended.plan.failure.as_ref())),
 ];
 
@@ -266,6 +269,16 @@ mod tests {
 
     use super::*;
     use crate::api::tests::complete;
+
+    #[test]
+    fn steps_and_reasons_are_in_plain_words() {
+        let plan = json!({ "intent": "i7", "node": "us-1", "step": "verify", "trigger": "verdict_down" });
+        let text = status_text(&complete(&json!({ "plans": [plan] })), false);
+        assert!(
+            text.contains("waiting until the node is up  the node was down"),
+            "{text}"
+        );
+    }
 
     #[test]
     fn the_status_omits_empty_sections() {

@@ -4,8 +4,12 @@
 pub(crate) mod actions;
 #[cfg(feature = "cli")]
 pub(crate) mod command;
+#[cfg(feature = "dashboard")]
+pub(crate) mod page;
 pub(crate) mod plans;
 pub(crate) mod regions;
+#[cfg(feature = "dashboard")]
+mod server_table;
 pub(crate) mod servers;
 pub(crate) mod status;
 

@@ -23,17 +23,17 @@ use crate::api::operation::{
 #[schemars(rename = "MoveAsked")]
 pub(crate) struct MoveNode {
     /// The node to move.
-    node: String,
+    pub(super) node: String,
     /// Target server; default: the best one that responds.
     #[cfg_attr(feature = "cli", arg(long, value_name = "SERVER"))]
-    to: Option<String>,
+    pub(super) to: Option<String>,
     /// Default: `failover.mode` of the pool.
     #[cfg_attr(feature = "cli", arg(skip))]
     pub(super) mode: Option<FailoverMode>,
     /// Ignore the limits `moves_per_hour` and `cooldown` of the pool.
     #[cfg_attr(feature = "cli", arg(long))]
     #[serde(default)]
-    ignore_limits: bool,
+    pub(super) ignore_limits: bool,
 }
 
 impl Operation for MoveNode {
@@ -102,7 +102,7 @@ impl Operation for ScalePool {
 #[cfg_attr(feature = "cli", derive(clap::Args))]
 pub(super) struct ResolvePlan {
     /// Id of the plan, such as i42; `evenkeel failover` lists all plans.
-    plan: String,
+    pub(super) plan: String,
 }
 
 impl Operation for ResolvePlan {
@@ -149,10 +149,10 @@ impl fmt::Display for PlanResponse {
                 to: Some(to),
                 ..
             } => {
-                write!(f, "Plan {plan_id} has started: node {node}, target server {to}")
+                write!(f, "Node {node} is being placed on server {to} (plan {plan_id})")
             }
-            Self::Begun { plan_id, node, .. } => write!(f, "Plan {plan_id} has started: node {node}"),
-            Self::Closed { plan_id, .. } => write!(f, "Plan {plan_id} is marked as resolved"),
+            Self::Begun { plan_id, node, .. } => write!(f, "The driver is working on node {node} (plan {plan_id})"),
+            Self::Closed { plan_id, .. } => write!(f, "Plan {plan_id} is closed, and its node can be moved again"),
         }
     }
 }

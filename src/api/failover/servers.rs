@@ -20,10 +20,10 @@ pub(super) struct BlacklistServer {
     pub(super) server: String,
     /// Duration, such as 24h; default: until the server is removed from the blacklist.
     #[cfg_attr(feature = "cli", arg(long = "for", value_name = "TIME"))]
-    duration: Option<String>,
+    pub(super) duration: Option<String>,
     /// Reason, shown to other operators.
     #[cfg_attr(feature = "cli", arg(long, value_name = "TEXT"))]
-    reason: Option<String>,
+    pub(super) reason: Option<String>,
 }
 
 impl Operation for BlacklistServer {

@@ -1,4 +1,4 @@
-//! Plots of requests, errors, response times and connections, and the links that select their period.
+//! Plots of requests, errors, response times, connections and health, and the links that select their period.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::api::operation::join_values;
 
 impl RangeLength {
     /// Returns the time after which the plots of a period are read again.
-    fn max_age(self) -> Duration {
+    pub(crate) fn max_age(self) -> Duration {
         Duration::from_secs(match self {
             Self::Hour => 10,
             Self::Day => 60,
@@ -41,20 +41,7 @@ pub(crate) fn traffic_plots(history: Option<&TrafficHistory>, period: &Range<u64
         return pending_notice("history");
     };
 
-    let plot = |title, unit, value: fn(&TrafficPoint) -> Option<f64>| {
-        let point = |point: &TrafficPoint| PlottedValue {
-            at_ms: point.at_ms,
-            interval_ms: u64::from(point.interval_s) * 1_000,
-            value: value(point),
-        };
-        draw(&Plot {
-            title,
-            unit,
-            period: period.clone(),
-            values: history.points.iter().map(point).collect(),
-        })
-    };
-
+    let plot = |title, unit, value: PointReader| draw_history(history, period, title, unit, value);
     html! {
         div.plots {
             (plot("Requests", "/s", |point| per_second(point.requests, point.interval_s)))
@@ -70,6 +57,37 @@ pub(crate) fn traffic_plots(history: Option<&TrafficHistory>, period: &Range<u64
             }
         }
     }
+}
+
+/// Draws the health score of a node, and the latency of its checks.
+pub(crate) fn health_plots(history: &TrafficHistory, period: &Range<u64>) -> Markup {
+    html! {
+        (draw_history(history, period, "Health score", "", |point| point.health_score))
+        (draw_history(history, period, "Latency", "ms", |point| point.latency_ms))
+    }
+}
+
+/// A function that selects the plotted value of an interval.
+type PointReader = fn(&TrafficPoint) -> Option<f64>;
+
+fn draw_history(
+    history: &TrafficHistory,
+    period: &Range<u64>,
+    title: &'static str,
+    unit: &'static str,
+    value: PointReader,
+) -> Markup {
+    let point = |point: &TrafficPoint| PlottedValue {
+        at_ms: point.at_ms,
+        interval_ms: u64::from(point.interval_s) * 1_000,
+        value: value(point),
+    };
+    draw(&Plot {
+        title,
+        unit,
+        period: period.clone(),
+        values: history.points.iter().map(point).collect(),
+    })
 }
 
 fn per_second(count: u64, seconds: u32) -> Option<f64> {

@@ -30,6 +30,8 @@ pub(crate) struct TrafficPoint {
     pub(crate) errors: u64,
     pub(crate) connections: Option<f64>,
     pub(crate) response_ms: Option<f64>,
+    pub(crate) latency_ms: Option<f64>,
+    pub(crate) health_score: Option<f64>,
 }
 
 /// The traffic in a period.
@@ -162,8 +164,8 @@ fn count_nodes_and_regions(handles: &Handles, only: &HistoryFilter) -> (usize, u
 
 /// Adds up the samples of all regions in each interval.
 fn add_up_regions(samples: &[RegionSample]) -> Vec<TrafficPoint> {
-    let mut intervals: BTreeMap<u64, (TrafficPoint, WeightedMean)> = BTreeMap::new();
-    for RegionSample { sample, .. } in samples {
+    let mut intervals: BTreeMap<u64, (TrafficPoint, [WeightedMean; 3])> = BTreeMap::new();
+    for RegionSample { sample, nodes } in samples {
         let empty = TrafficPoint {
             at_ms: sample.at_ms,
             interval_s: sample.interval_s,
@@ -171,10 +173,12 @@ fn add_up_regions(samples: &[RegionSample]) -> Vec<TrafficPoint> {
             errors: 0,
             connections: None,
             response_ms: None,
+            latency_ms: None,
+            health_score: None,
         };
-        let (point, response) = intervals
+        let (point, [response, latency, score]) = intervals
             .entry(sample.at_ms)
-            .or_insert_with(|| (empty, WeightedMean::default()));
+            .or_insert_with(|| (empty, Default::default()));
 
         point.requests += sample.requests;
         point.errors += sample.errors;
@@ -182,12 +186,16 @@ fn add_up_regions(samples: &[RegionSample]) -> Vec<TrafficPoint> {
             *point.connections.get_or_insert(0.0) += connections;
         }
         response.add(sample.response_ms, sample.requests as f64);
+        latency.add(sample.latency_ms, *nodes as f64);
+        score.add(sample.health_score, *nodes as f64);
     }
 
     let points = intervals.into_values();
     points
-        .map(|(point, response)| TrafficPoint {
+        .map(|(point, [response, latency, score])| TrafficPoint {
             response_ms: response.get(),
+            latency_ms: latency.get(),
+            health_score: score.get(),
             ..point
         })
         .collect()
@@ -257,9 +265,9 @@ mod tests {
             bytes: 0,
             connections_mean: response_ms.map(|_| 2.5),
             connections_max: None,
-            latency_ms: None,
+            latency_ms: Some(4.0),
             response_ms,
-            health_score: None,
+            health_score: Some(90.0),
             cpu_percent: None,
             memory_mb: None,
             up_percent: None,
@@ -282,6 +290,8 @@ mod tests {
             errors,
             connections,
             response_ms,
+            latency_ms: Some(4.0),
+            health_score: Some(90.0),
         };
         let expected = [point(0, 40, 2, Some(5.0), Some(20.0)), point(30_000, 0, 1, None, None)];
         assert_eq!(add_up_regions(&samples), expected);

@@ -14,6 +14,7 @@ use crate::api::dashboard::{
     Action, ActionField, ActionInput, ActionOutcome, FieldKind, PageContext, PageError, SubjectKind,
     format_measurement, replace_underscores,
 };
+use crate::api::failover::actions::MOVE;
 use crate::api::operation::{Open, Operation};
 use crate::api::speed_tests::run::{RunSpeedTests, SpeedTestTargets, SpeedTestsResponse};
 
@@ -102,6 +103,7 @@ pub(super) fn node_action_buttons(page: &PageContext, pool: &PoolView, node: &No
         (UNDRAIN, can_undrain),
         (CHECK, has_checks),
         (SPEED_TEST, true),
+        (MOVE, can_change && pool.settings().failover.is_some()),
         (WEIGHT, can_set_weight),
     ];
     page.action_buttons(&availability, id.as_str())

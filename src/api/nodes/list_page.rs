@@ -295,7 +295,7 @@ fn cell_class(column: &DetailColumn) -> &'static str {
 }
 
 /// Shows the links to the previous and next page of `count` nodes. `page` counts from 0, but URLs and texts from 1.
-fn page_links(page: usize, count: usize, query: &PageQuery, path: &str) -> Markup {
+pub(crate) fn page_links(page: usize, count: usize, query: &PageQuery, path: &str) -> Markup {
     let pages = count.div_ceil(PAGE_SIZE);
     // The list may have become shorter while this page was open. Then "previous" leads to the last page.
     let is_after_end = count > 0 && page >= pages;

@@ -18,11 +18,12 @@ use crate::api::dashboard::{
     Column, PageContext, PageError, capitalized, elapsed_time, format_measurement, table_head,
 };
 use crate::api::events::page::event_section;
-use crate::api::history::page::history_section;
+use crate::api::history::page::{health_plots, history_section};
 use crate::api::instances::{NodeSources, SourceResponse};
 use crate::api::operation::{find_node, join_values};
 use crate::api::overview::groups::pool_link;
 use crate::api::speed_tests::page::speed_test_table;
+use crate::api::speed_tests::plots::speed_plots;
 
 /// The columns of the table of health checks.
 const CHECK_COLUMNS: [Column; 5] = [
@@ -40,14 +41,16 @@ pub(crate) async fn show(page: PageContext, Path(id): Path<String>) -> Result<Re
     let (pool, node) = find_node(&view, &id)?;
 
     let range = page.range();
+    let period = range.bounds(page.now_ms);
     let only = HistoryFilter {
         node: Some(node.settings().id.clone()),
         ..HistoryFilter::default()
     };
-    let (traffic, events, tests, drain) = tokio::join!(
+    let (traffic, events, tests, past_tests, drain) = tokio::join!(
         dashboard.traffic_if_loaded(only.clone(), range),
         dashboard.events_if_loaded(only, range),
         dashboard.speed_tests_if_loaded(&node.settings().id),
+        dashboard.past_speed_tests_if_loaded(&node.settings().id, range),
         drain_progress(&dashboard.handles, &node.settings().id),
     );
     let down_since = dashboard.api.problems.down_since_ms(&node.settings().id);
@@ -69,6 +72,10 @@ pub(crate) async fn show(page: PageContext, Path(id): Path<String>) -> Result<Re
             (score_table(node))
         }
         (history_section(traffic.as_deref(), range, &page))
+        div.plots {
+            @if let Some(history) = &traffic { (health_plots(history, &period)) }
+            @if let Some(tests) = &past_tests { (speed_plots(tests, &period)) }
+        }
         (speed_test_table(tests.as_deref().map_or(&[], Vec::as_slice)))
         (event_section("Events", events.as_deref()))
     };

@@ -202,7 +202,8 @@ fn load_notice(load: &RegionLoad, others: OtherRegionsStatus) -> Markup {
     }
 }
 
-fn shift_notice(shift: &ManagedShift, others: OtherRegionsStatus) -> Markup {
+/// Says where the traffic of a shifted region goes, why, and until when.
+pub(crate) fn shift_notice(shift: &ManagedShift, others: OtherRegionsStatus) -> Markup {
     html! {
         p.warning {
             @if others == OtherRegionsStatus::Usable {

@@ -106,6 +106,7 @@ fn page_about_cause(problem: &Problem) -> (String, String) {
             page("/ui/certificates", "Certificates")
         }
         (ProblemCode::Maintenance, ..) => page_of_item("/ui/sites/", "Site", &problem.name),
+        (ProblemCode::ServerDown | ProblemCode::NoSpareServer, ..) => page("/ui/failover#servers", "Servers"),
         (ProblemCode::Starting, ..) => page("/ui/nodes", "Nodes"),
         (ProblemCode::ListenerWithoutPool | ProblemCode::ListenerMissing, ..) => page("/ui/listeners", "Listeners"),
         (ProblemCode::CatalogWarning | ProblemCode::LoginWithoutUsers, ..) => page("/ui/routes", "Routes"),

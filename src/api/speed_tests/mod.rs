@@ -2,9 +2,13 @@
 
 #[cfg(feature = "cli")]
 pub(crate) mod command;
+#[cfg(feature = "dashboard")]
+pub(crate) mod matrix_page;
 pub(crate) mod metrics;
 #[cfg(feature = "dashboard")]
 pub(crate) mod page;
+#[cfg(feature = "dashboard")]
+pub(crate) mod plots;
 pub(crate) mod run;
 
 use evenkeel_control::history::HistoryKind;

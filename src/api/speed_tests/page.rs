@@ -49,19 +49,26 @@ pub(crate) fn speed_test_table(tests: &[SpeedTestResult]) -> Markup {
                                 tr {
                                     td { (time_element(test.at_ms, TimeStyle::Full)) }
                                     td { (test.peer) }
-                                    @if let Some(failure) = &test.failure {
-                                        td colspan="3" { "failed: " (replace_underscores(failure)) }
-                                    } @else {
-                                        td.number { (format_measurement(test.latency_ms, "ms")) }
-                                        td.number { (format_measurement(test.download_mbps, "Mbit/s")) }
-                                        td.number { (format_measurement(test.upload_mbps, "Mbit/s")) }
-                                    }
+                                    (result_cells(test))
                                 }
                             }
                         }
                     }
                 }
             }
+        }
+    }
+}
+
+/// Shows latency, download and upload of a test in three cells, or why it failed.
+pub(super) fn result_cells(test: &SpeedTestResult) -> Markup {
+    html! {
+        @if let Some(failure) = &test.failure {
+            td colspan="3" { "failed: " (replace_underscores(failure)) }
+        } @else {
+            td.number { (format_measurement(test.latency_ms, "ms")) }
+            td.number { (format_measurement(test.download_mbps, "Mbit/s")) }
+            td.number { (format_measurement(test.upload_mbps, "Mbit/s")) }
         }
     }
 }

@@ -12,6 +12,7 @@ use super::id::{NodeId, PeerId, PoolName, RegionName, ServerId};
 use super::observation::Verdict;
 use super::plan::{PlanKind, PlanOutcome, PlanStep, PlanStepRecord, ServerCandidate};
 use super::plan_id::PlanId;
+use super::plan_text::{PlanText, describe_trigger};
 use super::verdict_change::VerdictChange;
 
 /// The reason why traffic is shifted away from a region.
@@ -285,6 +286,17 @@ pub struct PlanEvent {
     pub term: u64,
 }
 
+impl PlanEvent {
+    fn text(&self) -> PlanText<'_> {
+        PlanText {
+            kind: self.plan,
+            node: &self.node,
+            from: self.from.as_ref(),
+            to: self.to.as_ref(),
+        }
+    }
+}
+
 /// A shift of traffic away from a region, as described by an event.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct ShiftEvent {
@@ -464,34 +476,21 @@ impl EventKind {
 impl fmt::Display for EventKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::PlanBegun(plan) => write_plan_begun(f, plan),
+            Self::PlanBegun(plan) => write!(f, "{}{}", plan.text().in_progress(), reason_suffix(&plan.evidence)),
             Self::PlanStep {
-                intent,
-                node,
-                step,
-                failure,
-                ..
+                node, step, failure, ..
             } => {
-                write!(
-                    f,
-                    "plan {intent} for node {node} is at step {}{}",
-                    step.name(),
-                    reason_suffix(failure.as_deref().unwrap_or_default())
-                )
+                let failure = reason_suffix(failure.as_deref().unwrap_or_default());
+                write!(f, "the plan for node {node} is {}{failure}", step.describe())
             }
             Self::PlanEnded {
-                plan: PlanEvent { intent, plan, node, .. },
-                outcome,
-                failure,
-                ..
+                plan, outcome, failure, ..
             } => {
-                let plan = plan.name();
-                let outcome = outcome.name();
-                write!(
-                    f,
-                    "plan {intent}: {plan} of node {node} ended: {outcome}{}",
-                    reason_suffix(failure.as_deref().unwrap_or_default())
-                )
+                f.write_str(&plan.text().ended(*outcome))?;
+                if *outcome == PlanOutcome::Done {
+                    write!(f, ", because {}", describe_trigger(&plan.trigger))?;
+                }
+                f.write_str(&reason_suffix(failure.as_deref().unwrap_or_default()))
             }
             Self::PlanRefused {
                 plan,
@@ -503,10 +502,10 @@ impl fmt::Display for EventKind {
             } => {
                 let subject = node
                     .as_ref()
-                    .map_or_else(|| format!("in pool {pool}"), |node| format!("of node {node}"));
+                    .map_or_else(|| format!("a node of pool {pool}"), |node| format!("node {node}"));
                 write!(
                     f,
-                    "{} {subject} refused ({constraint}){}",
+                    "cannot {} {subject}{} ({constraint})",
                     plan.name(),
                     reason_suffix(reason)
                 )
@@ -615,28 +614,6 @@ impl fmt::Display for EventKind {
             }
         }
     }
-}
-
-fn write_plan_begun(f: &mut fmt::Formatter<'_>, plan: &PlanEvent) -> fmt::Result {
-    let to = plan
-        .to
-        .as_ref()
-        .map(|to| format!(" to server {to}"))
-        .unwrap_or_default();
-    let PlanEvent {
-        intent,
-        plan: kind,
-        node,
-        trigger,
-        evidence,
-        ..
-    } = plan;
-    write!(
-        f,
-        "plan {intent}: {} of node {node}{to}, {trigger}{}",
-        kind.name(),
-        reason_suffix(evidence)
-    )
 }
 
 fn write_shift_begun(f: &mut fmt::Formatter<'_>, event: &ShiftEvent) -> fmt::Result {
