@@ -19,6 +19,7 @@ mod cluster_starved;
 mod containers;
 mod dashboard;
 mod dashboard_causes;
+mod dashboard_failover;
 mod dashboard_images;
 mod dashboard_map;
 mod dashboard_pages;

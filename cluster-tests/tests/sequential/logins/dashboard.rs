@@ -70,6 +70,10 @@ fn only_the_role_of_a_user_at_the_site_decides_what_the_user_can_do() {
         ("/ui/", format!("{ada}X-Forwarded-For: 203.0.113.7\r\n"), 451),
         ("/ui/requests", vera.clone(), 403),
         ("/ui/requests", otto.clone(), 200),
+        ("/ui/failover", vera.clone(), 200),
+        ("/ui/speed", vera.clone(), 200),
+        ("/ui/actions/blacklist?server=host-a", vera.clone(), 403),
+        ("/ui/actions/blacklist?server=host-a", otto.clone(), 200),
         // Neither the API, nor its login, nor the nodes of another route are at this host.
         ("/api/v1/catalog", ada.clone(), 404),
         ("/ui/login", ada.clone(), 404),
