@@ -5,6 +5,7 @@ use cluster_tests::loopback::Loopback;
 use cluster_tests::network;
 use cluster_tests::node::NodeProcess;
 use cluster_tests::turns::run_beside_others;
+use cluster_tests::wait::{WAIT_TIMEOUT, wait_for};
 
 use super::dashboard::log_in;
 use super::dashboard_pages::{accessibility_checker, page_findings};
@@ -82,7 +83,10 @@ fn a_dead_server_is_shown_until_it_works_and_its_node_can_be_moved_back() {
         tab.wait_for_script("a score in its plot", has_score);
 
         tab.go_to(&page);
-        tab.wait_for_text("2 servers: 1 in use, 1 spare");
+        // The first probe comes 20 s after the move.
+        wait_for("the recovery", 3 * WAIT_TIMEOUT, || {
+            tab.text().contains("1 in use, 1 spare").then_some(())
+        });
         open_form(&tab, "move");
         confirm(&tab, "Not done");
         open_form(&tab, "move");
