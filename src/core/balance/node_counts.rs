@@ -132,6 +132,7 @@ impl NodeCounts {
             latest_answered: _,
             closes_left: _,
             errors_logged: _,
+            recommendations: _,
         } = self;
 
         [
