@@ -140,7 +140,7 @@ impl RoutedRequest<'_> {
         } = *self;
 
         if request.announces_body_over(routed.max_body_at(view, &upstream.pool)) {
-            return ExplainedAction::Refuse(StatusReply::BODY_TOO_LARGE.status);
+            return ExplainedAction::Malformed(StatusReply::BODY_TOO_LARGE.status, "the body is larger than max_body");
         }
 
         let mut ask = PickContext::of(routed.client, sys::now());
