@@ -105,7 +105,7 @@ fn five_peers_survive_the_death_of_the_first() {
     let first = cluster.start(0);
     for peer in others.iter().chain([&first]) {
         wait_until("a response of the node", || {
-            get_once(peer.listener("web"), "/").is_ok_and(|response| response.field("node") == Some("app"))
+            get_once(peer.listener("web"), "/").is_some_and(|response| response.field("node") == Some("app"))
         });
     }
 }
