@@ -4,7 +4,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use evenkeel_cluster::catalog::{Evacuation, ManagedState};
-use evenkeel_core::model::{Catalog, FailoverDriver, Node, NodeAddress, Pool, RegionName, Server};
+use evenkeel_core::model::{Catalog, FailoverDriver, Node, NodeAddress, Pool, PoolName, RegionName, Server};
 
 use super::names::{NAMES_MAX, join_names, place};
 use super::problem::{HealthStatus, Problem, ProblemCode, Severity};
@@ -23,9 +23,8 @@ pub fn server_problems(catalog: &Catalog, managed: &ManagedState, home: &RegionN
     };
 
     let mut problems = Vec::new();
-    let regions: BTreeSet<&RegionName> = managed.evacuations.iter().map(|moved| &moved.region).collect();
-    for region in regions {
-        problems.extend(search.servers_down(region));
+    for group in group_evacuations(catalog, managed) {
+        problems.extend(search.servers_down(&group));
     }
     for pool in catalog.pools() {
         if let Some(failover) = &pool.failover
@@ -37,6 +36,35 @@ pub fn server_problems(catalog: &Catalog, managed: &ManagedState, home: &RegionN
     problems
 }
 
+/// The moves that one problem describes, the newest first.
+struct EvacuationGroup<'a> {
+    region: &'a RegionName,
+    /// The pool, if it has receivers of its own. The other pools share a problem, as they may share a server.
+    pool: Option<&'a PoolName>,
+    moves: Vec<&'a Evacuation>,
+}
+
+fn group_evacuations<'a>(catalog: &Catalog, managed: &'a ManagedState) -> Vec<EvacuationGroup<'a>> {
+    let mut groups: Vec<EvacuationGroup<'a>> = Vec::new();
+    for moved in managed.evacuations.iter().rev() {
+        let has_own_alerts = catalog.pool(&moved.pool).is_some_and(|pool| pool.alerts.is_some());
+        let pool = has_own_alerts.then_some(&moved.pool);
+        let region = &moved.region;
+        match groups
+            .iter_mut()
+            .find(|group| group.region == region && group.pool == pool)
+        {
+            Some(group) => group.moves.push(moved),
+            None => groups.push(EvacuationGroup {
+                region,
+                pool,
+                moves: vec![moved],
+            }),
+        }
+    }
+    groups
+}
+
 /// The facts in which problems of servers are searched.
 struct ServerSearch<'a> {
     catalog: &'a Catalog,
@@ -46,17 +74,11 @@ struct ServerSearch<'a> {
 }
 
 impl ServerSearch<'_> {
-    /// Describes the moves of failed nodes in a region, the newest first, and the servers that they have left.
-    fn servers_down(&self, region: &RegionName) -> Option<Problem> {
+    /// Describes moves of failed nodes, and the servers that they have left.
+    fn servers_down(&self, group: &EvacuationGroup<'_>) -> Option<Problem> {
         let mut moves = Vec::new();
         let mut servers = BTreeSet::new();
-        for moved in self
-            .managed
-            .evacuations
-            .iter()
-            .rev()
-            .filter(|moved| moved.region == *region)
-        {
+        for &moved in &group.moves {
             if let Some(server) = moved.from.as_ref().and_then(|id| self.catalog.server(id)) {
                 servers.insert(server.id.to_string());
                 moves.push(moved);
@@ -84,7 +106,8 @@ impl ServerSearch<'_> {
             good, remove its [[server]] from the catalog, and write the new server and address for its nodes."
         };
         Some(Problem {
-            region: Some(region.clone()),
+            pool: group.pool.cloned(),
+            region: Some(group.region.clone()),
             of: servers.into_iter().collect(),
             since_ms: Some(since_ms),
             ..Problem::new(ProblemCode::ServerDown, sentences.join(" "), advice)

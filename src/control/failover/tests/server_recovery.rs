@@ -135,3 +135,12 @@ fn the_actions_of_an_operator_cause_no_warning() {
     world.write(blacklist).unwrap();
     assert_eq!(codes(&world), [(NoSpareServer, Notice)]);
 }
+
+#[test]
+fn a_pool_with_its_own_alerts_has_its_own_problem() {
+    let mut desired = catalog("static", &[1, 2], &[1]);
+    assert_eq!(problems(&after_failure(&desired))[0].key(), "server_down:us");
+
+    desired["pool"][0]["alerts"] = json!({ "lasts_for": "1m" });
+    assert_eq!(problems(&after_failure(&desired))[0].key(), "server_down:app:us");
+}
