@@ -50,7 +50,8 @@ impl Process {
             let (peer, parts) = Peer::start_simulated(settings.peer, drivers)
                 .await
                 .expect("the peer starts");
-            (SimulatedApi::new(peer.handles(), settings.api), peer, parts)
+            let api = SimulatedApi::start(&peer, settings.api).await;
+            (api, peer, parts)
         };
         let (api, peer, parts) = with_fakes(&fakes, || runtime.block_on(starting));
         let handles = peer.handles().clone();
@@ -100,6 +101,13 @@ impl Process {
             }
         });
         response
+    }
+
+    /// Returns the problems that the API lists.
+    pub(super) fn problems(&self) -> Vec<Value> {
+        let mut response = self.call("GET", "/api/v1/problems", &Value::Null);
+        let (_, problems) = response.try_recv().expect("it is at hand");
+        problems["items"].as_array().expect("the response is a list").clone()
     }
 
     /// Begins a graceful shutdown.

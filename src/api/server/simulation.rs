@@ -14,20 +14,23 @@ use crate::api::access::Authenticator;
 use crate::api::operation::ApiState;
 use crate::api::problems::finder::Problems;
 use crate::config::api_settings::ApiSettings;
-use crate::peer::Handles;
+use crate::peer::Peer;
 
 /// The router of a peer, for a client on its machine.
 #[derive(Clone, Debug)]
 pub struct SimulatedApi(Router);
 
 impl SimulatedApi {
-    /// Creates the API of a peer.
-    pub fn new(handles: &Handles, settings: ApiSettings) -> Self {
+    /// Creates the API of a peer, and starts the child that looks for its problems.
+    pub async fn start(peer: &Peer, settings: ApiSettings) -> Self {
+        let handles = peer.handles();
         let gate = Authenticator::new(
             Arc::new(ArcSwap::from_pointee(settings)),
             Arc::clone(&handles.limits.limiter),
         );
         let problems = Problems::new(handles.clone());
+        peer.add(problems.child()).await.expect("a new peer takes a child");
+
         Self(create_router(
             ApiState::new(problems, Default::default(), Default::default()),
             gate,

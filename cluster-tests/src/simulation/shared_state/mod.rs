@@ -12,12 +12,12 @@ mod instances;
 mod limits;
 mod registers;
 mod sessions;
+mod summaries;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use evenkeel::sys::Rng;
-use serde_json::Value;
 
 use super::faults::FaultInjector;
 use super::peers::Peers;
@@ -159,6 +159,7 @@ pub(super) fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation>
         Box::<certificates::Certificates>::default(),
         Box::<imports::Imports>::default(),
         Box::new(address::FloatingAddress),
+        Box::new(summaries::Summaries),
         Box::<catalog::Leaders>::default(),
         Box::<catalog::Writes>::default(),
         Box::<catalog::Plans>::default(),
@@ -265,11 +266,7 @@ impl Run<'_> {
 
     fn find_problem(&self) -> Option<String> {
         self.world.connected().find_map(|(peer, process)| {
-            let (_, problems) = process
-                .call("GET", "/api/v1/problems", &Value::Null)
-                .try_recv()
-                .expect("it is at hand");
-            let problems = problems["items"].as_array().expect("the response is a list");
+            let problems = process.problems();
             let problem = problems.iter().find(|problem| problem["severity"] != "notice")?;
             Some(format!("p{peer:02} reports: {}", problem["message"]))
         })
