@@ -181,6 +181,7 @@ fn pool_problems(view: &View, pool: &PoolView, managed: &ManagedState, now: Now)
         }
     }
     pool_problems.extend(problems::pool_full(pool));
+    pool_problems.extend(problems::failing_requests(pool));
     pool_problems
 }
 

@@ -10,6 +10,7 @@
 pub mod address_name;
 mod all_peers;
 mod causes;
+mod failing_requests;
 mod leader;
 mod listeners;
 mod names;
@@ -27,6 +28,7 @@ mod trunks;
 
 pub use all_peers::ClusterProblems;
 pub use causes::{describe_at_peers, describe_subject, describe_unserved};
+pub use failing_requests::failing_requests;
 pub use leader::{missing_leader_reason, no_leader};
 pub use listeners::PeerSetups;
 pub use names::{format_time, join_names};
