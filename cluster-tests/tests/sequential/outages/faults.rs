@@ -117,6 +117,15 @@ impl Breakage {
         }
     }
 
+    /// Returns the released condition that warns of this fault before it counts as an outage.
+    pub(super) fn early_warning(&self) -> Option<&'static str> {
+        match self.kind {
+            FaultKind::NodesAnswer500 | FaultKind::NodeExpectsTls => Some("errors"),
+            FaultKind::ExpiredCertificate => Some("certificate_expiring"),
+            _ => None,
+        }
+    }
+
     /// Returns the names that an operator has to learn.
     pub(super) fn names(&self) -> Vec<String> {
         match self.kind {

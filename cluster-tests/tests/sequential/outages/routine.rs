@@ -18,8 +18,9 @@ use super::{NOTIFIED_AFTER, SHORT_TIMERS};
 /// A peer that is not a seed.
 const FOURTH_PEER: usize = 3;
 const TRANSIENT_PEER: usize = 4;
+const SHOP_SITES: [&str; 2] = ["shop.test", "files.test"];
 
-/// A cluster whose sites `shop.test` and `files.test` have visitors.
+/// A cluster whose sites have visitors.
 struct Shop {
     _visitors: Visitors,
     nodes: Vec<TestNode>,
@@ -52,7 +53,7 @@ impl Shop {
         );
         machines.found_cluster(SHORT_TIMERS, &catalog);
         Self {
-            _visitors: Visitors::start(&["shop.test", "files.test"], &Authority::new()),
+            _visitors: Visitors::start(&SHOP_SITES, &Authority::new()),
             nodes,
             machines,
         }
@@ -151,20 +152,24 @@ fn a_deployment_with_slow_restarts_notifies_nobody() {
 
 #[test]
 #[ignore = "system: needs root"]
-fn a_maintenance_during_which_the_nodes_stop_notifies_nobody() {
+fn a_maintenance_during_which_a_folder_is_replaced_notifies_nobody() {
     run_beside_others(|| {
-        let mut shop = Shop::start("");
-        let Shop { machines, nodes, .. } = &mut shop;
+        let shop = Shop::start("");
+        let machines = &shop.machines;
 
-        machines.succeed(2, "maintenance shop.test --for 10m");
-        machines.wait_until("the maintenance", || all_respond("shop.test", 503));
-        let addresses: Vec<_> = nodes.drain(..).map(|node| node.address()).collect();
-        pause(NOTIFIED_AFTER);
+        for site in SHOP_SITES {
+            machines.succeed(2, &format!("maintenance {site} --for 10m"));
+            machines.wait_until("the maintenance", || all_respond(site, 503));
+        }
+        fs::remove_dir_all(machines.path("www")).unwrap();
+        pause(2 * NOTIFIED_AFTER);
+        assert!(machines.are_healthy(), "{}", machines.describe(0));
 
-        nodes.extend(addresses.iter().map(|address| TestNode::start_at("repaired", *address)));
-        machines.wait_until("healthy peers", || machines.are_healthy());
-        machines.succeed(2, "maintenance shop.test --end");
-        machines.wait_until("the site", || all_respond("shop.test", 200));
+        machines.write("www/index.html", "Welcome back");
+        for site in SHOP_SITES {
+            machines.succeed(2, &format!("maintenance {site} --end"));
+            machines.wait_until("the site", || all_respond(site, 200));
+        }
 
         shop.assert_quiet();
     });

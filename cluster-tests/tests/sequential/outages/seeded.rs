@@ -12,10 +12,10 @@ use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
 use serde_json::Value;
 
+use super::REPORTED_WITHIN;
 use super::clients::{Failures, Visitors, visit};
 use super::faults::{Breakage, FaultKind, Installation, SITES};
 use super::machines::{Machines, peer_id};
-use super::{REPORTED_WITHIN, SHORT_TIMERS};
 
 const FOLDER_NAMED_WITHIN: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(400);
@@ -30,13 +30,14 @@ struct Pace {
 }
 
 const SHORT_PACE: Pace = Pace {
-    timers: SHORT_TIMERS,
+    // An alert about errors would outlast each repair by a minute.
+    timers: "lasts_for = '5s'\nclear_after = '1s'\nerrors_percent = 'never'",
     hold: Duration::from_secs(2),
     timeout: Duration::from_secs(60),
 };
 const DEFAULT_PACE: Pace = Pace {
     timers: "",
-    hold: Duration::from_secs(70),
+    hold: Duration::from_secs(55),
     timeout: Duration::from_secs(400),
 };
 
@@ -108,7 +109,7 @@ impl FaultTrial<'_> {
         self.wait_until("the sites to fail", || self.do_only_broken_sites_fail())?;
         let failed_at = self.failures().into_values().min().unwrap_or(caused_at);
         let named = self.wait_until("health to name it", || self.machines().all_report(&fault.names()))? - failed_at;
-        let notified = self.wait_until("a notification", || !self.notifications("raised").is_empty())? - failed_at;
+        let notified = self.wait_until("a notification", || !self.outage_notifications().is_empty())? - failed_at;
         report::line(&format!(
             "{fault:?}: named after {named:.1?}, notified after {notified:.1?}"
         ));
@@ -149,7 +150,7 @@ impl FaultTrial<'_> {
         if !self.notifications("cleared").is_empty() {
             return Err("an alert was resolved before the repair".to_owned());
         }
-        let raised = self.notifications("raised");
+        let raised = self.outage_notifications();
         let [notification] = &raised[..] else {
             return Err(format!("one cause gave {} notifications", raised.len()));
         };
@@ -241,6 +242,13 @@ impl FaultTrial<'_> {
         let mut notifications = self.machines().notifications().split_off(self.first_notification);
         notifications.retain(|notification| notification["state"] == state);
         notifications
+    }
+
+    /// Returns the raised alerts, except for the early warning.
+    fn outage_notifications(&self) -> Vec<Value> {
+        let mut raised = self.notifications("raised");
+        raised.retain(|notification| notification["condition"].as_str() != self.fault.early_warning());
+        raised
     }
 
     fn describe(&self) -> String {
