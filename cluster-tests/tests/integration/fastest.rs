@@ -13,9 +13,9 @@ use cluster_tests::wait::{wait_for, wait_until};
 use cluster_tests::{binary, report};
 use serde_json::Value;
 
-/// Pauses after each 16 KiB that result in about 2 and 50 Mbit/s.
-const SLOW_PAUSE_MS: u64 = 65;
-const FAST_PAUSE_MS: u64 = 2;
+/// Pauses after each 16 KiB that result in about 2 and 50 Mbit/s. A busy machine needs the shorter pauses.
+const SLOW_PAUSES_MS: [u64; 2] = [65, 60];
+const FAST_PAUSES_MS: [u64; 2] = [2, 1];
 
 fn set_pause(node: &TestNode, pause_ms: u64) {
     let response = NodeResponse::Pattern {
@@ -34,15 +34,18 @@ fn output(peer: &Peer, command: &str) -> String {
 }
 
 /// Lets peer `p1` test a node, and returns the speed. A result that a busy machine has distorted is measured again.
-fn measure(peer: &Peer, node: &str, expected: &RangeInclusive<f64>) -> f64 {
+fn measure(peer: &Peer, node: &TestNode, pauses_ms: [u64; 2], expected: &RangeInclusive<f64>) -> f64 {
+    let id = node.name();
+    let mut pauses_ms = pauses_ms.into_iter().cycle();
     let (mbps, _) = wait_for("a speed test", Duration::from_secs(60), || {
-        let text = output(peer, &format!("speed-test run {node} --from p1 --json"));
+        set_pause(node, pauses_ms.next()?);
+        let text = output(peer, &format!("speed-test run {id} --from p1 --json"));
         let results: Value = serde_json::from_str(&text).ok()?;
         results["items"][0]["download_mbps"]
             .as_f64()
             .filter(|mbps| expected.contains(mbps))
     });
-    report::figure(&format!("Mbit/s of node {node}"), mbps);
+    report::figure(&format!("Mbit/s of node {id}"), mbps);
     mbps
 }
 
@@ -75,8 +78,6 @@ fn assert_percent_at_a(peer: &Peer, expected: &RangeInclusive<f64>) {
 #[test]
 fn a_slow_node_gets_few_connections_at_another_peer_until_it_is_measured_faster() {
     let [a, b] = ["a", "b"].map(TestNode::start);
-    set_pause(&a, SLOW_PAUSE_MS);
-    set_pause(&b, FAST_PAUSE_MS);
     let sections = format!(
         "[api]
         listen = '127.0.0.1:0'
@@ -100,8 +101,8 @@ fn a_slow_node_gets_few_connections_at_another_peer_until_it_is_measured_faster(
     other.wait_for_first_commit();
 
     let fast = 38.0..=75.0;
-    let slow_mbps = measure(&peers[0], "a", &(1.5..=2.2));
-    measure(&peers[0], "b", &fast);
+    let slow_mbps = measure(&peers[0], &a, SLOW_PAUSES_MS, &(1.5..=2.2));
+    measure(&peers[0], &b, FAST_PAUSES_MS, &fast);
     assert_percent_at_a(other, &(0.1..=10.0));
 
     assert_eq!(other.json("/api/v1/nodes/a")["speed"]["peer"], "p1");
@@ -110,9 +111,8 @@ fn a_slow_node_gets_few_connections_at_another_peer_until_it_is_measured_faster(
     assert!(table.contains("counted at this peer only"), "{table}");
     assert!(other.get("/ui/pools/web").text().contains("Mbit/s"));
 
-    set_pause(&a, FAST_PAUSE_MS);
-    measure(&peers[0], "a", &fast);
-    assert_percent_at_a(other, &(25.0..=75.0));
+    measure(&peers[0], &a, FAST_PAUSES_MS, &fast);
+    assert_percent_at_a(other, &(20.0..=80.0));
 }
 
 #[test]

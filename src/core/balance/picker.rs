@@ -528,10 +528,11 @@ impl CandidateStats {
     }
 }
 
-/// Returns `first`, unless its load is already as high as that of `second` would be with one more request.
+/// Returns `first`, unless its load is higher than that of `second` would be with half a request more. With a whole
+/// request, an idle candidate would never relieve a slightly faster one that has a single request.
 fn first_unless_busy(stats: &[CandidateStats], first: usize, second: usize) -> usize {
     let load = |index: usize| stats[index].live.load_everywhere() as f32 * stats[index].load_per_request;
-    let is_busy = load(first) >= load(second) + stats[second].load_per_request;
+    let is_busy = load(first) > load(second) + stats[second].load_per_request / 2.0;
     // A node that fails its requests fast only looks idle.
     let is_second_failing = stats[second].outlier_factor < 1.0;
     if is_busy && !is_second_failing { second } else { first }

@@ -224,7 +224,7 @@ metrics! {
         "Download speed in the latest speed test by any peer. Absent if that test did not measure it.";
     NODE_UPLOAD_SPEED = Gauge "evenkeel_node_upload_bytes_per_second" ["pool", "node"]
         "Upload speed in the latest speed test by any peer. Absent if that test did not measure it.";
-    NODE_SPEED_TEST_TIME = Gauge "evenkeel_node_speed_test_timestamp_seconds" ["pool", "node"]
+    NODE_SPEED_TEST_TIME = Gauge "evenkeel_node_speed_test_time_seconds" ["pool", "node"]
         "Time of the latest speed test by any peer, in seconds since 1970. Absent until tested.";
     NODE_EJECTED = Gauge "evenkeel_node_ejected" ["pool", "node"]
         "1 if this peer has excluded the node from load balancing because its requests failed, regardless of health \

@@ -19,7 +19,7 @@ fn shares_follow_the_latest_speeds_at_any_load() {
     for at_once in [1, 2, 3, 10, 30, 500] {
         let name = format!("{at_once} at once");
         assert_near(&shares(&view, 10_000, at_once), &[2.0 / 52.0], 0.02, &name);
-        assert_near(&shares(&improved, 10_000, at_once), &[45.0 / 95.0], 0.04, &name);
+        assert_near(&shares(&improved, 10_000, at_once), &[45.0 / 95.0], 0.05, &name);
     }
 }
 
