@@ -40,6 +40,8 @@ pub(super) fn variables_of(section: &str, key: &str) -> Vec<String> {
 
 /// Sets the keys of the document `root` that have a variable or a flag, and reports unknown variables.
 pub(super) fn apply(reader: &mut DocumentReader, root: &mut DocumentTable, sources: &SettingsSources) {
+    let has_empty_file = root.0.is_empty();
+
     let mut known = BTreeSet::from([FILE_VARIABLE.to_owned()]);
     for section in descriptions() {
         for key in &section.keys {
@@ -65,6 +67,17 @@ pub(super) fn apply(reader: &mut DocumentReader, root: &mut DocumentTable, sourc
     // This comes last, because a variable of another system may have added the first listener.
     if let Some(address) = &sources.flags.listen {
         set_listener_address(root, address);
+
+        // With flags alone, the catalog comes from `evenkeel apply`. A restart must not replace it with an empty one.
+        if has_empty_file && root.get("pool").is_none() && root.get("catalog").is_none() {
+            set_key(
+                root,
+                "catalog",
+                "follow_file",
+                "false",
+                &ValueOrigin::Flag { name: "--listen" },
+            );
+        }
     }
 }
 

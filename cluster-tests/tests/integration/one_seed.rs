@@ -45,7 +45,9 @@ impl FivePeers {
         wait_until("the data folder in the log", || {
             peer.log().contains(&data_dir.display().to_string())
         });
-        peer.wait_for_first_commit();
+        wait_until("the catalog of the cluster", || {
+            peer.json("/api/v1/catalog")["source"] == "cluster"
+        });
         peer
     }
 

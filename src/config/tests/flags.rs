@@ -42,3 +42,16 @@ fn data_dir_overrides_the_environment() {
     let peer = load_text(GOOD, &sources).unwrap().settings.peer;
     assert_eq!(peer.data_dir, Path::new("of-flag"));
 }
+
+#[test]
+fn a_peer_with_flags_alone_keeps_the_applied_catalog() {
+    let follows_file = |text: &str, environment: &[(&str, &str)]| {
+        let loaded = with_listen("127.0.0.1:9000", text, environment).unwrap();
+        loaded.settings.peer.follow_file
+    };
+
+    assert!(!follows_file("", &[]));
+    assert!(follows_file(GOOD, &[]));
+    assert!(follows_file("", &[("EVENKEEL_CATALOG_FOLLOW_FILE", "true")]));
+    assert!(follows_file("", &[("REGIONAL_ENDPOINTS", "us:https://us.example.com")]));
+}
