@@ -49,7 +49,7 @@ fn a_standby_without_a_listener_of_the_holder_is_a_warning() {
         for peer in site.running() {
             let problem = wait_for_problem(&site, peer, "standby_without_listener");
             assert_eq!(problem["severity"], "warning", "{problem}");
-            assert_eq!(problem["peers"], json!([site.id(standby)]), "{problem}");
+            assert_eq!(problem["of"], json!([site.id(standby)]), "{problem}");
 
             let health = site.command(peer, &["health"]);
             assert!(

@@ -60,20 +60,22 @@ pub(super) enum FaultKind {
 }
 
 impl FaultKind {
-    pub(super) const ALL: [Self; 13] = [
+    pub(super) const OF_PEERS: [Self; 7] = [
         Self::FolderNotInSettings,
         Self::FolderNotOnDisk,
         Self::NoHttpsListener,
         Self::NoCertificate,
         Self::ExpiredCertificate,
+        Self::PrivateRegionStopped,
+        Self::RejectedSettings,
+    ];
+    pub(super) const BEHIND_PEERS: [Self; 6] = [
         Self::DeadProvider,
         Self::NodesAnswer500,
         Self::NodeExpectsTls,
         Self::RegionAnswers500,
         Self::NoPath,
-        Self::PrivateRegionStopped,
         Self::DeadServer,
-        Self::RejectedSettings,
     ];
 }
 
@@ -117,10 +119,10 @@ impl Breakage {
         }
     }
 
-    /// Returns the released condition that warns of this fault before it counts as an outage.
+    /// Returns the released condition that also warns of this fault, by its own rules.
     pub(super) fn early_warning(&self) -> Option<&'static str> {
         match self.kind {
-            FaultKind::NodesAnswer500 | FaultKind::NodeExpectsTls => Some("errors"),
+            FaultKind::NodesAnswer500 | FaultKind::NodeExpectsTls | FaultKind::DeadServer => Some("errors"),
             FaultKind::ExpiredCertificate => Some("certificate_expiring"),
             _ => None,
         }

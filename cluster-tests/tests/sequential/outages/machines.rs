@@ -5,13 +5,14 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 
 use cluster_tests::binary;
 use cluster_tests::network::{self, Isolation};
 use cluster_tests::peer::{CommandOutput, Peer};
 use cluster_tests::process::{Process, Spawn};
 use cluster_tests::receiver::WebhookServer;
-use cluster_tests::wait::{WAIT_TIMEOUT, wait_for};
+use cluster_tests::wait::{WAIT_TIMEOUT, pause};
 use evenkeel::sys;
 use evenkeel_core::keys::ClusterKey;
 use rustix::process::{Pid, Signal, kill_process};
@@ -24,6 +25,8 @@ pub(super) const HTTP_PORT: u16 = 80;
 pub(super) const HTTPS_PORT: u16 = 443;
 pub(super) const CLUSTER_PORT: u16 = 7_940;
 const API_PORT: u16 = 8_080;
+/// Pause between two checks of a condition. Most of them run a command at each peer.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(400);
 
 pub(super) fn peer_id(peer: usize) -> String {
     format!("lb-{}", peer + 1)
@@ -49,10 +52,12 @@ impl Machines {
     /// Moves the test into its network namespace. No peer runs yet.
     pub(super) fn new() -> Self {
         let isolation = network::isolate();
+        // A slow disk must not affect the measured times.
+        let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
         let machines = Self {
             peers: BTreeMap::new(),
             receiver: WebhookServer::start(),
-            folder: tempfile::tempdir().expect("a temporary folder"),
+            folder: folder.expect("a temporary folder"),
             _isolation: isolation,
         };
         machines.write("cluster.key", &ClusterKey::generate().expect("a key").to_text());
@@ -208,9 +213,10 @@ impl Machines {
     #[track_caller]
     pub(super) fn wait_until(&self, what: &str, holds: impl Fn() -> bool) {
         let deadline = sys::now() + 3 * WAIT_TIMEOUT;
-        let poll = || (holds() || sys::now() > deadline).then(sys::now);
-        let (ended_at, _) = wait_for(what, 4 * WAIT_TIMEOUT, poll);
-        assert!(ended_at <= deadline, "waited in vain for {what}\n{}", self.describe(0));
+        while !holds() {
+            assert!(sys::now() < deadline, "waited in vain for {what}\n{}", self.describe(0));
+            pause(POLL_INTERVAL);
+        }
     }
 
     /// Returns the output of `evenkeel health` at each peer, and the notifications from this number on.

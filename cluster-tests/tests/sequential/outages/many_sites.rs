@@ -3,7 +3,7 @@
 use std::fs;
 
 use cluster_tests::node::TestNode;
-use cluster_tests::turns::run_beside_others;
+use cluster_tests::turns::run_alone;
 use cluster_tests::wait::pause;
 use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
@@ -17,7 +17,7 @@ const SITE_COUNT: usize = 1_000;
 #[test]
 #[ignore = "system: needs root"]
 fn a_folder_of_a_thousand_sites_sends_one_message() {
-    run_beside_others(|| {
+    run_alone(|| {
         let mut machines = Machines::new();
         start_sites(&mut machines, "files = 'public'");
 
@@ -32,7 +32,7 @@ fn a_folder_of_a_thousand_sites_sends_one_message() {
 #[test]
 #[ignore = "system: needs root"]
 fn a_server_of_a_thousand_sites_sends_one_message() {
-    run_beside_others(|| {
+    run_alone(|| {
         let mut machines = Machines::new();
         let node = TestNode::start("shared");
         let address = node.address();

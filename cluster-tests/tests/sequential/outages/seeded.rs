@@ -15,10 +15,9 @@ use serde_json::Value;
 use super::REPORTED_WITHIN;
 use super::clients::{Failures, Visitors, visit};
 use super::faults::{Breakage, FaultKind, Installation, SITES};
-use super::machines::{Machines, peer_id};
+use super::machines::{Machines, POLL_INTERVAL, peer_id};
 
 const FOLDER_NAMED_WITHIN: Duration = Duration::from_secs(10);
-const POLL_INTERVAL: Duration = Duration::from_millis(400);
 
 /// The timers of alerts, and the times of the test that depend on them.
 struct Pace {
@@ -43,36 +42,48 @@ const DEFAULT_PACE: Pace = Pace {
 
 #[test]
 #[ignore = "system: needs root"]
-fn each_outage_that_clients_notice_is_reported_once_until_they_are_served_again() {
+fn faults_of_peers_are_reported_until_clients_are_served_again() {
     run_beside_others(|| {
-        let pace = if is_soak() { &DEFAULT_PACE } else { &SHORT_PACE };
-        let mut installation = Installation::start(pace.timers);
-        let visitors = Visitors::start(&SITES, &installation.authority);
-        installation
-            .machines
-            .wait_until("all sites", || visitors.failures().is_empty());
-
-        let mut violations = Vec::new();
-        for fault in choose_faults() {
-            let mut trial = FaultTrial {
-                first_notification: installation.machines.notifications().len(),
-                installation: &mut installation,
-                visitors: &visitors,
-                fault: &fault,
-                pace,
-            };
-            for step in [FaultTrial::cause, FaultTrial::repair] {
-                if let Err(violation) = step(&mut trial) {
-                    report::print_error(&format!("{fault:?}: {violation}\n{}", trial.describe()));
-                    violations.push(format!("{fault:?}: {violation}"));
-                }
-            }
-        }
-        assert!(violations.is_empty(), "{violations:#?}");
+        run_trials(&FaultKind::OF_PEERS);
     });
 }
 
-fn choose_faults() -> Vec<Breakage> {
+#[test]
+#[ignore = "system: needs root"]
+fn faults_behind_peers_are_reported_until_clients_are_served_again() {
+    run_beside_others(|| {
+        run_trials(&FaultKind::BEHIND_PEERS);
+    });
+}
+
+fn run_trials(kinds: &[FaultKind]) {
+    let pace = if is_soak() { &DEFAULT_PACE } else { &SHORT_PACE };
+    let mut installation = Installation::start(pace.timers);
+    let visitors = Visitors::start(&SITES, &installation.authority);
+    installation
+        .machines
+        .wait_until("all sites", || visitors.failures().is_empty());
+
+    let mut violations = Vec::new();
+    for fault in choose_faults(kinds) {
+        let mut trial = FaultTrial {
+            first_notification: installation.machines.notifications().len(),
+            installation: &mut installation,
+            visitors: &visitors,
+            fault: &fault,
+            pace,
+        };
+        for step in [FaultTrial::cause, FaultTrial::repair] {
+            if let Err(violation) = step(&mut trial) {
+                report::print_error(&format!("{fault:?}: {violation}\n{}", trial.describe()));
+                violations.push(format!("{fault:?}: {violation}"));
+            }
+        }
+    }
+    assert!(violations.is_empty(), "{violations:#?}");
+}
+
+fn choose_faults(kinds: &[FaultKind]) -> Vec<Breakage> {
     let seed = match variable("CLUSTER_SEED") {
         Some(seed) => seed.to_string_lossy().parse().expect("a seed is a decimal number"),
         None if is_soak() => fastrand::u64(..),
@@ -81,7 +92,7 @@ fn choose_faults() -> Vec<Breakage> {
     report::figure("seed", seed);
 
     let mut rng = fastrand::Rng::with_seed(seed);
-    let mut faults = Vec::from(FaultKind::ALL.map(|kind| Breakage::new(kind, &mut rng)));
+    let mut faults: Vec<Breakage> = kinds.iter().map(|kind| Breakage::new(*kind, &mut rng)).collect();
     rng.shuffle(&mut faults);
     if let Some(selected) = variable("CLUSTER_FAULTS") {
         faults.retain(|fault| selected.to_string_lossy().contains(&format!("{:?}", fault.kind)));
@@ -109,7 +120,7 @@ impl FaultTrial<'_> {
         self.wait_until("the sites to fail", || self.do_only_broken_sites_fail())?;
         let failed_at = self.failures().into_values().min().unwrap_or(caused_at);
         let named = self.wait_until("health to name it", || self.machines().all_report(&fault.names()))? - failed_at;
-        let notified = self.wait_until("a notification", || !self.outage_notifications().is_empty())? - failed_at;
+        let notified = self.wait_until("a notification", || !self.notifications("raised").is_empty())? - failed_at;
         report::line(&format!(
             "{fault:?}: named after {named:.1?}, notified after {notified:.1?}"
         ));
@@ -121,6 +132,7 @@ impl FaultTrial<'_> {
             assert_in_time!(named <= FOLDER_NAMED_WITHIN, "{fault:?} was named after {named:?}");
         }
 
+        self.wait_until("the alert of the cause", || !self.outage_notifications().is_empty())?;
         pause(self.pace.hold);
         self.wait_until("the other sites to be served", || self.do_only_broken_sites_fail())?;
         self.check_health()?;
