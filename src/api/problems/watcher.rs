@@ -85,6 +85,10 @@ fn search_and_publish(problems: &Problems) -> Duration {
     if found.iter().all(|problem| problem.severity == Severity::Notice) {
         return quiet_interval;
     }
+    // The other peers are waiting for the second search.
+    if confirmed.len() < found.len() {
+        return interval;
+    }
     (sys::now().saturating_duration_since(began) * PAUSE_TIMES).clamp(interval, quiet_interval)
 }
 

@@ -148,6 +148,11 @@ impl Part for AlertRunner {
                 self.context.events.push(event);
             }
             self.committed = alerts;
+
+            // After a slow write, the next evaluation is seconds away.
+            if self.leader_tasks.is_some() && !step.state.lags() {
+                self.send_due_notifications(step);
+            }
         }
     }
 
