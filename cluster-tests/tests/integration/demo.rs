@@ -113,7 +113,10 @@ fn the_demo_shows_speeds_a_move_an_election_and_a_shift() {
     assert!(demo.ask(leader, "leader").contains(&format!("Leader: {leader}")));
     demo.press("s", ALL_UP);
 
-    let requests = demo.press("r", "the leader shifted the traffic of region asia to eu and us.");
+    let requests = demo.press(
+        "r",
+        "asia is down, and the leader has shifted its traffic to eu and us.",
+    );
     assert!(requests.starts_with("Failed requests: 0 of "), "{requests}");
     demo.press("s", ALL_UP);
     demo.wait_line("region asia  gets 100 % of its traffic");

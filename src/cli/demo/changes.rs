@@ -12,14 +12,13 @@ pub(super) struct ChangeReporter {
 }
 
 impl ChangeReporter {
-    /// Records that `peer` sees a node or peer, `subject`, in this state, for the reason `why`. The state before the
-    /// first call is `unknown`.
+    /// Records that `peer` sees a node or peer, `subject`, in this state, for the reason `why`. The first state
+    /// is no change.
     pub(super) fn record(&mut self, peer: &PeerId, subject: &str, state: &'static str, why: &str) {
-        let before = self
-            .seen
-            .insert((peer.clone(), subject.to_owned()), state)
-            .unwrap_or("unknown");
-        if before != state {
+        let before = self.seen.insert((peer.clone(), subject.to_owned()), state);
+        if let Some(before) = before
+            && before != state
+        {
             let line = (format!("{subject}  {before} -> {state}"), why.to_owned());
             self.lines.entry(line).or_default().push(peer.clone());
         }
@@ -51,15 +50,16 @@ mod tests {
         let (a, b): (PeerId, PeerId) = ("a".parse().unwrap(), "b".parse().unwrap());
         let mut changes = ChangeReporter::default();
         for peer in [&a, &b] {
+            changes.record(peer, "web-1", "down", "");
             changes.record(peer, "web-1", "up", "ok 200");
             changes.record(peer, "web-1", "up", "ok 200");
         }
-        assert_eq!(changes.take_lines(), ["web-1  unknown -> up  seen by a, b  ok 200"]);
+        assert_eq!(changes.take_lines(), ["web-1  down -> up  seen by a, b  ok 200"]);
         changes.record(&b, "web-1", "down", "connect: refused");
         assert_eq!(changes.take_lines(), ["web-1  up -> down  seen by b  connect: refused"]);
         assert!(changes.take_lines().is_empty());
         changes.forget(&b);
-        changes.record(&b, "web-1", "unknown", "");
+        changes.record(&b, "web-1", "up", "");
         assert!(changes.take_lines().is_empty());
     }
 }

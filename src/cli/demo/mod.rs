@@ -227,6 +227,10 @@ fn record_changes(peers: &[DemoPeer], changes: &mut ChangeReporter) {
         let view = handles.view.load();
 
         for node in view.pools().flat_map(|pool| &pool.nodes) {
+            if node.state.verdict == Verdict::Unknown {
+                continue;
+            }
+
             // A peer that learned from others that a node is up may only have an old result of its own.
             let why = if node.state.verdict == Verdict::Up {
                 ""

@@ -32,6 +32,7 @@ struct AwaitedReaction {
 struct ReportedRegion {
     server: Option<ServerId>,
     has_speed: bool,
+    has_down_server: bool,
     traffic_percent: Option<u8>,
 }
 
@@ -58,6 +59,7 @@ impl Narrator {
         let mut lines = Vec::new();
         for (reported, region) in self.regions.iter_mut().zip(&cluster.regions) {
             reported.report_node(region, &mut lines);
+            reported.report_spare(region, &mut lines);
             reported.report_shift(region, &mut lines);
         }
 
@@ -100,7 +102,7 @@ impl ReportedRegion {
         if let Some(before) = self.server.replace(server.clone())
             && before != *server
         {
-            lines.push(format!("{node}  moves from server {before} to {server}"));
+            lines.push(format!("{node}  moved from server {before} to {server}"));
             self.has_speed = false;
         }
         if !self.has_speed
@@ -109,6 +111,16 @@ impl ReportedRegion {
             lines.push(format!("{node}  speed test on server {server}: {mbps:.0} Mbit/s"));
             self.has_speed = true;
         }
+    }
+
+    fn report_spare(&mut self, region: &RegionSnapshot, lines: &mut Vec<String>) {
+        let Some(has_down_server) = region.has_down_server else {
+            return;
+        };
+        if self.has_down_server && !has_down_server {
+            lines.push(format!("region {}  has a working spare server again", region.name));
+        }
+        self.has_down_server = has_down_server;
     }
 
     fn report_shift(&mut self, region: &RegionSnapshot, lines: &mut Vec<String>) {
@@ -155,6 +167,7 @@ mod tests {
                 is_peer_alive: Some(true),
                 has_running_server: true,
                 has_killed_server: false,
+                has_down_server: Some(false),
                 node,
                 placement: placement("first", true, Verdict::Up),
                 download_mbps: None,
@@ -198,7 +211,7 @@ mod tests {
         assert!(demo.lines_after(1).is_empty(), "the peers have not noticed yet");
 
         demo.cluster.regions[0].placement = placement("second", true, Verdict::Unknown);
-        assert_eq!(demo.lines_after(2), ["web-1  moves from server first to second"]);
+        assert_eq!(demo.lines_after(2), ["web-1  moved from server first to second"]);
 
         demo.cluster.regions[0].placement = placement("second", true, Verdict::Up);
         demo.requests = RequestTally {

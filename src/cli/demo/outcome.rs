@@ -100,7 +100,9 @@ fn region_outcome(region: &RegionSnapshot, cluster: &DemoSnapshot) -> Option<Str
         return Some(format!("region {name} is down, and no other region is up (press s)"));
     }
     if region.traffic_percent? == 0 {
-        return Some(format!("the leader shifted the traffic of region {name} to {others}"));
+        return Some(format!(
+            "{name} is down, and the leader has shifted its traffic to {others}"
+        ));
     }
     Some(format!(
         "region {name} is down, and requests go to {others}; {}",

@@ -201,8 +201,9 @@ fn settings(
                 listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
                 advertise: None,
                 seeds: Vec::new(),
-                preset: Preset::Local,
-                election_timeout: None,
+                preset: Preset::Lan,
+                // With the timeout of the preset, a busy machine would cause elections without a key.
+                election_timeout: Some(Duration::from_secs(1)),
                 protocols: Protocols::OWN,
                 cookie_keys: None,
                 founders: Founders::Named(founders()?),

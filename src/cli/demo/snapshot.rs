@@ -26,6 +26,8 @@ pub(super) struct RegionSnapshot {
     pub(super) is_peer_alive: Option<bool>,
     pub(super) has_running_server: bool,
     pub(super) has_killed_server: bool,
+    /// True if the cluster counts a server as down, because the node has failed on it.
+    pub(super) has_down_server: Option<bool>,
     pub(super) node: &'static str,
     pub(super) placement: Option<NodePlacement>,
     /// Measured speed of the node on its current server, from any running peer.
@@ -56,6 +58,7 @@ impl DemoSnapshot {
             is_peer_alive: agreed(&observers, &|observer| sees_alive(observer, peer.id())),
             has_running_server: region.has_running_server(),
             has_killed_server: region.has_killed_server(),
+            has_down_server: agreed(&observers, &|observer| has_down_server(observer, region)),
             node: region.node,
             placement: agreed(&observers, &|observer| find_placement(observer, region)),
             download_mbps: observers.iter().find_map(|observer| find_speed(observer, region)),
@@ -146,6 +149,16 @@ fn traffic_percent(observer: &Handles, region: &DemoRegion) -> u8 {
         .managed()
         .and_then(|managed| managed.shifts.get(region.name));
     shift.map_or(100, |shift| shift.stays_percent)
+}
+
+fn has_down_server(observer: &Handles, region: &DemoRegion) -> Option<bool> {
+    let state = observer.state();
+    let managed = state.applied.managed()?;
+    let mut servers = region
+        .servers
+        .iter()
+        .filter_map(|server| server.name().parse::<ServerId>().ok());
+    Some(servers.any(|server| managed.server_down_since_ms(&server).is_some()))
 }
 
 fn find_speed(observer: &Handles, region: &DemoRegion) -> Option<f64> {
