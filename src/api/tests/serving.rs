@@ -33,7 +33,7 @@ async fn the_api_responds_again_after_it_was_killed_but_not_after_a_stop() {
         .unwrap();
     supervisor
         .add(crate::api::child(
-            crate::api::problems::finder::Problems::new(handles),
+            Problems::new(handles),
             bound,
             service.handle().clone(),
         ))

@@ -300,3 +300,124 @@ pub(super) fn has_known_outage(pool: &PoolName, inputs: &AlertInputs<'_>) -> boo
         .iter()
         .any(|problem| problem.is_outage() && is_about_pool(problem))
 }
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_cluster::catalog::ManagedState;
+    use evenkeel_core::model::Catalog;
+    use evenkeel_core::sys;
+    use serde_json::json;
+
+    use super::*;
+    use crate::alert::conditions::evaluate_conditions;
+    use crate::alert::conditions::tests::{first_view_of, with_inputs};
+    use crate::alert::traffic::ClusterReport;
+    use crate::problems::ClusterProblems;
+
+    /// Returns each condition with the seconds until its alert, or with `None` if it only keeps an alert active.
+    fn conditions(current: Vec<Problem>, managed: &ManagedState) -> Vec<(&'static str, Option<u64>)> {
+        let now = sys::now();
+        let catalog = Catalog::default();
+        let problems = &ClusterProblems {
+            current,
+            ..ClusterProblems::default()
+        };
+
+        let observed = with_inputs(
+            &first_view_of(&catalog, now),
+            &catalog,
+            &ClusterReport::default(),
+            now,
+            |inputs| {
+                evaluate_conditions(&AlertInputs {
+                    problems,
+                    managed,
+                    ..*inputs
+                })
+            },
+        );
+        observed
+            .iter()
+            .map(|observed| {
+                (
+                    observed.subject.condition.name(),
+                    observed.is_over.then_some(observed.lasts.as_secs()),
+                )
+            })
+            .collect()
+    }
+
+    fn outage(code: ProblemCode, site: &str) -> Problem {
+        Problem {
+            unserved: vec![site.to_owned()],
+            ..Problem::new(code, "", "")
+        }
+    }
+
+    #[test]
+    fn only_notices_and_the_listed_problems_have_no_general_alert() {
+        let mut silent = Vec::new();
+        for code in ProblemCode::ALL {
+            let problem = Problem::new(*code, "", "");
+            let is_notice = problem.severity == Severity::Notice;
+            let found = conditions(vec![problem], &ManagedState::default());
+
+            if is_notice {
+                assert_eq!(found, [], "{code:?}");
+            } else if !matches!(found[..], [(name, Some(_))] if name == code.name()) {
+                silent.push(code.name());
+            }
+        }
+        assert_eq!(
+            silent,
+            [
+                "pool_without_usable_nodes",
+                "nobody_leads",
+                "certificate_late",
+                "listener_without_address",
+                "discovery_failing"
+            ]
+        );
+    }
+
+    #[test]
+    fn an_outage_is_an_alert_sooner_than_other_problems() {
+        let problems = vec![
+            outage(ProblemCode::FolderMissing, "a.example"),
+            Problem::new(ProblemCode::ReloadRejected, "", ""),
+        ];
+        assert_eq!(
+            conditions(problems, &ManagedState::default()),
+            [("folder_missing", Some(15)), ("reload_rejected", Some(60))]
+        );
+    }
+
+    #[test]
+    fn an_alert_stays_while_its_site_fails_with_another_cause() {
+        let alert = json!({ "condition": "path_missing", "level": "critical", "of": ["a.example"], "summary": "" });
+        let alert = serde_json::from_value(json!({ "alert": alert, "begun": 1, "at_ms": 1 })).unwrap();
+        let managed = ManagedState {
+            alerts: [("path_missing".to_owned(), alert)].into(),
+            ..ManagedState::default()
+        };
+
+        for (site, stays) in [("a.example", true), ("b.example", false)] {
+            let found = conditions(vec![outage(ProblemCode::FolderMissing, site)], &managed);
+            assert_eq!(found.contains(&("path_missing", None)), stays, "{site}");
+        }
+    }
+
+    #[test]
+    fn a_silence_of_a_pool_leaves_out_only_its_own_problems() {
+        let silence = json!({ "pool": "web", "until_ms": u64::MAX, "at_ms": 1, "by": "" });
+        let managed = ManagedState {
+            silences: [("s1".to_owned(), serde_json::from_value(silence).unwrap())].into(),
+            ..ManagedState::default()
+        };
+
+        for (pool, seconds) in [("web", None), ("api", Some(15))] {
+            let problem = outage(ProblemCode::PoolWithoutTls, "a.example").in_pool(&pool.parse().unwrap());
+            assert_eq!(conditions(vec![problem], &managed), [("pool_without_tls", seconds)]);
+        }
+    }
+}
