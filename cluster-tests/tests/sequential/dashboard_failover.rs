@@ -70,7 +70,6 @@ fn a_dead_server_is_shown_until_it_works_and_its_node_can_be_moved_back() {
         tab.wait_for_text("Node app-1 was moved from server host-a to host-b.");
         tab.wait_for_text("2 servers: 1 down, 1 in use");
         tab.wait_for_text("No spare server is left for pool app");
-        assert_eq!(page_findings(&tab, &accessibility_checker()), [""; 0]);
 
         cluster.nodes[0].restart();
         tab.go_to(&cluster.page(follower, "/ui/speed"));
@@ -93,6 +92,9 @@ fn a_dead_server_is_shown_until_it_works_and_its_node_can_be_moved_back() {
         tab.evaluate("document.querySelector('#field-limits').value = 'ignore'");
         confirm(&tab, "on server host-a");
         tab.wait_for_text("Node app-1 was moved from server host-b to host-a, because an operator requested it");
+
+        tab.go_to(&page);
+        assert_eq!(page_findings(&tab, &accessibility_checker()), [""; 0]);
     });
 }
 

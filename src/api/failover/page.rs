@@ -137,7 +137,7 @@ fn region_section(page: &PageContext, view: &View, managed: &ManagedState) -> Ma
             } @else {
                 div.table {
                     table aria-labelledby="regions" tabindex="0" {
-                        (table_head(&[("Region", None), ("Usable nodes", None), ("Traffic", None)]))
+                        (table_head(&[("Region", None), ("Nodes", None), ("Traffic", None)]))
                         tbody { @for region in regions { (region_row(page, view, managed, region)) } }
                     }
                 }
@@ -159,7 +159,7 @@ fn region_row(page: &PageContext, view: &View, managed: &ManagedState, region: &
     html! {
         tr data-key=(region) {
             th scope="row" { a href=(SubjectKind::Region.page_path(region.as_str())) { (region) } }
-            td.critical[usable == 0] { (usable) " of " (nodes.len()) }
+            td.critical[usable == 0] { (usable) " of " (nodes.len()) " usable" }
             td {
                 div.with-buttons {
                     div {
