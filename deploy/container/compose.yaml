@@ -26,6 +26,8 @@ x-peer: &peer
     EVENKEEL_CLUSTER_LISTEN: 0.0.0.0:7940
     EVENKEEL_CLUSTER_SEEDS: peer-1:7940,peer-2:7940,peer-3:7940
     EVENKEEL_CLUSTER_KEY_FILE: /keys/cluster.key
+    # All containers share one machine, which may be busy.
+    EVENKEEL_CLUSTER_ELECTION_TIMEOUT: 1500ms
     # Without a value, each peer uses a folder with its own id in the volume `data`.
     EVENKEEL_PEER_DATA_DIR: ""
   volumes:

@@ -22,7 +22,7 @@ use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use evenkeel_core::model::{PeerId, Term, Verdict};
+use evenkeel_core::model::{Health, PeerId, Term, Verdict};
 use evenkeel_core::sys;
 use evenkeel_core::telemetry::log::{self, LogSettings};
 use tokio::runtime;
@@ -231,8 +231,8 @@ fn record_changes(peers: &[DemoPeer], changes: &mut ChangeReporter) {
                 continue;
             }
 
-            // A peer that learned from others that a node is up may only have an old result of its own.
-            let why = if node.state.verdict == Verdict::Up {
+            // A peer that learned the state of a node from others may only have an old result of its own.
+            let why = if node.state.verdict == Verdict::Up || node.observation.vote == Some(Health::Up) {
                 ""
             } else {
                 node.observation.last_result.as_str()
