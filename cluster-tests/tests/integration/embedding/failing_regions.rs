@@ -87,9 +87,10 @@ impl TwoRegions {
         );
 
         let peer = if is_embedded {
-            start_embedded(&pool).await
+            // The start of a peer is a large future, and each test joins several of them.
+            Box::pin(start_embedded(&pool)).await
         } else {
-            start_listener(&pool).await
+            Box::pin(start_listener(&pool)).await
         };
         Self {
             eu,
@@ -109,9 +110,10 @@ impl TwoRegions {
                 PeerUnderTest::Listener(_, sender) => {
                     sender.send_request(request).await.expect("a response").map(Body::new)
                 }
-                PeerUnderTest::Embedded { service, .. } => {
-                    service.send(request).await.expect("a response").map(Body::new)
-                }
+                PeerUnderTest::Embedded { service, .. } => Box::pin(service.send(request))
+                    .await
+                    .expect("a response")
+                    .map(Body::new),
             };
 
             let (head, body) = response.into_parts();
