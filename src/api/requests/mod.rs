@@ -47,6 +47,10 @@ impl RequestResponse {
             attempts,
             ..
         } = &self.request;
+        if self.request.is_handshake() {
+            return cause.clone();
+        }
+
         let at_nodes: f64 = attempts
             .iter()
             .map(|attempt| attempt.connect_ms + attempt.send_ms + attempt.wait_ms)

@@ -65,10 +65,14 @@ impl FailedRequest {
         format!("{:012x}", random_bits >> 16)
     }
 
+    /// Returns true if this is a failed TLS handshake, and no request.
+    pub fn is_handshake(&self) -> bool {
+        self.method == Self::HANDSHAKE_METHOD && self.path.is_empty()
+    }
+
     /// Returns a number that is the same for requests that share their turns in [`select_latest`].
     fn turn_group(&self) -> u64 {
-        let is_handshake = self.method == Self::HANDSHAKE_METHOD && self.path.is_empty();
-        if !is_handshake {
+        if !self.is_handshake() {
             return hash((&self.site, &self.route, &self.status, &self.cause));
         }
 
