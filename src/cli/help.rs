@@ -35,10 +35,6 @@ const GUESSES: [(&str, &str); 14] = [
         "`evenkeel catalog history` lists the changes, and `evenkeel catalog rollback REVISION` returns to one",
     ),
     (
-        "reload",
-        "a peer reloads its settings file by itself; `evenkeel apply FILE` changes sites, pools and routes",
-    ),
-    (
         "config routes show export dump",
         "`evenkeel catalog show --toml` prints the sites, pools and routes in use",
     ),
