@@ -173,6 +173,7 @@ impl Problem {
         let is_same_pool = self.pool == other.pool;
         match (self.code, other.code) {
             (Code::NobodyLeads, Code::PeersMissing | Code::VotesLost) => true,
+            (Code::ServerDown, Code::NoSpareServer) => other.of.iter().any(|server| self.of.contains(server)),
             (Code::ListenerWithoutPool, Code::ListenerWithoutPool) => true,
             (Code::WriterWithoutPrimary, Code::NodesMissing | Code::NodesDraining) => {
                 // The missing health check of a listener, and several primaries, have other causes.
