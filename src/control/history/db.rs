@@ -17,6 +17,8 @@ use std::path::{Path, PathBuf};
 
 /// The size of the page cache of one database.
 const CACHE_BYTES: u64 = 8 * 1024 * 1024;
+/// The memory of the page table that sled allocates for each open database, however small it is.
+pub(super) const PAGE_TABLE_BYTES: u64 = 6 * 1024 * 1024;
 /// The interval at which sled's background thread cleans up.
 const CLEAN_EVERY_MS: u64 = 5_000;
 /// The file that holds the records.

@@ -314,7 +314,11 @@ fn compress_record(format: u8, bytes: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn decompress(bytes: &[u8]) -> Result<Vec<u8>, RecordError> {
-    zstd::bulk::decompress(bytes, HISTORY_RECORD_BYTES_MAX).map_err(|error| RecordError::new(&error))
+    // Nearly all records fit into a small buffer. For a large one, the allocator reserves megabytes in each thread.
+    const USUAL_BYTES: usize = 8 * 1024;
+    zstd::bulk::decompress(bytes, USUAL_BYTES)
+        .or_else(|_| zstd::bulk::decompress(bytes, HISTORY_RECORD_BYTES_MAX))
+        .map_err(|error| RecordError::new(&error))
 }
 
 #[cfg(test)]

@@ -59,8 +59,8 @@ pub const HISTORY_WINDOW_BYTES_MAX: u64 = 8 * 1024 * 1024;
 pub const HISTORY_WINDOW_BYTES_MIN: u64 = 1024 * 1024;
 /// Maximum number of history windows that stay open. More are open only while they are read.
 pub const HISTORY_OPEN_MAX: usize = 6;
-/// Maximum size of the completed history windows that stay open when another is opened, in bytes.
-pub const HISTORY_OPEN_BYTES_MAX: u64 = 4 * 1024 * 1024;
+/// Maximum memory of the completed history windows that stay open when another is opened, in bytes.
+pub const HISTORY_OPEN_BYTES_MAX: u64 = 10 * 1024 * 1024;
 /// Maximum number of damaged history windows that are kept for inspection.
 pub const HISTORY_DAMAGED_MAX: usize = 3;
 /// Maximum number of items in a peer's response to a history query.

@@ -267,11 +267,11 @@ fn a_window_damaged_while_open_stays_usable() {
 }
 
 #[test]
-fn a_scan_closes_the_large_windows_that_it_has_read() {
+fn a_scan_closes_the_windows_that_it_has_read() {
     let folder = tempfile::tempdir().unwrap();
     let store = HistoryStore::new(folder.path(), retention());
     put(&store, 0..1_100);
-    for (bytes, expected) in [(1_000, 4), (HISTORY_WINDOW_BYTES_MAX, 1)] {
+    for (bytes, expected) in [(1_000, 2), (HISTORY_WINDOW_BYTES_MAX, 1)] {
         store.close();
         for window in store.lock().by_id.values_mut() {
             window.bytes = bytes;

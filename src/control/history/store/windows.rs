@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use evenkeel_core::model::bounds::{HISTORY_OPEN_BYTES_MAX, HISTORY_OPEN_MAX};
 
-use crate::history::db::Db;
+use crate::history::db::{Db, PAGE_TABLE_BYTES};
 use crate::history::series::{RecordSeries, Retention};
 
 /// The time by which records may be later than the begin of the next window, because a clock was set back.
@@ -122,7 +122,7 @@ impl WindowIndex {
             let are_too_many = still_open().count() >= HISTORY_OPEN_MAX;
             // The last window of a series does not count, because the next write would open it again.
             let completed = still_open().filter(|(id, _)| !self.is_last(**id));
-            let completed_bytes: u64 = completed.map(|(_, window)| window.bytes).sum();
+            let completed_bytes: u64 = completed.map(|(_, window)| window.bytes + PAGE_TABLE_BYTES).sum();
             let are_too_large = completed_bytes > HISTORY_OPEN_BYTES_MAX && !self.is_last(id);
 
             if (are_too_many || are_too_large)
