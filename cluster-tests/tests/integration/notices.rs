@@ -398,7 +398,7 @@ fn metrics_count_failed_checks_recoveries_moves_and_shifts() {
         "plans_total{plan=\"move\",outcome=\"done\"}",
         "shifts_total{cause=\"operator\"}",
     );
-    wait_health(&peer, 0, &[]);
+    wait_health(&peer, 0, &["spare"]);
     assert_eq!([failed, moves, shifts, "recoveries_total"].map(metric), [0.0; 4]);
 
     let began = evenkeel::sys::now();
