@@ -25,7 +25,7 @@ const GROUPS: [(&str, &str); 6] = [
 ];
 
 /// Words that people guess, each with the command for it.
-const GUESSES: [(&str, &str); 14] = [
+const GUESSES: [(&str, &str); 13] = [
     (
         "log logs errors tail trace why",
         "`evenkeel requests` lists failed and slow requests; `journalctl -u evenkeel` shows the log",
