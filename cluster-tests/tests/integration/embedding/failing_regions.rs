@@ -138,7 +138,7 @@ impl TwoRegions {
         let PeerUnderTest::Listener(peer, _) = &self.peer else {
             return;
         };
-        let health = peer.json("/health").to_string();
+        let health = peer.json("/api/health")["reasons"].to_string();
         for code in ["region_failing", "requests_failing", "nodes_excluded"] {
             assert_eq!(health.contains(code), expected == Some(code), "{code}: {health}");
         }
