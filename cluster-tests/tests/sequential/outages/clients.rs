@@ -25,16 +25,20 @@ pub(super) struct Visitors(Arc<Mutex<Failures>>);
 
 impl Visitors {
     pub(super) fn start(sites: &[&'static str], authority: &Authority) -> Self {
+        Self::start_with_interval(sites, authority, VISIT_INTERVAL)
+    }
+
+    pub(super) fn start_with_interval(sites: &[&'static str], authority: &Authority, interval: Duration) -> Self {
         let visitors = Self(Arc::default());
         for site in sites {
             for peer in SEEDS {
-                visitors.add(site, peer, authority.client(site));
+                visitors.add(site, peer, authority.client(site), interval);
             }
         }
         visitors
     }
 
-    fn add(&self, site: &'static str, peer: usize, mut tls: TlsClient) {
+    fn add(&self, site: &'static str, peer: usize, mut tls: TlsClient, interval: Duration) {
         // A resumed session would hide a missing or expired certificate.
         Arc::make_mut(&mut tls.config).resumption = rustls::client::Resumption::disabled();
         self.0
@@ -59,7 +63,7 @@ impl Visitors {
                     }
                     None => return,
                 }
-                pause(VISIT_INTERVAL);
+                pause(interval);
             }
         });
     }

@@ -18,6 +18,8 @@ use super::faults::{Breakage, FaultKind, Installation, SITES};
 use super::machines::{Machines, POLL_INTERVAL, peer_id};
 
 const FOLDER_NAMED_WITHIN: Duration = Duration::from_secs(10);
+/// Pause between the requests to a failing region. With few requests, their move takes so long that it is an outage.
+const CROWD_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The timers of alerts, and the times of the test that depend on them.
 struct Pace {
@@ -66,6 +68,14 @@ fn run_trials(kinds: &[FaultKind]) {
 
     let mut violations = Vec::new();
     for fault in choose_faults(kinds) {
+        let _crowd = match fault.kind {
+            FaultKind::RegionAnswers500 => Some(Visitors::start_with_interval(
+                &["world.test"],
+                &installation.authority,
+                CROWD_INTERVAL,
+            )),
+            _ => None,
+        };
         let mut trial = FaultTrial {
             first_notification: installation.machines.notifications().len(),
             installation: &mut installation,
