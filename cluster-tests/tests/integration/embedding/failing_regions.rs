@@ -168,6 +168,7 @@ async fn start_listener(pool: &str) -> PeerUnderTest {
         name = 'web'
         listen = '127.0.0.1:0'
         pool = 'web'
+        head_timeout = '5m'    # the connection is unused while the peers of the other cases start
         [[route]]
         name = 'strict'
         when = {{ path = '/strict' }}
