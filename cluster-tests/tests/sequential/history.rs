@@ -483,7 +483,7 @@ fn queries_of_a_month_with_ever_new_nodes_need_bounded_memory() {
         let idle = procfs::forget_peak(peer.pid()) - procfs::resident_file_bytes(peer.pid());
         for _ in 0..rounds {
             // On a busy machine, a report of an unoptimized build can time out.
-            let month = wait_for("a complete report", 6 * WAIT_TIMEOUT, || {
+            let (month, _) = wait_for("a complete report", 6 * WAIT_TIMEOUT, || {
                 let month = peer.json("/api/v1/report?hours=744");
                 (month["missing_peers"] == Value::Array(Vec::new())).then_some(month)
             });
