@@ -209,6 +209,16 @@ impl Machines {
         notifications
     }
 
+    /// Returns true if the receiver has learned of the end of each alert.
+    pub(super) fn are_alerts_resolved(&self) -> bool {
+        let mut is_resolved = BTreeMap::new();
+        for notification in self.notifications() {
+            let subject = ["condition", "pool", "region"].map(|key| notification[key].to_string());
+            is_resolved.insert(subject, notification["state"] == "cleared");
+        }
+        is_resolved.values().all(|is_resolved| *is_resolved)
+    }
+
     /// Waits for a condition. If it fails, it prints what the peers and the receiver know.
     #[track_caller]
     pub(super) fn wait_until(&self, what: &str, holds: impl Fn() -> bool) {

@@ -62,9 +62,9 @@ fn run_trials(kinds: &[FaultKind]) {
     let pace = if is_soak() { &DEFAULT_PACE } else { &SHORT_PACE };
     let mut installation = Installation::start(pace.timers);
     let visitors = Visitors::start(&SITES, &installation.authority);
-    installation
-        .machines
-        .wait_until("all sites", || visitors.failures().is_empty());
+    installation.machines.wait_until("all sites", || {
+        visitors.failures().is_empty() && installation.machines.are_alerts_resolved()
+    });
 
     let mut violations = Vec::new();
     for fault in choose_faults(kinds) {
@@ -196,7 +196,7 @@ impl FaultTrial<'_> {
         self.installation.repair(self.fault);
         let repaired_at = sys::now();
 
-        let is_resolved = || self.notifications("cleared").len() >= self.notifications("raised").len();
+        let is_resolved = || self.machines().are_alerts_resolved();
         let resolved = self.wait_until("the end of the alert", is_resolved)? - repaired_at;
         let were_served = self.fault.broken_sites().iter().all(|site| self.is_served_now(site));
         let is_healthy = || self.failures().is_empty() && self.machines().are_healthy();
