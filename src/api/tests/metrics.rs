@@ -1,6 +1,7 @@
 //! `GET /metrics`.
 
 use super::*;
+use evenkeel_control::problems::{Problem, ProblemCode};
 
 /// Adds a route `api` with a rate limit.
 fn add_limited_route(handles: &Handles) {
@@ -75,6 +76,11 @@ async fn a_scrape_has_every_metric_exactly_once() {
         .by_rate
         .store(6, Relaxed);
     add_speed_test(&handles, "web-1");
+    let outage = Problem {
+        unserved: vec!["shop.example".to_owned()],
+        ..Problem::new(ProblemCode::ListenerMissing, "", "")
+    };
+    handles.alerts.found_problems.store(Arc::new(vec![outage]));
     let response = ask(&handles, get("/metrics")).await;
     assert!(
         response.headers()[header::CONTENT_TYPE]
@@ -84,6 +90,7 @@ async fn a_scrape_has_every_metric_exactly_once() {
     );
     let page = body(response).await;
     assert!(page.ends_with("# EOF\n"));
+    assert!(page.contains(r#"evenkeel_unserved{site="shop.example",peer="",code="listener_missing"} 1"#));
 
     let samples = page.lines().filter(|line| !line.starts_with('#'));
     let mut expected: Vec<_> = evenkeel_core::telemetry::metrics::ALL

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use evenkeel_cluster::state::State;
-use evenkeel_core::model::{PeerId, PeerState, ServingSetup};
+use evenkeel_core::model::{PeerId, PeerState, Route, ServingSetup};
 use evenkeel_core::settings::CatalogLevel;
 
 use super::causes::{cause_at_peer, describe_at_peers, describe_subject};
@@ -51,7 +51,7 @@ impl ClusterProblems {
             }
         }
 
-        mark_total_outages(&mut all.current, &PeerSetups::from_state(state));
+        mark_total_outages(&mut all.current, state);
         all
     }
 
@@ -92,7 +92,14 @@ fn add_peer(problem: &mut Problem, other: Problem) {
 }
 
 /// Makes a problem critical if no peer serves one of its sites, whatever the cause is at each peer.
-fn mark_total_outages(problems: &mut [Problem], setups: &PeerSetups<'_>) {
+fn mark_total_outages(problems: &mut [Problem], state: &State) {
+    // A peer without a summary may serve everything.
+    let setups = PeerSetups::from_state(state);
+    if setups.is_partial {
+        return;
+    }
+
+    let routes = state.applied.catalog.routes();
     let mut failing_peers: HashMap<String, Vec<PeerId>> = HashMap::new();
     for problem in problems.iter() {
         for name in &problem.unserved {
@@ -112,7 +119,7 @@ fn mark_total_outages(problems: &mut [Problem], setups: &PeerSetups<'_>) {
                 .known
                 .iter()
                 .filter(|(peer, _)| !failing_peers[name].contains(peer));
-            others.any(|(_, setup)| has_listener_for(setup, name, problem.code))
+            others.any(|(_, setup)| has_listener_for(setup, name, problem.code, routes))
         };
         if !problem.unserved.iter().all(is_served_somewhere) {
             problem.severity = Severity::Critical;
@@ -121,7 +128,18 @@ fn mark_total_outages(problems: &mut [Problem], setups: &PeerSetups<'_>) {
 }
 
 /// Returns true if a peer would get the clients that fail at another peer with this cause.
-fn has_listener_for(setup: &ServingSetup, unserved: &str, cause: ProblemCode) -> bool {
+fn has_listener_for(setup: &ServingSetup, unserved: &str, cause: ProblemCode, routes: &[Route]) -> bool {
+    if let Some(name) = unserved.strip_prefix("route ")
+        && let Some(route) = routes.iter().find(|route| route.name.as_str() == name)
+        && !route.when.listeners.is_empty()
+    {
+        return route
+            .when
+            .listeners
+            .iter()
+            .any(|listener| setup.has_listener(listener.as_str()));
+    }
+
     match unserved.strip_prefix("listener ") {
         Some(name) => setup.has_listener(name),
         None if cause == ProblemCode::CertificateMissing => setup.has_https(),

@@ -8,15 +8,17 @@ use evenkeel_core::model::{FinalAction, PeerId, PeerState, Route, ServingSetup};
 use evenkeel_core::sys;
 
 use super::names::join_names;
-use super::problem::{Problem, ProblemCode};
+use super::problem::{Problem, ProblemCode, Severity};
 
 /// The listeners and folders of the running peers, by their summaries.
 #[derive(Debug, Default)]
 pub struct PeerSetups<'s> {
     /// The peers with listeners, except for transient ones.
     pub(super) known: Vec<(&'s PeerId, &'s ServingSetup)>,
+    /// The last setups of the peers that have stopped.
+    stopped: Vec<&'s ServingSetup>,
     /// True if further peers may have listeners.
-    is_partial: bool,
+    pub(super) is_partial: bool,
 }
 
 impl<'s> PeerSetups<'s> {
@@ -25,6 +27,7 @@ impl<'s> PeerSetups<'s> {
         // Without a leader, this peer may not have met the others.
         let mut setups = Self {
             known: Vec::new(),
+            stopped: Vec::new(),
             is_partial: state.leader().is_none(),
         };
 
@@ -32,8 +35,11 @@ impl<'s> PeerSetups<'s> {
         for row in state.peers.iter() {
             if row.state != PeerState::Dead {
                 peers.push((&row.id, &row.summary));
-            } else if row.restarting {
-                setups.is_partial = true;
+            } else {
+                setups.is_partial |= row.restarting;
+                setups
+                    .stopped
+                    .extend(row.summary.iter().flat_map(|summary| &summary.setup));
             }
         }
 
@@ -142,14 +148,17 @@ impl<'s> PeerSetups<'s> {
 
     /// Describes the ports of a floating address that are closed at some of the peers that may hold it.
     fn missing_ports(&self, address: IpAddr) -> Vec<Problem> {
-        let candidates = self
+        let setups = self
             .known
             .iter()
-            .filter(|(_, setup)| setup.addresses.contains(&address));
+            .map(|(_, setup)| *setup)
+            .chain(self.stopped.iter().copied());
+        let candidates = setups.filter(|setup| setup.addresses.contains(&address));
+        let running = self.peers_where(|setup| setup.addresses.contains(&address));
         let mut seen = Vec::new();
         let mut problems = Vec::new();
 
-        for listener in candidates.flat_map(|(_, setup)| &setup.listeners) {
+        for listener in candidates.flat_map(|setup| &setup.listeners) {
             let port = listener.address.port();
             if !sys::receives_at(listener.address.ip(), address) || seen.contains(&port) {
                 continue;
@@ -167,11 +176,15 @@ impl<'s> PeerSetups<'s> {
                 listener.name,
                 join_names(&lacking, lacking.len())
             );
-            let problem = Problem::new(
+            let mut problem = Problem::new(
                 ProblemCode::StandbyWithoutListener,
                 message,
                 "Add the listener to the settings there.",
             );
+            if lacking == running {
+                problem.severity = Severity::Critical;
+                problem.unserved.push(format!("listener {}", listener.name));
+            }
             problems.push(Problem {
                 of: lacking,
                 ..problem.named(format!("{address} port {port}"))
@@ -191,4 +204,36 @@ impl<'s> PeerSetups<'s> {
 fn listens_at(setup: &ServingSetup, address: IpAddr, port: u16) -> bool {
     let mut bound = setup.listeners.iter().map(|listener| listener.address);
     bound.any(|bound| bound.port() == port && sys::receives_at(bound.ip(), address))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_port_that_the_standby_lacks_becomes_an_outage_when_the_holder_stops() {
+        let listener =
+            |name: &str, address: &str| json!({ "name": name, "address": address, "http": false, "https": false });
+        let setup = |listeners| -> ServingSetup {
+            serde_json::from_value(json!({ "listeners": listeners, "addresses": ["192.0.2.9"] })).unwrap()
+        };
+        let holder = setup(vec![listener("mail", "0.0.0.0:25"), listener("db", "0.0.0.0:5432")]);
+        let standby = setup(vec![listener("mail", "192.0.2.9:25")]);
+        let ids: [PeerId; 2] = ["lb-1", "lb-2"].map(|id| id.parse().unwrap());
+
+        let mut setups = PeerSetups {
+            known: vec![(&ids[0], &holder), (&ids[1], &standby)],
+            ..PeerSetups::default()
+        };
+        let severities: Vec<_> = setups.differences().iter().map(|problem| problem.severity).collect();
+        assert_eq!(severities, [Severity::Warning, Severity::Notice]);
+
+        setups.known.remove(0);
+        setups.stopped.push(&holder);
+        let problems = setups.differences();
+        assert_eq!(problems[0].severity, Severity::Critical);
+        assert_eq!(problems[0].unserved, ["listener db"]);
+    }
 }

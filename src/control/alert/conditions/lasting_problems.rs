@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use evenkeel_core::model::{Alert, AlertCondition, AlertLevel, AlertSubject, PoolName, ProblemCode, Severity};
 
+use super::many_sites::{combine_errors, hold_back_mass_outage};
 use super::{AlertInputs, ObservedCondition};
 use crate::problems::{HealthStatus, Problem, describe_subject};
 
@@ -13,8 +14,6 @@ use crate::problems::{HealthStatus, Problem, describe_subject};
 pub(super) const OUTAGE_LASTS_MAX: Duration = Duration::from_secs(15);
 /// Shortest time for which a problem must last. A summary may still have a problem a few seconds after its end.
 const LASTS_MIN: Duration = Duration::from_secs(5);
-/// If more pools of sites fail at the same time, they are taken to have one cause, and get no alerts of their own.
-const SEPARATE_OUTAGES_MAX: usize = 20;
 
 /// Adds the conditions of problems to the other conditions, and holds back those others that have the same cause.
 pub(super) fn evaluate_problems(inputs: &AlertInputs<'_>, observed: &mut Vec<ObservedCondition>) {
@@ -23,6 +22,7 @@ pub(super) fn evaluate_problems(inputs: &AlertInputs<'_>, observed: &mut Vec<Obs
         .filter_map(|problem| Some(problem.pool.as_ref()?.as_str()))
         .collect();
     hold_back_mass_outage(inputs, &failing_pools, observed);
+    combine_errors(inputs, observed);
 
     let mut reported = Reported {
         by_pool: HashMap::new(),
@@ -56,59 +56,13 @@ pub(super) fn evaluate_problems(inputs: &AlertInputs<'_>, observed: &mut Vec<Obs
     }
 }
 
-fn active_alerts<'a>(inputs: &AlertInputs<'a>) -> impl Iterator<Item = &'a Alert> {
+pub(super) fn active_alerts<'a>(inputs: &AlertInputs<'a>) -> impl Iterator<Item = &'a Alert> {
     let active = inputs
         .managed
         .alerts
         .values()
         .filter(|alert| alert.cleared_ms.is_none());
     active.map(|alert| &alert.alert)
-}
-
-/// Raises no alerts for the single pools if those of many sites fail. The alert of their problem names all sites.
-fn hold_back_mass_outage(inputs: &AlertInputs<'_>, failing_pools: &BTreeSet<&str>, observed: &mut [ObservedCondition]) {
-    let is_pool_down = |observed: &&ObservedCondition| observed.subject.condition == AlertCondition::PoolDown;
-    let down = observed
-        .iter()
-        .filter(is_pool_down)
-        .filter_map(|observed| observed.subject.pool.as_ref());
-    let mut failing = failing_pools.clone();
-    failing.extend(down.map(PoolName::as_str));
-    if failing.is_empty() {
-        return;
-    }
-
-    let pools = inputs
-        .catalog
-        .pools()
-        .iter()
-        .filter(|pool| pool.site.is_some() && pool.alerts.is_none());
-    let of_sites: BTreeSet<&str> = pools
-        .map(|pool| pool.name.as_str())
-        .filter(|name| failing.contains(name))
-        .collect();
-
-    // The last pools to recover must not raise alerts either.
-    let is_mass_alert = |alert: &Alert| {
-        alert.subject.condition == AlertCondition::Problem(ProblemCode::PoolWithoutUsableNodes)
-            && alert.count as usize > SEPARATE_OUTAGES_MAX
-    };
-    let is_mass_outage = of_sites.len() > SEPARATE_OUTAGES_MAX || active_alerts(inputs).any(is_mass_alert);
-    // Peers of earlier releases report no outages, and then nothing would take the place of the alerts.
-    if !is_mass_outage || failing_pools.is_empty() {
-        return;
-    }
-
-    for observed in observed {
-        if observed
-            .subject
-            .pool
-            .as_ref()
-            .is_some_and(|pool| of_sites.contains(pool.as_str()))
-        {
-            observed.is_over = false;
-        }
-    }
 }
 
 /// Returns true if receivers have to learn of a problem that lasts.
@@ -176,7 +130,11 @@ impl Reported<'_> {
                     || with_code(Code::PathMissing).any(|other| other.region == problem.region)
             }
             Code::AddressUnusable => with_code(Code::AddressNotHeld).any(|other| other.name == problem.name),
-            Code::NoSpareServer => with_code(Code::ServerDown).next().is_some(),
+            // The alert about a move quotes this problem, unless a later move has taken the last spare.
+            Code::NoSpareServer => active_alerts(self.inputs).any(|alert| {
+                alert.subject.condition == Condition::Problem(Code::ServerDown)
+                    && alert.summary.contains(&problem.message)
+            }),
             _ => false,
         }
     }

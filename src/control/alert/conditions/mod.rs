@@ -1,6 +1,7 @@
 //! Evaluates the alert conditions at one moment: each condition is a row of one table, or a function beside it. Pure.
 
 pub(super) mod lasting_problems;
+mod many_sites;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -35,6 +35,9 @@ pub(super) fn summarize(subject: &AlertSubject, affected: &[Affected], inputs: &
         AlertCondition::PoolDown => {
             describe_pool(&|pool| problems::pool_outage(inputs.view, pool, inputs.managed).summary())
         }
+        AlertCondition::Errors if subject.pool.is_none() => format!(
+            "Too many responses are errors in the pools {names}. Look for a common cause with `evenkeel requests`."
+        ),
         AlertCondition::Errors | AlertCondition::ResponseTime => describe_traffic(subject, affected, inputs),
         AlertCondition::RivalPrimaries => {
             describe_pool(&|pool| problems::rival_primaries(&pool.settings().name, all_names()).summary())
@@ -232,6 +235,9 @@ pub(super) fn summarize_end(alert: &Alert) -> String {
         AlertCondition::NodeDown if is_one && !names.is_empty() => format!("{nodes} is up again, or no longer in use"),
         AlertCondition::NodeDown => format!("{nodes} are up again, or no longer in use"),
         AlertCondition::PoolDown => format!("{place} has a working node again, or none in use"),
+        AlertCondition::Errors if subject.pool.is_none() => {
+            format!("the error rates of the pools {names} are below the limit again")
+        }
         AlertCondition::Errors if subject.region.is_none() => {
             format!("the share of errors and rejected clients of {place} is below the limit again")
         }
