@@ -24,6 +24,13 @@ const REPEAT_EVERY: Duration = Duration::from_secs(60);
 /// The time for which the end of an alert is repeated. Another peer may have reported the alert as active a moment
 /// later, and the service may have been restarted.
 const RESOLVED_FOR: Duration = Duration::from_secs(300);
+/// The suffix of the key under which [`KnownAlerts`] keeps the warning of an alert that has become critical.
+const ESCALATED_SUFFIX: &str = "/warning";
+
+/// Returns the name of the alert that a key of [`KnownAlerts`] belongs to.
+fn alert_name(key: &str) -> &str {
+    key.strip_suffix(ESCALATED_SUFFIX).unwrap_or(key)
+}
 
 /// The alerts that one receiver was notified of.
 #[derive(Debug, Default)]
@@ -46,20 +53,33 @@ impl KnownAlerts {
     ) {
         let active = self.select_active(receiver, alerts, gets_messages);
         let active_before = std::mem::replace(&mut self.active, active);
-        for (name, mut alert) in active_before {
-            if self.active.contains_key(&name) {
+        for (key, mut alert) in active_before {
+            let name = alert_name(&key);
+            let current = alerts.get(name).filter(|current| current.begun == alert.begun);
+
+            // The level is a label, so the service takes a warning that has become critical for two alerts. It would
+            // report the warning as resolved if that were no longer repeated.
+            if current.is_some_and(|current| current.cleared_ms.is_none() && current.alert.level > alert.alert.level) {
+                self.active.insert(format!("{name}{ESCALATED_SUFFIX}"), alert);
                 continue;
             }
-            let current = alerts.get(&name).filter(|current| current.begun == alert.begun);
+            if self.active.contains_key(&key) {
+                continue;
+            }
+
             let cleared_ms = current.and_then(|current| current.cleared_ms);
             alert.cleared_ms = Some(cleared_ms.unwrap_or(now_ms));
-            self.resolved.insert(name, (alert, now));
+            self.resolved.insert(key, (alert, now));
         }
 
         // If an alert is active again and the leader still has to notify the receiver, its end must not be sent.
-        let is_active = |name: &String| alerts.get(name).is_some_and(|alert| alert.cleared_ms.is_none());
+        let is_active = |key: &str| {
+            alerts
+                .get(alert_name(key))
+                .is_some_and(|alert| alert.cleared_ms.is_none())
+        };
         self.resolved
-            .retain(|name, (_, since)| !is_active(name) && now.saturating_duration_since(*since) < RESOLVED_FOR);
+            .retain(|key, (_, since)| !is_active(key) && now.saturating_duration_since(*since) < RESOLVED_FOR);
     }
 
     /// Returns the active alerts that have to be repeated to the receiver.
@@ -258,7 +278,7 @@ fn adopt_alert(
 #[cfg(test)]
 mod tests {
     use evenkeel_cluster::catalog::CatalogSource;
-    use evenkeel_core::model::{AlertPolicy, Catalog, CatalogParts, Pool};
+    use evenkeel_core::model::{AlertLevel, AlertPolicy, Catalog, CatalogParts, Pool};
     use serde_json::json;
 
     use super::*;
@@ -297,6 +317,35 @@ mod tests {
         assert_eq!(sent(702, &alerts(None, &["am"])), [None]);
         assert_eq!(sent(703, &ManagedAlerts::new()), [Some(703_000)]);
         assert_eq!(sent(1_003, &ManagedAlerts::new()), []);
+    }
+
+    #[test]
+    fn a_warning_that_became_critical_is_repeated_until_both_end() {
+        let receiver: ReceiverName = "am".parse().unwrap();
+        let mut known = KnownAlerts::default();
+        let mut sent = |level: AlertLevel, cleared_ms: Option<u64>| {
+            let mut current = alerts(cleared_ms, &["am"]);
+            current.get_mut("node_down:web").unwrap().alert.level = level;
+            known.update(&receiver, &current, |_| false, sys::now(), 1_000);
+            known
+                .alerts_to_repeat()
+                .map(|alert| (alert.alert.level, alert.cleared_ms))
+                .collect::<Vec<_>>()
+        };
+        let (warning, critical) = (AlertLevel::Warning, AlertLevel::Critical);
+
+        assert_eq!(sent(warning, None), [(warning, None)]);
+        for cleared_ms in [None, None, Some(500), Some(500)] {
+            assert_eq!(
+                sent(critical, cleared_ms),
+                [(critical, cleared_ms), (warning, cleared_ms)]
+            );
+        }
+        assert_eq!(
+            sent(warning, None),
+            [(warning, None)],
+            "the earlier end must not resolve a new warning"
+        );
     }
 
     /// The leader has notified the receiver under its old name.

@@ -110,17 +110,21 @@ fn region_shifted(region: &RegionName, shift: &ManagedShift, others: OtherRegion
         format!(": {why}")
     };
 
+    // The last step of a return gives the region all its traffic, and watches it for errors.
+    let is_back = *stays_percent >= 100;
     let message = match others {
+        _ if is_back => format!("Region {region} gets all its traffic, but its shift has not ended yet."),
         OtherRegionsStatus::Usable => format!("Traffic of region {region} is shifted {to}{by}{part}{why}."),
         OtherRegionsStatus::Missing | OtherRegionsStatus::Down => {
             format!("Traffic of region {region} was shifted{by}, but stays there: no other region can serve it.")
         }
     };
-    let problem = Problem::new(
-        ProblemCode::RegionShifted,
-        message,
-        "Return the traffic when the region is ready.",
-    );
+    let advice = if is_back && shift.is_returning {
+        "The shift ends by itself if the region stays healthy."
+    } else {
+        "Return the traffic when the region is ready."
+    };
+    let problem = Problem::new(ProblemCode::RegionShifted, message, advice);
     Problem {
         region: Some(region.clone()),
         since_ms: Some(*at_ms),
@@ -134,6 +138,22 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn traffic_that_has_returned_is_not_called_shifted() {
+        let shift = json!({
+            "kind": "lost", "begun": 1, "stays_percent": 100, "is_returning": true, "at_ms": 5, "step_ms": 5,
+            "by": "", "why": "",
+        });
+        let shift: ManagedShift = serde_json::from_value(shift).unwrap();
+
+        let problem = region_shifted(&"us".parse().unwrap(), &shift, OtherRegionsStatus::Usable);
+        assert_eq!(
+            problem.message,
+            "Region us gets all its traffic, but its shift has not ended yet."
+        );
+        assert_eq!(problem.advice, "The shift ends by itself if the region stays healthy.");
+    }
 
     #[test]
     fn no_problem_promises_the_help_of_regions_that_cannot_help() {

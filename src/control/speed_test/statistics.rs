@@ -12,6 +12,9 @@ const NOTED_PARTS: u64 = 16;
 const START_PARTS: u64 = 4;
 /// Minimum number of transferred bytes for a meaningful speed.
 const BYTES_MIN: u64 = 32 * 1_024;
+/// Multiple of the speed of a whole transfer above which a part of it counts as a backlog: its bytes have waited in a
+/// buffer while the machine was busy, and reading them shows only the speed of the memory.
+const BACKLOG_FACTOR: f64 = 20.0;
 
 /// Returns the speed of a transfer in Mbit/s, or `None` if too few bytes were transferred.
 #[expect(clippy::cast_precision_loss, reason = "no transfer has 2^52 bytes")]
@@ -87,12 +90,31 @@ impl SpeedMeter {
 
     /// Returns the speed in Mbit/s without the start of the transfer, or `None` if too few bytes were received.
     pub(super) fn mbps(&self) -> Option<f64> {
-        let started = self.notes.iter().find(|(_, noted)| *noted >= self.bytes / START_PARTS);
-        // If nearly all bytes arrived at once, the speed is that of the whole transfer.
-        let is_enough = |(at, noted): &&(Instant, u64)| *at < self.last && self.bytes - noted >= BYTES_MIN;
-        let (at, before) = started.filter(is_enough).or(self.notes.first())?;
-        compute_mbps(self.bytes - before, self.last.saturating_duration_since(*at))
+        let end = (self.last, self.bytes);
+        let overall = mbps_between(*self.notes.first()?, end)?;
+        let is_plausible = |mbps: &f64| *mbps <= overall * BACKLOG_FACTOR;
+
+        for (index, &(at, noted)) in self.notes.iter().enumerate() {
+            if noted < self.bytes / START_PARTS {
+                continue;
+            }
+
+            // Bytes that waited in a buffer arrived before this sample, so the measurement must begin after them.
+            let next = self.notes.get(index + 1).copied().unwrap_or(end);
+            let has_caught_up = mbps_between((at, noted), next).as_ref().is_some_and(is_plausible);
+            if has_caught_up && let Some(mbps) = mbps_between((at, noted), end).filter(is_plausible) {
+                return Some(mbps);
+            }
+        }
+
+        // If nearly all bytes were read at once, the speed is that of the whole transfer.
+        Some(overall)
     }
+}
+
+/// Returns the speed in Mbit/s between two samples of a transfer.
+fn mbps_between((from, bytes_before): (Instant, u64), (to, bytes): (Instant, u64)) -> Option<f64> {
+    compute_mbps(bytes - bytes_before, to.saturating_duration_since(from))
 }
 
 #[cfg(test)]
@@ -148,6 +170,29 @@ mod tests {
             ),
         ] {
             assert!((38.0..=42.0).contains(&mbps), "{name}: {mbps}");
+        }
+    }
+
+    #[test]
+    fn a_backlog_and_a_late_response_do_not_distort_the_speed() {
+        // At 50 Mbit/s, a chunk arrives every 4 ms. Reading it from the buffer takes 12 microseconds.
+        for (response_ms, stall_ms) in [(0, 0..160), (0, 10..160), (0, 10..120), (500, 0..0)] {
+            let begin = sys::now();
+            let mut meter = SpeedMeter::new(begin);
+            let mut now = begin;
+            for chunk in 1..=40_u64 {
+                let arrived_ms: u64 = response_ms + 4 * chunk;
+                let read_ms = if stall_ms.contains(&arrived_ms) {
+                    stall_ms.end
+                } else {
+                    arrived_ms
+                };
+                now = now.max(begin + Duration::from_millis(read_ms)) + Duration::from_micros(12);
+                meter.add(25_000, now);
+            }
+
+            let mbps = meter.mbps().unwrap();
+            assert!((49.0..=51.0).contains(&mbps), "{response_ms} {stall_ms:?}: {mbps}");
         }
     }
 

@@ -201,6 +201,8 @@ pub(super) async fn download(
     let is_forwarded_by_proxy = opened.proxy_refused_tunnel();
     let mut client = open_client(opened, transfer.tls.as_ref(), deadline).await?;
     let request = build_request(transfer, Method::GET, is_forwarded_by_proxy, Empty::<Bytes>::new())?;
+    // On a busy machine, the whole body may have arrived by the time that the head is read.
+    let meter = SpeedMeter::new(sys::now());
     let response = send_request(&mut client, request, deadline).await?;
 
     let status = response.status();
@@ -224,18 +226,18 @@ pub(super) async fn download(
         )));
     }
 
-    Ok(measure_body(response.into_body(), bytes_max, deadline, progress).await)
+    Ok(measure_body(response.into_body(), meter, bytes_max, deadline, progress).await)
 }
 
 /// Reads and discards a body until it ends, `bytes_max` bytes have arrived, or the deadline passes. The last read may
 /// exceed `bytes_max`. Returns the size and speed, with the reason if the download was interrupted.
 async fn measure_body(
     mut body: Incoming,
+    mut meter: SpeedMeter,
     bytes_max: u64,
     deadline: Instant,
     progress: &ProgressSender,
 ) -> TransferOutcome {
-    let mut meter = SpeedMeter::new(sys::now());
     let interruption = loop {
         if meter.bytes() >= bytes_max {
             break None;
