@@ -30,7 +30,6 @@ fn weight(code: ProblemCode) -> (Severity, Option<HealthStatus>) {
         | Code::CertificateExpired
         | Code::LoginsIgnored
         | Code::ListenerMissing
-        | Code::RequestsFailing
         | Code::ChildGivenUp => (Severity::Critical, Some(HealthStatus::Degraded)),
         Code::Starting | Code::Draining => (Severity::Notice, Some(HealthStatus::Degraded)),
         // Nothing has failed yet.

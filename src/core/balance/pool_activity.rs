@@ -132,7 +132,7 @@ impl PoolActivity {
     /// Publishes the latest decisions about failing regions.
     pub fn set_failures(&self, failures: PoolFailures) {
         let has_detours = !failures.detours.is_empty();
-        let has_failures = has_detours || failures.are_all_failing;
+        let has_failures = has_detours || failures.are_all_failing || !failures.failing_regions.is_empty();
         if has_failures || self.failures().is_some() {
             self.failures.store(has_failures.then(|| Arc::new(failures)));
             self.in_flight.has_detours.store(has_detours, Relaxed);

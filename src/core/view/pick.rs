@@ -154,6 +154,8 @@ pub struct PickedNode {
     permit: Permit,
     /// The side of a detour for which the request counts too.
     pub(super) detour_counts: Option<Arc<NodeCounts>>,
+    /// True if the request has left its region only as a sample.
+    pub(super) is_sample: bool,
 }
 
 /// The state of the permit of a picked node.
@@ -172,6 +174,7 @@ impl PickedNode {
             strategy: None,
             permit: Permit::Request,
             detour_counts: None,
+            is_sample: false,
         }
     }
 
@@ -206,6 +209,11 @@ impl PickedNode {
     /// Returns the picked node.
     pub fn node(&self) -> &NodeView {
         &self.pool.instances[self.index]
+    }
+
+    /// Returns true if the request has left its region only as a sample, so that no session may be bound to the node.
+    pub fn is_sample(&self) -> bool {
+        self.is_sample
     }
 
     /// Returns the pool of the picked node.
@@ -279,6 +287,7 @@ impl PickedNode {
     #[must_use]
     pub fn replace_with(mut self, mut other: Self) -> Self {
         other.detour_counts = self.detour_counts.take();
+        other.is_sample = self.is_sample;
         other
     }
 }
@@ -340,7 +349,7 @@ impl View {
     ///
     /// A preferred node gets the request if it is usable, is not avoided, and has a free permit. A `strict` node also
     /// gets it after a failed connection, and even while it is down if the pool's `panic` setting allows that. If a
-    /// `strict` node cannot be used, no other node replaces it.
+    /// `strict` node cannot be used, no other node replaces it. Only a `strict` node ignores the detour of its region.
     pub fn pick_node(
         &self,
         request: &PickRequest<'_>,
@@ -361,6 +370,9 @@ impl View {
             match picked {
                 Ok(picked) => {
                     PoolView::charge_region(picked.node(), &self.regions, request, attempted);
+                    if !strict && pool.live.has_detours() {
+                        return Ok(self.follow_detour(picked, pool, request, attempted, rng));
+                    }
                     return Ok(picked);
                 }
                 Err(error) if strict => return Err(error),

@@ -102,6 +102,10 @@ impl PickInputs {
     pub(super) fn new_session_cookie(&self, worker: &Worker, picked: &PickedNode, is_secure: bool) -> Option<Vec<u8>> {
         let pool = picked.pool();
         pool.settings().sticky.as_ref()?;
+        if picked.is_sample() {
+            return None;
+        }
+
         // The hash of the session key determines the node. A cookie would take precedence over it, even for the next
         // session of this client.
         if matches!(self.ask.stick, Affinity::Key(_)) {

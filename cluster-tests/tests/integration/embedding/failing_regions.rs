@@ -231,8 +231,8 @@ async fn requests_that_fail_everywhere_stay_at_home() {
         let mut regions = TwoRegions::start(is_embedded, GRPC, "").await;
         regions.eu.is_broken.store(true, SeqCst);
         regions.us.is_broken.store(true, SeqCst);
-        let (_, at_home) = regions.send(160, &["/"]).await;
-        assert!(at_home >= 144, "{at_home} of 160");
+        let (_, at_home) = regions.send(220, &["/"]).await;
+        assert!(at_home >= 198, "{at_home} of 220");
         regions.assert_problem(Some("requests_failing"));
     };
 
@@ -251,7 +251,7 @@ async fn a_pool_can_keep_its_requests_in_a_failing_region_and_reports_the_failur
     let case = async |lines: &str| {
         let mut regions = TwoRegions::start(false, TEXT, lines).await;
         regions.eu.is_broken.store(true, SeqCst);
-        assert_eq!(regions.send(130, &["/"]).await, (0, 130));
+        assert_eq!(regions.send(220, &["/"]).await, (0, 220));
         regions.assert_problem(Some("requests_failing"));
 
         regions.eu.is_broken.store(false, SeqCst);

@@ -1,7 +1,7 @@
 //! Finds out why this peer has no node for the requests of a route or listener.
 
 use evenkeel_control::problems::{Problem, ProblemCode, is_enabled};
-use evenkeel_core::model::{Forward, ForwardTarget, PoolName, Verdict};
+use evenkeel_core::model::{Fallback, Forward, ForwardTarget, PoolName, Verdict};
 use evenkeel_core::view::{NodeView, PoolView};
 
 use super::{Cause, OutageSearch};
@@ -16,13 +16,10 @@ impl OutageSearch<'_> {
         };
 
         if let Some(fallback) = &forward.fallback
+            && may_cover_failures(fallback)
             && self.pool_cause(&fallback.pool).is_none()
         {
-            // Nodes that fail their requests mostly respond with 500, for which the fallback may not be meant.
-            if fallback.is_for(500) {
-                return None;
-            }
-            return self.find_in_pool(ProblemCode::RequestsFailing, &pool.settings().name);
+            return None;
         }
 
         let only_regions = forward.regions.as_ref().filter(|regions| regions.strict);
@@ -56,7 +53,9 @@ impl OutageSearch<'_> {
                 .filter(|node| is_allowed(node))
         };
         if allowed().any(responds_to_this_peer) {
-            return self.find_in_pool(ProblemCode::RequestsFailing, name);
+            return self
+                .find_in_pool(ProblemCode::RequestsFailing, name)
+                .or_else(|| self.failing_regions_cause(pool, is_allowed));
         }
 
         // Nodes without a path soon have no verdict either, and the missing path stays the cause.
@@ -88,6 +87,38 @@ impl OutageSearch<'_> {
         Some(self.find_or_add(problem.in_pool(name)))
     }
 
+    /// Returns the cause if all regions that a route allows fail their requests.
+    fn failing_regions_cause(&mut self, pool: &PoolView, is_allowed: &dyn Fn(&NodeView) -> bool) -> Option<Cause> {
+        let view = self.view;
+        let mut regions = Vec::new();
+        for node in pool.instances.iter() {
+            if is_allowed(node) && responds_to_this_peer(node) {
+                if !view.is_in_failing_region(pool, node) {
+                    return None;
+                }
+                regions.push(view.region_for_picks(node));
+            }
+        }
+
+        // A region that has lost its other requests has a problem already.
+        let name = &pool.settings().name;
+        let known_cause = self.problems.iter().position(|problem| {
+            problem.code == ProblemCode::RegionFailing
+                && problem.pool.as_ref() == Some(name)
+                && problem.region.as_ref().is_some_and(|region| regions.contains(&region))
+        });
+        if known_cause.is_some() {
+            return known_cause;
+        }
+
+        let problem = Problem::new(
+            ProblemCode::RequestsFailing,
+            format!("The nodes of pool {name} that a route may use pass their checks, but fail nearly all requests."),
+            "To see the errors, run `evenkeel requests`. Repair these nodes, or let the route use others.",
+        );
+        Some(self.find_or_add(problem.in_pool(name)))
+    }
+
     fn path_cause(&self, node: &NodeView) -> Option<Cause> {
         if !node.live.lacks_trunk() || !is_enabled(node) || node.state.verdict == Verdict::Down {
             return None;
@@ -103,4 +134,34 @@ impl OutageSearch<'_> {
 
 fn responds_to_this_peer(node: &NodeView) -> bool {
     node.is_usable() && !node.is_out_of_reach() && !node.live.lacks_trunk() && !node.live.is_not_responding()
+}
+
+/// Returns true if a fallback is meant for any server error. The exact statuses of failed requests are not counted.
+fn may_cover_failures(fallback: &Fallback) -> bool {
+    (500..600).any(|status| fallback.is_for(status))
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_control::problems::Severity;
+    use evenkeel_core::model::StatusRange;
+
+    use super::*;
+
+    #[test]
+    fn a_fallback_counts_if_it_is_for_any_server_error() {
+        for (low, high, expected) in [(502, 504, true), (500, 500, true), (404, 404, false)] {
+            let fallback = Fallback {
+                pool: "spare".parse().unwrap(),
+                statuses: vec![StatusRange::new(low, high).unwrap()],
+            };
+            assert_eq!(may_cover_failures(&fallback), expected, "{low}-{high}");
+        }
+    }
+
+    #[test]
+    fn failing_requests_alone_are_a_warning() {
+        let problem = Problem::new(ProblemCode::RequestsFailing, "", "");
+        assert_eq!(problem.severity, Severity::Warning);
+    }
 }

@@ -15,6 +15,8 @@ pub struct PoolFailures {
     pub detours: Vec<Detour>,
     /// True if all nodes that get requests fail nearly all of them.
     pub are_all_failing: bool,
+    /// The regions that keep failing nearly all requests that they get, with or without a detour.
+    pub failing_regions: Vec<RegionName>,
 }
 
 impl PoolFailures {

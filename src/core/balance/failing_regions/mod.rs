@@ -7,13 +7,15 @@
 //! `detour.rs` has the result, which `view/detours/` applies to picks.
 
 mod detour;
+mod streak;
 mod trial;
 mod window;
 
 use std::collections::{HashMap, HashSet};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 pub use detour::{Detour, PoolFailures};
+use streak::FailureStreak;
 use trial::{DetourStage, RegionTrial};
 use window::{OutcomeCounts, OutcomeWindow, WINDOW};
 
@@ -22,8 +24,6 @@ use crate::model::{NodeKey, RegionName};
 
 /// Number of requests that stay in a region for each sample of a useless trial, before the next trial begins.
 const PAUSE_PER_SAMPLE: u64 = 20;
-/// Time for which a pool must fail to be reported. Chance, and a move to another region, end the failures earlier.
-const REPORTED_AFTER: Duration = Duration::from_secs(4);
 
 /// Detects the failing regions of one pool.
 #[derive(Debug, Default)]
@@ -32,9 +32,7 @@ pub struct RegionFailureDetector {
     /// The regions with nodes in use.
     regions: Vec<RegionOutcomes>,
     pool: OutcomeWindow,
-    /// The start of the failures of the pool: since then, it was failing or had no success.
-    failing_since: Option<Instant>,
-    are_all_failing: bool,
+    streak: FailureStreak,
 }
 
 /// The requests of one node.
@@ -54,6 +52,7 @@ struct NodeOutcomes {
 struct RegionOutcomes {
     name: RegionName,
     window: OutcomeWindow,
+    streak: FailureStreak,
     survey: RegionSurvey,
     trial: Option<RegionTrial>,
     /// Position of the window at which the next trial may begin.
@@ -75,9 +74,11 @@ struct RegionSurvey {
 impl RegionFailureDetector {
     /// Returns true if updates change nothing without new responses.
     pub fn is_at_rest(&self) -> bool {
-        self.failing_since.is_none()
-            && !self.are_all_failing
-            && self.regions.iter().all(|region| region.trial.is_none())
+        self.streak.is_over()
+            && self
+                .regions
+                .iter()
+                .all(|region| region.trial.is_none() && region.streak.is_over())
     }
 
     /// Adds the responses since the last update, and returns the decisions. Without `may_move`, no request moves.
@@ -95,16 +96,26 @@ impl RegionFailureDetector {
         self.judge_pool(new, has_working_node, now);
 
         let may_move = may_move && self.regions.len() > 1;
+        let mut failing_regions = Vec::new();
         for region in &mut self.regions {
             if may_move {
                 region.advance(now);
             } else {
                 region.trial = None;
             }
+
+            let survey = &region.survey;
+            region
+                .streak
+                .update(&region.window, survey.new, survey.has_working_node, now);
+            if region.streak.is_reported {
+                failing_regions.push(region.name.clone());
+            }
         }
         PoolFailures {
             detours: self.plan_detours(now),
-            are_all_failing: self.are_all_failing,
+            are_all_failing: self.streak.is_reported,
+            failing_regions,
         }
     }
 
@@ -189,20 +200,7 @@ impl RegionFailureDetector {
             self.pool.clear();
         }
 
-        if self.pool.is_stale(now) || new.succeeded > 0 && !self.pool.is_failing() {
-            self.failing_since = None;
-        } else if new.failed > 0 {
-            self.failing_since.get_or_insert(now);
-        }
-
-        let has_lasted = self
-            .failing_since
-            .is_some_and(|since| now.saturating_duration_since(since) >= REPORTED_AFTER);
-        if self.pool.has_recovered() {
-            self.are_all_failing = false;
-        } else if has_lasted && self.pool.is_failing() && !has_working_node {
-            self.are_all_failing = true;
-        }
+        self.streak.update(&self.pool, new, has_working_node, now);
     }
 
     /// Returns the detour of each region with a trial. It leads past other failing regions while a region is left.
@@ -285,6 +283,7 @@ fn find_or_add<'r>(regions: &'r mut Vec<RegionOutcomes>, name: &RegionName) -> &
         regions.push(RegionOutcomes {
             name: name.clone(),
             window: OutcomeWindow::default(),
+            streak: FailureStreak::default(),
             survey: RegionSurvey::default(),
             trial: None,
             next_trial_at: 0,

@@ -1,6 +1,7 @@
 //! Tests of the decisions, with simulated traffic and time.
 
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use super::*;
 use crate::balance::NodeCounts;
@@ -280,7 +281,35 @@ fn a_pool_that_fails_all_requests_is_reported_until_they_succeed_or_stop() {
 fn a_pool_whose_nodes_are_down_is_not_reported() {
     let mut pool = SimulatedPool::new("a", 1);
     pool.fail("a", 1.0);
-    assert!(pool.run(5, 20).was_reported);
+    assert!(pool.run(9, 20).was_reported);
     pool.nodes[0].is_in_use = false;
     assert!(!pool.run(10, 20).was_reported);
+}
+
+#[test]
+fn a_burst_of_failures_is_not_reported() {
+    for seconds in [1, 7] {
+        let mut pool = SimulatedPool::new("a", 1);
+        pool.bad_requests = 1.0;
+        assert!(!pool.run(seconds, 20).was_reported);
+        assert!(!pool.run(30, 0).was_reported);
+        assert!(pool.failures.failing_regions.is_empty());
+    }
+}
+
+#[test]
+fn a_region_that_keeps_failing_is_reported_while_others_work() {
+    let mut pool = SimulatedPool::new("aab", 1);
+    pool.may_move = false;
+    pool.fail("a", 1.0);
+    for _ in 0..9 {
+        assert!(pool.failures.failing_regions.is_empty());
+        pool.nodes[2].counts.answers[1].fetch_add(1_000, Relaxed);
+        assert!(!pool.run(1, 20).was_reported);
+    }
+    assert_eq!(pool.failures.failing_regions, [pool.nodes[0].region.clone()]);
+
+    pool.fail("a", 0.0);
+    pool.run(1, 20);
+    assert!(pool.failures.failing_regions.is_empty());
 }

@@ -64,10 +64,12 @@ impl View {
         } else {
             None
         };
+        let is_sample = elsewhere.is_some() && !detour.is_moved;
         let (mut picked, counts) = match elsewhere {
             Some(elsewhere) => (elsewhere, &detour.counts.away),
             None => (picked, &detour.counts.home),
         };
+        picked.is_sample = is_sample;
         if is_compared {
             picked.detour_counts = Some(Arc::clone(counts));
         }
@@ -101,6 +103,12 @@ impl View {
             }
         }
         None
+    }
+
+    /// Returns true if the region of a node keeps failing nearly all requests that it gets.
+    pub fn is_in_failing_region(&self, pool: &PoolView, node: &NodeView) -> bool {
+        let failures = pool.live.failures();
+        failures.is_some_and(|failures| failures.failing_regions.contains(self.region_for_picks(node)))
     }
 
     /// Returns the region in which picks find a node. A node without a region is local to every peer.

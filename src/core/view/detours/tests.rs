@@ -11,6 +11,7 @@ use crate::model::{
     RetainedShare, Shift, Sticky,
 };
 use crate::sys;
+use crate::view::pick::PreferredNode;
 use crate::view::{Affinity, Event, PickContext, ViewChanges, first_view};
 
 fn name(text: &str) -> RegionName {
@@ -78,7 +79,7 @@ fn set_detour(view: &View, is_moved: bool, samples_max: u64) {
     };
     view.pools[0].live.set_failures(PoolFailures {
         detours: vec![detour],
-        are_all_failing: false,
+        ..PoolFailures::default()
     });
 }
 
@@ -209,4 +210,46 @@ fn moved_requests_fill_other_regions_to_90_percent_and_the_rest_stays() {
     count_away_in_ten_seconds();
     let away = count_away_in_ten_seconds();
     assert!(away.abs_diff(1_800) <= 40, "{away} of 4,000");
+}
+
+#[test]
+fn a_route_to_one_node_follows_the_detour_unless_it_is_strict() {
+    let view = view(None, &[]);
+    set_detour(&view, true, 0);
+    let id = &view.pools[0].nodes[0].settings().id;
+    for (strict, expected) in [(false, "us"), (true, "eu")] {
+        let request = PickRequest {
+            node: Some(PreferredNode { id, strict }),
+            ..request(&view, Affinity::Free, sys::now())
+        };
+        assert_eq!(&send(&view, &request, 1)[..2], expected);
+    }
+}
+
+#[test]
+fn only_requests_that_leave_before_a_move_are_marked_as_samples() {
+    let view = view(None, &[]);
+    let request = request(&view, Affinity::Free, sys::now());
+    for is_moved in [false, true] {
+        set_detour(&view, is_moved, 16);
+        for seed in 0..8 {
+            let picked = view
+                .pick_node(&request, &AttemptedNodes::default(), &mut Rng::from_seed(seed))
+                .unwrap();
+            let has_left = view.region_for_picks(picked.node()).as_str() != "eu";
+            assert_eq!(picked.is_sample(), has_left && !is_moved);
+        }
+    }
+}
+
+#[test]
+fn a_failing_region_is_known_without_a_detour() {
+    let view = view(None, &[]);
+    let pool = &view.pools[0];
+    pool.live.set_failures(PoolFailures {
+        failing_regions: vec![name("eu")],
+        ..PoolFailures::default()
+    });
+    assert!(view.is_in_failing_region(pool, &pool.nodes[0]));
+    assert!(!view.is_in_failing_region(pool, &pool.nodes[2]));
 }
