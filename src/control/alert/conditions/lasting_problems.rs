@@ -21,6 +21,16 @@ pub(super) fn evaluate_problems(inputs: &AlertInputs<'_>, observed: &mut Vec<Obs
     let failing_pools: BTreeSet<&str> = outages
         .filter_map(|problem| Some(problem.pool.as_ref()?.as_str()))
         .collect();
+
+    let closed_pools = pools_in_maintenance(inputs);
+    let is_closed = |pool: &Option<PoolName>| pool.as_ref().is_some_and(|pool| closed_pools.contains(&pool));
+    for condition in observed
+        .iter_mut()
+        .filter(|condition| is_closed(&condition.subject.pool))
+    {
+        condition.is_over = false;
+    }
+
     hold_back_mass_outage(inputs, &failing_pools, observed);
     combine_errors(inputs, observed);
 
@@ -43,7 +53,9 @@ pub(super) fn evaluate_problems(inputs: &AlertInputs<'_>, observed: &mut Vec<Obs
     for problem in inputs.problems.current.iter().filter(|problem| may_notify(problem)) {
         let subject = subject_of(problem, inputs);
         let lasts = time_until_alert(problem, &subject, inputs);
-        let is_over = !reported.covers(problem) && !is_silenced_in_part(problem, &subject, inputs);
+        let is_over = (problem.is_outage() || !is_closed(&problem.pool))
+            && !reported.covers(problem)
+            && !is_silenced_in_part(problem, &subject, inputs);
         for affected in affected_names(problem) {
             observed.push(ObservedCondition {
                 subject: subject.clone(),
@@ -54,6 +66,25 @@ pub(super) fn evaluate_problems(inputs: &AlertInputs<'_>, observed: &mut Vec<Obs
             });
         }
     }
+}
+
+/// Returns the pools of the sites in maintenance. Their nodes may be stopped on purpose.
+fn pools_in_maintenance<'a>(inputs: &AlertInputs<'a>) -> Vec<&'a PoolName> {
+    let mut names = Vec::new();
+    for period in inputs
+        .problems
+        .current
+        .iter()
+        .filter(|problem| problem.code == ProblemCode::Maintenance)
+    {
+        let pools = inputs
+            .catalog
+            .pools()
+            .iter()
+            .filter(|pool| pool.site.as_ref().is_some_and(|site| site.as_str() == period.name));
+        names.extend(pools.map(|pool| &pool.name));
+    }
+    names
 }
 
 pub(super) fn active_alerts<'a>(inputs: &AlertInputs<'a>) -> impl Iterator<Item = &'a Alert> {

@@ -54,7 +54,7 @@ pub(super) async fn deliver_notice(
     };
 
     for sender in senders {
-        let attempt = if sender == members.own().id {
+        let attempt = if sender == handle.context().own.id {
             send_from_this_peer(handle, &request).await
         } else {
             send_through_peer(handle, &sender, &request).await
