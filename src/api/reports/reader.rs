@@ -107,7 +107,7 @@ impl<'h> ReportReader<'h> {
             query.only.kind = Some("plan_ended".to_owned());
             let read_page = |query| handles.timeline(query);
             read_pages(query, &mut self.missing, read_page, |item| {
-                report.add_event(&item.event)
+                report.add_event(&item.event);
             })
             .await;
         }
