@@ -199,7 +199,7 @@ fn health_and_explain_name_a_host_without_a_certificate() {
         ";
     let missing = "there is no certificate for blog.test; add the name to a [[certificate]]";
     assert!(apply(&peer, "--yes", &(pool(&node) + routes)).contains(missing));
-    wait_health(&peer, 0, &[missing]);
+    wait_health(&peer, 1, &[missing, "This peer has no certificate for blog.test"]);
     for scheme in ["http", "https"] {
         let [blog, shop] = ["Blog.test", "eu.shop.test"].map(|host| peer.explain(&format!("{scheme}://{host}/")));
         assert!(blog.contains(&format!("HTTPS fails, because {missing}")), "{blog}");

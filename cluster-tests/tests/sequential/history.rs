@@ -457,18 +457,18 @@ fn history_commands_print_tables() {
 #[test]
 #[ignore = "system: creates load"]
 fn queries_of_a_month_with_ever_new_nodes_need_bounded_memory() {
-    // About half of the growth is freed memory that the allocator keeps, which varies from run to run.
-    const GROWTH_MIB_MAX: u64 = 160;
-    const QUERIES: [&str; 6] = [
-        "/api/v1/history/samples?since=-720h&resolution=all",
-        "/api/v1/regions/default/forecast",
-        "/ui/?range=month",
-        "/ui/events?range=month",
-        "/ui/pools/web?range=month",
-        "/ui/nodes/web-1?range=month",
-    ];
-
     run_beside_others(|| {
+        // About half of the growth is freed memory that the allocator keeps, which varies from run to run.
+        const GROWTH_MIB_MAX: u64 = 160;
+        const QUERIES: [&str; 6] = [
+            "/api/v1/history/samples?since=-720h&resolution=all",
+            "/api/v1/regions/default/forecast",
+            "/ui/?range=month",
+            "/ui/events?range=month",
+            "/ui/pools/web?range=month",
+            "/ui/nodes/web-1?range=month",
+        ];
+
         let names_per_hour = if is_soak() { 360 } else { 12 };
         let rounds = if is_soak() { 20 } else { 3 };
         let folder = tempfile::tempdir().unwrap();

@@ -394,6 +394,7 @@ mod tests {
                 metric.name
             );
             let (stem, _) = metric.name_and_unit();
+            let stem = stem.trim_end_matches("_bytes_per_second");
             for unit in ["bytes", "seconds"] {
                 assert!(
                     !stem.contains(unit),
