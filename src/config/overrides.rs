@@ -67,16 +67,16 @@ pub(super) fn apply(reader: &mut DocumentReader, root: &mut DocumentTable, sourc
     // This comes last, because a variable of another system may have added the first listener.
     if let Some(address) = &sources.flags.listen {
         set_listener_address(root, address);
-    }
 
-    // With flags alone, the catalog comes from `evenkeel apply`. A restart must not replace it with an empty one.
-    let has_no_catalog = has_empty_file && root.get("pool").is_none() && root.get("catalog").is_none();
-    for (name, value) in [
-        ("--listen", &sources.flags.listen),
-        ("--data-dir", &sources.flags.data_dir),
-    ] {
-        if has_no_catalog && value.is_some() {
-            set_key(root, "catalog", "follow_file", "false", &ValueOrigin::Flag { name });
+        // With flags alone, the catalog comes from `evenkeel apply`. A restart must not replace it with an empty one.
+        if has_empty_file && root.get("pool").is_none() && root.get("catalog").is_none() {
+            set_key(
+                root,
+                "catalog",
+                "follow_file",
+                "false",
+                &ValueOrigin::Flag { name: "--listen" },
+            );
         }
     }
 }

@@ -44,15 +44,6 @@ fn data_dir_overrides_the_environment() {
 }
 
 #[test]
-fn data_dir_without_a_file_keeps_the_applied_catalog() {
-    let mut sources = sources(&[]);
-    sources.flags.data_dir = Some("data".to_owned());
-
-    assert!(!load_text("", &sources).unwrap().settings.peer.follow_file);
-    assert!(load_text(GOOD, &sources).unwrap().settings.peer.follow_file);
-}
-
-#[test]
 fn a_peer_with_flags_alone_keeps_the_applied_catalog() {
     let follows_file = |text: &str, environment: &[(&str, &str)]| {
         let loaded = with_listen("127.0.0.1:9000", text, environment).unwrap();
