@@ -17,24 +17,28 @@ use tempfile::TempDir;
 struct FivePeers {
     addresses: [SocketAddr; 5],
     folder: TempDir,
+    /// The number of peers that are seeds.
+    seeds: usize,
 }
 
 impl FivePeers {
     fn new() -> Self {
         Self {
             addresses: [(); 5].map(|()| ports::free()),
+            seeds: 1,
             folder: tempfile::tempdir().expect("a temporary folder"),
         }
     }
 
     fn start(&self, number: usize) -> Peer {
+        let seeds: Vec<String> = self.addresses[..self.seeds].iter().map(ToString::to_string).collect();
         let id = format!("p{number}");
         let data_dir = self.folder.path().join(&id);
         let spawn = Spawn::new(&id, &binary::evenkeel(), Signal::KILL)
             .args(["run", "--id", &id, "--region", &format!("r{number}")])
             .args(["--listen", "127.0.0.1:0", "--api-listen", "127.0.0.1:0"])
             .args(["--cluster-listen", &self.addresses[number].to_string()])
-            .args(["--seeds", &self.addresses[0].to_string()])
+            .args(["--seeds", &seeds.join(",")])
             .arg("--data-dir")
             .arg(&data_dir)
             .env("EVENKEEL_CLUSTER_TRAFFIC_PORT", ports::free().port().to_string())
@@ -46,7 +50,8 @@ impl FivePeers {
             peer.log().contains(&data_dir.display().to_string())
         });
         wait_until("the catalog of the cluster", || {
-            peer.json("/api/v1/catalog")["source"] == "cluster"
+            let awaits_seed = number + 1 < self.seeds;
+            awaits_seed || peer.json("/api/v1/catalog")["source"] == "cluster"
         });
         peer
     }
@@ -110,6 +115,16 @@ fn five_peers_survive_the_death_of_the_first() {
             get_once(peer.listener("web"), "/").is_some_and(|response| response.field("node") == Some("app"))
         });
     }
+}
+
+#[test]
+fn two_seeds_get_a_third_elector() {
+    let cluster = FivePeers {
+        seeds: 2,
+        ..FivePeers::new()
+    };
+    let peers = [0, 1, 2].map(|number| cluster.start(number));
+    assert_eq!(final_electors(&peers[2]), ["p0", "p1", "p2"]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use evenkeel_cluster::catalog::ManagedState;
 use evenkeel_control::alert::ActiveAlert;
-use evenkeel_control::problems::{self, ClusterProblems, Now, PeerSetups, Problem, ProblemCode, StartTimes};
+use evenkeel_control::problems::{self, ClusterProblems, Now, PeerSetups, Problem, ProblemCode, Severity, StartTimes};
 use evenkeel_core::model::{AlertCondition, NodeId, StableSort};
 use evenkeel_core::sys;
 use evenkeel_core::view::{PoolView, View};
@@ -166,8 +166,23 @@ fn find_problems(handles: &Handles, closed_folders: &ClosedFolders, now: Now) ->
     found.extend(setups.sites_without_listener(state.applied.catalog.routes()));
     found.extend(setups.differences());
 
+    excuse_maintenance(&mut found, handles, &view);
     serving::mark_unserved(&mut found, handles, &view, closed_folders, now.ms);
     found
+}
+
+/// Makes notices of the problems of the pools whose site is in maintenance: their nodes may be stopped on purpose.
+fn excuse_maintenance(problems: &mut [Problem], handles: &Handles, view: &View) {
+    let periods = handles.maintenance.active();
+    for problem in problems {
+        let site = problem
+            .pool
+            .as_ref()
+            .and_then(|pool| view.pool(pool)?.settings().site.as_ref());
+        if site.is_some_and(|site| periods.iter().any(|period| period.host == site.as_str())) {
+            problem.severity = Severity::Notice;
+        }
+    }
 }
 
 /// Returns the problems of the nodes in a pool, and one more if the pool is full.

@@ -3,7 +3,7 @@
 //! - If the only elector founded the cluster and no user has ever changed the electors, it adds two peers: at once
 //!   if they are its seeds, have joined by invitation or have joined early (`early_joiners.rs`), and else after an
 //!   hour. It does not if the settings name the electors, or if a release that does not record the founder created
-//!   the cluster.
+//!   the cluster. Two founders get a third elector in the same way.
 //! - If several electors lost their votes, they wait for each other, because each needs the status of all others. It
 //!   removes them until the last one can vote again, and then adds them again.
 //!
@@ -111,6 +111,9 @@ impl ElectorPlanner {
         if electors.len() == 1 {
             return self.step_towards_three(own, target, now);
         }
+        if electors.len() == 2 && target == electors {
+            return self.aim_at_third(electors, now);
+        }
         if is_deadlocked {
             return without_votes.last().copied().map(remove);
         }
@@ -157,6 +160,15 @@ impl ElectorPlanner {
         } else {
             Some(ElectorStep::Aim(Some(three)))
         }
+    }
+
+    /// Returns the next step of two founders; `None` until another peer has run for long enough.
+    fn aim_at_third(&self, founders: &Electors, now: Instant) -> Option<ElectorStep> {
+        let mut others = self.running.iter().filter(|(id, _)| !founders.contains(id));
+        let (third, _) = others.find(|(id, peer)| self.is_ready(id, peer.tenure_min, now))?;
+
+        let three = Electors::new(founders.iter().chain([third]).cloned()).ok()?;
+        Some(ElectorStep::Aim(Some(three)))
     }
 
     /// Returns whether a peer has run with this state of its ballot for at least `duration`.

@@ -152,9 +152,9 @@ fn a_deployment_with_slow_restarts_notifies_nobody() {
 
 #[test]
 #[ignore = "system: needs root"]
-fn a_maintenance_during_which_a_folder_is_replaced_notifies_nobody() {
+fn a_maintenance_during_which_a_folder_and_an_app_are_replaced_notifies_nobody() {
     run_beside_others(|| {
-        let shop = Shop::start("");
+        let mut shop = Shop::start("");
         let machines = &shop.machines;
 
         for site in SHOP_SITES {
@@ -162,10 +162,18 @@ fn a_maintenance_during_which_a_folder_is_replaced_notifies_nobody() {
             machines.wait_until("the maintenance", || all_respond(site, 503));
         }
         fs::remove_dir_all(machines.path("www")).unwrap();
-        pause(2 * NOTIFIED_AFTER);
+        pause(NOTIFIED_AFTER);
         assert!(machines.are_healthy(), "{}", machines.describe(0));
 
+        let addresses: Vec<_> = shop.nodes.drain(..).map(|node| node.address()).collect();
+        machines.wait_until("the stopped app", || !machines.are_healthy());
+        pause(NOTIFIED_AFTER);
+
+        for address in addresses {
+            shop.nodes.push(TestNode::start_at("new", address));
+        }
         machines.write("www/index.html", "Welcome back");
+        machines.wait_until("the new app", || machines.are_healthy());
         for site in SHOP_SITES {
             machines.succeed(2, &format!("maintenance {site} --end"));
             machines.wait_until("the site", || all_respond(site, 200));

@@ -83,6 +83,10 @@ pub(super) fn mark_unserved(
         problem.unserved.sort();
         problem.unserved.dedup();
         problem.severity = problem.severity.min(severity);
+        if problem.code == ProblemCode::RequestsFailing {
+            // The other peers have the same nodes, and only seem to serve the site if they get no requests for it.
+            problem.severity = Severity::Critical;
+        }
         problem.health = problem.health.max(Some(HealthStatus::Degraded));
     }
 }

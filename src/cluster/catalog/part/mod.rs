@@ -304,8 +304,8 @@ impl CatalogPart {
         let desired = Arc::clone(&self.setup.desired);
         let own_id = self.context.own.id.clone();
         let electors = step.state.election.electors.clone();
-        let founder = electors.filter(|electors| self.setup.default_electors && electors.len() == 1);
-        let proposing = propose_first_catalog(desired, own_id, founder, self.setup.elector.clone());
+        let founders = electors.filter(|electors| self.setup.default_electors && electors.len() < 3);
+        let proposing = propose_first_catalog(desired, own_id, founders, self.setup.elector.clone());
         step.spawn(async move {
             CatalogEvent::Made {
                 term,

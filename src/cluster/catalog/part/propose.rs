@@ -172,7 +172,7 @@ async fn compute_effect(
 }
 
 /// Creates the first catalog of a cluster from the settings file of its first leader, and proposes it to the elector.
-/// `target_electors` is set if the cluster begins with a single elector by default, and not by the choice of a user.
+/// `target_electors` is set if the cluster begins with one or two electors by default, and not by the choice of a user.
 pub(super) async fn propose_first_catalog(
     desired: Arc<JsonObject>,
     own_id: PeerId,

@@ -53,9 +53,7 @@ pub(super) fn evaluate_problems(inputs: &AlertInputs<'_>, observed: &mut Vec<Obs
     for problem in inputs.problems.current.iter().filter(|problem| may_notify(problem)) {
         let subject = subject_of(problem, inputs);
         let lasts = time_until_alert(problem, &subject, inputs);
-        let is_over = (problem.is_outage() || !is_closed(&problem.pool))
-            && !reported.covers(problem)
-            && !is_silenced_in_part(problem, &subject, inputs);
+        let is_over = !reported.covers(problem) && !is_silenced_in_part(problem, &subject, inputs);
         for affected in affected_names(problem) {
             observed.push(ObservedCondition {
                 subject: subject.clone(),

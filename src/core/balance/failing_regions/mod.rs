@@ -12,7 +12,7 @@ mod trial;
 mod window;
 
 use std::collections::{HashMap, HashSet};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 pub use detour::{Detour, PoolFailures};
 use streak::FailureStreak;
@@ -24,6 +24,8 @@ use crate::model::{NodeKey, RegionName};
 
 /// Number of requests that stay in a region for each sample of a useless trial, before the next trial begins.
 const PAUSE_PER_SAMPLE: u64 = 20;
+/// Time without requests after which a pool no longer counts as failing.
+const OUTAGE_FORGOTTEN_AFTER: Duration = Duration::from_secs(3_600);
 
 /// Detects the failing regions of one pool.
 #[derive(Debug, Default)]
@@ -33,6 +35,8 @@ pub struct RegionFailureDetector {
     regions: Vec<RegionOutcomes>,
     pool: OutcomeWindow,
     streak: FailureStreak,
+    /// The latest failure of a reported outage, unless a request has succeeded since.
+    last_failure_at: Option<Instant>,
 }
 
 /// The requests of one node.
@@ -75,6 +79,7 @@ impl RegionFailureDetector {
     /// Returns true if updates change nothing without new responses.
     pub fn is_at_rest(&self) -> bool {
         self.streak.is_over()
+            && self.last_failure_at.is_none()
             && self
                 .regions
                 .iter()
@@ -114,7 +119,7 @@ impl RegionFailureDetector {
         }
         PoolFailures {
             detours: self.plan_detours(now),
-            are_all_failing: self.streak.is_reported,
+            are_all_failing: self.is_pool_failing(),
             failing_regions,
         }
     }
@@ -201,6 +206,20 @@ impl RegionFailureDetector {
         }
 
         self.streak.update(&self.pool, new, has_working_node, now);
+
+        // Visitors who stay away are no sign of a repair.
+        let is_forgotten = self
+            .last_failure_at
+            .is_some_and(|at| now.saturating_duration_since(at) >= OUTAGE_FORGOTTEN_AFTER);
+        if new.succeeded > 0 || self.regions.is_empty() || is_forgotten {
+            self.last_failure_at = None;
+        } else if new.failed > 0 && self.is_pool_failing() {
+            self.last_failure_at = Some(now);
+        }
+    }
+
+    fn is_pool_failing(&self) -> bool {
+        self.streak.is_reported || self.last_failure_at.is_some()
     }
 
     /// Returns the detour of each region with a trial. It leads past other failing regions while a region is left.

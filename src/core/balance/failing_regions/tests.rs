@@ -270,7 +270,7 @@ fn a_pool_that_fails_all_requests_is_reported_until_they_succeed_or_stop() {
 
         pool.fail(failing, 1.0);
         assert!(pool.run(10, 2).was_reported);
-        pool.run(59, 0);
+        pool.run(3_599, 0);
         assert!(pool.failures.are_all_failing);
         pool.run(1, 0);
         assert!(!pool.failures.are_all_failing && pool.detector.is_at_rest());
