@@ -50,7 +50,9 @@ fn same_problems(peer: &Peer) -> Result<Vec<Value>, String> {
         let [message, advice, since] = ["message", "advice", "since"].map(|field| text(problem, field));
         let summary = format!("{message} {advice}").trim_end().to_owned();
         require(
-            health.contains(&format!("  {summary} This began at {since}.\n")),
+            health.lines().any(|line| {
+                line.starts_with(&format!("  {summary} ")) && line.ends_with(&format!(" This began at {since}."))
+            }),
             &health,
         )?;
         require(

@@ -5,7 +5,7 @@ pub(crate) mod command;
 pub(crate) mod silences;
 
 use evenkeel_control::alert::{ActiveAlert, ReceiverReply, ReceiverTest};
-use evenkeel_control::problems::Problem;
+use evenkeel_control::problems::{Problem, describe_unserved};
 use evenkeel_core::model::{Alert, AlertCondition, AlertSubject, PeerId, PoolName, ReceiverName, RegionName};
 use evenkeel_core::telemetry::metrics;
 use schemars::JsonSchema;
@@ -95,12 +95,16 @@ impl AlertResponse {
         let subject_count: usize = reported_problems.iter().map(|problem| problem.of.len()).sum();
         let has_same_subjects = subject_count == 0 || subject_count == raised.alert.count as usize;
 
-        // An alert about problems describes all peers, and so does the leader's text for a problem of another peer.
-        let is_about_all_peers = matches!(raised.alert.subject.condition, AlertCondition::Problem(_))
-            || reported_problems.iter().any(|problem| problem.is_remote);
+        let is_remote = reported_problems.iter().any(|problem| problem.is_remote);
 
         let mut alert = raised.alert.clone();
-        if has_same_subjects && !is_about_all_peers && !reported_problems.is_empty() {
+        if let AlertCondition::Problem(_) = alert.subject.condition {
+            // Of several problems, the leader's summary is shorter.
+            if let [problem] = reported_problems[..] {
+                let unserved = describe_unserved(&problem.peers, &problem.unserved, problem.unserved_count());
+                alert.summary = format!("{} {unserved}", problem.summary()).trim_end().to_owned();
+            }
+        } else if has_same_subjects && !is_remote && !reported_problems.is_empty() {
             let summaries: Vec<String> = reported_problems.iter().copied().map(Problem::summary).collect();
             alert.summary = summaries.join(" ");
         }

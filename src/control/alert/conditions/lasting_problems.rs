@@ -158,6 +158,11 @@ impl Reported<'_> {
                 with_code(Code::PoolWithoutUsableNodes).any(|other| other.pool.is_none())
                     || with_code(Code::PathMissing).any(|other| other.region == problem.region)
             }
+            // The last peer of a private region takes the path with it.
+            Code::PeersMissing => with_code(Code::PathMissing).any(|path| {
+                let mut members = self.inputs.view.members().iter();
+                path.is_outage() && members.all(|member| Some(&member.region) != path.region.as_ref())
+            }),
             Code::AddressUnusable => with_code(Code::AddressNotHeld).any(|other| other.name == problem.name),
             // The alert about a move quotes this problem, unless a later move has taken the last spare.
             Code::NoSpareServer => active_alerts(self.inputs).any(|alert| {
