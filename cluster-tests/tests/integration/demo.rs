@@ -88,6 +88,7 @@ fn first_word(text: &str) -> &str {
 }
 
 #[test]
+#[ignore = "system: needs script"]
 fn the_demo_shows_speeds_a_move_an_election_and_a_shift() {
     let _ports = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
     let mut demo = TerminalDemo::start();
@@ -126,6 +127,7 @@ fn the_demo_shows_speeds_a_move_an_election_and_a_shift() {
 }
 
 #[test]
+#[ignore = "system: needs script"]
 fn the_demo_explains_a_lost_quorum_and_returns_from_a_total_loss() {
     let _ports = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
     let mut demo = TerminalDemo::start();

@@ -455,8 +455,8 @@ fn history_commands_print_tables() {
 }
 
 #[test]
-#[ignore = "system: creates load"]
-fn queries_of_a_month_with_ever_new_nodes_need_bounded_memory() {
+#[ignore = "soak: takes minutes"]
+fn soak_queries_of_a_month_with_ever_new_nodes_need_bounded_memory() {
     run_beside_others(|| {
         // About half of the growth is freed memory that the allocator keeps, which varies from run to run.
         const GROWTH_MIB_MAX: u64 = 160;

@@ -178,7 +178,9 @@ impl FaultTrial<'_> {
         };
 
         let is_served_nowhere = self.is_at_all_peers() && !self.fault.broken_sites().is_empty();
-        let level = if is_served_nowhere { "critical" } else { "warning" };
+        // An expired certificate in use is a critical problem at a single peer too.
+        let is_critical = is_served_nowhere || self.fault.kind == FaultKind::ExpiredCertificate;
+        let level = if is_critical { "critical" } else { "warning" };
         if notification["level"] != level {
             return Err(format!("the level is not {level}"));
         }
