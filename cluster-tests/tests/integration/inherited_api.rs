@@ -73,7 +73,7 @@ const API_CASES: &[ApiCase] = &[
         |response| {
             let node = &response["selected_node"];
             response["country"] == "us"
-                && response["strategy"] == "health_score"
+                && response["strategy"] == "round_robin"
                 && (&node["id"], &node["country"], &node["server"]) == (&"web-1".into(), &"us".into(), &"s-us".into())
                 && node["tailscale_ip"] == "100.73.33.15"
                 && node["health_score"].is_f64()

@@ -123,9 +123,9 @@ fn verdicts(peer: &Peer) -> BTreeMap<String, String> {
 }
 
 /// Returns how many of these requests each server got.
-fn shares(outcomes: &[Outcome]) -> BTreeMap<String, usize> {
+fn shares<'o>(outcomes: impl IntoIterator<Item = &'o Outcome>) -> BTreeMap<String, usize> {
     let mut shares = BTreeMap::new();
-    for node in outcomes.iter().filter_map(Outcome::node) {
+    for node in outcomes.into_iter().filter_map(Outcome::node) {
         *shares.entry(node.to_owned()).or_default() += 1;
     }
     shares
@@ -134,9 +134,13 @@ fn shares(outcomes: &[Outcome]) -> BTreeMap<String, usize> {
 /// Waits for this many further requests, and returns how many each server got. The first 100 may belong to the time
 /// before.
 fn next_shares(load: &Load, count: usize) -> BTreeMap<String, usize> {
-    let before = load.count() + 100;
-    wait_until("further requests", || load.count() >= before + count);
-    load.inspect(|outcomes| shares(&outcomes[before..before + count]))
+    // On a busy machine, the responses to earlier requests arrive seconds later.
+    let began = sys::now();
+    let is_new = |outcome: &&Outcome| outcome.sent >= began;
+    wait_until("further requests", || {
+        load.inspect(|outcomes| outcomes.iter().filter(is_new).count() >= 100 + count)
+    });
+    load.inspect(|outcomes| shares(outcomes.iter().filter(is_new).skip(100).take(count)))
 }
 
 #[test]

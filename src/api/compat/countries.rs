@@ -9,7 +9,7 @@ use evenkeel_core::balance::hash::hash_address;
 use evenkeel_core::model::{NodeId, RegionName, RunState, StableSort, Strategy};
 use evenkeel_core::sys::Rng;
 use evenkeel_core::view::{NodeView, recommend_node};
-use schemars::JsonSchema;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -131,9 +131,16 @@ pub(super) struct GetBestNode {
     /// Pool to use. Default: all pools, or the only one that is possible.
     pool: Option<NameText>,
     /// Strategy for this request, such as `round_robin`. Default: that of the country.
+    #[serde(default)]
+    #[schemars(schema_with = "strategy_schema", skip_serializing_if = "Option::is_none")]
     strategy: Option<String>,
     /// IP address of the client, for `ip_hash` and `consistent_hash`. Without it, `health_score` replaces them.
     client: Option<IpText>,
+}
+
+fn strategy_schema(_: &mut SchemaGenerator) -> Schema {
+    let names = Strategy::ALL.map(|(name, _)| name);
+    json_schema!({ "type": "string", "enum": names })
 }
 
 impl GetBestNode {

@@ -17,13 +17,15 @@ use super::pages;
 use super::{SOURCE, toml_blocks};
 
 /// The sections that continue with the files of the section before, each with its page.
-const CONTINUING: [(&str, &str); 9] = [
+const CONTINUING: [(&str, &str); 11] = [
     ("changes.md", "Undo a change"),
     ("changes.md", "Take a node out for maintenance"),
     ("failover.md", "Move a node yourself, or exclude a server"),
     ("nodes.md", "Check the health of nodes"),
     ("nodes.md", "Why is a node down?"),
     ("regions.md", "Shift traffic away for maintenance"),
+    ("speed-tests.md", "Compare regions"),
+    ("speed-tests.md", "Look at the history"),
     ("start.md", "Serve the shop"),
     ("start.md", "Add a second site"),
     ("vpn-exits.md", "Rules by domain"),
