@@ -184,7 +184,14 @@ impl Cluster {
             let up = nodes["items"]
                 .as_array()
                 .is_some_and(|all| all.iter().all(|node| node["state"]["verdict"] == "up"));
-            alive && up && peer.json("/api/health")["status"] == "healthy"
+
+            // A server that a node has left stays dead in this test.
+            let health = peer.json("/api/health");
+            let has_other_reason = health["reasons"].as_array().is_none_or(|all| {
+                all.iter()
+                    .any(|reason| reason["code"] != "server_down" && reason["code"] != "no_spare_server")
+            });
+            alive && up && !has_other_reason
         });
         for peer in &self.peers {
             assert_eq!(RawClient::connect(peer.listener("web")).get("/").status, 200);
