@@ -265,7 +265,8 @@ pub(super) mod tests {
 
     #[test]
     fn only_the_address_of_the_api_keeps_its_old_value() {
-        let (now, read) = (settings(&[]), settings(&[("EVENKEEL_API_LISTEN", "127.0.0.1:1")]));
+        let now = settings(&[]);
+        let read = settings(&[("EVENKEEL_API_LISTEN", "127.0.0.1:1")]);
         let sections = sections_needing_restart(&now, &read);
         assert_eq!(sections, ["[api]"]);
         for (key, keeps) in [

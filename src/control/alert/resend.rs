@@ -332,7 +332,8 @@ mod tests {
                 .map(|alert| (alert.alert.level, alert.cleared_ms))
                 .collect::<Vec<_>>()
         };
-        let (warning, critical) = (AlertLevel::Warning, AlertLevel::Critical);
+        let warning = AlertLevel::Warning;
+        let critical = AlertLevel::Critical;
 
         assert_eq!(sent(warning, None), [(warning, None)]);
         for cleared_ms in [None, None, Some(500), Some(500)] {
