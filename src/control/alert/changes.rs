@@ -13,6 +13,9 @@ use super::machine::{AlertMachine, AlertTransition};
 use super::summary::{names_of, summarize_end};
 use crate::problems::address_name::includes;
 
+/// Time after the start of an alert in which the health checks may still be finding sites with the same cause.
+const SPREADS_FOR_MS: u64 = 60_000;
+
 /// The results of one evaluation of all conditions.
 pub(super) struct AlertEvaluation {
     /// Changes of alerts in the catalog.
@@ -142,7 +145,7 @@ fn catalog_changes(transition: AlertTransition, inputs: &AlertInputs<'_>) -> Vec
         } => {
             let alert = build_alert(&subject, of, inputs);
             let recorded = inputs.managed.alerts.get(&name);
-            let must_notify = recorded.is_none_or(|recorded| needs_new_notification(recorded, &alert));
+            let must_notify = recorded.is_none_or(|recorded| needs_new_notification(recorded, &alert, inputs.now.ms));
             vec![AlertChange::Change {
                 name,
                 begun,
@@ -196,10 +199,11 @@ fn receivers_of_end(managed: &ManagedAlert, inputs: &AlertInputs<'_>) -> Vec<Rec
 /// Returns whether an active alert has become so much worse that its receivers need another notification: no earlier
 /// notification has named at least a quarter of the affected nodes or peers. Measured values do not count, because they
 /// change all the time.
-fn needs_new_notification(notified: &ManagedAlert, current: &Alert) -> bool {
+fn needs_new_notification(notified: &ManagedAlert, current: &Alert, now_ms: u64) -> bool {
     let count = usize::try_from(current.count).unwrap_or(usize::MAX);
     let notified_count = usize::try_from(notified.told_of).unwrap_or(usize::MAX);
-    let new = if count.max(notified_count) > ALERT_NAMES_MAX {
+    let is_large = count.max(notified_count) > ALERT_NAMES_MAX;
+    let new = if is_large {
         // Alerts do not name all of so many nodes.
         count.saturating_sub(notified_count)
     } else {
@@ -212,11 +216,21 @@ fn needs_new_notification(notified: &ManagedAlert, current: &Alert) -> bool {
         current.of.iter().filter(|name| !includes(named, name)).count()
     };
 
-    // An alert about problems covers unrelated sites, so that each further one is news.
-    if matches!(current.subject.condition, AlertCondition::Problem(_)) {
-        return new > 0 || current.count > notified.alert.count || current.level > notified.alert.level;
+    if !matches!(current.subject.condition, AlertCondition::Problem(_)) {
+        return new > 0 && new.saturating_mul(4) >= count;
     }
-    new > 0 && new.saturating_mul(4) >= count
+    if current.level > notified.alert.level {
+        return true;
+    }
+
+    // The receivers already know of a large outage, whose last sites are found some checks after the first.
+    let is_spreading = notified_count > ALERT_NAMES_MAX && now_ms.saturating_sub(notified.at_ms) < SPREADS_FOR_MS;
+    if is_spreading {
+        return false;
+    }
+
+    // An alert about problems covers unrelated sites, so that each further one is news.
+    current.count > notified.alert.count || (new > 0 && !is_large)
 }
 
 #[cfg(test)]
@@ -402,7 +416,7 @@ mod tests {
         };
         let needs_another = |notified: &[&str], now: &[&str]| {
             let before = json!({ "alert": alert(notified), "begun": 1, "at_ms": 1, "named": notified });
-            needs_new_notification(&serde_json::from_value(before).unwrap(), &alert(now))
+            needs_new_notification(&serde_json::from_value(before).unwrap(), &alert(now), 1)
         };
         let (one, both) = (["web at 10.0.0.1:80"], ["web at 10.0.0.1:80", "web at 10.0.0.2:80"]);
         assert!(needs_another(&one, &both));
@@ -430,7 +444,7 @@ mod tests {
             let (before, now) = (alert(notified), alert(now));
             let before =
                 json!({ "alert": before, "begun": 1, "at_ms": 1, "told_of": before.count, "named": before.of });
-            needs_new_notification(&serde_json::from_value(before).unwrap(), &now)
+            needs_new_notification(&serde_json::from_value(before).unwrap(), &now, 1)
         };
         let up_to = |count: usize| (0..count).collect::<Vec<_>>();
         for (notified, now, expected) in [
@@ -447,6 +461,33 @@ mod tests {
             (up_to(90), vec![95], false),
         ] {
             assert_eq!(needs_another(&notified, &now), expected, "{notified:?} {now:?}");
+        }
+    }
+
+    #[test]
+    fn further_sites_are_news_unless_a_large_outage_has_just_begun() {
+        let alert = |count: usize, level: &str| -> Alert {
+            let of: Vec<String> = (0..count.min(ALERT_NAMES_MAX))
+                .map(|site| format!("{site}.example"))
+                .collect();
+            let alert =
+                json!({ "condition": "folder_missing", "level": level, "of": of, "count": count, "summary": "" });
+            serde_json::from_value(alert).unwrap()
+        };
+
+        for (notified, recorded, current, level, after_s, expected) in [
+            (973, 973, 1_000, "warning", 10, false),
+            (973, 973, 1_000, "critical", 10, true),
+            (973, 1_000, 990, "warning", 300, false),
+            (973, 1_000, 1_001, "warning", 300, true),
+            (2, 2, 3, "warning", 10, true),
+            (2, 2, 1_000, "warning", 10, true),
+        ] {
+            let before = json!({ "alert": alert(recorded, "warning"), "begun": 1, "at_ms": 0, "told_of": notified });
+            let before = serde_json::from_value(before).unwrap();
+
+            let is_news = needs_new_notification(&before, &alert(current, level), after_s * 1_000);
+            assert_eq!(is_news, expected, "{recorded}, then {current} sites after {after_s} s");
         }
     }
 }
