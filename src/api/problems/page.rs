@@ -2,10 +2,15 @@
 
 use evenkeel_control::problems::{Problem, ProblemCode, Severity};
 use evenkeel_core::http_client::percent_encode;
+use evenkeel_core::model::StableSort;
+use evenkeel_core::report::format_count;
 use maud::{Markup, html};
 
 use super::describe_extent;
 use crate::api::dashboard::{TimeStyle, elapsed_time, link, time_element, with_code};
+
+/// Number of cards that are visible without a click.
+const CARDS_SHOWN: usize = 5;
 
 /// A problem, and the others with the same cause.
 pub(crate) struct ProblemCard<'p> {
@@ -31,33 +36,52 @@ pub(crate) fn problem_cards(problems: &[Problem]) -> Vec<ProblemCard<'_>> {
     cards
 }
 
-/// Shows a card for each problem. When the page refreshes, its script matches old and new elements by `data-key`, so
-/// that the focus stays in place.
+/// Shows the most severe cards, and folds the rest.
 pub(crate) fn problem_list(cards: &[ProblemCard<'_>], now_ms: u64) -> Markup {
+    let mut cards: Vec<&ProblemCard<'_>> = cards.iter().collect();
+    cards.stable_sort_by_key(|card| card.problem.severity);
+    let (shown, folded) = cards.split_at(cards.len().min(CARDS_SHOWN));
+    let folded_critical = folded.partition_point(|card| card.problem.severity == Severity::Critical);
+
     html! {
-        @if !cards.is_empty() {
-            ul.problems aria-label="Problems" {
-                @for ProblemCard { problem, details } in cards {
-                    @let (class, symbol, word) = severity_class_symbol_word(problem.severity);
-                    @let (path, title) = page_about_cause(problem);
-                    li.(class) data-key=(problem.key()) {
-                        span.mark { span aria-hidden="true" { (symbol) } " " (word) }
-                        div {
-                            p { strong { (with_code(&problem.message)) } }
-                            @let extent = describe_extent(&problem.peers, &problem.unserved, problem.unserved_count());
-                            @if !extent.is_empty() { p { (extent) } }
-                            p.quiet { (times(problem, now_ms)) (with_code(&problem.advice)) }
-                            @for detail in details {
-                                p data-key=(detail.key()) { (with_code(&detail.message)) }
-                                @if !problem.advice.contains(&detail.advice) {
-                                    p.quiet { (with_code(&detail.advice)) }
-                                }
-                            }
-                        }
-                        a href=(path) { (title) }
+        @if !shown.is_empty() {
+            ul.problems aria-label="Problems" { @for card in shown { (card_item(card, now_ms)) } }
+        }
+        @if !folded.is_empty() {
+            details data-key="more-problems" {
+                summary {
+                    (format_count(folded.len(), "more problem"))
+                    @if folded_critical > 0 { " (" (folded_critical) " critical)" }
+                }
+                ul.problems aria-label="More problems" { @for card in folded { (card_item(card, now_ms)) } }
+            }
+        }
+    }
+}
+
+/// Shows one card. When the page refreshes, its script matches old and new elements by `data-key`, so that the focus
+/// stays in place.
+fn card_item(card: &ProblemCard<'_>, now_ms: u64) -> Markup {
+    let problem = card.problem;
+    let (class, symbol, word) = severity_class_symbol_word(problem.severity);
+    let (path, title) = page_about_cause(problem);
+    let extent = describe_extent(&problem.peers, &problem.unserved, problem.unserved_count());
+
+    html! {
+        li.(class) data-key=(problem.key()) {
+            span.mark { span aria-hidden="true" { (symbol) } " " (word) }
+            div {
+                p { strong { (with_code(&problem.message)) } }
+                @if !extent.is_empty() { p { (extent) } }
+                p.quiet { (times(problem, now_ms)) (with_code(&problem.advice)) }
+                @for detail in &card.details {
+                    p data-key=(detail.key()) { (with_code(&detail.message)) }
+                    @if !problem.advice.contains(&detail.advice) {
+                        p.quiet { (with_code(&detail.advice)) }
                     }
                 }
             }
+            a href=(path) { (title) }
         }
     }
 }
@@ -153,6 +177,31 @@ mod tests {
             let details: Vec<usize> = problem_cards(&problems).iter().map(|card| card.details.len()).collect();
             assert_eq!(details, expected, "{problems:?}");
         }
+    }
+
+    /// Returns the list for unrelated problems with these severities.
+    fn list_with(severities: &[Severity]) -> String {
+        let problem = |severity: &Severity| Problem {
+            severity: *severity,
+            ..Problem::new(ProblemCode::Alert, "", "")
+        };
+        let problems: Vec<Problem> = severities.iter().map(problem).collect();
+        problem_list(&problem_cards(&problems), 0).into_string()
+    }
+
+    #[test]
+    fn the_five_most_severe_problems_are_shown_and_the_rest_is_folded() {
+        assert_eq!(list_with(&[]), "");
+        assert!(!list_with(&[Severity::Warning; 5]).contains("<details"));
+        assert!(list_with(&[Severity::Warning; 6]).contains("<summary>1 more problem</summary>"));
+
+        let mut severities = vec![Severity::Notice, Severity::Warning];
+        severities.extend([Severity::Critical; 6]);
+        let list = list_with(&severities);
+        let (shown, folded) = list.split_once("<details").unwrap();
+        assert_eq!(shown.matches("Critical").count(), 5);
+        assert_eq!(folded.matches("<li ").count(), 3);
+        assert!(folded.contains("3 more problems (1 critical)"), "{folded}");
     }
 
     #[test]
