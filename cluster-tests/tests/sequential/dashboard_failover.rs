@@ -65,6 +65,8 @@ fn a_dead_server_is_shown_until_it_works_and_its_node_can_be_moved_back() {
         let page = cluster.page(follower, "/ui/failover");
         let tab = browser.open(&page);
         tab.wait_for_text("2 servers: 1 in use, 1 spare");
+        let is_keyed = "document.querySelector('[data-key=app-1] .button')?.search === '?node=app-1'";
+        tab.wait_for_script("a button that stays with its node in a refresh", is_keyed);
 
         cluster.nodes[0].kill();
         tab.wait_for_text("Node app-1 was moved from server host-a to host-b.");

@@ -246,7 +246,8 @@ fn nodes_cell(page: &PageContext, view: &View, managed: &ManagedState, row: &Ser
 
     html! {
         @for (pool, node) in row.nodes.iter().take(NODES_SHOWN) {
-            div.with-buttons {
+            // Without the key, a refresh could turn the focused button into the button of another node.
+            div.with-buttons data-key=(node.id) {
                 div {
                     a href=(SubjectKind::Node.page_path(node.id.as_str())) { (node.id) } " "
                     @if let Some((pool, node)) = view.node(&node.id) { (status_mark(node_status(view, pool, node))) }
