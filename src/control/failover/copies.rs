@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use evenkeel_core::model::{DriverName, Node, NodeId, PeerId, PlanId, Pool};
-use evenkeel_driver::{ContainerAddresses, DriverAction, Effect, EffectNode};
+use evenkeel_core::model::{DriverName, Node, NodeId, PeerId, Pool};
+use evenkeel_driver::{ContainerAddresses, DriverAction, Effect};
 
 use super::container_addresses::had_recent_plan;
 use super::facts::Facts;
 use super::machine::Machine;
 use super::output::Output;
+use super::plan_steps::make_effect_without_plan;
 
 /// Time for which a peer must have run a copy before it gets the order to stop it. Until then, it may be the only
 /// container of the node, whose new address is not in the catalog yet.
@@ -64,22 +65,8 @@ impl Machine {
 
 /// Creates the request that asks a driver to stop a copy of a node.
 fn make_stop_effect(pool: &Pool, node: &Node, copy: &ContainerAddresses, facts: &Facts<'_>) -> Effect {
-    Effect {
-        action: DriverAction::Stop,
-        // The order belongs to no plan. Its id is higher than those of all existing plans of the node, and
-        // lower than the next one.
-        plan_id: PlanId::of_revision(facts.revision),
-        term: facts.term,
-        node: EffectNode {
-            id: node.id.clone(),
-            pool: pool.name.clone(),
-            region: facts.region_of(node).clone(),
-            address: copy.published.first().map(ToString::to_string),
-        },
-        from: None,
-        to: None,
-        again: false,
-    }
+    let address = copy.published.first().map(ToString::to_string);
+    make_effect_without_plan(DriverAction::Stop, pool, node, address, facts)
 }
 
 /// Returns the peers that may still run a node although a driver has moved it to `executor`, each with its driver.

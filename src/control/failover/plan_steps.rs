@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use evenkeel_cluster::catalog::{Plan, PlanChange, ServerSnapshot};
 use evenkeel_core::model::{
-    AdminState, DrainProgress, DriverName, FailoverMode, FailoverPolicy, NodeAddress, PeerId, PlanId, PlanKind,
-    PlanOutcome, PlanStep, Server, ServerId, Verdict,
+    AdminState, DrainProgress, DriverName, FailoverMode, FailoverPolicy, Node, NodeAddress, PeerId, PlanId, PlanKind,
+    PlanOutcome, PlanStep, Pool, Server, ServerId, Verdict,
 };
 use evenkeel_driver::{DriverAction, Effect, EffectNode, EffectServer, ExecutorResponse};
 
@@ -684,6 +684,31 @@ pub(super) fn make_effect(id: PlanId, plan: &Plan, action: DriverAction, facts: 
         },
         from: server(&plan.from, &plan.from_server),
         to: server(&plan.to, &plan.to_server),
+        again: false,
+    }
+}
+
+/// Creates a request to a driver that belongs to no plan, and names no servers.
+pub(super) fn make_effect_without_plan(
+    action: DriverAction,
+    pool: &Pool,
+    node: &Node,
+    address: Option<String>,
+    facts: &Facts<'_>,
+) -> Effect {
+    Effect {
+        action,
+        // This id is at least that of all existing plans, and lower than the next one.
+        plan_id: PlanId::of_revision(facts.revision),
+        term: facts.term,
+        node: EffectNode {
+            id: node.id.clone(),
+            pool: pool.name.clone(),
+            region: facts.region_of(node).clone(),
+            address,
+        },
+        from: None,
+        to: None,
         again: false,
     }
 }

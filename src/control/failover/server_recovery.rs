@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use evenkeel_cluster::catalog::Evacuation;
 use evenkeel_core::model::{DriverName, Node, PlanId, Pool, Server};
-use evenkeel_driver::{DriverAction, Effect, EffectNode};
+use evenkeel_driver::{DriverAction, Effect};
 
 use super::constraint::find_owner;
 use super::facts::Facts;
 use super::output::{FailoverWrite, Output, ProbeMethod, ServerProbe};
-use super::plan_steps::effect_server;
+use super::plan_steps::{effect_server, make_effect_without_plan};
 
 /// Time until the first probe. The alert about the server is the notification of the move, so it needs time to be sent.
 const FIRST_PROBE_AFTER: Duration = Duration::from_secs(20);
@@ -102,20 +102,11 @@ fn driver_probe(
         with_driver.max_by_key(|(id, peer)| (owner.as_ref() == Some(*id), peer.region == server.region))?;
 
     let current_server = node.server.as_ref().and_then(|id| facts.catalog.server(id));
+    let address = Some(node.address.to_string());
     let effect = Effect {
-        action: DriverAction::Probe,
-        // A probe belongs to no plan. Its id is at least that of all existing plans, and lower than the next one.
-        plan_id: PlanId::of_revision(facts.revision),
-        term: facts.term,
-        node: EffectNode {
-            id: node.id.clone(),
-            pool: pool.name.clone(),
-            region: facts.region_of(node).clone(),
-            address: Some(node.address.to_string()),
-        },
         from: current_server.map(effect_server),
         to: Some(effect_server(server)),
-        again: false,
+        ..make_effect_without_plan(DriverAction::Probe, pool, node, address, facts)
     };
     Some(ProbeMethod::Driver {
         executor: executor.clone(),
