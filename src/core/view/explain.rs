@@ -108,7 +108,7 @@ impl View {
             }
 
             RankedNode {
-                region: node.settings().region.as_ref().unwrap_or(self.regions().own()),
+                region: self.region_for_picks(node),
                 rank,
                 against,
                 node,
@@ -121,7 +121,7 @@ impl View {
     /// instance behind its host name.
     pub fn rank_instances<'v>(&'v self, pool: &'v PoolView) -> Vec<RankedNode<'v>> {
         let ranked = |node: &'v Arc<NodeView>| {
-            let region = node.settings().region.as_ref().unwrap_or(self.regions().own());
+            let region = self.region_for_picks(node);
             RankedNode {
                 region,
                 rank: node.rank(),
@@ -189,7 +189,7 @@ impl View {
             AdminState::Draining { .. } => add("draining", Vec::new()),
             AdminState::Disabled => add("disabled", Vec::new()),
         }
-        let region = node.settings().region.as_ref().unwrap_or(self.regions().own());
+        let region = self.region_for_picks(node);
         if self.regions().shifts().iter().any(|shift| shift.region == *region) {
             add("region_shifted", Vec::new());
         }

@@ -170,7 +170,7 @@ impl View {
         let mut total_weight = 0.0;
         let mut usable_weight = 0.0;
         for node in self.pools.iter().flat_map(|pool| pool.instances.current()) {
-            let region = node.settings().region.as_ref().unwrap_or(self.regions.own());
+            let region = self.region_for_picks(node);
             if node.settings().backup || region != name {
                 continue;
             }

@@ -62,7 +62,7 @@ impl View {
 
     /// Returns the shift that moves this request away from the region of a node; `None` if the request stays there.
     fn shift_of_request(&self, node: &NodeView, request: &PickRequest<'_>, rng: &mut Rng) -> Option<&Shift> {
-        let region = node.settings().region.as_ref().unwrap_or(self.regions.own());
+        let region = self.region_for_picks(node);
         let shift = self.regions.shifts().iter().find(|shift| shift.region == *region)?;
         let is_bound = request.regions.is_some_and(|choice| choice.strict);
         let stays = is_bound || stays_in_region(shift.stays, request.ask.stick, rng);
@@ -108,7 +108,7 @@ impl View {
     /// Returns whether all traffic is shifted away from the region of a node, so that its sessions move to other
     /// regions.
     pub(super) fn is_fully_shifted(&self, pool: &PoolView, node: &NodeView) -> bool {
-        let region = node.settings().region.as_ref().unwrap_or(self.regions.own());
+        let region = self.region_for_picks(node);
         let is_whole = |shift: &Shift| shift.region == *region && shift.stays == RetainedShare::NONE;
         pool.away.is_some() && self.regions.shifts().iter().any(is_whole)
     }

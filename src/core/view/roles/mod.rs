@@ -168,7 +168,7 @@ impl View {
             .ok_or(UnavailableError::NoPrimary)?;
         let node = &pool.instances[position];
 
-        let region = node.settings().region.as_ref().unwrap_or(self.regions.own());
+        let region = self.region_for_picks(node);
         let needs_other_node = request
             .node
             .is_some_and(|preferred| preferred.strict && *preferred.id != node.settings().id);
