@@ -107,7 +107,7 @@ async fn run_demo(args: &DemoArgs, program: &str) -> Result<(), CliError> {
     };
     let stopped = tokio::select! {
         () = stop_peers => Ok(()),
-        () = signals.next() => {
+        () = signals.next_deliberate() => {
             Err(CliError::new("Stopped immediately after a second signal", "The demo keeps no data."))
         }
     };
