@@ -177,8 +177,10 @@ fn a_fourth_move_within_an_hour_needs_ignore_limits() {
                 .is_some_and(|message| message.contains("3 times in the last hour")),
             "{response}"
         );
-        let events = cluster.json(0, "/api/v1/events?kind=plan_refused");
-        assert_eq!(events["items"][0]["constraint"], "moves_per_hour", "{events}");
+        // The leader responds before it records the event.
+        wait_until("the event of the refusal", || {
+            cluster.json(0, "/api/v1/events?kind=plan_refused")["items"][0]["constraint"] == "moves_per_hour"
+        });
         let (status, response) = request_move(&cluster, 1, json!({ "ignore_limits": true }));
         assert_eq!(status, 202, "{response}");
     });
