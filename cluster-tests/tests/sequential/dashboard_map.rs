@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use cluster_tests::chromium::Chromium;
-use cluster_tests::environment::variable;
+use cluster_tests::environment::{is_soak, variable};
 use cluster_tests::load::{Load, Plan};
 use cluster_tests::loopback::Loopback;
 use cluster_tests::node::TestNode;
@@ -16,7 +16,7 @@ const REGIONS: [&str; 4] = ["us-east", "eu-west", "eu-central", "ap-south"];
 
 #[test]
 #[ignore = "system: needs chromium"]
-fn the_overview_shows_one_three_and_twenty_peers_with_the_traffic_between_their_regions() {
+fn the_overview_shows_one_three_and_many_peers_with_the_traffic_between_their_regions() {
     run_alone(|| {
         let _isolation = network::isolate();
         let (browser, axe, node, program) = (
@@ -40,7 +40,8 @@ fn the_overview_shows_one_three_and_twenty_peers_with_the_traffic_between_their_
             ",
             node.address()
         );
-        for count in [1, 3, 20] {
+        let many = if is_soak() { 20 } else { 8 };
+        for count in [1, 3, many] {
             let ids = Vec::from_iter((1..=count).map(|peer| format!("lb-{peer}")));
             let members = Vec::from_iter(ids.iter().map(String::as_str).zip(REGIONS.into_iter().cycle()));
             let cluster = Loopback::new(count)

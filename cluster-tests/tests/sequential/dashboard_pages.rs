@@ -3,6 +3,7 @@
 use std::fs;
 
 use cluster_tests::chromium::{Chromium, Tab};
+use cluster_tests::environment::is_soak;
 use cluster_tests::node::Behavior;
 use cluster_tests::raw::RawClient;
 use cluster_tests::turns::run_beside_others;
@@ -74,8 +75,7 @@ fn troubled_cluster() -> DashboardCluster {
 }
 
 /// Returns the serious findings of the accessibility checker.
-fn serious_findings(tab: &Tab<'_>, axe: &str) -> Vec<String> {
-    tab.evaluate(axe);
+fn serious_findings(tab: &Tab<'_>) -> Vec<String> {
     let found = tab.evaluate("axe.run(document, { resultTypes: ['violations'] })");
     let violations = found["violations"].as_array().expect("the checker returns a list");
     let is_serious = |finding: &&Value| matches!(finding["impact"].as_str(), Some("serious" | "critical"));
@@ -92,6 +92,8 @@ pub(super) fn accessibility_checker() -> String {
 
 /// Returns what is wrong with an open page on a phone, a tablet and a wide screen, in light and dark.
 pub(super) fn page_findings(tab: &Tab<'_>, axe: &str) -> Vec<String> {
+    tab.evaluate(axe);
+
     let page = tab.address();
     let mut findings = Vec::new();
     for (width, is_dark) in [
@@ -107,7 +109,12 @@ pub(super) fn page_findings(tab: &Tab<'_>, axe: &str) -> Vec<String> {
         if too_wide != 0 {
             findings.push(format!("{page} at {width}: {too_wide} pixels too wide"));
         }
-        let serious = serious_findings(tab, axe).into_iter();
+
+        // The checker takes seconds for each page.
+        if !is_soak() && !matches!((width, is_dark), (390, true) | (1_920, false)) {
+            continue;
+        }
+        let serious = serious_findings(tab).into_iter();
         findings.extend(serious.map(|finding| format!("{page} at {width}, dark: {is_dark}: {finding}")));
     }
     findings

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use cluster_tests::environment::is_soak;
 use cluster_tests::load::{Load, Outcome, Plan, failures};
 use cluster_tests::loopback::Loopback;
 use cluster_tests::peer::Peer;
@@ -302,8 +303,8 @@ fn come_and_go(ids: std::ops::Range<u32>, cluster: &Loopback) {
 }
 
 #[test]
-#[ignore = "system: takes minutes of both cores"]
-fn two_hundred_replicas_come_and_go_and_leave_nothing_behind() {
+#[ignore = "system: needs both cores"]
+fn many_replicas_come_and_go_and_leave_nothing_behind() {
     run_alone(|| {
         let (cluster, program) = (Loopback::new(3).with_peer_lines("workers = 1\n"), binary::evenkeel());
         let sections = r"
@@ -329,10 +330,14 @@ fn two_hundred_replicas_come_and_go_and_leave_nothing_behind() {
                 .collect::<Vec<_>>()
         };
         let (began, at_first, files_before) = (sys::now(), resident(), files());
-        come_and_go(0..100, &cluster);
+        let replicas = if is_soak() { 200 } else { 40 };
+        come_and_go(0..replicas / 2, &cluster);
         let halfway = resident();
-        come_and_go(100..200, &cluster);
-        report::figure("200 starts and stops", format!("{:.0?}", began.elapsed()));
+        come_and_go(replicas / 2..replicas, &cluster);
+        report::figure(
+            &format!("{replicas} starts and stops"),
+            format!("{:.0?}", began.elapsed()),
+        );
         for peer in &peers {
             let count = |path: &str| peer.json(path)["items"].as_array().unwrap().len();
             wait_until("the goodbyes", || {
@@ -372,7 +377,7 @@ fn two_hundred_replicas_come_and_go_and_leave_nothing_behind() {
         });
         let at_last = resident();
         report::figure(
-            "KiB of the peers after 0, 100 and 200",
+            "KiB of the peers at first, halfway and at last",
             format!("{at_first:?}, {halfway:?}, {at_last:?}"),
         );
         // Gossip still remembers the starts of two minutes, and the allocator keeps what the bursts have needed.
