@@ -3,12 +3,13 @@
 //! The announcer compares views and does not follow each observation, because gossip sends once per interval, and then
 //! only the last value matters.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_core::model::{AdminState, NodeHealthReport, NodeKey, NodeSpeed, PeerSummary};
 use evenkeel_core::view::{NodeView, PoolView, View, ViewCell};
+use rustc_hash::FxHashMap;
 
 use super::publisher::Publisher;
 use super::reported_containers::ContainerReport;
@@ -49,7 +50,7 @@ pub(super) struct Announcer {
     previous_view: Option<Arc<View>>,
     /// Last published health report on each node; `None`: the report was withdrawn, because the node is disabled. At
     /// most two entries for each node: a host name with a single address has one for the address.
-    announced: HashMap<NodeKey, Option<NodeHealthReport>>,
+    announced: FxHashMap<NodeKey, Option<NodeHealthReport>>,
     announced_checks_ran_at: Option<Instant>,
     full_check_at: Instant,
     load_at: Instant,
@@ -66,7 +67,7 @@ impl Announcer {
             check_interval: gossip_interval / CHECKS_PER_INTERVAL,
             check_at: now,
             previous_view: None,
-            announced: HashMap::new(),
+            announced: FxHashMap::default(),
             announced_checks_ran_at: None,
             full_check_at: now,
             load_at: now,
@@ -186,6 +187,10 @@ impl Announcer {
     /// Records the reports on the nodes of `view`, and adds the changed reports to `changes`. Skips the pools and nodes
     /// that `view` shares with `baseline`, an earlier view that lists the same pools and nodes in the same order.
     fn record_reports(&mut self, view: &View, baseline: Option<&View>, changes: &mut Vec<ChangedReport>) {
+        if baseline.is_some_and(|baseline| std::ptr::eq(baseline, view)) {
+            return;
+        }
+
         let mut previous_pools = baseline.into_iter().flat_map(View::pools);
         for pool in view.pools() {
             let previous_pool = previous_pools.next();

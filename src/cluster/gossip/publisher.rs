@@ -20,6 +20,8 @@ use crate::state::OwnReport;
 #[derive(Debug, Default)]
 pub(super) struct Publisher {
     setup: PeerSetup,
+    /// The description that is in `texts`.
+    description: Option<PeerDescription>,
     pages: ObservationPages,
     figures: OwnFigures,
     connections: OwnConnections,
@@ -97,7 +99,12 @@ impl Publisher {
         let mut description = PeerDescription::new(self.setup);
         description.guards_checks = report.carry_policy.guards_checks;
 
-        let mut has_changed = self.set_text(keys::ABOUT, Some(description.to_json()));
+        let mut has_changed = false;
+        if self.description.as_ref() != Some(&description) {
+            has_changed = self.set_text(keys::ABOUT, Some(description.to_json()));
+            self.description = Some(description);
+        }
+
         has_changed |= self.set_text(keys::CATALOG, served.map(|revision| revision.to_string()));
         has_changed |= self.set_text(keys::ELECTION, report.election.as_ref().map(ToString::to_string));
         has_changed |= self.set_text(keys::RESTARTING, report.is_restarting.then(|| true.to_string()));
@@ -115,8 +122,8 @@ impl Publisher {
     /// Sets or removes a value that is one text. Returns true if it has changed.
     fn set_text(&mut self, key: &'static str, text: Option<String>) -> bool {
         let is_changed = self.texts.get(key).and_then(Option::as_ref) != text.as_ref();
-        self.texts.insert(key, text);
         if is_changed {
+            self.texts.insert(key, text);
             self.changed.insert(key);
         }
         is_changed

@@ -154,19 +154,23 @@ pub(super) struct ReceivedPages<V> {
 impl<V: PageValue> ReceivedPages<V> {
     /// Reads a page; an empty text deletes it. `version` is that of its key. Returns false if the text is invalid.
     pub(super) fn read_page(&mut self, page: u8, text: &str, version: u64) -> bool {
-        self.pages.remove(&page);
+        let (replaced_version, replaced_nodes) = self.pages.remove(&page).unwrap_or_default();
         let nodes = decode_page(text);
         let is_valid = text.is_empty() || nodes.is_some();
         if let Some(nodes) = nodes {
+            keep_latest(&mut self.latest, &nodes, version);
             self.pages.insert(page, (version, nodes));
         }
 
-        let mut pages: Vec<&(u64, Vec<(NodeKey, V)>)> = self.pages.values().collect();
-        pages.sort_unstable_by_key(|(version, _)| *version);
-        self.latest.clear();
-        for (version, nodes) in pages {
-            self.latest
-                .extend(nodes.iter().map(|(node, value)| (*node, (*value, *version))));
+        // A replaced page seldom has the latest value of a node. If it has, that of an older page counts again.
+        let has_lost_values = replaced_nodes
+            .iter()
+            .any(|(node, _)| self.get(*node).is_some_and(|(_, version)| version == replaced_version));
+        if has_lost_values {
+            self.latest.clear();
+            for (version, nodes) in self.pages.values() {
+                keep_latest(&mut self.latest, nodes, *version);
+            }
         }
         is_valid
     }
@@ -188,6 +192,17 @@ impl<V: PageValue> ReceivedPages<V> {
     /// Returns all nodes, with the same details.
     pub(super) fn iter(&self) -> impl Iterator<Item = (NodeKey, (V, u64))> {
         self.latest.iter().map(|(node, value)| (*node, *value))
+    }
+}
+
+/// Adds the values of a page to `latest`, except those that a later page has.
+fn keep_latest<V: PageValue>(latest: &mut BTreeMap<NodeKey, (V, u64)>, nodes: &[(NodeKey, V)], version: u64) {
+    for &(node, value) in nodes {
+        let (known_value, known_version) = latest.entry(node).or_default();
+        if version >= *known_version {
+            *known_value = value;
+            *known_version = version;
+        }
     }
 }
 
@@ -272,6 +287,27 @@ mod tests {
         peers.values.insert(key(2), TestValue(7));
         peers.send_changes();
         assert_eq!(peers.received.iter().collect::<Vec<_>>(), [(key(2), (TestValue(7), 3))]);
+    }
+
+    #[test]
+    fn the_latest_remaining_page_counts_in_any_order_of_reading() {
+        let text = |value| {
+            SentPages::default()
+                .write_page(&[key(1)], |_| TestValue(value))
+                .unwrap()
+                .1
+        };
+        let mut received = ReceivedPages::default();
+
+        received.read_page(0, &text(20), 2);
+        received.read_page(1, &text(10), 1);
+        assert_eq!(received.get(key(1)), Some((TestValue(20), 2)));
+
+        received.read_page(0, "", 3);
+        assert_eq!(received.get(key(1)), Some((TestValue(10), 1)));
+
+        received.read_page(1, "", 4);
+        assert_eq!(received.get(key(1)), None);
     }
 
     proptest! {

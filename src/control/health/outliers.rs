@@ -1,7 +1,7 @@
 //! Excludes nodes that perform clearly worse than the others in their pool, and sends fewer requests to those that
 //! perform slightly worse. Reports nodes that hang, which the workers detect.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,6 +11,7 @@ use evenkeel_core::balance::{NodeStats, OutlierDetector, RegionFailureDetector};
 use evenkeel_core::model::{NodeKey, Pool, PoolName};
 use evenkeel_core::sys;
 use evenkeel_core::view::{self, NodeView, PoolView, ViewCell};
+use rustc_hash::FxHashMap;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
@@ -57,13 +58,11 @@ pub fn outliers_child(context: &PeerContext) -> ChildSpec {
 
 /// Updates the hanging and the excluded nodes of each pool regularly, for as long as the peer runs.
 async fn watch_for_outliers(view: ViewCell, view_events: mpsc::Sender<view::Event>) {
-    let mut detectors: HashMap<PoolName, PoolDetectors> = HashMap::new();
+    let mut detectors: FxHashMap<PoolName, PoolDetectors> = FxHashMap::default();
     let mut hanging: HashSet<NodeKey> = HashSet::new();
-    let mut traffic: HashMap<PoolName, SeenTraffic> = HashMap::new();
+    let mut traffic: FxHashMap<PoolName, SeenTraffic> = FxHashMap::default();
     loop {
         let current_view = view.load();
-        detectors.retain(|pool, _| current_view.pool(pool).is_some());
-        traffic.retain(|pool, _| current_view.pool(pool).is_some());
         hanging.retain(|node| current_view.node_by_key(*node).is_some());
 
         for pool in current_view.pools() {
@@ -82,6 +81,12 @@ async fn watch_for_outliers(view: ViewCell, view_events: mpsc::Sender<view::Even
             }
         }
 
+        let has_removed_pools = traffic.len() > current_view.pools().count();
+        if has_removed_pools {
+            detectors.retain(|pool, _| current_view.pool(pool).is_some());
+            traffic.retain(|pool, _| current_view.pool(pool).is_some());
+        }
+
         drop(current_view);
         sleep(CHECK_INTERVAL).await;
     }
@@ -89,7 +94,7 @@ async fn watch_for_outliers(view: ViewCell, view_events: mpsc::Sender<view::Even
 
 /// Records the traffic of a pool. Returns whether the pool is quiet: it has had no requests and no change of settings
 /// for some time. Most pools of a large cluster have no traffic at this peer.
-fn record_and_check_quiet(pool: &PoolView, traffic: &mut HashMap<PoolName, SeenTraffic>) -> bool {
+fn record_and_check_quiet(pool: &PoolView, traffic: &mut FxHashMap<PoolName, SeenTraffic>) -> bool {
     let (in_flight, slots_taken) = pool.live.in_flight_and_slots_taken();
     if let Some(seen) = traffic.get_mut(&pool.settings().name)
         && in_flight == 0
@@ -142,7 +147,7 @@ fn update_hanging_nodes(pool: &PoolView, hanging: &mut HashSet<NodeKey>, now: In
 fn update_excluded_nodes(
     pool: &PoolView,
     view: &view::View,
-    detectors: &mut HashMap<PoolName, PoolDetectors>,
+    detectors: &mut FxHashMap<PoolName, PoolDetectors>,
 ) -> Vec<view::Event> {
     let detectors = detectors.entry(pool.settings().name.clone()).or_default();
     if !pool.settings().avoid_failing_nodes {
@@ -307,7 +312,7 @@ mod tests {
     fn a_pool_is_quiet_until_it_gets_a_request() {
         let view = view_with_backup();
         let pool = view.pools().next().unwrap();
-        let mut traffic = HashMap::new();
+        let mut traffic = FxHashMap::default();
         let mut quiet = |times: usize| {
             (0..times)
                 .map(|_| record_and_check_quiet(pool, &mut traffic))
@@ -334,7 +339,7 @@ mod tests {
                 .map(|node| node.live.is_excluded())
                 .collect::<Vec<_>>()
         };
-        let mut detectors = HashMap::new();
+        let mut detectors = FxHashMap::default();
         update_excluded_nodes(pool, &view, &mut detectors);
         assert_eq!(is_excluded(), [false, false]);
         let main = pool.nodes.iter().find(|node| !node.settings().backup).unwrap();

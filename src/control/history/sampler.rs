@@ -1,13 +1,13 @@
 //! Samples the state of a peer's nodes: it reads them once a second, or less often if there are thousands, and returns
 //! one sample for each node at the end of an interval.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use evenkeel_core::model::{NodeId, NodeSample, Pool, Verdict};
 use evenkeel_core::report::{Counters, Traffic, WeightedMean, round_hundredths};
 use evenkeel_core::view::{NodeView, View};
+use rustc_hash::FxHashMap;
 
 /// Collects the values of the current interval.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub(super) struct Sampler {
     readings: u32,
     /// The time of the last reading.
     read_at_ms: u64,
-    nodes: HashMap<NodeId, SampledNode>,
+    nodes: FxHashMap<NodeId, SampledNode>,
 }
 
 /// A node at its last reading.
@@ -58,7 +58,7 @@ impl Sampler {
             begin_ms: 0,
             readings: 0,
             read_at_ms: 0,
-            nodes: HashMap::new(),
+            nodes: FxHashMap::default(),
         }
     }
 

@@ -207,6 +207,10 @@ impl<'v> ViewDraft<'v> {
         let mut moves = PositionMap::default();
         for (pool_index, draft) in self.pools.iter().enumerate() {
             index.pools.insert(draft.pool.name.clone(), pool_index);
+            if draft.nodes.len() > draft.pool.nodes.len() {
+                index.pools_with_instances.push(pool_index);
+            }
+
             for (node_index, node) in draft.nodes.iter().enumerate() {
                 let place = NodePosition {
                     pool: pool_index,

@@ -53,8 +53,8 @@ impl ViewCell {
     /// Workers use [`ViewCell::cache`], which does not add them up.
     pub fn load(&self) -> Arc<View> {
         let view = self.view.load_full();
-        for pool in view.pools() {
-            pool.instances.collect_counts();
+        for &pool in &view.index.pools_with_instances {
+            view.pools[pool].instances.collect_counts();
         }
         view
     }

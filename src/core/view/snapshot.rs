@@ -1,7 +1,6 @@
 //! The view, a snapshot of a peer's routing state: immutable, replaced as a whole, and read by each worker through a
 //! cache of its own.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -54,12 +53,14 @@ pub(super) struct RouteSet {
 /// Positions of pools and nodes in a view. Views share it until a catalog or a host name changes the nodes.
 #[derive(Debug, Default)]
 pub(super) struct ViewIndex {
-    /// Each request looks up its pool several times. Only operators choose the names, so a fast hash is safe.
+    /// Each request looks up its pool several times. Clients choose no names here, so a fast hash is safe.
     pub(super) pools: FxHashMap<PoolName, usize>,
     /// The nodes of the catalog.
-    pub(super) nodes: HashMap<NodeId, NodePosition>,
+    pub(super) nodes: FxHashMap<NodeId, NodePosition>,
     /// These nodes, the instances behind their host names, and the only addresses of host names.
-    pub(super) keys: HashMap<NodeKey, NodePosition>,
+    pub(super) keys: FxHashMap<NodeKey, NodePosition>,
+    /// The pools that have instances behind a host name.
+    pub(super) pools_with_instances: Vec<usize>,
 }
 
 /// Maximum time that a new leader waits for the first check of every node. Some nodes can never be checked, for example

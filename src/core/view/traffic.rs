@@ -2,8 +2,10 @@
 //! another region, and the earlier traffic of a node does not count for its next region. The totals by region do not
 //! decrease when a pool is removed either.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
+
+use rustc_hash::FxHashMap;
 
 use super::{NodeView, View};
 use crate::model::{NodeId, PoolName, RegionName};
@@ -21,7 +23,7 @@ pub struct TrafficCounter(Arc<Mutex<TrafficCounts>>);
 struct TrafficCounts {
     /// Counters of each node at the last count. A node whose host name gains or loses instances gets another
     /// `NodeActivity`, which contains what was counted before.
-    nodes: HashMap<NodeId, Traffic>,
+    nodes: FxHashMap<NodeId, Traffic>,
     sums: TrafficSums,
     /// Totals by region, with the traffic of removed pools.
     regions: BTreeMap<RegionName, Traffic>,
