@@ -16,7 +16,7 @@ use cluster_tests::past_traffic::write_month_of_new_names;
 use cluster_tests::peer::{Peer, evenkeel};
 use cluster_tests::raw::get_once;
 use cluster_tests::settings::{Pool, Settings};
-use cluster_tests::turns::run_beside_others;
+use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for, wait_until};
 use cluster_tests::{assert_in_time, procfs, report};
 use evenkeel::sys;
@@ -457,9 +457,8 @@ fn history_commands_print_tables() {
 #[test]
 #[ignore = "soak: takes minutes"]
 fn soak_queries_of_a_month_with_ever_new_nodes_need_bounded_memory() {
-    run_beside_others(|| {
-        // About half of the growth is freed memory that the allocator keeps, which varies from run to run.
-        const GROWTH_MIB_MAX: u64 = 160;
+    run_alone(|| {
+        const GROWTH_MIB_MAX: u64 = 100;
         const QUERIES: [&str; 6] = [
             "/api/v1/history/samples?since=-720h&resolution=all",
             "/api/v1/regions/default/forecast",
@@ -476,8 +475,10 @@ fn soak_queries_of_a_month_with_ever_new_nodes_need_bounded_memory() {
         let node = TestNode::start("web");
         let settings = Settings::default()
             .peer_line("id = \"p1\"")
-            .with_data_folder(folder.path());
-        let peer = Peer::start(&settings.serve("http", Pool::new("web").nodes([node.address()])));
+            .with_data_folder(folder.path())
+            .serve("http", Pool::new("web").nodes([node.address()]));
+        // Otherwise half of the growth is freed memory that the allocator keeps, which varies from run to run.
+        let peer = Peer::start_file(&settings.evenkeel_toml(), &[("MIMALLOC_PURGE_DELAY", "0")]);
 
         // The pages of the program that the queries load do not count.
         let idle = procfs::forget_peak(peer.pid()) - procfs::resident_file_bytes(peer.pid());
