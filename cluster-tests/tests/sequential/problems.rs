@@ -38,12 +38,13 @@ fn same_problems(peer: &Peer) -> Result<Vec<Value>, String> {
     let require = |is_met: bool, place: &str| is_met.then_some(()).ok_or_else(|| format!("{problems:#?}\n{place}"));
     require(health.lines().count() == problems.len() + 1, &health)?;
     let page = page.replace("<code>", "`").replace("</code>", "`");
-    let list = page
-        .split("aria-label=\"Problems\"")
-        .nth(1)
-        .and_then(|list| list.split("</ul>").next());
+    let count_in = |label: &str| {
+        let rest = page.split(&format!("aria-label=\"{label}\"")).nth(1);
+        let list = rest.and_then(|rest| rest.split("</ul>").next());
+        list.unwrap_or_default().matches(" data-key=").count()
+    };
     require(
-        list.unwrap_or_default().matches(" data-key=").count() == problems.len(),
+        count_in("Problems") + count_in("More problems") == problems.len(),
         &page,
     )?;
     for problem in &problems {
