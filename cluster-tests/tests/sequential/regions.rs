@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use cluster_tests::cluster::{Cluster, ClusterOptions, Shape};
 use cluster_tests::environment::is_soak;
 use cluster_tests::load::{Load, Outcome, Plan};
-use cluster_tests::turns::run_beside_others;
+use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{pause, wait_until};
 use cluster_tests::{assert_in_time, report};
 use evenkeel::sys;
@@ -225,7 +225,7 @@ fn per_second(outcomes: &[Outcome], node: &str, from: Instant, to: Instant) -> V
 #[test]
 #[ignore = "system: needs root"]
 fn a_lost_region_fills_the_others_to_90_percent_and_the_rest_gets_retry_after() {
-    run_beside_others(|| {
+    run_alone(|| {
         // The rates are low because peers, nodes and load share the cores of one machine.
         let factor: u32 = if is_soak() { 5 } else { 1 };
         let shape = Shape {
