@@ -4,14 +4,14 @@ use std::io::{self, Write};
 use std::marker::PhantomData;
 use std::sync::Once;
 
-use axum::http::StatusCode;
+use axum::http::{Method, StatusCode};
 use evenkeel_cluster::catalog::{Etag, InvalidSetting};
 use evenkeel_cluster::election::IdempotencyId;
 use evenkeel_core::http_client::percent_encode;
 use evenkeel_core::model::bounds::API_BODY_BYTES_MAX;
 use evenkeel_core::sys::Rng;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::connection::ApiConnection;
@@ -19,6 +19,7 @@ use super::error::CliError;
 use super::transport::{ApiRequest, ApiRequestError, StreamEnd, read_lines, send};
 use crate::api::operation::error::ErrorResponse;
 use crate::api::operation::input::InputLayout;
+use crate::api::operation::json_reader::{JsonShapeError, read_json};
 use crate::api::operation::list::ListResponse;
 use crate::api::operation::{ApiRoute, Operation};
 use crate::config;
@@ -50,13 +51,9 @@ impl<T: DeserializeOwned> Reply<T> {
     pub(crate) fn read(&self) -> Result<T, CliError> {
         let mut json = without_control_characters(&self.json);
         loop {
-            let error = match serde_path_to_error::deserialize(&json) {
+            match read_json(&json) {
                 Ok(response) => return Ok(response),
-                Err(error) => error,
-            };
-            let was_removed = remove_unknown_item(&mut json, &error);
-            if !was_removed {
-                return Err(unreadable_response(error));
+                Err(error) => remove_unknown_item(&mut json, error)?,
             }
         }
     }
@@ -68,7 +65,7 @@ impl<T: DeserializeOwned> Reply<T> {
 
     /// Returns the response with its texts as they are.
     pub(crate) fn read_verbatim(&self) -> Result<T, CliError> {
-        serde_path_to_error::deserialize(&self.json).map_err(unreadable_response)
+        read_json(&self.json).map_err(unreadable_response)
     }
 }
 
@@ -78,23 +75,23 @@ fn unreadable_response(error: impl std::fmt::Display) -> CliError {
 }
 
 /// If `error` is about an unknown enum variant, as a peer of a later version may send, removes the list item that
-/// contains the variant and warns once. Returns true if an item was removed.
-fn remove_unknown_item(json: &mut Value, error: &serde_path_to_error::Error<serde_json::Error>) -> bool {
+/// contains the variant and warns once. Any other error makes the response unreadable.
+fn remove_unknown_item(json: &mut Value, error: JsonShapeError) -> Result<(), CliError> {
     static WARNING: Once = Once::new();
 
-    if !error.inner().to_string().starts_with("unknown variant") {
-        return false;
+    if !error.reason.starts_with("unknown variant") {
+        return Err(unreadable_response(error));
     }
 
-    let path = error.path().to_string();
+    let path = error.path_text();
     let Some((items, index)) = find_list_item(json, &path) else {
-        return false;
+        return Err(unreadable_response(error));
     };
     items.remove(index);
 
     let warning = format!("warning: items with values of a later version are left out; --json shows them ({path})");
     WARNING.call_once(|| drop(writeln!(io::stderr(), "{warning}")));
-    true
+    Ok(())
 }
 
 /// Returns the innermost list on a path, and the index of the item in it: for `a.b[3].kind`, the list `a.b` and 3.
@@ -118,7 +115,7 @@ impl<T: DeserializeOwned> Reply<ListResponse<T>> {
 /// Removes items from a list in the output of `--json`, if the function `keep` returns false for them.
 pub(crate) fn retain_items<T: DeserializeOwned>(json: &mut Value, list: &str, keep: impl Fn(&T) -> bool) {
     if let Some(items) = json.get_mut(list).and_then(Value::as_array_mut) {
-        items.retain(|item| T::deserialize(item).ok().is_none_or(|item| keep(&item)));
+        items.retain(|item| read_json::<T>(item).ok().is_none_or(|item| keep(&item)));
     }
 }
 
@@ -242,10 +239,15 @@ impl ApiRequest {
     /// Creates the request for an operation.
     pub(crate) fn of<O: Operation + Serialize>(operation: &O) -> Self {
         let (target, body) = InputLayout::write_operation(operation);
+        Self::from_os_user(O::ROUTE.method, target, body)
+    }
+
+    /// Creates a request that names the user who runs this command.
+    fn from_os_user(method: Method, target: String, body: Option<Value>) -> Self {
         let user = config::os_user_name().map(|name| name.chars().filter(char::is_ascii_graphic).take(64).collect());
         let headers = Vec::from_iter(user.map(|name| ("evenkeel-user", name)));
         Self {
-            method: O::ROUTE.method,
+            method,
             target,
             headers,
             body: body.map(|body| body.to_string().into()).unwrap_or_default(),
@@ -256,7 +258,9 @@ impl ApiRequest {
 impl ApiConnection {
     /// Calls an operation. A list comes with all of its pages, and a write takes effect only once.
     pub(crate) async fn call<O: Callable>(&self, operation: &O) -> Result<Reply<O::Response>, CliError> {
-        self.call_if_match(operation, None).await
+        self.send_to_route(ApiRequest::of(operation), O::ROUTE)
+            .await
+            .map(Reply::new)
     }
 
     /// Calls an operation, which fails if the catalog has another ETag than this one.
@@ -269,7 +273,7 @@ impl ApiConnection {
         if let Some(etag) = etag {
             request.headers.push(("if-match", format!("\"{etag}\"")));
         }
-        self.send_to_route(request, &O::ROUTE).await.map(Reply::new)
+        self.send_to_route(request, O::ROUTE).await.map(Reply::new)
     }
 
     /// Calls an idempotent write, for commands that have to clean up if its outcome is unknown.
@@ -284,7 +288,13 @@ impl ApiConnection {
         &self,
         operation: &O,
     ) -> Result<Reply<O::Response>, CliError> {
-        self.try_call(operation).await.map_err(|error| match error {
+        self.try_call(operation)
+            .await
+            .map_err(|error| self.explain_command_socket_error(error, O::ROUTE.path))
+    }
+
+    fn explain_command_socket_error(&self, error: ApiCallError, path: &str) -> CliError {
+        match error {
             ApiCallError::Rejected(StatusCode::NOT_FOUND | StatusCode::UNAUTHORIZED, _) if self.needs_other_user() => {
                 CliError::new(
                     "This command needs root, or the user that runs the peer",
@@ -296,8 +306,8 @@ impl ApiConnection {
                 "Run it with sudo on the machine of the peer, without --api. A peer that systemd has not started has \
                  that socket only if RUNTIME_DIRECTORY names a folder for it.",
             ),
-            error => error.into_cli_error(self, O::ROUTE.path),
-        })
+            error => error.into_cli_error(self, path),
+        }
     }
 
     /// Returns the items of a list that only adds to the output of a command; none if that fails.
@@ -347,7 +357,7 @@ impl ApiConnection {
     }
 
     /// Sends a request as its route requires: page by page, once, or with retries. Returns the body of the response.
-    async fn send_to_route(&self, request: ApiRequest, route: &ApiRoute) -> Result<Value, CliError> {
+    async fn send_to_route(&self, request: ApiRequest, route: ApiRoute) -> Result<Value, CliError> {
         // The peer would close the connection during the upload, and the error message would not tell why.
         if request.body.len() > API_BODY_BYTES_MAX {
             let message = format!(
@@ -362,12 +372,12 @@ impl ApiConnection {
 
         let convert = |error: ApiCallError| error.into_cli_error(self, route.path);
         if route.is_paged {
-            return self.get_all_pages(&request, route).await.map_err(convert);
+            return self.get_all_pages(&request, &route).await.map_err(convert);
         }
         if !route.is_idempotent {
-            return self.send_once(&request, route).await.map_err(convert);
+            return self.send_once(&request, &route).await.map_err(convert);
         }
-        self.send_with_retries(request, route)
+        self.send_with_retries(request, &route)
             .await
             .map_err(|failure| failure.error)
     }
@@ -416,7 +426,7 @@ impl ApiConnection {
         let mut request = first.clone();
         loop {
             let mut body = self.send_once(&request, route).await?;
-            let Ok(mut page) = ListResponse::<Value>::deserialize(&body) else {
+            let Ok(mut page) = read_json::<ListResponse<Value>>(&body) else {
                 return Err(ApiCallError::Rejected(StatusCode::OK, body));
             };
 

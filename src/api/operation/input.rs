@@ -23,6 +23,7 @@ use serde_json::{Value, json};
 use super::body_error::{describe_body_error, describe_unknown_field};
 use super::endpoint::SchemaBuilder;
 use super::error::ApiError;
+use super::json_reader::{JsonShapeError, read_json};
 use super::list::PageRequest;
 use super::write::parse_object;
 use super::{ApiRoute, Operation};
@@ -213,7 +214,7 @@ impl InputLayout {
 
     /// Converts the fields of a request to its operation. The error names the first invalid or missing one.
     pub(crate) fn convert<O: DeserializeOwned>(&self, fields: &Value) -> Result<O, ApiError> {
-        serde_path_to_error::deserialize(fields).map_err(|error| self.describe_error(fields, &error))
+        read_json(fields).map_err(|error| self.describe_error(fields, error))
     }
 
     fn is_in_body(&self, name: &str) -> bool {
@@ -225,9 +226,9 @@ impl InputLayout {
     }
 
     /// Converts an error from deserializing `fields` to an API error about a query parameter or about the body.
-    fn describe_error(&self, fields: &Value, error: &serde_path_to_error::Error<serde_json::Error>) -> ApiError {
-        let error_path = Vec::from_iter(error.path());
-        let reason = error.inner().to_string();
+    fn describe_error(&self, fields: &Value, error: JsonShapeError) -> ApiError {
+        let error_path = Vec::from_iter(&error.path);
+        let reason = error.reason;
         let name = match error_path.first() {
             Some(field) => field.to_string(),
             // For a missing field, the path is empty, and serde names the field in its message: "missing field `pool`".
@@ -255,13 +256,16 @@ impl InputLayout {
 
     /// Returns the target and the body of the request for an operation.
     pub(crate) fn write_operation<O: Operation + Serialize>(operation: &O) -> (String, Option<Value>) {
-        let fields = serde_json::from_value(json!(operation)).unwrap_or_default();
-        Self::new(&O::ROUTE, O::json_schema).write(operation.path(), fields)
+        Self::new(&O::ROUTE, O::json_schema).write(operation.path(), json!(operation))
     }
 
-    /// Returns the target (path and query) and the body of a request with these fields. `path` may have one
+    /// Returns the target (path and query) and the body of the request for an operation. `path` may have one
     /// placeholder, as in `/api/v1/pools/{pool}`.
-    fn write(&self, path: &str, mut fields: JsonObject) -> (String, Option<Value>) {
+    fn write(&self, path: &str, operation: Value) -> (String, Option<Value>) {
+        let mut fields = match operation {
+            Value::Object(fields) => fields,
+            _ => JsonObject::new(),
+        };
         fields.retain(|_, value| !value.is_null());
 
         // The path and the query take their fields out of `fields`. The remaining fields are the body.

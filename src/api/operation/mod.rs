@@ -9,6 +9,7 @@ pub(crate) mod body_error;
 pub(crate) mod endpoint;
 pub(crate) mod error;
 pub(crate) mod input;
+pub(crate) mod json_reader;
 pub(crate) mod list;
 pub(crate) mod lookup;
 pub(crate) mod streaming;
@@ -19,7 +20,6 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
-use axum::Json;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use evenkeel_cluster::catalog::{Author, CatalogChange, Etag, WriteReceipt};
@@ -77,7 +77,7 @@ pub(crate) trait Operation: DeserializeOwned + JsonSchema + Send + 'static {
     fn respond(self, mut call: Call) -> impl Future<Output = Result<Response, ApiError>> + Send {
         async move {
             let body = self.run(&mut call).await?;
-            Ok((call.status, call.response_headers, Json(body)).into_response())
+            Ok(call.respond_with_json(serde_json::to_vec(&body)))
         }
     }
 
@@ -243,6 +243,15 @@ impl Call {
             status: StatusCode::OK,
             response_headers: HeaderMap::new(),
         }
+    }
+
+    /// Creates the response with this body. It is not generic, so that all operations share its code.
+    fn respond_with_json(&mut self, body: serde_json::Result<Vec<u8>>) -> Response {
+        let response = match body {
+            Ok(json) => ([(header::CONTENT_TYPE, "application/json")], json).into_response(),
+            Err(error) => return (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+        };
+        (self.status, std::mem::take(&mut self.response_headers), response).into_response()
     }
 
     /// Returns true if the caller may see the passwords in the catalog.

@@ -32,6 +32,8 @@ pub(crate) fn streaming_response(
     parts: mpsc::Receiver<Bytes>,
     write: impl Future<Output = ()> + Send + 'static,
 ) -> Response {
+    // With one type for all streams, the program has the code of only one task.
+    let write: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(write);
     let body = Body::new(StreamingBody {
         parts,
         _writing: JoinSet::from_iter([write]),

@@ -12,6 +12,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::json_reader::read_json;
+
 /// End of the year 9999, in milliseconds since 1970. Later times are shown as this one.
 const MS_MAX: u64 = 253_402_300_799_999;
 
@@ -101,7 +103,7 @@ impl<T> Open<T> {
     where
         T: DeserializeOwned,
     {
-        serde_json::from_value(self.0.as_str().into()).ok()
+        read_json(&self.0.as_str().into()).ok()
     }
 
     /// Returns the name with spaces in place of underscores, for people.
