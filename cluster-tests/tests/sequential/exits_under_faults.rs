@@ -69,12 +69,19 @@ impl<'e> Deployment<'e> {
             .flat_map(|country| ["a", "b"].map(|letter| format!("{country}-{letter}")))
             .map(|id| (id.clone(), NodeProcess::start(&id)))
             .collect();
+
+        // As the manual says, the exits have their own network. In the default one, a container of another test can get
+        // the address of a killed exit before the engine reports its end.
+        let network = format!("evenkeel-exits-{}", std::process::id());
+        engine.make_network(&network);
+
         let mut catalog = format!(
             r#"[[driver]]
 name = "exits"
 type = "docker"
 image = {:?}
 port = 8000
+networks = [{network:?}]
 publish = "127.0.0.1"
 stop_timeout = "1s"
 command = ["--name", "{{node}}", "--listen", "0.0.0.0:8000"]
@@ -96,12 +103,14 @@ scaling = {{ driver = "exits", down_for = "5s", cooldown_out = "0s", cooldown_in
                 &name,
                 "--label",
                 &label,
+                "--network",
+                &network,
                 "--publish",
                 "127.0.0.1::8000",
             ];
             let node = [engine.image(), "--name", &id, "--listen", "0.0.0.0:8000"];
             let container = engine.run(run.into_iter().chain(node)).trim().to_owned();
-            let ip = engine.inspect(&container)["NetworkSettings"]["IPAddress"]
+            let ip = engine.inspect(&container)["NetworkSettings"]["Networks"][&network]["IPAddress"]
                 .as_str()
                 .expect("the container has an address")
                 .to_owned();
