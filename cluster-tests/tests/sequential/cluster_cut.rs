@@ -130,8 +130,8 @@ fn partitioned_peers_serve_clients_and_agree_within_two_seconds_after_healing() 
 }
 
 #[test]
-#[ignore = "system: needs root"]
-fn more_lost_peers_than_parallel_dials_reconnect_within_two_seconds() {
+#[ignore = "soak: needs root"]
+fn soak_more_lost_peers_than_parallel_dials_reconnect_within_two_seconds() {
     run_alone(|| {
         // Longer than the timeout of a dial and the pause after it, so that dials are in progress when the network is
         // healed.

@@ -95,8 +95,8 @@ fn wait_for_all_peers(cluster: &Cluster, what: &str, condition: impl Fn(usize) -
 }
 
 #[test]
-#[ignore = "system: needs thousands of open files"]
-fn many_peers_agree_on_many_nodes_quickly_at_low_cost() {
+#[ignore = "soak: needs thousands of open files"]
+fn soak_many_peers_agree_on_many_nodes_quickly_at_low_cost() {
     run_alone(|| {
         // The peers and nodes take most of a core, and the peers lose their links with less.
         need::open_files(8_192);

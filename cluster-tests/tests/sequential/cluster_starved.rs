@@ -258,8 +258,8 @@ impl Drop for BusyProcess {
 }
 
 #[test]
-#[ignore = "system: needs root"]
-fn peers_beside_busy_processes_keep_their_leader() {
+#[ignore = "soak: needs root"]
+fn soak_peers_beside_busy_processes_keep_their_leader() {
     run_alone(|| {
         let cluster = start_three_peers();
         let (leader, _) = cluster.wait_for_leader(&[0, 1, 2]);

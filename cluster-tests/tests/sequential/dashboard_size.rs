@@ -13,7 +13,6 @@ use cluster_tests::turns::run_beside_others;
 use cluster_tests::{assert_in_time, network, report};
 use evenkeel::sys;
 
-const NODES: u16 = 5_000;
 /// Longest time for a page: with `EVENKEEL_SOAK=1`, which is for optimized builds, and without.
 const PAGE_MAX: (Duration, Duration) = (Duration::from_millis(300), Duration::from_millis(900));
 /// Longest time from a key press to the filtered list, in the same order.
@@ -28,9 +27,9 @@ const TRIES: usize = 5;
 const PAGES: [&str; 13] = [
     "/ui/",
     "/ui/nodes",
-    "/ui/nodes?q=web-49&sort=connections&page=2",
-    "/ui/nodes/web-4999",
-    "/ui/nodes/web-4999?range=month",
+    "/ui/nodes?q=web-4&sort=connections&page=2",
+    "/ui/nodes/web-999",
+    "/ui/nodes/web-999?range=month",
     "/ui/pools/web",
     "/ui/pools/web?range=day",
     "/ui/regions/eu-west",
@@ -38,7 +37,7 @@ const PAGES: [&str; 13] = [
     "/ui/events",
     "/ui/changes",
     "/ui/explain?url=http://shop.example/",
-    "/ui/actions/drain?node=web-4999",
+    "/ui/actions/drain?node=web-999",
 ];
 
 /// An expression that types a filter, and returns the milliseconds until the list shows its result.
@@ -49,7 +48,7 @@ const FILTER: &str = "new Promise(resolve => {
     new MutationObserver(() => {
         if (status.innerText === '1 node') resolve(performance.now() - began);
     }).observe(status, { characterData: true, childList: true, subtree: true });
-    field.value = 'web-4999';
+    field.value = 'web-999';
     field.dispatchEvent(new InputEvent('input', { bubbles: true }));
 })";
 
@@ -70,8 +69,9 @@ fn limit((optimized, other): (Duration, Duration)) -> Duration {
 fn pages_are_fast_with_thousands_of_nodes() {
     run_beside_others(|| {
         let _isolation = network::isolate();
+        let nodes: u16 = if is_soak() { 5_000 } else { 1_000 };
         let mut pool = Pool::new("web").unchecked();
-        for _ in 0..NODES {
+        for _ in 0..nodes {
             pool = pool.node("127.0.0.1:1", &["region = \"eu-west\""]);
         }
         let folder = tempfile::tempdir().expect("can create a temporary folder");
@@ -82,7 +82,7 @@ fn pages_are_fast_with_thousands_of_nodes() {
             per_second: 1.0,
         };
         // Without an optimized build, reading the history of all nodes takes longer than the rest of the test.
-        let with_history = if is_soak() { NODES } else { NODES / 20 };
+        let with_history = if is_soak() { nodes } else { nodes / 20 };
         let past: Vec<PastNode> = (1..=with_history).map(past_node).collect();
         write_last_hour(&folder.path().join("state"), "p1", &past);
         let settings = Settings::default()
@@ -102,7 +102,7 @@ fn pages_are_fast_with_thousands_of_nodes() {
             times.sort_unstable();
             let (fastest, slowest) = (times[0], times[TRIES - 1]);
             report::figure(
-                &format!("{page} with {NODES} nodes"),
+                &format!("{page} with {nodes} nodes"),
                 format!("{fastest:.1?} to {slowest:.1?}"),
             );
             // Without an optimized build, other tests run at the same time.
@@ -111,7 +111,7 @@ fn pages_are_fast_with_thousands_of_nodes() {
         }
         let browser = Chromium::start();
         let tab = browser.open(&format!("http://{}/ui/nodes", peer.api()));
-        tab.wait_for_text("5000 nodes");
+        tab.wait_for_text(&format!("{nodes} nodes"));
         let took = Duration::from_secs_f64(tab.evaluate(FILTER).as_f64().expect("a time") / 1_000.0);
         report::figure("from a key press to the filtered list", format!("{took:.1?}"));
         assert_in_time!(took <= limit(FILTER_MAX), "filtering takes {took:?}");

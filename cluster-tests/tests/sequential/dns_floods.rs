@@ -214,8 +214,8 @@ fn expect_first_is_dearest(costs: &[(&str, Cost)]) {
 }
 
 #[test]
-#[ignore = "system: creates load"]
-fn floods_cost_no_more_than_ordinary_queries() {
+#[ignore = "soak: creates load"]
+fn soak_floods_cost_no_more_than_ordinary_queries() {
     run_alone(|| {
         type Source = fn() -> Vec<u8>;
         let kinds: [(&str, Source); 14] = [

@@ -330,7 +330,7 @@ fn many_replicas_come_and_go_and_leave_nothing_behind() {
                 .collect::<Vec<_>>()
         };
         let (began, at_first, files_before) = (sys::now(), resident(), files());
-        let replicas = if is_soak() { 200 } else { 40 };
+        let replicas = if is_soak() { 200 } else { 20 };
         come_and_go(0..replicas / 2, &cluster);
         let halfway = resident();
         come_and_go(replicas / 2..replicas, &cluster);

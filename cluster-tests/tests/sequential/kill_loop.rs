@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use cluster_tests::environment::is_soak;
 use cluster_tests::load::{Load, Outcome, Plan};
 use cluster_tests::node::TestNode;
 use cluster_tests::peer::Peer;
@@ -12,7 +13,6 @@ use cluster_tests::turns::run_alone;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
 use evenkeel::sys;
 
-const KILLS: usize = 20;
 /// Number of requests that each start must answer before the next kill.
 const REQUESTS_PER_START: usize = 40;
 
@@ -83,7 +83,8 @@ fn a_killed_peer_restarts_healthy_and_serves_at_once() {
         let load = Load::start(&Plan::get(address, 400));
         let mut downtimes = Vec::new();
         let mut slowest = Duration::ZERO;
-        for _ in 0..KILLS {
+        let kills: usize = if is_soak() { 20 } else { 6 };
+        for _ in 0..kills {
             wait_for_traffic(&peer, &load, ready);
             assert_healthy(&mut peer);
             let killed = sys::now();
@@ -111,7 +112,7 @@ fn a_killed_peer_restarts_healthy_and_serves_at_once() {
         });
         assert_eq!(unexpected.count(), 0, "no request may fail while the peer runs");
         assert!(peer.process().terminate().success());
-        report::figure("kills", KILLS);
+        report::figure("kills", kills);
         report::figure("slowest start to ready", format!("{slowest:?}"));
         report::line(&format!(
             "{} of {} requests failed, all while the peer was down",

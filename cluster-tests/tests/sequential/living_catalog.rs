@@ -5,6 +5,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_tests::environment::is_soak;
 use cluster_tests::load::{Load, Plan, failures};
 use cluster_tests::node::TestNode;
 use cluster_tests::pattern::Pattern;
@@ -25,7 +26,6 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 const UPGRADE: &str = "GET /upgrade HTTP/1.1\r\nHost: test\r\nConnection: Upgrade\r\nUpgrade: echo\r\n\r\n";
-const CHANGES: usize = 200;
 
 /// Peer that runs in this process, with one listener per pool.
 struct Peer {
@@ -191,7 +191,7 @@ fn open_tunnel(to: SocketAddr) -> RawClient {
 
 #[test]
 #[ignore = "system: creates load"]
-fn two_hundred_catalog_changes_fail_no_request_and_close_no_connection() {
+fn many_catalog_changes_fail_no_request_and_close_no_connection() {
     run_alone(|| {
         let nodes: Vec<TestNode> = ["a", "b", "c", "d", "e"]
             .iter()
@@ -229,7 +229,8 @@ fn two_hundred_catalog_changes_fail_no_request_and_close_no_connection() {
         // Nodes that are not in the catalog, with the number of requests that each had received when its last one
         // ended.
         let mut removed: Vec<(usize, u64)> = Vec::new();
-        for change in 0..CHANGES {
+        let changes: usize = if is_soak() { 200 } else { 60 };
+        for change in 0..changes {
             for (node, requests) in removed.drain(..) {
                 let now = nodes[node].inspect(|seen| seen.requests_total);
                 assert_eq!(now, requests, "a removed node got requests before change {change}");
@@ -300,7 +301,7 @@ fn two_hundred_catalog_changes_fail_no_request_and_close_no_connection() {
             "client connections stay open"
         );
         tunnels.iter_mut().for_each(|tunnel| expect_echo(tunnel, "to the end"));
-        report::figure("requests during 200 catalog changes", outcomes.len());
+        report::figure(&format!("requests during {changes} catalog changes"), outcomes.len());
         drop(tunnels);
         peer.stop();
     });

@@ -30,8 +30,8 @@ fn a_folder_of_a_thousand_sites_sends_one_message() {
 }
 
 #[test]
-#[ignore = "system: needs root"]
-fn a_server_of_a_thousand_sites_sends_one_message() {
+#[ignore = "soak: needs root"]
+fn soak_a_server_of_a_thousand_sites_sends_one_message() {
     run_alone(|| {
         let mut machines = Machines::new();
         let node = TestNode::start("shared");
