@@ -54,6 +54,7 @@ pub(crate) mod restart;
 #[cfg(feature = "dashboard")]
 pub(crate) mod routes;
 pub(crate) mod server;
+pub(crate) mod settings;
 pub(crate) mod sites;
 pub(crate) mod speed_tests;
 pub(crate) mod subjects;

@@ -6,7 +6,7 @@ use super::operation::Endpoint;
 use super::{
     addresses, alerts, backup, bans, catalog, certificates, compat, dns, election, events, explain, failover, health,
     history, instances, maintenance, membership, metrics, nodes, openapi, peers, pools, problems, reload, reports,
-    requests, restart, sites, speed_tests, users,
+    requests, restart, settings, sites, speed_tests, users,
 };
 
 /// Returns all operations of the API.
@@ -16,6 +16,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         health::endpoints,
         metrics::endpoints,
         peers::endpoints,
+        settings::endpoints,
         reload::endpoints,
         restart::endpoints,
         election::endpoints,

@@ -18,8 +18,8 @@ use crate::api::client::transport::block_on;
 use crate::api::client::{OperationArgs, PoolArgs, RequestArgs};
 use crate::api::{
     addresses, alerts, backup, bans, catalog, certificates, election, events, explain, failover, health, history,
-    instances, maintenance, membership, nodes, peers, pools, reload, reports, requests, restart, sites, speed_tests,
-    users,
+    instances, maintenance, membership, nodes, peers, pools, reload, reports, requests, restart, settings, sites,
+    speed_tests, users,
 };
 
 #[derive(Clone, Debug, Subcommand)]
@@ -36,6 +36,8 @@ Not for containers: replace the container instead.")]
     Restart(OperationArgs<restart::Restart>),
     /// Check a settings file and list its errors, with line and key
     Check(CheckArgs),
+    /// Show the settings in effect at each peer, with the source of each value
+    Settings(settings::command::PeerSettingsArgs),
     /// Show the status of a peer: listeners, pools and internal components
     Status(PoolArgs),
     /// List sites with their nodes, certificate and maintenance
@@ -145,6 +147,7 @@ impl Command {
             Self::Reload(args) => block_on(reload::command::reload(args)),
             Self::Restart(args) => block_on(restart::command::restart(args)),
             Self::Check(args) => check::check(args, color),
+            Self::Settings(args) => block_on(settings::command::settings(args)),
             Self::Status(args) => block_on(health::command::status(args, color)),
             Self::Pools(args) => block_on(pools::command::pools(args, color)),
             Self::Nodes(args) => block_on(nodes::command::nodes(args, color)),

@@ -16,7 +16,10 @@ const GROUPS: [(&str, &str); 6] = [
         "Change",
         "catalog restore certificates bans addresses failover rebalance",
     ),
-    ("Cluster", "invite join leave peers leader electors reload restart"),
+    (
+        "Cluster",
+        "invite join leave peers leader electors settings reload restart",
+    ),
     (
         "Set up",
         "demo run check keygen passwd token dashboard-setup context completions man",
@@ -36,7 +39,7 @@ const GUESSES: [(&str, &str); 13] = [
     ),
     (
         "config routes show export dump",
-        "`evenkeel catalog show --toml` prints the sites, pools and routes in use",
+        "`evenkeel catalog show --toml` prints the sites, pools and routes in use; `evenkeel settings` shows the rest",
     ),
     (
         "diff plan",

@@ -42,6 +42,7 @@ enum QueryKind {
     Relay,
     Path,
     Requests,
+    Settings,
 }
 
 impl QueryKind {
@@ -63,6 +64,7 @@ impl QueryKind {
             Query::Relay { .. } => Self::Relay,
             Query::Path(_) => Self::Path,
             Query::Requests(_) | Query::Counters(_) => Self::Requests,
+            Query::Settings(_) => Self::Settings,
         }
     }
 }
@@ -213,6 +215,7 @@ async fn answer(handles: Arc<Handles>, checker: ManualChecker, from: PeerId, que
         }
         Query::Requests(filter) => encode_outcome(&handles.own_failed_requests(&parse_json(&filter)?)),
         Query::Counters(selection) => encode_outcome(&handles.own_counters(parse_json(&selection)?)),
+        Query::Settings(query) => encode_outcome(&handles.answer_settings_query(parse_json(&query)?).await?),
         Query::Traffic => encode_outcome(&alerts.status_report()),
         Query::Notice(notice) => encode_outcome(&alerts.send_notice_for_peer(parse_json(&notice)?).await),
     }

@@ -16,6 +16,7 @@ use super::{Backup, BackupResponse, GetBackup, RestoreEntries, file};
 use crate::api::catalog::{CatalogRequest, DiffCatalog, DiffResponse, GetCatalog, PutCatalog};
 use crate::api::client::{CliError, RequestArgs, confirm, format_count, format_warnings, report_progress, secret_file};
 use crate::api::election::GetLeader;
+use crate::api::settings::rollout::PeerSurvey;
 
 /// Number of secrets in one request, which stays below the limit of the API even if all have the largest size.
 const SECRETS_PER_REQUEST: usize = 24;
@@ -25,8 +26,9 @@ const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
-Run it with sudo on a machine that has listeners. The file has private keys and password hashes. It has no votes, \
-history, drains or moves of nodes.")]
+Run it with sudo on a machine that has listeners. The file has private keys, password hashes, and the shared \
+settings with their secrets. It has no static files, own settings of machines, votes, history, drains or moves of \
+nodes.")]
 pub(crate) struct BackupArgs {
     /// The new file, which only its owner can read; - for standard output
     file: PathBuf,
@@ -194,8 +196,9 @@ fn describe_files(heading: &str, files: &[String]) -> String {
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
-Run it with sudo on a machine that has listeners. It replaces the catalog, and adds \
-users, certificates and bans. Newer certificates and other users stay. It can be run again.")]
+Run it with sudo on a machine that has listeners. It replaces the catalog with its shared settings, and adds \
+users, certificates and bans. Newer certificates and other users stay. Then it names the machines that lack \
+something for the shared settings. It can be run again.")]
 pub(crate) struct RestoreArgs {
     /// A file of `evenkeel backup`; - for standard input
     file: PathBuf,
@@ -233,7 +236,9 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
 
     let mut result = json!({ "changed": false, "difference": difference, "entries": plan, "warnings": warnings });
     if !changes_catalog && plan.is_empty() {
-        return request.print(&result, &(preview + "No changes: the cluster has all of it\n"));
+        let survey = PeerSurvey::status(api, &backup.catalog, true).await;
+        let text = preview + "No changes: the cluster has all of it\n" + &survey.add_to(&mut result, "peers");
+        return request.print(&result, &text);
     }
     if *dry_run {
         return request.print(&result, &preview);
@@ -258,19 +263,26 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
 
     // Certificates and users come first. With only the catalog, the cluster would order certificates and reject logins.
     write_entries(request, &plan).await?;
+    let mut is_applied = true;
     if changes_catalog {
         let put_catalog = PutCatalog {
             body: diff_request.body,
         };
         result["written"] = api.call_if_match(&put_catalog, current_catalog.etag).await?.json;
+        is_applied = result["written"]["applied"].as_bool().unwrap_or(true);
     }
     result["changed"] = true.into();
 
+    let survey = PeerSurvey::status(api, &backup.catalog, is_applied).await;
+    let answers = survey.add_to(&mut result, "peers");
     let files = describe_files(
         &format!("It does not have these files of {}", backup.peer),
         &backup.files,
     );
-    request.print(&result, &format!("Restored the backup.\n{files}{unprinted_warnings}"))
+    request.print(
+        &result,
+        &format!("Restored the backup.\n{files}{unprinted_warnings}{answers}"),
+    )
 }
 
 /// Prints what a restore is about to change, unless the output is JSON.

@@ -17,6 +17,7 @@ use crate::api::client::{
     with_warnings,
 };
 use crate::api::health::GetDetailedHealth;
+use crate::api::settings::rollout::PeerSurvey;
 use crate::config::{self, CatalogSections, SitePlaces, SkippedSection};
 
 #[derive(Clone, Debug, Subcommand)]
@@ -210,9 +211,11 @@ async fn roll_back(
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
-Applies [[site]], [[pool]], [[region]], [[server]], [[route]], [[certificate]], [acme], [failover] and [alerts]. \
-What the file does not contain is deleted. Drained nodes stay drained unless they are renamed. If somebody else \
-changes the catalog before you confirm, nothing is applied.")]
+Applies [[site]], [[pool]], [[region]], [[server]], [[route]], [[certificate]], [[shared.*]], [acme], [failover] and \
+[alerts]. What the file does not contain is deleted. Drained nodes stay drained unless they are renamed. If somebody \
+else changes the catalog before you confirm, nothing is applied.
+With shared settings, it first shows whether each peer could use them. Afterwards, the peers try busy ports again, \
+also if nothing has changed.")]
 pub(crate) struct ApplyArgs {
     /// Settings file, or a file with only the catalog sections; - reads the standard input
     #[arg(value_name = "FILE")]
@@ -249,14 +252,22 @@ pub(crate) async fn apply(
     } = request.api.call(&diff).await?.read_verbatim()?;
     warnings.extend(warnings_of_peer);
 
-    let preview = difference_text(&difference, &sites) + &sites.reword(&format_warnings(&warnings));
-    let unchanged_result = || json!({ "changed": false, "difference": difference, "warnings": warnings });
+    let mut result = json!({ "changed": false, "difference": difference, "warnings": warnings });
+    let mut preview = difference_text(&difference, &sites) + &sites.reword(&format_warnings(&warnings));
+    let survey = PeerSurvey::check(&request.api, &diff.body.desired).await;
+    preview += &survey.add_to(&mut result, "peers");
+
     if difference.is_empty() {
-        let text = preview + "No changes: the catalog matches the file\n";
-        return request.print(&unchanged_result(), &text);
+        preview += "No changes: the catalog matches the file\n";
     }
     if *dry_run {
-        return request.print(&unchanged_result(), &preview);
+        return request.print(&result, &preview);
+    }
+    if difference.is_empty() {
+        // Applying the same file again is the way to open a shared port that was busy.
+        let retried = survey.retry(&request.api, true).await;
+        preview += &retried.add_to(&mut result, "peers_after");
+        return request.print(&result, &preview);
     }
 
     if !request.json {
@@ -270,8 +281,12 @@ pub(crate) async fn apply(
     let mut written = reply.read_verbatim()?;
     // Warnings from the preview are not printed a second time.
     written.warnings.retain(|warning| !warnings.contains(warning));
-    let result = json!({ "changed": true, "difference": difference, "warnings": warnings, "written": reply.json });
-    request.print(&result, &sites.reword(&written_text(&written)))
+    result["changed"] = true.into();
+    result["written"] = reply.json;
+
+    let retried = survey.retry(&request.api, written.applied).await;
+    let text = sites.reword(&written_text(&written)) + &retried.add_to(&mut result, "peers_after");
+    request.print(&result, &text)
 }
 
 /// Formats the difference to a file, with the lines of its sites.

@@ -73,6 +73,9 @@ pub enum Query {
     Requests(Vec<u8>),
     /// Returns the numbers of the peer's requests by site, region and node; the selection is JSON.
     Counters(Vec<u8>),
+    /// Returns the settings of the peer, or checks or retries shared ones; the request is JSON. Its only secrets are
+    /// those of the catalog, which every peer stores.
+    Settings(Vec<u8>),
 }
 
 /// A change of the list of electors, the peers that vote in elections.
@@ -107,6 +110,7 @@ impl Query {
                 | Self::Rebalance(_)
                 | Self::Requests(_)
                 | Self::Counters(_)
+                | Self::Settings(_)
         );
         is_for_operator
             || matches!(
@@ -179,6 +183,7 @@ pub(super) mod samples {
             Query::Path(b"{}".to_vec()),
             Query::Requests(b"{}".to_vec()),
             Query::Counters(b"{}".to_vec()),
+            Query::Settings(b"{}".to_vec()),
         ]
     }
 

@@ -255,6 +255,7 @@ fn queries() -> Vec<Sample> {
         ("path", Query::Path(json(r#"{"o":15}"#))),
         ("requests", Query::Requests(json(r#"{"p":16}"#))),
         ("counters", Query::Counters(json(r#"{"q":17}"#))),
+        ("settings", Query::Settings(json(r#"{"r":18}"#))),
     ];
     let drain = DrainStatus {
         begun: revision(0x12),
