@@ -1,6 +1,8 @@
 //! Connects the floating addresses of a peer with its listeners.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use evenkeel_control::addresses::{ListenerAccess, Service, Vacating};
@@ -17,6 +19,8 @@ pub(super) struct AddressTraffic {
     pub(super) handles: Handles,
     pub(super) listeners: PeerListeners,
     pub(super) phase: watch::Sender<TrafficPhase>,
+    pub(super) floating_addresses: watch::Sender<Vec<IpAddr>>,
+    pub(super) has_floating_addresses: Arc<AtomicBool>,
     pub(super) moved_addresses: watch::Sender<Vec<IpAddr>>,
 }
 
@@ -44,6 +48,16 @@ impl ListenerAccess for AddressTraffic {
                 .iter()
                 .map(|listener| listener.counts.connections_total.load(Relaxed))
                 .sum(),
+        }
+    }
+
+    fn set_addresses(&self, addresses: Vec<IpAddr>) {
+        self.has_floating_addresses.store(!addresses.is_empty(), Relaxed);
+
+        // Workers read the list, and should not wait for a write that changes nothing.
+        let has_changed = *self.floating_addresses.borrow() != addresses;
+        if has_changed {
+            self.floating_addresses.send_replace(addresses);
         }
     }
 

@@ -14,7 +14,6 @@ use evenkeel_cluster::link::{PeerRequest, ReceivedMessage};
 use evenkeel_cluster::shared_entries::SharedEntries;
 use evenkeel_cluster::supervise::ChildSpec;
 use evenkeel_cluster::view_part::view_child;
-use evenkeel_control::addresses::FloatingAddress;
 use evenkeel_control::alert::{AlertHandle, Notifier, alert_children};
 use evenkeel_control::certificates::{CertificateHandle, ListenerFacts, certificate_children};
 use evenkeel_control::containers::{ContainerEngines, address_problems_child};
@@ -212,18 +211,15 @@ impl<'p> PartBuilder<'p> {
         } = self.resources;
 
         // Bans never apply to this peer's addresses or to the trusted proxies of its current listeners.
-        let floating = self.settings.addresses.iter().map(FloatingAddress::ip);
-        let own_addresses: Vec<Cidr> = self
-            .advertised_ip()
-            .into_iter()
-            .chain(floating)
-            .map(Cidr::from)
-            .collect();
+        let advertised = self.advertised_ip();
+        let floating = self.resources.floating_addresses.subscribe();
         let listeners = listeners.subscribe();
         let protected_ranges = Arc::new(move || {
             let listeners = Arc::clone(&listeners.borrow());
             let proxies = listeners.iter().flat_map(|open| &open.listener.trusted_proxies);
-            proxies.chain(&own_addresses).copied().collect()
+            let floating = floating.borrow().clone();
+            let own_addresses = floating.into_iter().chain(advertised).map(Cidr::from);
+            proxies.copied().chain(own_addresses).collect()
         });
 
         let (handle, children) = LimitsHandle::new(
@@ -528,10 +524,12 @@ impl<'p> PartBuilder<'p> {
             handles: handles.clone(),
             listeners: self.resources.listeners.clone(),
             phase: data.phase.clone(),
+            floating_addresses: self.resources.floating_addresses.clone(),
+            has_floating_addresses: Arc::clone(&data.has_floating_addresses),
             moved_addresses: data.moved_addresses.clone(),
         };
         self.children
-            .extend(handles.addresses.child(self.context, Arc::new(traffic)));
+            .push(handles.addresses.child(self.context, Arc::new(traffic)));
     }
 }
 

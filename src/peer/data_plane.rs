@@ -3,11 +3,11 @@
 use std::future::ready;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::supervise::ChildSpec;
-use evenkeel_control::addresses::FloatingAddress;
 use evenkeel_core::geo::GeoCell;
 use evenkeel_core::keys::KeyRing;
 use evenkeel_core::login::Logins;
@@ -48,6 +48,7 @@ pub(super) struct DataPlane {
     /// Queue for signs of failed nodes, which the calls of a program and a simulation send too.
     pub(super) suspects: mpsc::Sender<TrafficFailure>,
     pub(super) phase: watch::Sender<TrafficPhase>,
+    pub(super) has_floating_addresses: Arc<AtomicBool>,
     /// The floating addresses that another peer has just taken.
     pub(super) moved_addresses: watch::Sender<Vec<IpAddr>>,
     running: Arc<watch::Sender<usize>>,
@@ -109,6 +110,7 @@ impl DataPlane {
             traces: traces.clone(),
             suspects: suspects.clone(),
             phase: watch::Sender::new(TrafficPhase::Starting),
+            has_floating_addresses: Arc::new(AtomicBool::new(!settings.addresses.is_empty())),
             moved_addresses: watch::Sender::default(),
             running: Arc::new(watch::Sender::new(0)),
             relieved: Arc::new(watch::Sender::new(0)),
@@ -126,13 +128,14 @@ impl DataPlane {
             maintenance: context.maintenance.clone(),
             failed_requests: context.failed_requests.clone(),
             dashboard: Arc::clone(&plane.dashboard),
-            is_peer: peer_addresses(settings, context),
+            is_peer: peer_addresses(settings, resources),
             geo: plane.geo.clone(),
             traces: traces.clone(),
             suspects,
             silences: watch::Sender::default(),
             phase: plane.phase.subscribe(),
-            moved_addresses: (!settings.addresses.is_empty()).then(|| plane.moved_addresses.subscribe()),
+            has_floating_addresses: Arc::clone(&plane.has_floating_addresses),
+            moved_addresses: plane.moved_addresses.subscribe(),
             limiter: Arc::clone(&plane.limiter),
             cap: Arc::new(ProcessConnectionLimit::new(plane.settings.connections_max)),
             running: Arc::clone(&plane.running),
@@ -272,25 +275,21 @@ fn worker_child(index: usize, shared: WorkerContext) -> ChildSpec {
 
 /// Returns a function that says whether an address belongs to another peer, or is a floating or public one of this
 /// peer.
-fn peer_addresses(settings: &PeerSettings, context: &PeerContext) -> Arc<dyn Fn(IpAddr) -> bool + Send + Sync> {
+fn peer_addresses(settings: &PeerSettings, resources: &PeerResources) -> Arc<dyn Fn(IpAddr) -> bool + Send + Sync> {
     let public = settings.dns.iter().flat_map(|dns| dns.public_addresses.iter().copied());
     let advertised = settings
         .cluster
         .as_ref()
         .and_then(|cluster| cluster.advertise)
         .map(|address| address.get().ip());
-    let own: Vec<IpAddr> = settings
-        .addresses
-        .iter()
-        .map(FloatingAddress::ip)
-        .chain(public)
-        .chain(advertised)
-        .collect();
+    let own: Vec<IpAddr> = public.chain(advertised).collect();
 
-    let state = context.state.clone();
+    let floating = resources.floating_addresses.subscribe();
+    let state = resources.context.state.clone();
     Arc::new(move |ip| {
         let peers = Arc::clone(&state.load().peers);
         own.contains(&ip)
+            || floating.borrow().contains(&ip)
             || peers
                 .iter()
                 .any(|peer| peer.address.ip().to_canonical() == ip || peer.public_addresses.contains(&ip))

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use evenkeel_cluster::catalog::JsonObject;
 use evenkeel_cluster::guard::CarryPolicy;
 use evenkeel_cluster::link::TrustError;
+use evenkeel_control::addresses::FloatingAddress;
 use evenkeel_control::alert::Receivers;
 use evenkeel_control::dns::DnsSettings;
 use evenkeel_control::speed_test::PeerSpeedSettings;
@@ -67,6 +68,12 @@ impl Peer {
         self.data
             .listeners
             .replace(listeners, catalog.map(|served| (served, &self.control.thread.runtime)));
+    }
+
+    /// Replaces the floating addresses, for which the process must have the permissions. If this peer holds an address
+    /// that is left out, it hands the address over in the background, or removes it if no other peer can take it.
+    pub fn set_addresses(&self, addresses: &[FloatingAddress]) {
+        self.handles.addresses.set_addresses(addresses);
     }
 
     /// Reopens the files of access logs, for log rotation.

@@ -4,11 +4,12 @@
 //! error, and are passed on to the process that replaces this one.
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use evenkeel_cluster::catalog::AppliedCatalog;
 use evenkeel_cluster::context::PeerContext;
-use evenkeel_control::addresses::check_permissions;
+use evenkeel_control::addresses::{FloatingAddress, check_permissions};
 use evenkeel_control::dns::DnsSockets;
 use evenkeel_control::history::History;
 use evenkeel_control::speed_test::PeerSpeedSettings;
@@ -35,6 +36,8 @@ pub(super) struct PeerResources {
     /// The settings of speed tests, which a reload replaces.
     pub(super) speed: watch::Sender<Arc<PeerSpeedSettings>>,
     pub(super) listeners: PeerListeners,
+    /// The floating addresses that this peer may hold now.
+    pub(super) floating_addresses: watch::Sender<Vec<IpAddr>>,
     /// The sockets of the DNS server; `None`: the settings have none.
     pub(super) dns: Option<DnsSockets>,
     pub(super) traces: Option<Arc<Tracer>>,
@@ -87,6 +90,7 @@ impl PeerResources {
             history,
             speed: watch::Sender::new(Arc::new(settings.speed.clone())),
             listeners: PeerListeners::new(listeners),
+            floating_addresses: watch::Sender::new(settings.addresses.iter().map(FloatingAddress::ip).collect()),
             dns,
             traces,
             tls,

@@ -82,7 +82,7 @@ pub(super) struct Status {
 /// The floating addresses of this peer. All clones share them.
 #[derive(Clone)]
 pub struct AddressHandle {
-    pub(super) settings: Arc<[FloatingAddress]>,
+    settings: Arc<Mutex<Arc<[FloatingAddress]>>>,
     pub(super) commands: Commands,
     pub(super) status: watch::Sender<Status>,
     own: PeerId,
@@ -94,7 +94,7 @@ pub struct AddressHandle {
 impl std::fmt::Debug for AddressHandle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("AddressHandle")
-            .field("settings", &self.settings)
+            .field("settings", &self.settings())
             .finish_non_exhaustive()
     }
 }
@@ -103,10 +103,10 @@ impl AddressHandle {
     /// Creates the handle for the addresses in the settings of a peer.
     pub fn new(own: PeerId, settings: &[FloatingAddress], commands: Commands) -> Self {
         let inbox = Inbox::default();
-        let kernel = Arc::new(Mutex::new(Kernel::new(settings)));
+        let kernel = Arc::new(Mutex::new(Kernel::default()));
         let events = inbox.add_queue(PEERS_MAX, |event| event);
         Self {
-            settings: settings.into(),
+            settings: Arc::new(Mutex::new(settings.into())),
             commands,
             status: watch::Sender::default(),
             own,
@@ -116,22 +116,46 @@ impl AddressHandle {
         }
     }
 
-    /// Returns the part; `None`: the peer has no floating addresses.
-    pub fn child(&self, context: &PeerContext, traffic: Arc<dyn ListenerAccess>) -> Option<ChildSpec> {
-        let child = || ChildSpec::part::<AddressPart>(context, (self.clone(), traffic), self.inbox.clone());
-        (!self.settings.is_empty()).then(child)
+    /// Returns the part.
+    pub fn child(&self, context: &PeerContext, traffic: Arc<dyn ListenerAccess>) -> ChildSpec {
+        ChildSpec::part::<AddressPart>(context, (self.clone(), traffic), self.inbox.clone())
+    }
+
+    /// Replaces the addresses in the settings. The part follows them in the background.
+    pub fn set_addresses(&self, addresses: &[FloatingAddress]) {
+        if *self.settings() == *addresses {
+            return;
+        }
+
+        *sys::lock(&self.settings) = addresses.into();
+        // A full queue wakes the part too.
+        let _ = self.events.try_send(Event::SettingsChanged);
+    }
+
+    pub(super) fn settings(&self) -> Arc<[FloatingAddress]> {
+        Arc::clone(&sys::lock(&self.settings))
+    }
+
+    /// Returns true if the peer has an address in its settings, or still has to give one up.
+    pub(super) fn is_in_use(&self) -> bool {
+        !self.settings().is_empty() || !self.status.borrow().report.claims.is_empty()
+    }
+
+    /// Returns true if this address is in the settings, or if the peer still has to give it up.
+    fn uses(&self, address: IpAddr) -> bool {
+        self.has(address) || self.status.borrow().report.claim(address).is_some()
     }
 
     /// Returns true if this address is in the settings.
     pub fn has(&self, address: IpAddr) -> bool {
-        self.settings.iter().any(|own| own.ip() == address)
+        self.settings().iter().any(|own| own.ip() == address)
     }
 
     /// Returns each address in the settings, and whether its clients arrive at this peer.
     pub fn list(&self) -> Vec<(IpAddr, bool)> {
         let claims = self.report().claims;
         let is_routed = |address| claims.iter().any(|claim| claim.address == address && claim.is_routed());
-        self.settings
+        self.settings()
             .iter()
             .map(|own| (own.ip(), is_routed(own.ip())))
             .collect()
@@ -153,8 +177,8 @@ impl AddressHandle {
         match request {
             AddressRequest::Read => Some(AddressResponse::Report(self.report())),
             AddressRequest::Report(report) => {
-                let has_common_address = report.claims.iter().any(|claim| self.has(claim.address));
-                if !self.settings.is_empty() {
+                let has_common_address = report.claims.iter().any(|claim| self.uses(claim.address));
+                if self.is_in_use() {
                     self.events.try_send(Event::Report(from, report)).ok()?;
                 }
                 Some(if has_common_address {
@@ -219,7 +243,7 @@ impl AddressHandle {
     /// Renews and announces the addresses that the part has held last, until the future is dropped. A process does this
     /// while it starts the one that replaces it.
     pub async fn keep_held(self) {
-        while !self.settings.is_empty() {
+        while self.is_in_use() {
             let mut operations = Vec::new();
             for claim in self.held() {
                 operations.push((claim.address, KernelOperation::Set));
@@ -235,7 +259,7 @@ impl AddressHandle {
 
     /// Removes the addresses that this peer still holds from their interfaces, after its part has stopped.
     pub async fn remove_held(&self) {
-        if self.settings.is_empty() {
+        if !self.is_in_use() {
             return;
         }
 

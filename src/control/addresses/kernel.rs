@@ -31,11 +31,18 @@ const FRAMES_MAX: usize = 256;
 /// The error for a process that may not use floating addresses.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "[[address]] needs {0}. Under systemd, copy /usr/share/doc/evenkeel/examples/addresses.conf to \
-     /etc/systemd/system/evenkeel.service.d/, and run `systemctl daemon-reload; systemctl restart evenkeel`. A \
-     container needs the network of its host, and --cap-add NET_ADMIN"
+    "[[address]] needs {0}. Under systemd, run `sudo evenkeel addresses allow`, which adds the drop-in \
+     /usr/share/doc/evenkeel/examples/addresses.conf to the service and restarts it. A container needs the network of \
+     its host, and --cap-add NET_ADMIN"
 )]
 pub struct PermissionError(&'static str);
+
+impl PermissionError {
+    /// Returns what the process lacks, such as `the capability CAP_NET_ADMIN`.
+    pub fn missing(&self) -> &'static str {
+        self.0
+    }
+}
 
 /// Checks that this process may set and announce these addresses.
 pub fn check_permissions(addresses: &[FloatingAddress]) -> Result<(), PermissionError> {
@@ -82,8 +89,8 @@ pub(super) enum KernelObservation {
     Frame(FrameSighting),
 }
 
-/// The floating addresses of this machine, in the order of the settings.
-#[derive(Debug)]
+/// The floating addresses of this machine, as of the last inspection.
+#[derive(Debug, Default)]
 pub(super) struct Kernel(Vec<KernelAddress>);
 
 #[derive(Debug)]
@@ -109,20 +116,23 @@ struct ListedInterface {
 }
 
 impl Kernel {
-    pub(super) fn new(addresses: &[FloatingAddress]) -> Self {
-        Self(
-            addresses
-                .iter()
-                .map(|settings| KernelAddress {
-                    settings: settings.clone(),
-                    interface: None,
-                })
-                .collect(),
-        )
+    /// Replaces the addresses. Those that stay keep their sockets.
+    fn set_addresses(&mut self, addresses: Vec<FloatingAddress>) {
+        let mut previous = std::mem::take(&mut self.0);
+        for settings in addresses {
+            let known = previous.iter_mut().find(|known| known.settings.ip() == settings.ip());
+            let interface = known.and_then(|known| known.interface.take());
+            self.0.push(KernelAddress { settings, interface });
+        }
     }
 
-    /// Finds the interface of each address.
-    pub(super) fn inspect(&mut self) -> Vec<(IpAddr, KernelObservation)> {
+    /// Finds the interface of each of these addresses, and forgets all others.
+    pub(super) fn inspect(&mut self, floating: Vec<FloatingAddress>) -> Vec<(IpAddr, KernelObservation)> {
+        self.set_addresses(floating);
+        if self.0.is_empty() {
+            return Vec::new();
+        }
+
         if let Some(interface) = simulated::<Arc<dyn SimulatedInterface>>() {
             return self
                 .0
@@ -181,7 +191,7 @@ impl Kernel {
         observed
     }
 
-    /// Removes these addresses. All later calls do nothing.
+    /// Removes these addresses. Operations that are still on their way do nothing.
     pub(super) fn close(&mut self, held: impl Iterator<Item = IpAddr>) {
         let removals: Vec<_> = held.map(|address| (address, KernelOperation::Remove)).collect();
         self.apply(&removals);
@@ -201,7 +211,13 @@ impl KernelAddress {
         let entries_with_ip = || addresses.iter().filter(|entry| entry.address.address() == ip);
         // No peer sets such a long lifetime, so somebody else has added the address.
         if entries_with_ip().any(|entry| entry.lifetime > LIFETIME) {
+            // Without an interface, no operation can remove the address or shorten its life.
+            self.interface = None;
             return Err(HoldError::Configured);
+        }
+        // Probes would not protect the router while it reboots, or if the settings name another interface.
+        if netlink::is_default_gateway(ip) {
+            return Err(HoldError::Gateway);
         }
 
         let current = find_interface(&self.settings, interfaces, addresses)?;
@@ -210,6 +226,14 @@ impl KernelAddress {
             .contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING)
         {
             return Err(HoldError::InterfaceDown(current.name.clone()));
+        }
+
+        // The holder releases the address first, because nobody has probed the network of the new interface.
+        if let Some(previous) = &self.interface
+            && previous.index != current.index
+            && entries_with_ip().any(|entry| entry.interface == previous.index)
+        {
+            return Err(HoldError::InterfaceChanged(current.name.clone()));
         }
 
         let hardware = self.open_interface_if_changed(current)?;

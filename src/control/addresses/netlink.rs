@@ -2,7 +2,7 @@
 //! responded.
 
 use std::io::{self, Read};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::time::Duration;
 
 use evenkeel_core::model::Cidr;
@@ -13,6 +13,8 @@ use socket2::{Domain, Socket, Type};
 const HEADER_BYTES: usize = 16;
 /// Length of the fields of an address before its attributes.
 const ADDRESS_BYTES: usize = 8;
+/// Length of the fields of a route before its attributes.
+const ROUTE_BYTES: usize = 12;
 /// Maximum size of a datagram of the kernel.
 const DATAGRAM_BYTES_MAX: usize = 32 * 1024;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -65,6 +67,29 @@ pub(super) fn set_address(interface: u32, address: IpAddr, lifetime: Duration) -
 /// Removes an address that [`set_address`] has added.
 pub(super) fn remove_address(interface: u32, address: IpAddr) -> io::Result<()> {
     request(libc::RTM_DELADDR, ACKNOWLEDGE, &encode_address(interface, address)).map(drop)
+}
+
+/// Returns true if the default route of this machine leads through this address.
+pub(super) fn is_default_gateway(address: IpAddr) -> bool {
+    // The whole table may be huge, so this asks for the route to an address for documentation. No packet is sent.
+    let far_away = match address {
+        IpAddr::V4(_) => IpAddr::from([198, 51, 100, 1]),
+        IpAddr::V6(_) => IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1)),
+    };
+    let mut body = family_and_prefix(far_away).to_vec();
+    body.resize(ROUTE_BYTES, 0);
+    body.extend_from_slice(&encode_attribute(libc::RTA_DST, &octets(far_away)));
+
+    // The request fails on a machine without a default route.
+    for route in request(libc::RTM_GETROUTE, ACKNOWLEDGE, &body).unwrap_or_default() {
+        let mut rest = route.get(ROUTE_BYTES..).unwrap_or_default();
+        while let Some((kind, value)) = take_attribute(&mut rest) {
+            if kind == libc::RTA_GATEWAY {
+                return value == octets(address);
+            }
+        }
+    }
+    false
 }
 
 /// Sends a request, and returns the bodies of the responses.
@@ -128,11 +153,21 @@ fn take_padded<'a>(bytes: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
     Some(taken)
 }
 
+/// Returns the first two fields of a message about a single address or the route to it.
+fn family_and_prefix(address: IpAddr) -> [u8; 2] {
+    if address.is_ipv4() { [2, 32] } else { [10, 128] }
+}
+
+fn octets(address: IpAddr) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => address.octets().to_vec(),
+        IpAddr::V6(address) => address.octets().to_vec(),
+    }
+}
+
 fn encode_address(interface: u32, address: IpAddr) -> Vec<u8> {
-    let (family, prefix_bits, octets) = match address {
-        IpAddr::V4(address) => (2, 32, address.octets().to_vec()),
-        IpAddr::V6(address) => (10, 128, address.octets().to_vec()),
-    };
+    let [family, prefix_bits] = family_and_prefix(address);
+    let octets = octets(address);
     let attributes = [libc::IFA_LOCAL, libc::IFA_ADDRESS].map(|kind| encode_attribute(kind, &octets));
     [
         &[family, prefix_bits, 0, 0][..],

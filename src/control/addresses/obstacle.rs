@@ -21,6 +21,12 @@ pub(super) enum HoldError {
     NoArp(String),
     #[error("another program has put it on an interface of this machine")]
     Configured,
+    #[error("it is the default gateway of this machine")]
+    Gateway,
+    #[error("it is the address of peer {0}")]
+    OfPeer(PeerId),
+    #[error("it is moving to interface {0}")]
+    InterfaceChanged(String),
     #[error("a machine that is no peer uses it ({0})")]
     Stranger(HardwareAddress),
     #[error("its command failed: {0}")]
@@ -37,6 +43,8 @@ impl HoldError {
             Self::InterfaceDown(_) => "Check the cable and the network settings of the machine.",
             Self::NoArp(_) => "Set `command` in [[address]], or choose another interface.",
             Self::Configured => "Remove it from the network settings of the machine, and stop keepalived.",
+            Self::Gateway | Self::OfPeer(_) => "Choose an unused address of the network.",
+            Self::InterfaceChanged(_) => "Wait a few seconds. The peer tries again.",
             Self::Stranger(_) => {
                 "Remove it from that machine, or choose another address. If that is a peer, see `evenkeel peers`."
             }

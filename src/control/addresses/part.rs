@@ -7,18 +7,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_cluster::context::{PeerContext, living_peers};
-use evenkeel_cluster::part::{Part, Step};
+use evenkeel_cluster::part::{Part, Step, follow};
 use evenkeel_cluster::readiness::NotReadyError;
 use evenkeel_core::model::{self, CommandName, EventKind, PeerId};
 use evenkeel_core::sys::command::Commands;
 use serde_json::json;
 use tokio::sync::oneshot;
 
-use super::claim::{AddressReport, Holding, MoveCause};
+use super::claim::{AddressReport, Claim, Holding, MoveCause};
 use super::handle::{AddressHandle, AddressRequest, AddressResponse, Status};
 use super::kernel::{KernelObservation, KernelOperation};
 use super::machine::{Effects, PeerMachine, PeerPhase, REPORT_INTERVAL, Service, Vacating};
-use super::obstacle::MoveError;
+use super::obstacle::{HoldError, MoveError};
+use super::settings::FloatingAddress;
 use crate::problems::{Now, Problem};
 
 /// Interval at which the machine gets the frames that have arrived, and decides.
@@ -35,9 +36,13 @@ pub trait ListenerAccess: Send + Sync {
     fn service(&self, address: IpAddr) -> Service;
     /// Lets connections end before addresses move, or go on as usual.
     fn vacate(&self, vacating: &Vacating);
+    /// Names the addresses that the peer may hold: those in its settings, and those that it still has to hand over.
+    fn set_addresses(&self, addresses: Vec<IpAddr>);
 }
 
 pub(super) enum Event {
+    /// The handle has new settings.
+    SettingsChanged,
     /// Another peer has sent its report.
     Report(PeerId, AddressReport),
     /// An operator moves an address, to the best other peer unless one is named.
@@ -48,12 +53,16 @@ pub(super) enum Event {
     Routed(IpAddr, Result<(), String>),
 }
 
-/// The part for floating addresses.
+/// The part for floating addresses. Without any, it has no timer and no socket.
 pub(super) struct AddressPart {
     context: PeerContext,
     handle: AddressHandle,
     traffic: Arc<dyn ListenerAccess>,
+    /// The settings that the machine got last.
+    settings: Arc<[FloatingAddress]>,
     machine: PeerMachine,
+    /// True until the kernel and the listeners know that the last address is gone.
+    needs_cleanup: bool,
     vacating: Vacating,
     /// The time of the next call to the kernel; `None`: one is in progress.
     polls_at: Option<Instant>,
@@ -78,7 +87,10 @@ impl SentReport {
             return false;
         }
         if self.is_ignored {
-            return now >= self.at + IDLE_REPORT_INTERVAL;
+            let is_known = |claim: &Claim| self.report.claim(claim.address).is_some();
+            let has_same_addresses =
+                current.claims.len() == self.report.claims.len() && current.claims.iter().all(is_known);
+            return !has_same_addresses || now >= self.at + IDLE_REPORT_INTERVAL;
         }
 
         let is_late_at_next_poll = now + POLL_INTERVAL >= self.at + REPORT_INTERVAL;
@@ -93,12 +105,18 @@ impl Part for AddressPart {
 
     async fn start(context: PeerContext, (handle, traffic): Self::Setup) -> Result<Self, String> {
         let now = evenkeel_core::sys::now();
-        let machine = PeerMachine::new(context.own.id.clone(), &handle.settings, context.link.is_none(), now);
+        let settings = handle.settings();
+        let machine = PeerMachine::new(context.own.id.clone(), &settings, context.link.is_none(), now);
+        // A part that has failed may have left addresses behind.
+        let needs_cleanup = handle.is_in_use();
+
         Ok(Self {
             context,
             handle,
             traffic,
+            settings,
             machine,
+            needs_cleanup,
             vacating: Vacating::default(),
             polls_at: Some(now),
             inspects_at: now,
@@ -108,6 +126,8 @@ impl Part for AddressPart {
 
     fn on_event(&mut self, event: Event, step: &mut Step<Event>) {
         match event {
+            // `advance` reads them.
+            Event::SettingsChanged => {}
             Event::Report(peer, report) => {
                 if let Some(sent) = self.sent.get_mut(&peer) {
                     sent.is_ignored = false;
@@ -128,6 +148,10 @@ impl Part for AddressPart {
                     sent.is_in_flight = false;
                     sent.is_ignored = is_ignored;
                 }
+                // A peer that has lost its last address sends no more reports, and must not count as failed.
+                if is_ignored {
+                    self.machine.on_report(peer, AddressReport::default(), step.now);
+                }
             }
             Event::Observed(observations) => self.decide(observations, step),
             Event::Routed(address, result) => self.machine.on_routed(address, result, step.now),
@@ -135,6 +159,11 @@ impl Part for AddressPart {
     }
 
     fn advance(&mut self, step: &mut Step<Event>) -> Option<Instant> {
+        self.follow_settings(step.now);
+        if self.machine.is_empty() && !self.needs_cleanup {
+            return None;
+        }
+
         if self.polls_at.is_some_and(|at| at <= step.now) {
             self.call_kernel(Vec::new(), step);
         }
@@ -144,13 +173,33 @@ impl Part for AddressPart {
 }
 
 impl AddressPart {
+    /// Gives changed settings to the machine. That waits for a call to the kernel to end, so that the next decision
+    /// rests on an inspection with the new settings.
+    fn follow_settings(&mut self, now: Instant) {
+        if self.polls_at.is_some() && follow(&mut self.settings, &self.handle.settings()) {
+            self.machine.set_addresses(&self.settings, now);
+            self.polls_at = Some(now);
+            self.inspects_at = now;
+        }
+    }
+
     /// Lets the machine decide. It does so only after a call to the kernel, so that it knows the latest frames.
     fn decide(&mut self, observations: Vec<(IpAddr, KernelObservation)>, step: &mut Step<Event>) {
         let now = Now {
             at: step.now,
             ..Now::read()
         };
-        for (address, observation) in observations {
+        for (address, mut observation) in observations {
+            // Probes would not protect the address of a peer while its machine reboots.
+            if matches!(observation, KernelObservation::Interface { .. })
+                && let Some(owner) = step
+                    .state
+                    .peers
+                    .iter()
+                    .find(|peer| peer.address.ip().to_canonical() == address)
+            {
+                observation = KernelObservation::NoInterface(HoldError::OfPeer(owner.id.clone()));
+            }
             self.machine.on_observation(address, observation, now);
         }
 
@@ -180,16 +229,24 @@ impl AddressPart {
 
     /// Calls the kernel on another thread, because it may wait for changes of other interfaces.
     fn call_kernel(&mut self, operations: Vec<(IpAddr, KernelOperation)>, step: &mut Step<Event>) {
-        let inspects = operations.is_empty() && self.inspects_at <= step.now;
-        if inspects {
+        let mut to_inspect = None;
+        if operations.is_empty() && self.inspects_at <= step.now {
+            let addresses = self.machine.settings();
+            self.traffic
+                .set_addresses(addresses.iter().map(FloatingAddress::ip).collect());
+            self.needs_cleanup = !addresses.is_empty();
             self.inspects_at = step.now + INSPECTION_INTERVAL;
+            to_inspect = Some(addresses);
         }
 
         self.polls_at = None;
         let handle = self.handle.clone();
         step.write(move || {
             let mut kernel = handle.lock_kernel();
-            let interfaces = if inspects { kernel.inspect() } else { Vec::new() };
+            let interfaces = match to_inspect {
+                Some(addresses) => kernel.inspect(addresses),
+                None => Vec::new(),
+            };
             Event::Observed([interfaces, kernel.apply(&operations)].concat())
         });
     }
@@ -215,6 +272,8 @@ impl AddressPart {
         let peers: BTreeSet<&PeerId> = living_peers(&state.peers).chain(self.machine.sharing_peers()).collect();
         self.sent.retain(|peer, _| peers.contains(peer));
         if report.claims.is_empty() {
+            // All peers have to hear at once of an address that comes back.
+            self.sent.clear();
             return;
         }
 

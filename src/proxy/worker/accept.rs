@@ -226,7 +226,7 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
         }
     }
 
-    let has_floating_addresses = worker.shared.moved_addresses.is_some();
+    let has_floating_addresses = worker.shared.has_floating_addresses.load(Relaxed);
     let needs_local = listener.address.ip().is_unspecified() || has_floating_addresses;
     let local = if needs_local { stream.local_addr().ok() } else { None };
     let info = ConnectionInfo::new(client, local.unwrap_or(listener.address));

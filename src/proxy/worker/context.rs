@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use evenkeel_core::geo::GeoCell;
 use evenkeel_core::login::Logins;
@@ -55,8 +56,10 @@ pub struct WorkerContext {
     pub silences: watch::Sender<()>,
     /// The phase of the peer: starting, serving, or a step of its shutdown.
     pub phase: watch::Receiver<TrafficPhase>,
-    /// The floating addresses that another peer has just taken; `None`: this peer has no floating addresses.
-    pub moved_addresses: Option<watch::Receiver<Vec<IpAddr>>>,
+    /// True while this peer has floating addresses. Only then do workers record the local address of each connection.
+    pub has_floating_addresses: Arc<AtomicBool>,
+    /// The floating addresses that this peer has just released.
+    pub moved_addresses: watch::Receiver<Vec<IpAddr>>,
     /// The counters of rate and concurrency limits.
     pub limiter: Arc<Limiter>,
     /// The limit of client connections of the process.

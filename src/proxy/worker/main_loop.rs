@@ -193,9 +193,7 @@ fn apply_due_role_closures(worker: &Worker, view: &View, now: Instant) -> Option
 
 /// Ends the connections to each address that moves, for as long as the worker runs.
 pub(super) async fn end_moved_connections(worker: Rc<Worker>) {
-    let Some(mut moves) = worker.shared.moved_addresses.clone() else {
-        return;
-    };
+    let mut moves = worker.shared.moved_addresses.clone();
     while moves.changed().await.is_ok() {
         let moved = moves.borrow_and_update();
         let mut tasks = worker.connection_tasks.0.borrow_mut();

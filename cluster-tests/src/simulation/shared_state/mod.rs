@@ -158,7 +158,7 @@ pub(super) fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation>
         Box::<sessions::Sessions>::default(),
         Box::<certificates::Certificates>::default(),
         Box::<imports::Imports>::default(),
-        Box::new(address::FloatingAddress),
+        Box::<address::FloatingAddress>::default(),
         Box::new(summaries::Summaries),
         Box::<catalog::Leaders>::default(),
         Box::<catalog::Writes>::default(),

@@ -17,7 +17,7 @@ use super::{IPV4, IPV4_SETTINGS, IPV6, IPV6_SETTINGS, Site, listener_at};
 /// Runs `change` while clients send requests: on kept connections, on new ones, and some that take 0.8 s. Asserts that
 /// none fails, and returns the time of the slowest of the short ones.
 #[track_caller]
-fn assert_no_request_fails(site: &mut Site, address: IpAddr, change: impl FnOnce(&mut Site)) -> Duration {
+pub(super) fn assert_no_request_fails(site: &mut Site, address: IpAddr, change: impl FnOnce(&mut Site)) -> Duration {
     site.set_node_behavior(0, "/slow", Behavior::delayed(800));
     let plan = |rate: u32, head: &str| Plan {
         request: format!("{head}\r\nHost: test\r\n\r\n"),

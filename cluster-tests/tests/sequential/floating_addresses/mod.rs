@@ -4,6 +4,7 @@ mod failures;
 mod handovers;
 mod listeners;
 mod obstacles;
+mod shared;
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};

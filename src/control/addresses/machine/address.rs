@@ -8,6 +8,7 @@
 //! ```
 //!
 //! A handover ends like any conflict: the next holder takes the address with a higher term, and this one releases it.
+//! An address that the settings no longer have *retires*: its holder hands it over as in a shutdown.
 
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -48,6 +49,12 @@ const PAUSE_FOR: Duration = Duration::from_secs(1);
 const OFFER_FOR: Duration = Duration::from_secs(1);
 /// Time for which a released address stays on the interface, so that the resets of its connections can leave.
 const RESET_FOR: Duration = Duration::from_millis(90);
+/// Time in which nobody takes a free address after one more peer has got it, so that all choose among the same peers.
+const LISTEN_FOR: Duration = Duration::from_secs(1);
+/// Time for which a retiring address waits for a successor. The same change may give it to another peer a bit later.
+const SUCCESSOR_WAIT: Duration = Duration::from_secs(1);
+/// Time after which a retiring address is released although no handover has succeeded.
+const RETIRE_MAX: Duration = Duration::from_secs(10);
 
 /// Everything beside its own state on which the decision about an address depends.
 pub(super) struct Surroundings<'a> {
@@ -80,12 +87,16 @@ pub(super) struct AddressMachine {
     is_routing: bool,
     /// The time at which this peer has released the address, until it is removed from the interface.
     released: Option<Instant>,
+    /// The time at which this peer or another one last got the address in its settings.
+    added: Option<Instant>,
+    /// The time since which the settings no longer have the address.
+    retiring_since: Option<Instant>,
     stage: Stage,
 }
 
 #[derive(Debug)]
 enum Stage {
-    /// This peer has just started, and has not heard of a holder yet.
+    /// A peer has just started or got the address, and this one has not heard of a holder yet.
     Listening,
     /// Another peer holds the address.
     Standby,
@@ -115,9 +126,13 @@ struct Held {
     reroute_failure: Option<(HoldError, Instant)>,
     /// The time since which other peers know a later term.
     behind_since: Option<Instant>,
-    /// The handover in progress, and the time at which its second step begins.
+    /// The handover in progress, and the time at which its second step is due.
     handover: Option<(Handover, Instant)>,
+    /// The time at which the second step really began.
+    paused_since: Option<Instant>,
     has_successor: bool,
+    /// True if the address does not move only to even out the numbers of addresses.
+    is_pinned: bool,
 }
 
 impl Held {
@@ -134,7 +149,9 @@ impl Held {
             reroute_failure: None,
             behind_since: None,
             handover: None,
+            paused_since: None,
             has_successor: false,
+            is_pinned: false,
         }
     }
 
@@ -157,10 +174,16 @@ impl Held {
             is_offered: false,
         };
         self.handover = Some((handover, now + CLOSE_FOR));
+        self.paused_since = None;
     }
 
     /// Begins a handover once there has been a better holder for [`BETTER_FOR`]. A shutdown does not wait.
     fn begin_handover_if_due(&mut self, to: &PeerId, cause: MoveCause, now: Instant) {
+        if cause == MoveCause::Spread && self.is_pinned {
+            self.better_since = None;
+            return;
+        }
+
         if cause != MoveCause::Shutdown {
             let better_since = *self.better_since.get_or_insert(now);
             if now < better_since + BETTER_FOR {
@@ -178,8 +201,12 @@ impl Held {
         };
         let now = around.now.at;
 
-        // New connections pause first, so that active requests finish before the address is offered.
-        let offers_at = *pauses_at + PAUSE_FOR;
+        // New connections pause first, so that active requests finish before the address is offered. A late poll
+        // begins the pause late, and must not shorten it.
+        if now >= *pauses_at && self.paused_since.is_none() {
+            self.paused_since = Some(now);
+        }
+        let offers_at = self.paused_since.unwrap_or(*pauses_at) + PAUSE_FOR;
         handover.is_offered = now >= offers_at;
 
         let next_holder = around.peers.successors(address).find(|(peer, _)| **peer == handover.to);
@@ -205,12 +232,53 @@ impl AddressMachine {
             term: 0,
             is_routing: false,
             released: None,
+            added: None,
+            retiring_since: None,
             stage: Stage::Listening,
         }
     }
 
     pub(super) fn ip(&self) -> IpAddr {
         self.settings.ip()
+    }
+
+    pub(super) fn settings(&self) -> &FloatingAddress {
+        &self.settings
+    }
+
+    /// Takes the current settings of the address. A retiring address stays after all.
+    pub(super) fn set_settings(&mut self, settings: &FloatingAddress) {
+        if let Stage::Held(held) = &mut self.stage {
+            held.is_contested |= settings.command != self.settings.command;
+        }
+        self.settings = settings.clone();
+        self.retiring_since = None;
+    }
+
+    /// Records that this peer or another one has just got the address. If peers ended their waits at different times,
+    /// one could give up on the chosen peer just when that one takes the address.
+    pub(super) fn on_added(&mut self, now: Instant) {
+        self.added = Some(now);
+        if matches!(self.stage, Stage::Free { .. }) {
+            self.stage = Stage::Listening;
+        }
+    }
+
+    /// Keeps a held address here although this peer may now hold more addresses than another one.
+    pub(super) fn pin(&mut self) {
+        if let Stage::Held(held) = &mut self.stage {
+            held.is_pinned = true;
+        }
+    }
+
+    /// Begins to give up the address, because the settings no longer have it.
+    pub(super) fn retire(&mut self, now: Instant) {
+        self.retiring_since.get_or_insert(now);
+    }
+
+    /// Returns true if nothing is left to do for a retiring address.
+    pub(super) fn has_retired(&self) -> bool {
+        self.retiring_since.is_some() && self.held().is_none() && !self.is_released() && !self.is_routing
     }
 
     pub(super) fn has_command(&self) -> bool {
@@ -264,7 +332,13 @@ impl AddressMachine {
     }
 
     pub(super) fn claim(&self) -> Claim {
-        let can_hold = self.interface.is_some() && self.own_obstacle().is_none();
+        let is_retiring = self.retiring_since.is_some();
+        let can_hold = self.interface.is_some() && self.own_obstacle().is_none() && !is_retiring;
+        let obstacle = if is_retiring {
+            Some("it is no longer in the settings of the peer".to_owned())
+        } else {
+            self.obstacle().map(|obstacle| obstacle.to_string())
+        };
 
         Claim {
             address: self.ip(),
@@ -279,7 +353,7 @@ impl AddressMachine {
                 is_doubtful: held.cause == MoveCause::Failure && !held.is_confirmed,
                 handover: held.handover.as_ref().map(|(handover, _)| handover.clone()),
             }),
-            obstacle: self.obstacle().map(|obstacle| obstacle.to_string()),
+            obstacle,
         }
     }
 
@@ -422,7 +496,7 @@ impl AddressMachine {
         self.keep(around, effects);
     }
 
-    /// Returns true if the address is lost, or if another holder has a higher priority.
+    /// Returns true if the address is lost or has to retire now, or if another holder has a higher priority.
     fn must_release(&self, around: &Surroundings<'_>) -> bool {
         let has_expired = self
             .held()
@@ -436,9 +510,18 @@ impl AddressMachine {
         let mut rivals = rivals
             .map(|(peer, claim)| claim.priority(peer))
             .chain(self.announced.map(|(priority, _)| priority));
+        let is_over = has_expired || self.must_retire_without_handover(around);
 
         // The winner routes the address again when the loser has released it, so no command may end after that.
-        self.own_obstacle().is_some() || !self.is_routing && (has_expired || rivals.any(|rival| rival > own))
+        self.own_obstacle().is_some() || !self.is_routing && (is_over || rivals.any(|rival| rival > own))
+    }
+
+    fn must_retire_without_handover(&self, around: &Surroundings<'_>) -> bool {
+        let Some(since) = self.retiring_since else { return false };
+
+        let has_successor = around.peers.successors(self.ip()).next().is_some();
+        let wait = if has_successor { RETIRE_MAX } else { SUCCESSOR_WAIT };
+        around.now.at >= since + wait
     }
 
     /// Waits until the holder offers the address, an unreachable holder is less fit than this peer, or probes show that
@@ -493,8 +576,9 @@ impl AddressMachine {
             return;
         }
 
-        // Just after its start, this peer may not have heard of the holder yet.
-        if around.is_starting && matches!(self.stage, Stage::Listening) {
+        // Just after its start or a change of settings, this peer may not have heard of the holder yet.
+        let is_just_added = self.added.is_some_and(|at| around.now.at < at + LISTEN_FOR);
+        if (around.is_starting || is_just_added) && matches!(self.stage, Stage::Listening) {
             return;
         }
 

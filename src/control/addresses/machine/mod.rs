@@ -99,6 +99,38 @@ impl PeerMachine {
         }
     }
 
+    /// Follows changed settings. An address that they no longer have stays until it is handed over or released.
+    pub(super) fn set_addresses(&mut self, addresses: &[FloatingAddress], now: Instant) {
+        for machine in &mut self.addresses {
+            // A change of one address must not end the connections of another.
+            machine.pin();
+            match addresses.iter().find(|settings| settings.ip() == machine.ip()) {
+                Some(settings) => machine.set_settings(settings),
+                None => machine.retire(now),
+            }
+        }
+
+        for settings in addresses {
+            if !has_address(&self.addresses, settings.ip()) {
+                let mut machine = AddressMachine::new(settings.clone());
+                machine.on_added(now);
+                self.addresses.push(machine);
+            }
+        }
+    }
+
+    /// Returns the settings of all addresses, including retiring ones.
+    pub(super) fn settings(&self) -> Vec<FloatingAddress> {
+        self.addresses
+            .iter()
+            .map(|machine| machine.settings().clone())
+            .collect()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.addresses.is_empty()
+    }
+
     /// Returns the report of this peer.
     pub(super) fn report(&self) -> AddressReport {
         let claims = self.addresses.iter().map(AddressMachine::claim).collect();
@@ -117,8 +149,19 @@ impl PeerMachine {
     pub(super) fn on_report(&mut self, peer: PeerId, mut report: AddressReport, now: Instant) -> bool {
         report
             .claims
-            .retain(|claim| self.addresses.iter().any(|own| own.ip() == claim.address));
-        let is_new = self.peers.remove(&peer).is_none_or(|(before, _)| before != report);
+            .retain(|claim| has_address(&self.addresses, claim.address));
+        let before = self.peers.remove(&peer).map(|(before, _)| before);
+
+        for machine in &mut self.addresses {
+            let was_shared = before
+                .as_ref()
+                .is_some_and(|before| before.claim(machine.ip()).is_some());
+            if !was_shared && report.claim(machine.ip()).is_some() {
+                machine.on_added(now);
+            }
+        }
+
+        let is_new = before.is_none_or(|before| before != report);
         if !report.claims.is_empty() && self.peers.len() < PEERS_MAX {
             self.peers.insert(peer, (report, now));
         }
@@ -127,13 +170,15 @@ impl PeerMachine {
 
     /// Takes in a fact about an address from the kernel.
     pub(super) fn on_observation(&mut self, address: IpAddr, observation: KernelObservation, now: Now) {
-        // The kernel of a peer that was killed or is frozen goes on answering until the address expires.
+        // The kernel of a peer that was killed or is frozen goes on answering until the address expires. Only a claim
+        // to this very address counts: any other peer that answers has it in its own network settings.
         if let KernelObservation::Frame(sighting) = &observation
             && sighting.priority.is_none()
             && self
                 .peers
                 .values()
-                .any(|(report, _)| report.claims.iter().any(|claim| claim.hardware == Some(sighting.from)))
+                .filter_map(|(report, _)| report.claim(address))
+                .any(|claim| claim.hardware == Some(sighting.from))
         {
             return;
         }
@@ -174,7 +219,7 @@ impl PeerMachine {
     /// Does the work that is due. The function `service` describes this peer at an address.
     pub(super) fn advance(&mut self, phase: PeerPhase, service: impl Fn(IpAddr) -> Service, now: Now) -> Effects {
         self.phase = phase;
-        self.peers.retain(|_, (_, heard_at)| now.at < *heard_at + FORGET_AFTER);
+        self.forget_unused(now.at);
         for machine in &mut self.addresses {
             machine.set_service(service(machine.ip()));
         }
@@ -196,6 +241,17 @@ impl PeerMachine {
             self.addresses[index].advance(&surroundings, &mut effects);
         }
         effects
+    }
+
+    /// Forgets the addresses that have retired, and the peers that are gone or share no other address.
+    fn forget_unused(&mut self, now: Instant) {
+        self.addresses.retain(|machine| !machine.has_retired());
+        self.peers.retain(|_, (report, heard_at)| {
+            report
+                .claims
+                .retain(|claim| has_address(&self.addresses, claim.address));
+            !report.claims.is_empty() && now < *heard_at + FORGET_AFTER
+        });
     }
 
     /// Returns true if other peers share `address`, and the reports of all of them are recent.
@@ -242,6 +298,10 @@ impl PeerMachine {
             .flat_map(|machine| machine.problems(now))
             .collect()
     }
+}
+
+fn has_address(machines: &[AddressMachine], address: IpAddr) -> bool {
+    machines.iter().any(|machine| machine.ip() == address)
 }
 
 fn living_peers<'a>(

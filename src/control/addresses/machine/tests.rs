@@ -1,6 +1,6 @@
 //! Simulates peers in one network, in steps of 50 ms.
 
-use Change::{CutLink, FailCommand, Freeze, Heal, Kill, Move, Pools, Start, Stranger, Thaw, Unplug, Wait};
+use Change::{Configure, CutLink, FailCommand, Freeze, Heal, Kill, Move, Pools, Start, Stranger, Thaw, Unplug, Wait};
 use evenkeel_core::sys;
 
 use super::*;
@@ -17,6 +17,8 @@ const STRANGER: HardwareAddress = HardwareAddress([9; 6]);
 #[derive(Clone, Copy, Debug)]
 enum Change {
     Start(usize),
+    /// The settings of a running peer now have this many of the addresses.
+    Configure(usize, usize),
     Kill(usize),
     Freeze(usize),
     Thaw(usize),
@@ -91,6 +93,7 @@ impl Network {
         for change in changes {
             match *change {
                 Start(peer) => self.start(peer),
+                Configure(peer, count) => self.configure(peer, count),
                 Kill(peer) => self.peers[peer].machine = None,
                 Freeze(peer) => self.peers[peer].is_frozen = true,
                 Thaw(peer) => self.peers[peer].is_frozen = false,
@@ -127,6 +130,36 @@ impl Network {
             machine.on_observation(of.ip(), interface, self.now);
         }
         (peer.machine, peer.pools, peer.frames) = (Some(machine), Some(1), Vec::new());
+    }
+
+    fn configure(&mut self, index: usize, count: usize) {
+        let mut addresses = self.addresses[..count].to_vec();
+        for address in &mut addresses {
+            address.prefer = self.preferred == Some(index);
+        }
+
+        let peer = &mut self.peers[index];
+        let machine = peer.machine.as_mut().unwrap();
+        machine.set_addresses(&addresses, self.now.at);
+        for address in addresses.iter().map(FloatingAddress::ip) {
+            let interface = KernelObservation::Interface {
+                hardware: Some(hardware(index)),
+                has_address: peer.interface.contains_key(&address),
+            };
+            machine.on_observation(address, interface, self.now);
+        }
+    }
+
+    fn machine(&mut self, index: usize) -> &mut PeerMachine {
+        self.peers[index].machine.as_mut().unwrap()
+    }
+
+    /// Returns the peers that have the first address on their interface.
+    fn interfaces(&self) -> Vec<usize> {
+        let address = self.addresses[0].ip();
+        (0..3)
+            .filter(|peer| self.peers[*peer].interface.contains_key(&address))
+            .collect()
     }
 
     fn begin_move(&mut self, to: Option<usize>) -> Result<PeerId, MoveError> {
@@ -434,4 +467,107 @@ fn the_address_of_a_stranger_is_taken_only_when_it_has_gone() {
             .iter()
             .all(|peer| peer.machine.as_ref().unwrap().problems(network.now.at).is_empty())
     );
+}
+
+const REMOVE_ALL: [Change; 4] = [Configure(0, 0), Configure(1, 0), Configure(2, 0), Wait(1_300)];
+
+#[test]
+fn an_added_address_never_has_two_holders() {
+    for command in [None, Some("route")] {
+        for delay in 0..50 {
+            let mut network = Network::new(1, command, None);
+            network.apply(&START_ALL).apply(&REMOVE_ALL);
+            assert!(network.interfaces().is_empty() && network.machine(0).is_empty());
+
+            // The peer that all would choose gets the address last.
+            network.apply(&[Configure(1, 1), Configure(2, 1)]);
+            for step in 0..150 {
+                if step == delay {
+                    network.configure(0, 1);
+                }
+                network.step();
+                assert!(network.interfaces().len() <= 1, "{command:?}, {delay} steps later");
+            }
+            assert_eq!(network.holders().len(), 1);
+        }
+    }
+}
+
+#[test]
+fn a_holder_that_loses_the_setting_hands_the_address_over() {
+    let to_new_peer = [
+        Configure(1, 0),
+        Configure(2, 0),
+        Wait(500),
+        Configure(0, 0),
+        Wait(500),
+        Configure(1, 1),
+    ];
+    for command in [None, Some("route")] {
+        for changes in [&[Configure(0, 0)][..], &to_new_peer] {
+            let mut network = Network::new(1, command, None);
+            network.apply(&START_ALL).apply(changes);
+
+            for _ in 0..120 {
+                network.step();
+                let target = network.routes[&network.addresses[0].ip()];
+                assert!(network.interfaces().contains(&target), "{command:?} {changes:?}");
+            }
+            assert_eq!(network.holders(), [(1, MoveCause::Shutdown)]);
+            assert_eq!(network.interfaces(), [1]);
+            assert!(network.machine(0).is_empty());
+        }
+    }
+}
+
+#[test]
+fn an_added_address_moves_no_other() {
+    let mut network = Network::new(2, None, None);
+    network.apply(&START_ALL).apply(&REMOVE_ALL);
+    network.apply(&[
+        Configure(0, 1),
+        Configure(1, 1),
+        Wait(3_000),
+        Configure(0, 2),
+        Wait(9_000),
+    ]);
+    assert_eq!(network.holders(), [(0, MoveCause::Start); 2]);
+}
+
+#[test]
+fn changed_settings_of_an_address_take_effect() {
+    let mut network = Network::new(1, None, None);
+    network.apply(&START_ALL);
+
+    network.preferred = Some(2);
+    network.apply(&[Configure(2, 1), Wait(4_500)]);
+    assert_eq!(network.holders(), [(2, MoveCause::Prefer)]);
+
+    network.addresses[0].command = Some("route".parse().unwrap());
+    network.apply(&[Configure(2, 1), Wait(50)]);
+    assert_eq!(network.peers[2].commands.len(), 1);
+}
+
+#[test]
+fn the_permanent_address_of_a_peer_that_shares_another_one_is_not_taken() {
+    let mut network = Network::new(2, None, None);
+    network.apply(&START_ALL).apply(&REMOVE_ALL);
+    let permanent = network.addresses[1].ip();
+    let now = network.now;
+    network.peers[0].interface.insert(permanent, now.at + FORGET_AFTER);
+
+    network.apply(&[Configure(0, 1), Configure(1, 2), Wait(9_000)]);
+    assert!(!network.peers[1].interface.contains_key(&permanent));
+    let problem = HoldError::Stranger(hardware(0)).to_problem(permanent);
+    assert!(network.machine(1).problems(now.at).contains(&problem));
+}
+
+#[test]
+fn a_late_poll_does_not_shorten_the_pause_of_a_handover() {
+    let mut network = Network::new(1, None, None);
+    network.apply(&START_ALL);
+    network.apply(&[Move(1), Wait(950), Freeze(0), Wait(400), Thaw(0)]);
+
+    assert_eq!(network.apply(&[Wait(1_000)]).holders(), [(0, MoveCause::Start)]);
+    assert_eq!(network.apply(&[Wait(200)]).holders(), [(1, MoveCause::Operator)]);
 }
