@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use evenkeel_core::model::FolderName;
-use evenkeel_core::sys::{self, Obstacle};
+use evenkeel_core::sys;
 use evenkeel_proxy::{ListenerSettings, Protocol, StaticFolder};
 use tokio::time::{sleep, timeout};
 
@@ -55,8 +55,8 @@ pub(super) async fn keep_checked(handles: &Handles, published: &ArcSwap<ClosedFo
 /// Returns why a folder cannot be opened. If its disk hangs, publishes that and goes on waiting, so that at most one
 /// thread is stuck.
 async fn check(folder: &StaticFolder, published: &ArcSwap<ClosedFolders>) -> Option<String> {
-    let root = folder.root.clone();
-    let mut checking = sys::spawn_blocking(move || Some(Obstacle::check_files_in(&root)?.reason().to_owned()));
+    let to_check = folder.clone();
+    let mut checking = sys::spawn_blocking(move || to_check.find_obstacle());
     if let Ok(result) = timeout(CHECK_TIMEOUT, &mut checking).await {
         return result.ok()?;
     }

@@ -27,6 +27,7 @@ mod priority;
 mod process_messages;
 mod rng;
 mod service_manager;
+mod setting_path;
 mod shared_sockets;
 #[doc(hidden)]
 pub mod simulation;
@@ -62,6 +63,7 @@ pub use process_messages::{
 };
 pub use rng::Rng;
 pub use service_manager::ServiceManager;
+pub use setting_path::{PathPurpose, SettingPath};
 pub use shared_sockets::SharedSockets;
 pub use source_address::{outgoing_address, source_address};
 pub use suspend::suspended_time;

@@ -1,22 +1,32 @@
 //! Files that settings name.
 
-use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use zeroize::Zeroizing;
 
+use super::setting_path::{PathPurpose, SettingPath};
 use super::text_file::decode_by_byte_order_mark;
 use crate::model::bounds::CERTIFICATE_FILE_BYTES_MAX;
-use crate::settings::{DocumentFault, SectionReader, ValueError, quote};
+use crate::settings::{DocumentFault, SectionReader, ValueError, ValueOrigin, quote};
 use crate::sys::closed_folder;
 
 /// Reads a file of at most `bytes_max` bytes into `bytes`. `missing_hint` is the hint if there is no such file.
 pub fn read_bounded(path: &Path, bytes_max: usize, bytes: &mut Vec<u8>, missing_hint: &str) -> Result<(), ValueError> {
-    let length = File::open(path)
+    read_path(
+        &SettingPath::unconfined(path.to_owned()),
+        bytes_max,
+        bytes,
+        missing_hint,
+    )
+}
+
+fn read_path(path: &SettingPath, bytes_max: usize, bytes: &mut Vec<u8>, missing_hint: &str) -> Result<(), ValueError> {
+    let length = path
+        .open_to_read()
         .and_then(|file| file.take(bytes_max as u64 + 1).read_to_end(bytes))
-        .map_err(|error| explain_read_error(&error, path, missing_hint))?;
+        .map_err(|error| explain_read_error(&error, path.as_written(), missing_hint))?;
     if length > bytes_max {
         let why = format!("it is larger than {bytes_max} bytes");
         return Err(ValueError::new(why).with_hint("check that it is the right file"));
@@ -30,7 +40,7 @@ fn explain_read_error(error: &io::Error, path: &Path, missing_hint: &str) -> Val
     match error.kind() {
         ErrorKind::NotFound => ValueError::new("there is no such file").with_hint(missing_hint),
         ErrorKind::IsADirectory => ValueError::new("it is a directory").with_hint("write the path of a file"),
-        ErrorKind::PermissionDenied => {
+        ErrorKind::PermissionDenied if !SettingPath::is_escape(error) => {
             let hint = match inaccessible_folder {
                 Some(folder) => closed_folder_hint(&folder),
                 None => "give it the group of the user that runs evenkeel, with mode 0640".to_owned(),
@@ -67,11 +77,19 @@ impl<'f> NamedFile<'f> {
         Self { missing_hint, ..self }
     }
 
-    /// Reads the file, which may have up to `bytes_max` bytes.
+    /// Reads the file, which may have up to `bytes_max` bytes. The catalog can name only regular files in the permitted
+    /// folders.
     pub fn read(self, s: &mut SectionReader<'_>, bytes_max: usize) -> Option<Vec<u8>> {
+        // The reader completes a relative path with the folder of the settings file, which the catalog must not use.
+        let path = match s.get(self.key) {
+            Some(value) if value.origin == ValueOrigin::Catalog => value.content.as_text().map_or(self.path, Path::new),
+            _ => self.path,
+        };
+        let path = SettingPath::from_key(s, self.key, path, PathPurpose::Files)?;
         s.reader.files.insert(self.path.to_owned());
+
         let mut bytes = Vec::new();
-        match read_bounded(self.path, bytes_max, &mut bytes, self.missing_hint) {
+        match read_path(&path, bytes_max, &mut bytes, self.missing_hint) {
             Ok(()) => Some(bytes),
             Err(error) => self.reject(s, error),
         }

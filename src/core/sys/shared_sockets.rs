@@ -108,10 +108,17 @@ impl SharedSockets {
         }
     }
 
+    /// Returns the addresses of the TCP sockets that are left, one for each socket.
+    pub fn tcp_addresses(&self) -> Vec<SocketAddr> {
+        self.sockets
+            .iter()
+            .filter_map(|socket| socket.address(Type::STREAM))
+            .collect()
+    }
+
     /// Returns the TCP ports of the sockets that are left. This process can bind them at other addresses.
     pub fn tcp_ports(&self) -> Vec<u16> {
-        let addresses = self.sockets.iter().filter_map(|socket| socket.address(Type::STREAM));
-        addresses.map(|address| address.port()).collect()
+        self.tcp_addresses().iter().map(SocketAddr::port).collect()
     }
 
     /// Returns true if another peer accepts connections from these sockets, until the next one does.

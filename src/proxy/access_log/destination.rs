@@ -5,13 +5,15 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use evenkeel_core::sys::SettingPath;
+
 /// The destination of access log lines. Listeners with the same destination share one writer.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum LogDestination {
     /// Log lines go to standard output.
     Stdout,
     /// Log lines are appended to a file. SIGHUP reopens it.
-    File(PathBuf),
+    File(SettingPath),
     /// Log lines go to the syslog socket of this machine.
     SyslogUnix(PathBuf, SyslogFacility),
     /// Log lines go to a syslog server (RFC 5426).
@@ -19,7 +21,7 @@ pub enum LogDestination {
 }
 
 /// The default syslog socket.
-const LOCAL_SYSLOG: &str = "/dev/log";
+pub(super) const LOCAL_SYSLOG: &str = "/dev/log";
 
 /// The reason why a text is not a valid destination of access log lines.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
@@ -53,7 +55,7 @@ impl FromStr for LogDestination {
             "syslog" => Ok(Self::SyslogUnix(LOCAL_SYSLOG.into(), facility)),
             _ => {
                 if let Some(path) = text.strip_prefix("file:") {
-                    absolute(path).map(Self::File)
+                    Ok(Self::File(SettingPath::unconfined(absolute(path)?)))
                 } else if let Some(path) = text.strip_prefix("syslog:unix:") {
                     Ok(Self::SyslogUnix(absolute(path)?, facility))
                 } else if let Some(address) = text.strip_prefix("syslog:udp://") {
@@ -71,7 +73,7 @@ impl fmt::Display for LogDestination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Stdout => f.write_str("stdout"),
-            Self::File(path) => write!(f, "file:{}", path.display()),
+            Self::File(path) => write!(f, "file:{}", path.as_written().display()),
             Self::SyslogUnix(path, _) => write!(f, "syslog:unix:{}", path.display()),
             Self::SyslogUdp(address, _) => write!(f, "syslog:udp://{address}"),
         }

@@ -15,11 +15,15 @@ mod record;
 mod sampling_rate;
 mod writer;
 
+use std::path::Path;
 use std::sync::Arc;
 
-use evenkeel_core::settings::{Bool, Choice, SectionReader, SettingType, Text, inline, parse_text, section};
-use evenkeel_core::sys::{Obstacle, Rng};
+use evenkeel_core::settings::{
+    Bool, Choice, SectionReader, SettingType, Text, ValueOrigin, inline, parse_text, section,
+};
+use evenkeel_core::sys::{Obstacle, PathPurpose, Rng, SettingPath};
 
+use self::destination::LOCAL_SYSLOG;
 use super::listen::{BindError, OpenListener};
 use super::settings::ListenerSettings;
 
@@ -76,7 +80,23 @@ fn read_destination(s: &mut SectionReader<'_>) -> Option<LogDestination> {
             "only syslog uses a facility",
             "remove it, or set to = \"syslog\"",
         ),
-        OutputKeys { to, facility } => Some(to.with_facility(facility.unwrap_or_default())),
+        OutputKeys { to, facility } => confine(s, to.with_facility(facility.unwrap_or_default())),
+    }
+}
+
+/// Keeps a destination from the catalog away from the other files and Unix sockets of the machine.
+fn confine(s: &mut SectionReader<'_>, to: LogDestination) -> Option<LogDestination> {
+    let is_shared = s.key_origin("to") == ValueOrigin::Catalog;
+    match &to {
+        LogDestination::File(file) => {
+            SettingPath::from_key(s, "to", file.as_written(), PathPurpose::Logs).map(LogDestination::File)
+        }
+        LogDestination::SyslogUnix(socket, _) if is_shared && socket.as_path() != Path::new(LOCAL_SYSLOG) => s.reject(
+            "to",
+            "shared settings can name no other socket than /dev/log",
+            "write \"syslog\" or a file in catalog.log_folders, or set this key in the settings file of the machine",
+        ),
+        LogDestination::Stdout | LogDestination::SyslogUnix(..) | LogDestination::SyslogUdp(..) => Some(to),
     }
 }
 
@@ -85,7 +105,7 @@ impl AccessLogSettings {
     fn check(&self, s: &mut SectionReader<'_>) {
         match &self.to {
             LogDestination::File(file) => {
-                if let Some(obstacle) = Obstacle::check_file(file) {
+                if let Some(obstacle) = Obstacle::check_file(file.as_written()) {
                     obstacle.warn(s, "to", "the peer does not start");
                 }
             }

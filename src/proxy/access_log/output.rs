@@ -1,15 +1,13 @@
 //! Writes access log lines to a file, standard output or syslog. The calls block, so only the thread of the log makes
 //! them.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
 use std::os::unix::net::UnixDatagram;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use evenkeel_core::sys;
+use evenkeel_core::sys::{self, SettingPath};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
@@ -30,7 +28,7 @@ pub(super) enum LogSink {
         is_torn: bool,
     },
     File {
-        path: PathBuf,
+        path: SettingPath,
         file: File,
         is_torn: bool,
     },
@@ -64,7 +62,7 @@ impl LogSink {
             LogDestination::Stdout => Self::Stdout { is_torn: false },
             LogDestination::File(path) => Self::File {
                 path: path.clone(),
-                file: open_file(path)?,
+                file: path.open_to_append(FILE_MODE)?,
                 is_torn: false,
             },
             LogDestination::SyslogUnix(_, facility) => Self::open_syslog(to, *facility, Some(TimeZone::system())),
@@ -93,7 +91,7 @@ impl LogSink {
     /// Reopens the log file at its path. If that fails, the old file stays in use.
     pub(super) fn reopen(&mut self) -> io::Result<()> {
         if let Self::File { path, file, is_torn } = self {
-            *file = open_file(path)?;
+            *file = path.open_to_append(FILE_MODE)?;
             *is_torn = false;
         }
         Ok(())
@@ -121,17 +119,6 @@ impl LogSink {
             }
         }
     }
-}
-
-fn open_file(path: &Path) -> io::Result<File> {
-    // Opening a named pipe waits until another process reads it, unless this one can read it too.
-    let is_pipe = fs::metadata(path).is_ok_and(|found| found.file_type().is_fifo());
-    OpenOptions::new()
-        .read(is_pipe)
-        .append(true)
-        .create(true)
-        .mode(FILE_MODE)
-        .open(path)
 }
 
 /// Writes log lines to `out`. On failure returns the number of lost lines and the error.

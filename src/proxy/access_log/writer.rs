@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use evenkeel_core::model::bounds::{LOG_BYTES_WAITING_MAX, LOG_LINES_WAITING_MAX};
-use evenkeel_core::sys;
+use evenkeel_core::sys::{self, SettingPath};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
@@ -34,6 +34,8 @@ pub struct LogOpenError {
 
 fn open_hint(error: &io::Error) -> &'static str {
     match error.kind() {
+        _ if SettingPath::is_escape(error) => "; correct the link, or name another file",
+        io::ErrorKind::InvalidInput => "; name another file",
         io::ErrorKind::NotFound => "; create its folder first",
         io::ErrorKind::PermissionDenied => "; give the user that runs evenkeel write access",
         _ => "",
@@ -97,8 +99,17 @@ impl LogWriter {
         }))
     }
 
+    /// Tests whether a destination could be opened. Creates no file.
+    pub(crate) fn probe(to: &LogDestination) -> Result<(), LogOpenError> {
+        let LogDestination::File(path) = to else {
+            return Ok(());
+        };
+        path.probe_append()
+            .map_err(|error| LogOpenError { to: to.clone(), error })
+    }
+
     /// Queues a log line without its line break. Drops it if the queue is full.
-    pub(super) fn queue_line(&self, line: Vec<u8>) {
+    pub(crate) fn queue_line(&self, line: Vec<u8>) {
         let State {
             counts, bytes_waiting, ..
         } = &*self.state;

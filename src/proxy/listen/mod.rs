@@ -13,14 +13,14 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
-use evenkeel_core::model::{ListenerName, PoolName};
+use evenkeel_core::model::{FolderName, ListenerName, PoolName};
 use evenkeel_core::sys::{self, SharedSockets};
 use evenkeel_core::view::View;
 use socket2::{SockRef, Type};
 
-use super::access_log::{self, AccessLog, LogOpenError};
+use super::access_log::{self, AccessLog, LogOpenError, LogWriter};
 use super::listener_counters::{FailureCounts, ListenerCounts};
-use super::settings::ListenerSettings;
+use super::settings::{ListenerSettings, Protocol, StaticFolder};
 
 /// Maximum number of established connections that wait in the kernel to be accepted.
 const BACKLOG: i32 = 4_096;
@@ -180,6 +180,17 @@ impl OpenListener {
             .iter()
             .find(|previous| view.pool(previous).is_some())
             .unwrap_or(pool)
+    }
+
+    /// Returns a folder by the newest settings, also for connections that were accepted earlier.
+    pub(crate) fn current_folder(&self, name: &FolderName) -> Option<&StaticFolder> {
+        // If the listener has changed its protocol, an earlier connection may still send its last request.
+        for open in [self.with_latest_settings(), self] {
+            if let Protocol::Http(http) = &open.listener.protocol {
+                return http.folders.iter().find(|folder| folder.name == *name);
+            }
+        }
+        None
     }
 
     fn lock_sockets(&self) -> MutexGuard<'_, ListenerSockets> {
@@ -407,11 +418,41 @@ fn may_keep_connections(old: &ListenerSettings, new: &ListenerSettings) -> bool 
         (Some(old_tls), Some(new_tls)) => old_tls.server.accepts_same_clients(&new_tls.server),
         (None, Some(_)) | (Some(_), None) => false,
     };
-    let without_tls = |settings: &ListenerSettings| ListenerSettings {
-        tls: None,
-        ..settings.clone()
-    };
-    accepts_same_clients && without_tls(old) == without_tls(new)
+    accepts_same_clients && without_tls_and_folders(old) == without_tls_and_folders(new)
+}
+
+/// Returns the settings that a connection keeps using. Each request for a file looks for the newest folders.
+fn without_tls_and_folders(settings: &ListenerSettings) -> ListenerSettings {
+    let mut settings = settings.clone();
+    settings.tls = None;
+    if let Protocol::Http(http) = &mut settings.protocol {
+        http.folders = Arc::from([]);
+    }
+    settings
+}
+
+impl ListenerSettings {
+    /// Tests whether [`bind`] could open the access log and the socket. Creates no file and never listens, but may wait
+    /// for the disk. `own_addresses` are those at which this peer listens, or the peer that it replaces.
+    pub fn probe(&self, own_addresses: &[SocketAddr]) -> Result<(), BindError> {
+        if let Some(log) = &self.access_log {
+            LogWriter::probe(&log.to).map_err(|error| BindError::Log {
+                name: self.name.to_string(),
+                error,
+            })?;
+        }
+        if own_addresses.contains(&self.address) {
+            return Ok(());
+        }
+
+        // Without SO_REUSEPORT, the peer's own sockets at another address would count as a conflict.
+        let is_own_port = own_addresses.iter().any(|own| own.port() == self.address.port());
+        test_address(self.address, is_own_port).map_err(|error| BindError::Socket {
+            name: self.name.to_string(),
+            address: self.address,
+            error,
+        })
+    }
 }
 
 /// TCP ports that are in use, but not by another program. They can be bound at other addresses.
@@ -487,14 +528,14 @@ fn bind_sockets(
     if ports.served.contains(&address.port()) {
         // The peer that is being replaced still serves this port. A socket with a more specific address would take its
         // clients before the new workers accept any. So only test the address now; each worker binds its socket later.
-        sys::bind_socket(address, Type::STREAM, |socket| socket.set_reuse_port(true))?;
+        test_address(address, true)?;
         return Ok((address, (0..workers).map(|_| Vec::new()).collect()));
     }
 
     // The workers' sockets use SO_REUSEPORT, so they could share the port with another process unnoticed. A test bind
     // without that option detects the conflict. It is skipped for ports that this peer itself uses at another address.
     if address.port() != 0 && !ports.own.contains(&address.port()) {
-        sys::bind_socket(address, Type::STREAM, |_| Ok(()))?;
+        test_address(address, false)?;
     }
 
     let mut sockets = Vec::with_capacity(workers);
@@ -504,6 +545,11 @@ fn bind_sockets(
         sockets.push(vec![bound]);
     }
     Ok((address, sockets))
+}
+
+/// Binds a socket and closes it at once. It never listens, so it gets no connection.
+fn test_address(address: SocketAddr, shares_port: bool) -> io::Result<()> {
+    sys::bind_socket(address, Type::STREAM, |socket| socket.set_reuse_port(shares_port)).map(drop)
 }
 
 /// Opens a socket that shares its port with the sockets of the other workers.

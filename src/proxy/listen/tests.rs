@@ -1,11 +1,13 @@
 use std::net::TcpStream;
 use std::time::Duration;
 
-use evenkeel_core::sys;
+use evenkeel_core::settings::defaults;
+use evenkeel_core::sys::{self, SettingPath};
 use evenkeel_core::tls::{Authorities, ClientCertificates, MinTlsVersion, TlsServer, TlsServerSettings};
 
 use super::*;
-use crate::{HttpSettings, ListenerTls, Protocol};
+use crate::access_log::AccessLogSettings;
+use crate::{HttpSettings, ListenerTls};
 
 fn listener(name: &str, address: SocketAddr) -> ListenerSettings {
     ListenerSettings {
@@ -285,4 +287,56 @@ fn connections_get_their_options_from_new_and_inherited_sockets() {
             tuned.tcp_keepalive_time().unwrap()
         );
     }
+}
+
+#[test]
+fn open_connections_stay_and_see_the_newest_folders() {
+    let name: FolderName = "site".parse().unwrap();
+    let first = bind_one("web", free_address()).unwrap();
+
+    let mut previous = Arc::clone(&first);
+    for root in [Some("/srv/one"), Some("/srv/two"), None] {
+        let folder = root.map(|root| StaticFolder {
+            name: name.clone(),
+            root: SettingPath::unconfined(root.into()),
+        });
+        let mut settings = listener("web", free_address());
+        settings.protocol = Protocol::Http(HttpSettings {
+            folders: folder.as_slice().into(),
+            ..HttpSettings::default()
+        });
+        let current = bind(&[settings], 2, &previous).unwrap();
+        retire(&previous, &current);
+        previous = current;
+
+        assert!(!first[0].is_retired());
+        assert_eq!(first[0].current_folder(&name), folder.as_ref());
+    }
+}
+
+#[test]
+fn a_probe_tells_own_ports_from_busy_ones() {
+    let open = bind_one("web", free_address()).unwrap();
+    let address = open[0].address;
+    let same_port = SocketAddr::new([127, 0, 0, 2].into(), address.port());
+    let settings = listener("web", address);
+
+    assert!(matches!(settings.probe(&[]), Err(BindError::Socket { .. })));
+    settings.probe(&inherit_from(&open[0]).tcp_addresses()).unwrap();
+    settings.probe(&[same_port]).unwrap();
+}
+
+#[test]
+fn a_probe_tests_the_access_log_without_creating_it() {
+    let folder = tempfile::tempdir().unwrap();
+    for (file, can_open) in [("access.log", true), ("none/access.log", false), ("", false)] {
+        let mut settings = listener("web", free_address());
+        let to = format!("file:{}/{file}", folder.path().display()).parse().unwrap();
+        settings.access_log = Some(AccessLogSettings {
+            to,
+            ..defaults(AccessLogSettings::read)
+        });
+        assert_eq!(settings.probe(&[]).is_ok(), can_open, "{file}");
+    }
+    assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
 }

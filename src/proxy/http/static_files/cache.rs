@@ -2,14 +2,15 @@
 //! thread. The whole cache is emptied at once, which also closes the files that were deleted.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
+use std::ffi::OsString;
 use std::io;
 use std::num::NonZeroUsize;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use evenkeel_core::model::FolderName;
 use evenkeel_core::sys;
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::{OnceCell, Semaphore};
@@ -40,13 +41,14 @@ type Slot = Rc<OnceCell<Rc<FolderEntry>>>;
 pub(crate) struct FileCache {
     /// The number of workers that share the file descriptors of the process.
     workers: usize,
-    /// The entries by the root of their folder and the path of the request.
+    /// The entries by [`slot_key`].
     slots: RefCell<HashMap<Vec<u8>, Slot>>,
     /// The size of the entries.
     bytes: Cell<usize>,
     /// The time at which the cache is emptied; `None`: it is empty.
     expires: Cell<Option<Instant>>,
-    threads: RefCell<BTreeMap<FolderName, Arc<Semaphore>>>,
+    /// The permits by root. A folder that gets another root must not wait for the disk of its old one.
+    threads: RefCell<Vec<(OsString, Arc<Semaphore>)>>,
     /// Limits the log messages about files that do not exist.
     pub(super) not_found: LogThrottle,
 }
@@ -69,7 +71,7 @@ impl FileCache {
     ) -> Rc<FolderEntry> {
         self.empty_if_expired();
 
-        let key = [folder.root.as_os_str().as_encoded_bytes(), b"\0", path].concat();
+        let key = slot_key(folder, path);
         let mut cached = self.slots.borrow().get(&key).map(Rc::clone);
         if let Some(entry) = cached.as_ref().and_then(|slot| slot.get()) {
             let is_stale = entry.files().any(|file| file.has_changed());
@@ -112,10 +114,14 @@ impl FileCache {
     /// Returns the permits for threads that wait for the disk of a folder.
     pub(super) fn threads(&self, folder: &StaticFolder) -> Arc<Semaphore> {
         let mut threads = self.threads.borrow_mut();
-        let permits = threads
-            .entry(folder.name.clone())
-            .or_insert_with(|| Arc::new(Semaphore::new(THREADS_MAX)));
-        Arc::clone(permits)
+        let root = folder.root.as_written().as_os_str();
+        if let Some((_, permits)) = threads.iter().find(|(known, _)| known.as_os_str() == root) {
+            return Arc::clone(permits);
+        }
+
+        let permits = Arc::new(Semaphore::new(THREADS_MAX));
+        threads.push((root.to_owned(), Arc::clone(&permits)));
+        permits
     }
 
     /// Returns a new slot, which other requests share if the cache has room for it.
@@ -141,6 +147,11 @@ impl FileCache {
             self.slots.take();
             self.bytes.set(0);
             self.expires.set(None);
+
+            // Otherwise every root that a folder ever had would stay.
+            self.threads
+                .borrow_mut()
+                .retain(|(_, permits)| Arc::strong_count(permits) > 1);
         }
     }
 
@@ -168,6 +179,21 @@ impl FileCache {
     }
 }
 
+/// Returns the key for the path of a request. It includes the permitted folder, because the same root may lead further
+/// in the machine's own settings than in shared ones.
+fn slot_key(folder: &StaticFolder, path: &[u8]) -> Vec<u8> {
+    let root = folder.root.as_written().as_os_str();
+    let permitted = folder.root.permitted_folder().map(Path::as_os_str).unwrap_or_default();
+    [
+        root.as_encoded_bytes(),
+        b"\0",
+        permitted.as_encoded_bytes(),
+        b"\0",
+        path,
+    ]
+    .concat()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -177,7 +203,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let folder = StaticFolder {
             name: "site".parse().unwrap(),
-            root: root.path().to_owned(),
+            root: sys::SettingPath::unconfined(root.path().to_owned()),
         };
         std::fs::File::create(root.path().join("large"))
             .unwrap()

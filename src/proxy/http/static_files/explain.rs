@@ -1,12 +1,12 @@
 //! Tells `evenkeel explain` which file on the disk a request gets, or why it gets none.
 
 use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use evenkeel_core::model::{RouteName, StaticFiles};
 use evenkeel_core::route::path;
+use evenkeel_core::sys::SettingPath;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -25,7 +25,7 @@ pub struct FileRequest {
     /// The settings of the route.
     pub files: StaticFiles,
     /// The path of the folder; `None`: this peer does not define the folder.
-    pub(crate) root: Option<PathBuf>,
+    pub(crate) root: Option<SettingPath>,
     /// The target after all rewrites.
     pub(crate) target: Vec<u8>,
     /// The routes that protect the fallback file, but not the path of the request.
@@ -76,11 +76,11 @@ impl FileRequest {
     }
 }
 
-async fn look_up(root: &Path, target: &[u8]) -> FileFinding {
+async fn look_up(root: &SettingPath, target: &[u8]) -> FileFinding {
     let requested = path::without_query(target).to_vec();
-    let file = show_path(&root.join(path_in_folder(&path::decode(&requested))));
+    let file = show_path(&root.as_written().join(path_in_folder(&path::decode(&requested))));
 
-    let root = root.to_owned();
+    let root = root.clone();
     let opening = on_disk_thread(Arc::clone(&THREADS), move || Ok(FolderEntry::open(&root, &requested)));
     let opened = timeout(DISK_TIME_MAX, opening)
         .await

@@ -6,9 +6,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cap_std::ambient_authority;
 use cap_std::fs::{Dir, OpenOptions, OpenOptionsExt};
 use evenkeel_core::route::path;
+use evenkeel_core::sys::SettingPath;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 
@@ -38,24 +38,28 @@ pub(super) enum FolderEntry {
 impl FolderEntry {
     /// Opens the files for the path of a request. No symbolic link leads out of `root`, even if somebody changes links
     /// at the same time.
-    pub(super) fn open(root: &Path, requested: &[u8]) -> Self {
+    pub(super) fn open(root: &SettingPath, requested: &[u8]) -> Self {
+        let root_path = root.as_written();
         let decoded = path::decode(requested);
         let inside = path_in_folder(&decoded);
         if let Some(cause) = find_refusal(&inside) {
-            return Self::Missing(MissingFile::new(&root.join(inside), cause));
+            return Self::Missing(MissingFile::new(&root_path.join(inside), cause));
         }
 
-        let folder = match Dir::open_ambient_dir(root, ambient_authority()) {
+        let folder = match root.open_folder() {
             Ok(folder) => folder,
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                return Self::Missing(MissingFile::new(root, MissingCause::NoRoot));
+                return Self::Missing(MissingFile::new(root_path, MissingCause::NoRoot));
             }
-            Err(error) => return Self::from_error(root, error),
+            Err(error) if SettingPath::is_escape(&error) => {
+                return Self::Missing(MissingFile::new(root_path, MissingCause::RootNotPermitted));
+            }
+            Err(error) => return Self::from_error(root_path, error),
         };
         let plain = match open_file(&folder, &inside, &media_type(&inside), None) {
             Ok(file) => Arc::new(file),
             Err(error) if error.kind() == ErrorKind::IsADirectory && !decoded.ends_with(b"/") => return Self::Folder,
-            Err(error) => return Self::from_error(&root.join(inside), error),
+            Err(error) => return Self::from_error(&root_path.join(inside), error),
         };
 
         let compressed = open_copies(&folder, &inside, &plain);
@@ -167,6 +171,10 @@ mod tests {
 
     use super::*;
 
+    fn open(root: &Path, requested: &[u8]) -> FolderEntry {
+        FolderEntry::open(&SettingPath::unconfined(root.to_owned()), requested)
+    }
+
     #[test]
     fn only_public_files_inside_the_folder_are_opened() {
         let folder = tempfile::tempdir().unwrap();
@@ -206,7 +214,7 @@ mod tests {
             (&"a".repeat(5_000), false),
             ("none", false),
         ] {
-            let opened = FolderEntry::open(&root, format!("/{path}").as_bytes());
+            let opened = open(&root, format!("/{path}").as_bytes());
             let is_expected = match &opened {
                 FolderEntry::Files { .. } => can_open,
                 FolderEntry::Missing(missing) => !can_open && missing.cause != MissingCause::Forbidden,
@@ -223,8 +231,7 @@ mod tests {
         let closed = root.path().join("a\nERROR forged");
         std::fs::create_dir(&closed).unwrap();
         std::fs::set_permissions(&closed, std::fs::Permissions::from_mode(0o600)).unwrap();
-        let opened =
-            evenkeel_testing::without_privileges(|| FolderEntry::open(root.path(), b"/a%0AERROR%20forged/file"));
+        let opened = evenkeel_testing::without_privileges(|| open(root.path(), b"/a%0AERROR%20forged/file"));
         let FolderEntry::Missing(MissingFile {
             path: file,
             cause: MissingCause::Forbidden,
@@ -241,7 +248,7 @@ mod tests {
         std::fs::set_permissions(root.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
         std::fs::create_dir(root.path().join("sub")).unwrap();
         std::fs::set_permissions(root.path().join("sub"), std::fs::Permissions::from_mode(0o311)).unwrap();
-        let opened = evenkeel_testing::without_privileges(|| FolderEntry::open(root.path(), b"/sub"));
+        let opened = evenkeel_testing::without_privileges(|| open(root.path(), b"/sub"));
         assert!(matches!(opened, FolderEntry::Folder), "{opened:?}");
     }
 
@@ -251,7 +258,7 @@ mod tests {
         let file = std::fs::File::create(root.path().join("old")).unwrap();
         file.set_modified(std::time::UNIX_EPOCH - std::time::Duration::from_secs(60))
             .unwrap();
-        let opened = FolderEntry::open(root.path(), b"/old");
+        let opened = open(root.path(), b"/old");
         assert!(
             opened.files().next().is_some_and(|file| file.validators.is_none()),
             "{opened:?}"

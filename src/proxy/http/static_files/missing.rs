@@ -24,6 +24,7 @@ pub(super) struct MissingFile {
 pub(super) enum MissingCause {
     NotFound,
     NoRoot,
+    RootNotPermitted,
     Hidden,
     InvalidName,
     NotRegular,
@@ -73,7 +74,7 @@ impl MissingCause {
     pub(super) fn is_fault_of_folder(self) -> bool {
         matches!(
             self,
-            Self::NoRoot | Self::Forbidden | Self::LinkLeavesFolder | Self::LinkLoop
+            Self::NoRoot | Self::RootNotPermitted | Self::Forbidden | Self::LinkLeavesFolder | Self::LinkLoop
         )
     }
 
@@ -82,6 +83,9 @@ impl MissingCause {
         match self {
             Self::NotFound => "it does not exist",
             Self::NoRoot => "the folder does not exist; create it, or correct `root` of [[files]]",
+            Self::RootNotPermitted => {
+                "a symbolic link leads outside its folder of catalog.file_folders; correct the link"
+            }
             Self::Hidden => "names that begin with a dot are not served",
             Self::InvalidName => "it is not a valid name of a file",
             Self::NotRegular => "it is not a regular file",

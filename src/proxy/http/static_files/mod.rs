@@ -8,6 +8,8 @@
 //! 404, which the log and `explain.rs` report.
 
 mod cache;
+#[cfg(test)]
+mod confinement_tests;
 pub(crate) mod explain;
 mod file;
 mod folder;
@@ -88,9 +90,9 @@ pub(super) async fn find_file(
     exchange: &Exchange,
     files: &StaticFiles,
 ) -> Result<FoundFile, StatusReply> {
-    let ConnectionContext { worker, settings, .. } = context;
+    let ConnectionContext { worker, listener, .. } = context;
     let Exchange { request, routed, .. } = exchange;
-    let Some(folder) = settings.folders.iter().find(|folder| folder.name == files.folder) else {
+    let Some(folder) = listener.current_folder(&files.folder) else {
         log_undefined_folder(context, files);
         return Err(StatusReply::NO_FILE);
     };
@@ -152,8 +154,7 @@ pub(super) async fn is_missing(context: &ConnectionContext<'_>, exchange: &Excha
     let Some(files) = routed.decision.files() else {
         return false;
     };
-    let folders = &context.settings.folders;
-    let Some(folder) = folders.iter().find(|folder| folder.name == files.folder) else {
+    let Some(folder) = context.listener.current_folder(&files.folder) else {
         return false;
     };
 
