@@ -104,13 +104,21 @@ impl H2Connection<'_> {
             return Poll::Ready(ended);
         }
 
-        let mut must_close = self.worker.must_close_http2(self.had_request) || self.listener.is_retired();
+        let mut must_close = self.worker.must_close_http2(self.had_request);
         while let Some(stream) = self.accept() {
             self.had_request = true;
             // A peer that no longer keeps connections still serves this request, and then closes the connection.
             must_close |= !self.worker.keeps_connections();
             self.handlers.start_request(stream);
         }
+
+        // Some clients fail if a new connection ends before its first request, so that request is served first.
+        if self.had_request && !self.is_going_away && self.listener.is_retired() {
+            must_close = true;
+            // A request may be on its way, so even a client that was idle for long gets all of `LEAVE_TIMEOUT`.
+            self.quiet_since = sys::now();
+        }
+
         // `send_goaway` sends nothing until the client's settings have arrived, so the call is repeated.
         if must_close || self.is_going_away {
             self.send_goaway();
