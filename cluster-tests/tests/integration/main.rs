@@ -68,6 +68,7 @@ mod scale_up;
 mod server_names;
 mod settings;
 mod several_addresses;
+mod shared_settings;
 mod simulation;
 mod sites;
 mod spellings;

@@ -9,6 +9,7 @@ mod joined_cluster;
 mod json_output;
 mod metrics;
 mod mixed_outages;
+mod mixed_shared_settings;
 mod mixed_shared_state;
 mod mixed_versions;
 mod openapi;

@@ -25,7 +25,12 @@ pub(super) fn released_programs() -> Vec<(String, PathBuf)> {
 
 /// Returns the program of the latest release, or the one that the variable names.
 pub(super) fn latest_released_program() -> PathBuf {
-    variable(BINARY).map_or_else(|| build(RELEASES[RELEASES.len() - 1]), PathBuf::from)
+    released_program(RELEASES[RELEASES.len() - 1])
+}
+
+/// Returns the program of the release with this commit, or the one that the variable names.
+pub(super) fn released_program(release: &str) -> PathBuf {
+    variable(BINARY).map_or_else(|| build(release), PathBuf::from)
 }
 
 /// Builds the program of a release.
