@@ -43,7 +43,8 @@ const WITH_SITES_ONLY: [&str; 6] = [
 ];
 
 /// The beginnings of commands that are not run, each with the reason.
-const NOT_RUN: [(&str, &str); 8] = [
+const NOT_RUN: [(&str, &str); 9] = [
+    ("evenkeel addresses allow", "it changes the service; `packages/` has it"),
     ("evenkeel deploy", "it needs machines with an app; `every_day/` has it"),
     (
         "evenkeel restore",
@@ -130,7 +131,7 @@ fn follow_page(network: &Network, page: &str, text: &str) -> (usize, Vec<String>
     let install = || {
         let mut installation = Installation::new(network);
         toml_blocks(&routes)
-            .take(if WITH_SITES_ONLY.contains(&page) { 0 } else { 2 })
+            .take(if WITH_SITES_ONLY.contains(&page) { 0 } else { 1 })
             .for_each(|block| installation.add(block));
         installation
     };

@@ -79,10 +79,22 @@ impl<'n> Installation<'n> {
             self.start()?;
         }
         if !std::mem::replace(&mut self.is_applied, true) {
-            fs::write(self.path(CATALOG), self.catalog.text()).expect("can write the catalog");
+            fs::write(self.path(CATALOG), self.localized_catalog()).expect("can write the catalog");
             self.run(&format!("evenkeel apply {CATALOG} --yes"))?;
+
+            // `apply` also succeeds if a peer cannot use a shared item.
+            let answers = self.run("evenkeel api /api/v1/shared-settings")?;
+            if answers.contains("\"unused\"") || answers.contains("\"last_good\"") {
+                return Err(answers);
+            }
         }
         Ok(())
+    }
+
+    fn localized_catalog(&self) -> String {
+        self.localize(&self.catalog.text())
+            .replace("\"eth0\"", "\"wire\"")
+            .replace("https://hooks.example.com", "http://127.0.0.1:8000")
     }
 
     /// Waits until each node has been checked, as it is by the time that a reader has typed a command.

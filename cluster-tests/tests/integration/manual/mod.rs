@@ -18,7 +18,8 @@ use serde_json::Value;
 use crate::links::documents_below;
 
 const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
-const CATALOG_SECTIONS: [&str; 9] = [
+const CATALOG_SECTIONS: [&str; 10] = [
+    "shared",
     "site",
     "pool",
     "region",

@@ -13,7 +13,8 @@ impl SettingsFile {
             .map(str::trim_start)
             .filter(|line| !line.starts_with('#'))
         {
-            let is_inner = line.split(']').next().is_some_and(|header| header.contains('.'));
+            let header = line.split(']').next().unwrap_or_default();
+            let is_inner = header.trim_start_matches("[[shared.").contains('.');
             if line.starts_with('[') && (!is_inner || sections.is_empty()) {
                 sections.push(String::new());
             }
