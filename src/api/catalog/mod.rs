@@ -6,6 +6,7 @@ pub(crate) mod command;
 pub(crate) mod page;
 mod renames;
 pub(crate) mod resources;
+mod shared_changes;
 #[cfg(feature = "dashboard")]
 mod summary;
 pub(crate) mod visible;
@@ -104,7 +105,7 @@ pub(crate) struct CatalogResponse {
     pub(crate) etag: Option<Etag>,
     /// `cluster`, or `file` until the cluster has committed a catalog.
     source: String,
-    /// Pools, regions, servers, routes and policies, with the same keys as in a settings file.
+    /// Pools, regions, servers, routes, policies and shared settings, with the same keys as in a settings file.
     desired: JsonObject,
     /// The changes that operators and the cluster have made on top of `desired`, such as drains.
     #[schemars(with = "JsonObject")]
@@ -157,7 +158,7 @@ impl CatalogFileResponse {
 #[derive(Deserialize, JsonSchema, Serialize)]
 #[schemars(deny_unknown_fields, rename = "Desired")]
 pub(crate) struct CatalogRequest {
-    /// Pools, regions, servers, routes and policies, with the same keys as in a settings file.
+    /// Pools, regions, servers, routes, policies and shared settings, with the same keys as in a settings file.
     desired: JsonObject,
     #[serde(flatten)]
     #[schemars(skip)]
@@ -200,13 +201,21 @@ impl Operation for PutCatalog {
     type Response = WriteReceipt;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let written = call
-            .write(CatalogChange::Apply {
-                desired: self.body.into_desired()?,
-            })
-            .await?;
-        Ok(call.with_catalog_etag(written))
+        let desired = self.body.into_desired()?;
+        let applied = call.handles.catalog.applied();
+        shared_changes::check_if_changed(call.caller.as_ref(), &applied, &desired).map_err(write_error)?;
+        replace_catalog(call, CatalogChange::Apply { desired }).await
     }
+}
+
+/// Writes a change that replaces the whole desired state.
+async fn replace_catalog(call: &mut Call, change: CatalogChange) -> Result<WriteReceipt, ApiError> {
+    let before = call.handles.catalog.applied();
+    let mut written = call.write(change).await?;
+
+    let after = call.handles.catalog.applied();
+    shared_changes::remove_outdated_warnings(&mut written.warnings, before.catalog.shared(), after.catalog.shared());
+    Ok(call.with_catalog_etag(written))
 }
 
 /// The changes that a write would make, and the warnings about the new catalog.
@@ -234,8 +243,11 @@ impl Operation for DiffCatalog {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let desired = self.body.into_desired()?;
+        let applied = call.handles.catalog.applied();
         // A catalog that `PUT` would reject has no difference to show.
-        let read = call.handles.catalog.applied().check(&desired).map_err(write_error)?;
+        let read = applied.check(&desired).map_err(write_error)?;
+        shared_changes::check_if_changed(call.caller.as_ref(), &applied, &desired).map_err(write_error)?;
+
         let catalog = Arc::new(
             call.handles
                 .state()
@@ -245,9 +257,10 @@ impl Operation for DiffCatalog {
         );
         let difference = difference_to_current(&call.handles, call.caller.as_ref(), &desired);
 
-        let mut warnings = renames::describe_renames(&call.handles.catalog.applied(), &catalog);
+        let mut warnings = renames::describe_renames(&applied, &catalog);
         warnings.extend(format_catalog_warnings(&call.handles, &catalog, &read.warnings));
-        warnings.extend(PeerSetups::from_state(&call.handles.state()).warn_of_missing_parts(catalog.routes()));
+        shared_changes::remove_outdated_warnings(&mut warnings, applied.catalog.shared(), catalog.shared());
+        warnings.extend(PeerSetups::from_state(&call.handles.state()).warn_of_missing_parts(&catalog));
         Ok(DiffResponse { difference, warnings })
     }
 }
@@ -408,8 +421,7 @@ impl Operation for RollBack {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let Self { revision } = self;
         let (_, desired) = desired_at(&call.handles, &revision.to_string()).await?;
-        let written = call.write(CatalogChange::Rollback { revision, desired }).await?;
-        Ok(call.with_catalog_etag(written))
+        replace_catalog(call, CatalogChange::Rollback { revision, desired }).await
     }
 }
 

@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use evenkeel_cluster::catalog::{
-    CatalogDiff, DiffOperation, ManagedState, ResourceDiff, compare_documents, hide_secrets,
-};
+use evenkeel_cluster::catalog::{CatalogDiff, DiffOperation, KeyDiff, ManagedState, compare_documents, hide_secrets};
 
 use crate::api::operation::join_values;
 use crate::peer::Handles;
@@ -33,22 +31,25 @@ pub(super) async fn summarize_revisions(handles: Handles, known: Option<Arc<Revi
     summaries
 }
 
-/// Returns one line for each changed resource or section, at most [`LINES_MAX`] in total.
+/// Returns one line for each changed resource, shared item or section, at most [`LINES_MAX`] in total.
 fn summarize(difference: &CatalogDiff) -> Vec<String> {
-    // Keys outside of resources are reported by their section: `acme.email` becomes `acme`.
-    let sections: BTreeSet<&str> = difference
-        .other
-        .iter()
-        .filter_map(|changed| changed.key.split(['.', ' ', '[']).next())
-        .collect();
-    let section_lines = sections.iter().map(|section| format!("changed {section}"));
+    let mut lines = Vec::new();
+    for change in &difference.changes {
+        let name = format!("{} {}", change.name.kind, change.name.id);
+        lines.push(describe_change(&name, change.operation, &change.keys));
+    }
 
-    let mut lines: Vec<String> = difference
-        .changes
-        .iter()
-        .map(describe_change)
-        .chain(section_lines)
-        .collect();
+    let mut sections = BTreeSet::new();
+    for (operation, keys) in difference.other_changes() {
+        if let Some(item) = keys[0].shared_item() {
+            lines.push(describe_change(item, operation, keys));
+        } else if let Some(section) = keys[0].key.split(['.', ' ', '[']).next() {
+            // Other keys are reported by their section: `acme.email` becomes `acme`.
+            sections.insert(section);
+        }
+    }
+    lines.extend(sections.iter().map(|section| format!("changed {section}")));
+
     if lines.len() > LINES_MAX {
         let more = lines.split_off(LINES_MAX - 1).len();
         lines.push(format!("and {more} more"));
@@ -56,15 +57,11 @@ fn summarize(difference: &CatalogDiff) -> Vec<String> {
     lines
 }
 
-fn describe_change(change: &ResourceDiff) -> String {
-    let name = format!("{} {}", change.name.kind, change.name.id);
-    match change.operation {
+fn describe_change(name: &str, operation: DiffOperation, keys: &[KeyDiff]) -> String {
+    match operation {
         DiffOperation::Add => format!("added {name}"),
         DiffOperation::Remove => format!("removed {name}"),
-        DiffOperation::Change => format!(
-            "changed {} of {name}",
-            join_values(change.keys.iter().map(|changed| &changed.key))
-        ),
+        DiffOperation::Change => format!("changed {} of {name}", join_values(keys.iter().map(KeyDiff::short_key))),
     }
 }
 
@@ -76,8 +73,11 @@ mod tests {
 
     #[test]
     fn a_summary_names_what_has_changed_without_values() {
-        let before = json!({ "pool": [{ "name": "web", "retries": 1 }, { "name": "old" }] });
-        let after = json!({ "pool": [{ "name": "web", "retries": 7 }, { "name": "new" }], "acme": { "email": "a@b" } });
+        let mut before = json!({ "pool": [{ "name": "web", "retries": 1 }, { "name": "old" }] });
+        let mut after =
+            json!({ "pool": [{ "name": "web", "retries": 7 }, { "name": "new" }], "acme": { "email": "a@b" } });
+        before["shared"] = json!({ "listener": [{ "name": "db", "pool": "old" }] });
+        after["shared"] = json!({ "listener": [{ "name": "db", "pool": "new" }] });
         let object = |value: &Value| value.as_object().unwrap().clone();
         let mut lines = summarize(&compare_documents(
             &object(&before),
@@ -90,6 +90,7 @@ mod tests {
             [
                 "added pool new",
                 "changed acme",
+                "changed pool of shared.listener \"db\"",
                 "changed retries of pool web",
                 "removed pool old"
             ]

@@ -166,7 +166,8 @@ fn missing_addresses(handles: &Handles, listeners: &[BoundListener]) -> Vec<Prob
                 "Clients cannot reach listener {}: no interface of this machine has its address {ip}.",
                 listener.name
             );
-            let advice = "Correct `listen`, or add the address to the machine or as [[address]].";
+            let advice =
+                "Correct `listen`, or add the address to the machine, or as [[shared.address]] or [[address]].";
             found.push(of_listener(
                 listener,
                 Problem::new(ProblemCode::ListenerWithoutAddress, message, advice),

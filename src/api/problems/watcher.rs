@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_cluster::supervise::ChildSpec;
-use evenkeel_control::problems::{Problem, ProblemCode, Severity, summarize_peer};
-use evenkeel_core::model::{ListenerSummary, PeerSummary, Scheme, ServingSetup};
+use evenkeel_control::problems::{Problem, ProblemCode, Severity, shared_version, summarize_peer};
+use evenkeel_core::model::{ListenerSummary, PeerSummary, Scheme, ServingSetup, SharedKind};
 use evenkeel_core::sys;
 use evenkeel_proxy::Protocol;
 use tokio::time::sleep;
@@ -21,6 +21,8 @@ use crate::peer::{Handles, PeerSettings};
 const QUIET_INTERVALS: u32 = 3;
 /// While something is wrong, searches are more frequent, but pause for this multiple of the time that they take.
 const PAUSE_TIMES: u32 = 25;
+/// Time that the process gets to take changed shared listeners and addresses, before a summary says that it has.
+const SHARED_CHANGE_TIME: Duration = Duration::from_secs(1);
 
 impl Problems {
     /// Returns the child that looks for problems. It also runs in a peer without an API.
@@ -37,9 +39,17 @@ impl Problems {
 }
 
 async fn keep_searching(problems: &Problems) {
+    let read_version = || shared_version(problems.handles().catalog.applied().desired());
+    let mut last_version = read_version();
     loop {
+        let version = read_version();
+        if version != last_version {
+            last_version.clone_from(&version);
+            sleep(SHARED_CHANGE_TIME).await;
+        }
+
         let problems = problems.clone();
-        match sys::spawn_blocking(move || search_and_publish(&problems)).await {
+        match sys::spawn_blocking(move || search_and_publish(&problems, version)).await {
             Ok(pause) => sleep(pause).await,
             Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
             Err(_) => return,
@@ -48,7 +58,7 @@ async fn keep_searching(problems: &Problems) {
 }
 
 /// Searches once, and returns the pause until the next search.
-fn search_and_publish(problems: &Problems) -> Duration {
+fn search_and_publish(problems: &Problems, shared_version: Option<String>) -> Duration {
     let began = sys::now();
     let handles = problems.handles();
     let interval = handles.view.load().pass_interval();
@@ -73,7 +83,7 @@ fn search_and_publish(problems: &Problems) -> Duration {
         return interval;
     }
 
-    let summary = summarize(handles, &confirmed);
+    let summary = summarize(handles, &confirmed, shared_version);
     if published.as_deref() != Some(&summary) {
         handles
             .context()
@@ -92,7 +102,7 @@ fn search_and_publish(problems: &Problems) -> Duration {
     (sys::now().saturating_duration_since(began) * PAUSE_TIMES).clamp(interval, quiet_interval)
 }
 
-fn summarize(handles: &Handles, problems: &[Problem]) -> PeerSummary {
+fn summarize(handles: &Handles, problems: &[Problem], shared_version: Option<String>) -> PeerSummary {
     let Some(status) = handles.settings.load_full() else {
         return summarize_peer(ServingSetup::default(), problems);
     };
@@ -105,10 +115,10 @@ fn summarize(handles: &Handles, problems: &[Problem]) -> PeerSummary {
             problems: Vec::new(),
         };
     }
-    summarize_peer(describe_setup(handles, settings), problems)
+    summarize_peer(describe_setup(handles, settings, shared_version), problems)
 }
 
-fn describe_setup(handles: &Handles, settings: &PeerSettings) -> ServingSetup {
+fn describe_setup(handles: &Handles, settings: &PeerSettings, shared_version: Option<String>) -> ServingSetup {
     let listeners = &settings.proxy.listeners;
     let summaries = listeners.iter().map(|listener| {
         let http = matches!(listener.protocol, Protocol::Http(_));
@@ -119,6 +129,15 @@ fn describe_setup(handles: &Handles, settings: &PeerSettings) -> ServingSetup {
             https: http && listener.may_have_scheme(Scheme::Https),
         }
     });
+
+    // All peers know the shared folders from the catalog, and those of many sites would not fit into a summary.
+    let applied = handles.catalog.applied();
+    let mut shared_folders = HashSet::new();
+    for item in applied.catalog.shared() {
+        if item.kind == SharedKind::Files {
+            shared_folders.insert(item.name.clone());
+        }
+    }
 
     ServingSetup {
         listeners: summaries.collect(),
@@ -131,6 +150,8 @@ fn describe_setup(handles: &Handles, settings: &PeerSettings) -> ServingSetup {
         folders: folders::folders_of(listeners)
             .iter()
             .map(|folder| folder.name.to_string())
+            .filter(|name| !shared_folders.contains(name))
             .collect(),
+        shared_version,
     }
 }

@@ -6,7 +6,7 @@ use crate::api::operation::join_values;
 
 const COLUMNS: [Column<SiteResponse>; 8] = [
     ("SITE", |site| site.name.clone()),
-    ("SERVES", |site| join_values(&site.serves)),
+    ("SERVES", SiteResponse::describe_destinations),
     ("USABLE NODES", |site| {
         let has_pools = !site.pools.is_empty();
         or_dash(has_pools.then(|| format!("{} of {}", site.nodes.usable, site.nodes.total)))

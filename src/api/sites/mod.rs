@@ -8,7 +8,9 @@ pub(crate) mod page;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evenkeel_core::model::{FinalAction, Forward, ForwardTarget, HostPattern, PeerId, PoolName, Route};
+use evenkeel_core::model::{
+    FinalAction, Forward, ForwardTarget, HostPattern, PeerId, PoolName, Route, SharedItem, SharedKind,
+};
 use evenkeel_core::view::View;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -33,6 +35,9 @@ pub(crate) struct SiteResponse {
     pub(crate) hosts: BTreeSet<String>,
     /// The kinds of destination of the site: `nodes`, `files`, `redirect` or `dashboard`.
     pub(crate) serves: BTreeSet<String>,
+    /// The paths of the shared folders that the site serves.
+    #[serde(default)]
+    pub(crate) folders: BTreeSet<String>,
     pub(crate) pools: BTreeSet<PoolName>,
     /// The nodes of these pools.
     pub(crate) nodes: VerdictCounts,
@@ -51,7 +56,7 @@ pub(crate) struct SiteResponse {
 
 impl SiteResponse {
     /// Describes a site by its routes, without certificate and maintenance.
-    fn from_routes(name: &HostPattern, routes: &[&Route], view: &View) -> Self {
+    fn from_routes(name: &HostPattern, routes: &[&Route], view: &View, shared: &[SharedItem]) -> Self {
         let serves = routes.iter().copied().filter_map(Self::destination_kind);
 
         let pools = routes.iter().filter_map(|route| match &route.then.end {
@@ -68,6 +73,13 @@ impl SiteResponse {
             .flat_map(|pool| &pool.nodes);
         let verdict_counts = VerdictCounts::from_nodes(nodes);
 
+        let mut folders = BTreeSet::new();
+        for route in routes {
+            if let Some(root) = find_shared_root(route, shared) {
+                folders.insert(root.to_owned());
+            }
+        }
+
         Self {
             name: name.to_string(),
             hosts: routes
@@ -76,6 +88,7 @@ impl SiteResponse {
                 .map(ToString::to_string)
                 .collect(),
             serves: serves.map(str::to_owned).collect(),
+            folders,
             nodes: verdict_counts,
             pools,
             login: routes.iter().any(|route| route.then.login.is_some()),
@@ -84,6 +97,22 @@ impl SiteResponse {
             outages: Vec::new(),
             unknown_at: Vec::new(),
         }
+    }
+
+    /// Lists the kinds of destination, with the paths of the folders: `files (/var/www/docs), nodes`.
+    #[cfg(any(feature = "cli", feature = "dashboard"))]
+    fn describe_destinations(&self) -> String {
+        use super::operation::join_values;
+
+        let mut destinations = Vec::new();
+        for kind in &self.serves {
+            if kind == "files" && !self.folders.is_empty() {
+                destinations.push(format!("files ({})", join_values(&self.folders)));
+            } else {
+                destinations.push(kind.clone());
+            }
+        }
+        destinations.join(", ")
     }
 
     /// Returns the word for what a route serves, or `None` if the route is no destination of its site.
@@ -99,10 +128,20 @@ impl SiteResponse {
     }
 }
 
+/// Returns the path of the folder that a route serves, if the catalog has it.
+fn find_shared_root<'s>(route: &Route, shared: &'s [SharedItem]) -> Option<&'s str> {
+    let Some(FinalAction::Files(files)) = &route.then.end else {
+        return None;
+    };
+    let is_folder = |item: &&SharedItem| item.kind == SharedKind::Files && item.name == files.folder.as_str();
+    shared.iter().find(is_folder)?.text("root")
+}
+
 /// Returns all sites, sorted by name.
 pub(crate) fn all_sites(problems: &Problems) -> Vec<SiteResponse> {
     let handles = problems.handles();
     let view = handles.view.load();
+    let applied = handles.catalog.applied();
     let certificates = all_certificates(handles);
     let maintenance_periods = handles.maintenance.active();
 
@@ -116,7 +155,7 @@ pub(crate) fn all_sites(problems: &Problems) -> Vec<SiteResponse> {
     let certificates_by_name = index_by_name(&certificates);
     let mut sites = Vec::with_capacity(routes_by_site.len());
     for (name, routes) in routes_by_site {
-        let site = SiteResponse::from_routes(name, &routes, &view);
+        let site = SiteResponse::from_routes(name, &routes, &view, applied.catalog.shared());
         let period = maintenance_periods.iter().find(|period| period.is_for_any(&site.hosts));
         sites.push(SiteResponse {
             certificate: find_certificate(&certificates_by_name, name.as_str()).cloned(),

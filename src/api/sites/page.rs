@@ -78,7 +78,7 @@ fn format_traffic(site: &SiteResponse, traffic: Option<&LiveTraffic>) -> (String
 
 fn destination(site: &SiteResponse) -> Markup {
     if site.pools.is_empty() {
-        html! { span.quiet { (join_values(&site.serves)) } }
+        html! { span.quiet { (site.describe_destinations()) } }
     } else {
         usable_nodes(site.nodes.usable, site.nodes.total)
     }

@@ -9,6 +9,7 @@ use super::json::{Etag, JsonObject};
 use super::managed::ManagedState;
 use super::replicated_value::CatalogBody;
 use super::schema::ParsedCatalog;
+use super::secret::reject_hidden_secrets;
 use super::write::CatalogWriteError;
 use crate::election::{ElectionStatus, Leadership};
 
@@ -118,6 +119,7 @@ impl AppliedCatalog {
 
     /// Checks a document that would replace the current desired state, and returns it with its warnings. Blocks.
     pub fn check(&self, desired: &JsonObject) -> Result<ParsedCatalog, CatalogWriteError> {
+        reject_hidden_secrets(desired)?;
         match &self.source {
             CatalogSource::File { desired: now } => CatalogBody {
                 desired: (**now).clone(),

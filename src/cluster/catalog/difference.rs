@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use evenkeel_core::model::{Route, StableSort};
+use evenkeel_core::model::{Route, SharedKind, StableSort};
 use evenkeel_core::settings::NOT_SHOWN;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::json::{JsonObject, encode_canonical};
 use super::managed::ManagedState;
-use super::resource::{ResourceKind, ResourceName, list_resources};
+use super::resource::{ResourceKind, ResourceName, SharedKeyPath, list_resources, list_shared_items};
 use super::secret::is_secret;
 
 /// Difference between two catalog documents.
@@ -20,7 +20,8 @@ use super::secret::is_secret;
 pub struct CatalogDiff {
     /// Changed resources, pools first.
     pub changes: Vec<ResourceDiff>,
-    /// Changed keys of the document that are not lists of resources, and a changed order of the routes.
+    /// Changed keys of the document that are not lists of resources, and a changed order of the routes. The keys
+    /// of shared settings begin with their item: `shared.listener "db".listen`.
     pub other: Vec<KeyDiff>,
     /// Nodes whose settings remain overridden by an operator or by a move.
     pub overridden: Vec<NodeOverride>,
@@ -206,12 +207,12 @@ fn compare_non_resource_keys(before: &JsonObject, after: &JsonObject) -> Vec<Key
     compare_keys(&without_resources(before), &without_resources(after), None)
 }
 
-/// Returns a document without its lists of resources, and with one key for each certificate.
+/// Returns a document without its lists of resources, and with one key for each certificate and shared item.
 fn without_resources(document: &JsonObject) -> JsonObject {
     let mut rest = JsonObject::new();
     for (key, value) in document {
         let lists_resources = ResourceKind::ALL.iter().any(|kind| key == kind.key());
-        if !lists_resources && key != "certificate" {
+        if !lists_resources && key != "certificate" && key != "shared" {
             rest.insert(key.clone(), value.clone());
         }
     }
@@ -220,6 +221,20 @@ fn without_resources(document: &JsonObject) -> JsonObject {
     if let Some(Value::Array(certificates)) = document.get("certificate") {
         for certificate in certificates {
             rest.insert(format!("certificate {}", certificate["names"][0]), certificate.clone());
+        }
+    }
+
+    for kind in SharedKind::ALL {
+        for (label, item) in list_shared_items(document, kind) {
+            rest.insert(label, item.clone());
+        }
+    }
+    // A later version may share further sections.
+    if let Some(Value::Object(shared)) = document.get("shared") {
+        for (key, value) in shared {
+            if SharedKind::ALL.iter().all(|kind| key != kind.section()) {
+                rest.insert(format!("shared.{key}"), value.clone());
+            }
         }
     }
     rest
@@ -343,8 +358,8 @@ impl CatalogDiff {
         self.changes.is_empty() && self.other.is_empty() && !self.reordered
     }
 
-    /// Returns the number of resources and certificates that are added, changed and removed. Other changed keys count
-    /// as changes.
+    /// Returns the number of resources, certificates and shared items that are added, changed and removed. Other
+    /// changed keys count as changes.
     pub fn count_added_changed_removed(&self) -> (usize, usize, usize) {
         let count = |wanted: DiffOperation| {
             let resources = self.changes.iter().filter(|change| change.operation == wanted);
@@ -358,15 +373,12 @@ impl CatalogDiff {
         )
     }
 
-    /// Returns the changes in [`Self::other`]: the keys of a certificate together, and each other key alone.
-    fn other_changes(&self) -> impl Iterator<Item = (DiffOperation, &[KeyDiff])> {
-        let is_same =
-            |one: &KeyDiff, next: &KeyDiff| one.certificate().is_some() && one.certificate() == next.certificate();
+    /// Returns the changes in [`Self::other`]: the keys of a certificate or shared item together, and each other key
+    /// alone.
+    pub fn other_changes(&self) -> impl Iterator<Item = (DiffOperation, &[KeyDiff])> {
+        let is_same = |one: &KeyDiff, next: &KeyDiff| one.owner().is_some() && one.owner() == next.owner();
         self.other.chunk_by(is_same).map(|keys| {
-            let certificate_names = keys
-                .iter()
-                .find(|diff| diff.certificate().is_some() && diff.key.ends_with(".names"));
-            let operation = match certificate_names {
+            let operation = match keys.iter().find(|diff| diff.identifies_owner()) {
                 Some(KeyDiff { before: None, .. }) => DiffOperation::Add,
                 Some(KeyDiff { after: None, .. }) => DiffOperation::Remove,
                 _ => DiffOperation::Change,
@@ -377,6 +389,29 @@ impl CatalogDiff {
 }
 
 impl KeyDiff {
+    /// Returns the shared item to which the key belongs: `shared.listener "db"`.
+    pub fn shared_item(&self) -> Option<&str> {
+        Some(SharedKeyPath::parse(&self.key)?.item)
+    }
+
+    /// Returns the name of the key without its shared item.
+    pub fn short_key(&self) -> &str {
+        SharedKeyPath::parse(&self.key).map_or(self.key.as_str(), |path| path.key)
+    }
+
+    /// Returns the shared item or certificate to which the key belongs.
+    fn owner(&self) -> Option<&str> {
+        self.shared_item().or_else(|| self.certificate())
+    }
+
+    /// Returns true for the key that comes and goes only with its shared item or certificate.
+    fn identifies_owner(&self) -> bool {
+        match SharedKeyPath::parse(&self.key) {
+            Some(path) => path.key == path.kind.name_key(),
+            None => self.certificate().is_some() && self.key.ends_with(".names"),
+        }
+    }
+
     /// Returns the certificate to which the key belongs: `certificate "shop.example.com"`.
     fn certificate(&self) -> Option<&str> {
         Some(self.key.rsplit_once('.')?.0).filter(|section| section.starts_with("certificate "))
@@ -413,9 +448,23 @@ impl ResourceDiff {
     }
 }
 
+/// Writes the changes of a shared item like those of a resource.
+fn write_shared_item(f: &mut impl fmt::Write, item: &str, operation: DiffOperation, keys: &[KeyDiff]) -> fmt::Result {
+    writeln!(f, "{} {item}", operation.sign())?;
+    if operation == DiffOperation::Remove {
+        return Ok(());
+    }
+
+    for diff in keys.iter().filter(|diff| diff.short_key() != "name") {
+        writeln!(f, "    {diff}")?;
+    }
+    Ok(())
+}
+
 impl fmt::Display for KeyDiff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { key, before, after } = self;
+        let Self { before, after, .. } = self;
+        let key = self.short_key();
         let [before, after] = [before, after].map(|value| value.as_ref().map(escape_control_characters));
         match (before, after) {
             (Some(before), Some(after)) => write!(f, "{key}: {before} -> {after}"),
@@ -463,6 +512,11 @@ impl CatalogDiff {
         }
 
         for (operation, keys) in self.other_changes() {
+            if let Some(item) = keys[0].shared_item() {
+                write_shared_item(f, item, operation, keys)?;
+                continue;
+            }
+
             for diff in keys {
                 // The key `site` is left out if a whole certificate is added or removed.
                 let is_shown = operation == DiffOperation::Change || !diff.key.ends_with(".site");
@@ -636,5 +690,30 @@ mod tests {
         assert!(difference.reordered && difference.changes.is_empty());
         let same = compare_documents(&object(BEFORE), &object(BEFORE), &ManagedState::default());
         assert!(same.is_empty() && same.to_string().is_empty());
+    }
+
+    #[test]
+    fn shared_items_are_compared_key_by_key_without_their_secrets() {
+        let before = r#"{"shared":{"address":[{"address":"192.0.2.10/24"}],"listener":[{"name":"same"}],"webhook":[
+            {"name":"old","url":"secret"},{"name":"o.p","url":"secret-1"}]}}"#;
+        let after = r#"{"shared":{"address":[{"address":"192.0.2.10/25"}],"listener":[{"name":"db","pool":"db"},
+            {"name":"same"}],"webhook":[{"name":"o.p","url":"secret-2","headers":{"name":"secret"}}]}}"#;
+        let difference = compare_documents(&object(before), &object(after), &ManagedState::default());
+        assert_eq!(
+            difference.to_string(),
+            r#"~ shared.address "192.0.2.10"
+    address: "192.0.2.10/24" -> "192.0.2.10/25"
++ shared.listener "db"
+    pool: "db"
+~ shared.webhook "o.p"
+    headers.name: "(not shown)"
+    url: "(not shown)" -> "(not shown)"
+- shared.webhook "old"
+"#
+        );
+        assert_eq!(difference.count_added_changed_removed(), (1, 2, 1));
+        assert!(!serde_json::to_string(&difference).unwrap().contains("secret"));
+        // The command of version 0.2 cannot read further kinds of resources.
+        assert!(difference.changes.is_empty());
     }
 }

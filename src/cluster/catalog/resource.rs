@@ -1,8 +1,9 @@
 //! Resources in the desired state of the catalog (pools, nodes, regions, servers and routes): finding, putting and
-//! deleting them by name.
+//! deleting them by name. Shared items are found here too, but they change only with the whole catalog.
 
 use std::fmt;
 
+use evenkeel_core::model::SharedKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -135,6 +136,44 @@ pub fn list_resources(desired: &JsonObject, kind: ResourceKind) -> Vec<(&str, Op
         _ => iter_list(desired, kind)
             .filter_map(|resource| named(resource, None))
             .collect(),
+    }
+}
+
+/// Returns the shared items of a kind, each with its name in messages: `shared.listener "db"`.
+pub(super) fn list_shared_items(desired: &JsonObject, kind: SharedKind) -> Vec<(String, &Value)> {
+    let items = match desired.get("shared").and_then(|shared| shared.get(kind.section())) {
+        Some(Value::Array(items)) => items.as_slice(),
+        Some(item) => std::slice::from_ref(item),
+        None => &[],
+    };
+
+    let mut labeled = Vec::new();
+    for item in items {
+        let name = kind.item_name(item[kind.name_key()].as_str().unwrap_or_default());
+        labeled.push((format!("shared.{} {name:?}", kind.section()), item));
+    }
+    labeled
+}
+
+/// A key of a shared item as differences name it: `shared.listener "db".access_log.file`.
+pub(super) struct SharedKeyPath<'p> {
+    pub(super) kind: SharedKind,
+    /// The first part: `shared.listener "db"`.
+    pub(super) item: &'p str,
+    /// The rest: `access_log.file`.
+    pub(super) key: &'p str,
+}
+
+impl<'p> SharedKeyPath<'p> {
+    /// Returns `None` for all other keys of the catalog.
+    pub(super) fn parse(path: &'p str) -> Option<Self> {
+        let (section, rest) = path.strip_prefix("shared.")?.split_once(" \"")?;
+        let (_, key) = rest.split_once("\".")?;
+        Some(Self {
+            kind: SharedKind::ALL.into_iter().find(|kind| kind.section() == section)?,
+            item: path.strip_suffix(key)?.strip_suffix('.')?,
+            key,
+        })
     }
 }
 

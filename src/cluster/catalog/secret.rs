@@ -1,10 +1,12 @@
 //! Secrets in a catalog, and how they are hidden from users who may not change it.
 
-use evenkeel_core::settings::NOT_SHOWN;
+use evenkeel_core::model::SharedKind;
+use evenkeel_core::settings::{DocumentFault, NOT_SHOWN, ValueOrigin};
 use serde_json::Value;
 
 use super::json::JsonObject;
-use super::resource::ResourceKind;
+use super::resource::{ResourceKind, SharedKeyPath, list_shared_items};
+use super::write::CatalogWriteError;
 
 /// Keys of a pool that may contain a secret, each with the name of its table. The table may also be a list of tables.
 /// If the key has a table, each of its values is a secret.
@@ -16,9 +18,14 @@ const SECRET: [(&str, &str); 5] = [
     ("speed_test", "password"),
 ];
 
-/// Returns true if a key of a pool may contain a secret. The key has the form that differences use:
+/// Returns true if a key of a pool or shared item may contain a secret. The key has the form that differences use:
 /// `health.password`, `health[2].request_headers.Authorization`.
 pub(super) fn is_secret(key: &str) -> bool {
+    if let Some(path) = SharedKeyPath::parse(key) {
+        let outer_key = path.key.split('.').next().unwrap_or_default();
+        return path.kind.secret_keys().contains(&outer_key);
+    }
+
     let mut names = key.split('.');
     let table = names.next().and_then(|numbered| numbered.split('[').next());
 
@@ -33,19 +40,32 @@ pub fn hide_secrets(desired: &JsonObject) -> JsonObject {
             hide_pool_secrets(pool);
         }
     }
+
+    if let Some(shared) = shown.get_mut("shared") {
+        for kind in SharedKind::ALL {
+            for key in kind.secret_keys() {
+                hide_in_tables(shared.get_mut(kind.section()), key);
+            }
+        }
+    }
     shown
 }
 
 /// Hides the secrets in the settings of a pool.
 pub fn hide_pool_secrets(pool: &mut JsonObject) {
     for (table, key) in SECRET {
-        let tables = match pool.get_mut(table) {
-            Some(Value::Array(tables)) => tables.iter_mut().collect(),
-            table => Vec::from_iter(table),
-        };
-        for secret in tables.into_iter().filter_map(|table| table.get_mut(key)) {
-            hide(secret);
-        }
+        hide_in_tables(pool.get_mut(table), key);
+    }
+}
+
+/// Hides the value of a key in a table, or in each table of a list.
+fn hide_in_tables(tables: Option<&mut Value>, key: &str) {
+    let tables = match tables {
+        Some(Value::Array(tables)) => tables.iter_mut().collect(),
+        table => Vec::from_iter(table),
+    };
+    for secret in tables.into_iter().filter_map(|table| table.get_mut(key)) {
+        hide(secret);
     }
 }
 
@@ -56,6 +76,29 @@ fn hide(secret: &mut Value) {
         }
     } else if *secret != "" {
         *secret = NOT_SHOWN.into();
+    }
+}
+
+/// Rejects shared items with the placeholder for a hidden secret. Users who write back a catalog that they have read
+/// would lose the secret.
+pub(super) fn reject_hidden_secrets(desired: &JsonObject) -> Result<(), CatalogWriteError> {
+    for kind in SharedKind::ALL {
+        for (label, item) in list_shared_items(desired, kind) {
+            if let Some(key) = kind.secret_keys().iter().find(|key| is_hidden(&item[**key])) {
+                let why = "this is the placeholder for a hidden secret";
+                let fault = DocumentFault::new(ValueOrigin::Catalog, format!("{label} {key}"), why)
+                    .with_hint("write the secret itself, or read the catalog as an admin");
+                return Err(CatalogWriteError::invalid(fault.into()));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn is_hidden(secret: &Value) -> bool {
+    match secret {
+        Value::Object(table) => table.values().any(is_hidden),
+        _ => *secret == NOT_SHOWN,
     }
 }
 
@@ -87,6 +130,27 @@ mod tests {
             ("strategy", false),
         ] {
             assert_eq!(is_secret(key), expected, "{key}");
+        }
+    }
+
+    #[test]
+    fn secrets_of_shared_webhooks_are_hidden_and_cannot_be_written_back() {
+        for (key, value) in [
+            ("url", r#""KEY""#),
+            ("routing_key", r#""KEY""#),
+            ("template", r#""KEY""#),
+            ("headers", r#"{"X-Token":"KEY"}"#),
+        ] {
+            let text = format!(r#"{{"shared":{{"webhook":[{{"name":"ops","timeout":"1s","{key}":{value}}}]}}}}"#);
+            let written = parse_object(text.as_bytes()).unwrap();
+            let hidden = parse_object(text.replace("KEY", NOT_SHOWN).as_bytes()).unwrap();
+            assert_eq!(hide_secrets(&written), hidden);
+
+            assert_eq!(reject_hidden_secrets(&written), Ok(()));
+            let Err(CatalogWriteError::Invalid { faults }) = reject_hidden_secrets(&hidden) else {
+                panic!("{key} is accepted")
+            };
+            assert_eq!(faults[0].key, format!("shared.webhook \"ops\" {key}"));
         }
     }
 }

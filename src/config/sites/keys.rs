@@ -41,7 +41,8 @@ const KEYS: [(&str, KeyUse, &str); 16] = [
     (
         "files",
         Destination,
-        "Responds with files. The name of a `[[files]]` is short for `{ folder = NAME }`.",
+        "Responds with files. A text is short for `{ folder = TEXT }`. The folder is the name of a `[[files]]`, or an \
+         absolute path, for which the catalog gets a `[[shared.files]]`.",
     ),
     (
         "redirect",

@@ -1,6 +1,7 @@
-//! Makes the pools, the routes and the certificate of a site.
+//! Makes the pools, the routes, the folders and the certificate of a site.
 
 use std::cmp::Reverse;
+use std::path::Path;
 
 use evenkeel_core::model::{HostPattern, Route, SiteName, StableSort};
 use evenkeel_core::settings::{DocumentValue, ValueContent};
@@ -20,7 +21,9 @@ pub(super) struct LongForm {
     pub(super) first_routes: Vec<DocumentValue>,
     pub(super) last_routes: Vec<DocumentValue>,
     pub(super) certificates: Vec<DocumentValue>,
-    /// Each pool and route as messages name it, with the site or path that it was made for.
+    /// The elements of `[[shared.files]]`.
+    pub(super) folders: Vec<DocumentValue>,
+    /// Each pool, route and folder as messages name it, with the site or path that it was made for.
     pub(super) labels: Vec<(String, String)>,
 }
 
@@ -87,8 +90,8 @@ impl<'s> Scope<'s> {
         }
     }
 
-    /// Returns the name of a pool or route: `shop.example.com_admin__login`. It must never change, because drains,
-    /// cookies and histories are known by it.
+    /// Returns the name of a pool, route or folder: `shop.example.com_admin__login`. It must never change, because
+    /// drains, cookies and histories are known by it.
     fn name(&self, purpose: Purpose) -> String {
         let place = format!("{}{}", self.site.name(), self.path);
         let is_plain = place
@@ -111,6 +114,20 @@ impl<'s> Scope<'s> {
             format!("site \"{}\"", self.site.name())
         } else {
             format!("site \"{}\" path \"{}\"", self.site.name(), self.path)
+        }
+    }
+
+    /// Returns the folder of `files` if it is an absolute path, and not a name.
+    fn folder_root(&self) -> Option<&Path> {
+        let files = self.keys.table.get("files")?;
+        let folder = match files.as_table() {
+            Some(table) => table.get("folder")?,
+            None => files,
+        };
+
+        match &folder.content {
+            ValueContent::Text(text) if text.starts_with('/') => Some(Path::new(text)),
+            _ => None,
         }
     }
 
@@ -150,7 +167,7 @@ impl LongForm {
             // The first matching destination takes a request, so `/api/v2` must come before `/api`.
             for scope in &scopes {
                 self.add_last_slash(scope, written_routes);
-                self.add_destination(scope);
+                self.add_destination(scope, &scopes);
             }
         }
 
@@ -226,7 +243,7 @@ impl LongForm {
     }
 
     /// Adds the route that serves the requests of `scope`, and a pool if the scope has `nodes`.
-    fn add_destination(&mut self, scope: &Scope<'_>) {
+    fn add_destination(&mut self, scope: &Scope<'_>, all_scopes: &[Scope<'_>]) {
         let origin = &scope.keys.origin;
         // Translates the key and value in the site to a key and value of `[route.then]`.
         let destination = match scope.keys.used_for(KeyUse::Destination).next() {
@@ -234,7 +251,16 @@ impl LongForm {
                 let pool_name = self.add_pool(scope, nodes);
                 Some(("pool", ValueContent::Text(pool_name).at(origin)))
             }
-            Some(("files", folder)) => Some(("files", scope.expand_to_table("folder", folder))),
+            Some(("files", written)) => {
+                let mut files = scope.expand_to_table("folder", written);
+                if let ValueContent::Table(table) = &mut files.content
+                    && let Some(folder) = table.get_mut("folder")
+                    && scope.folder_root().is_some()
+                {
+                    folder.content = ValueContent::Text(self.add_folder(scope, all_scopes, folder.clone()));
+                }
+                Some(("files", files))
+            }
             Some(("redirect", url)) => Some(("redirect", scope.expand_to_table("to", url))),
             Some(same_as_in_route) => Some(same_as_in_route),
             // Only the paths of this site have destinations. Other requests must not reach the listener's pool.
@@ -248,6 +274,24 @@ impl LongForm {
             let then = scope.table().values(actions).build();
             self.add_route(scope, Purpose::Destination, &scope.conditions(), then);
         }
+    }
+
+    /// Adds the shared folder for the absolute path in `files` of a site or path, and returns its name.
+    fn add_folder(&mut self, scope: &Scope<'_>, all_scopes: &[Scope<'_>], root: DocumentValue) -> String {
+        // A file keeps its login under other paths only if their routes name the same folder.
+        let shortest = all_scopes
+            .iter()
+            .rfind(|other| other.folder_root() == scope.folder_root());
+        let owner = shortest.unwrap_or(scope);
+        let name = owner.name(Purpose::Destination);
+
+        if owner.path == scope.path {
+            self.labels
+                .push((format!("shared.files \"{name}\""), format!("{} files", scope.label())));
+            self.folders
+                .push(scope.table().text("name", &name).value("root", root).build());
+        }
+        name
     }
 
     /// Adds the pool for the `nodes` of a site or path, and returns its name.

@@ -1,4 +1,4 @@
-//! `[[site]]`: the short form for a pool, its routes and a certificate.
+//! `[[site]]`: the short form for a pool or a folder, its routes and a certificate.
 //!
 //! `keys.rs` reads the sites, and `long_form.rs` makes what the catalog gets. The values that are passed on keep their
 //! lines, and are checked like those of written pools and routes. [`SitePlaces`] then names the sites in the messages.
@@ -16,7 +16,7 @@ mod warnings;
 
 use std::collections::BTreeMap;
 
-use evenkeel_core::model::bounds::{ORDERED_CERTIFICATES_MAX, POOLS_MAX, ROUTES_MAX};
+use evenkeel_core::model::bounds::{FOLDERS_MAX, ORDERED_CERTIFICATES_MAX, POOLS_MAX, ROUTES_MAX};
 use evenkeel_core::model::{SiteName, StableSort};
 use evenkeel_core::settings::SectionReader;
 use evenkeel_core::settings::{DocumentError, DocumentReader, DocumentTable, DocumentValue, ValueContent, ValueOrigin};
@@ -60,6 +60,11 @@ pub(super) fn expand(reader: &mut DocumentReader, root: &mut DocumentTable) -> S
     add_to_list(root, "pool", Vec::new(), long_form.pools, &origin);
     add_to_list(root, "route", long_form.first_routes, long_form.last_routes, &origin);
     add_to_list(root, "certificate", Vec::new(), long_form.certificates, &origin);
+    if !long_form.folders.is_empty()
+        && let Some(shared) = root.tables_at(&["shared"], &origin).pop()
+    {
+        add_to_list(shared, "files", Vec::new(), long_form.folders, &origin);
+    }
 
     let origins = sites
         .into_iter()
@@ -124,29 +129,40 @@ fn add_to_list(
 /// Reports the first limit of a catalog that its sites exceed. Returns true if there is none.
 fn check_limits(reader: &mut DocumentReader, root: &DocumentTable, long_form: &LongForm, sites: usize) -> bool {
     let routes = long_form.first_routes.len() + long_form.last_routes.len();
+    let shared = root.get("shared").and_then(DocumentValue::as_table);
     let limits = [
         (
             "certificate",
+            root.get("certificate"),
             long_form.certificates.len(),
             ORDERED_CERTIFICATES_MAX,
             "cover them with a wildcard [[certificate]]",
         ),
         (
             "pool",
+            root.get("pool"),
             long_form.pools.len(),
             POOLS_MAX,
             "let sites with the same nodes share one [[pool]]",
         ),
         (
             "route",
+            root.get("route"),
             routes,
             ROUTES_MAX,
             "remove paths, logins or limits, each of which is a route",
         ),
+        (
+            "folder",
+            shared.and_then(|shared| shared.get("files")),
+            long_form.folders.len(),
+            FOLDERS_MAX,
+            "let sites with the same folder name one [[shared.files]]",
+        ),
     ];
 
-    for (kind, needed, limit, advice) in limits {
-        let written = root.get(kind).map_or(0, |list| list.elements().len());
+    for (kind, list, needed, limit, advice) in limits {
+        let written = list.map_or(0, |list| list.elements().len());
         let room = limit.saturating_sub(written);
         if needed > room {
             let why = format!("{sites} sites need {needed} {kind}s, but the catalog has room for {room}");
@@ -168,19 +184,20 @@ impl SitePlaces {
         self.origins.get(site)
     }
 
-    /// Returns a message with the sites in place of the pools and routes that were made for them.
+    /// Returns a message with the sites in place of the pools, routes and folders that were made for them.
     pub(crate) fn reword(&self, text: &str) -> String {
         let mut reworded = text.to_owned();
         for name in text.split('"') {
-            for kind in ["pool", "route"] {
+            for kind in ["pool", "route", "shared.files"] {
                 let generated = format!("{kind} \"{name}\"");
                 let Some(site) = self.labels.get(&generated) else {
                     continue;
                 };
 
-                // A site has the keys of `then` at its top level.
+                // A site has the keys of `then` at its top level, and its `files` is the `root` of the folder.
                 reworded = reworded
                     .replace(&format!("{generated} then."), &format!("{site} "))
+                    .replace(&format!("{generated} root"), site)
                     .replace(&generated, site);
             }
         }

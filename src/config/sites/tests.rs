@@ -217,6 +217,12 @@ fn errors_name_the_site_and_its_line_also_for_apply() {
             "line 1",
         ),
         (
+            "[[site.path]]\npath = '/a'\nfiles = { folder = '/var/www', cache = true }",
+            6,
+            "site \"shop.example.com\" path \"/a\" files.cache",
+            "it is",
+        ),
+        (
             "[[site]]\nhost = 'b.test'",
             4,
             "site \"b.test\"",
@@ -242,6 +248,36 @@ fn errors_name_the_site_and_its_line_also_for_apply() {
             assert!(is_right && fault.key == key, "{more}: {fault}");
         }
     }
+}
+
+#[test]
+fn absolute_paths_become_shared_folders() {
+    let text = "[[shared.files]]\nname = 'written'\nroot = '/srv'\n\
+        [[site]]\nhost = 'a.test'\nfiles = '/var/www/a'\n\
+        [[site.path]]\npath = '/app'\nfiles = { folder = '/var/www/app', fallback = '/app/index.html' }\n\
+        [[site.path]]\npath = '/b'\nfiles = '/var/www/a/'\n\
+        [[site]]\nhost = 'b.test'\nfiles = 'written'\n";
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), text).unwrap();
+    let sections = read_catalog_sections(file.path()).unwrap();
+
+    let folders = json!([
+        { "name": "written", "root": "/srv" },
+        { "name": "a.test_app", "root": "/var/www/app" },
+        { "name": "a.test", "root": "/var/www/a" },
+    ]);
+    assert_eq!(sections.desired["shared"]["files"], folders);
+    let files = json!({ "folder": "a.test_app", "fallback": "/app/index.html" });
+    assert_eq!(sections.desired["route"][0]["then"]["files"], files);
+    assert_eq!(sections.desired["route"][1]["then"]["files"]["folder"], "a.test");
+    assert_eq!(
+        sections.sites.reword("shared.files \"a.test_app\" root"),
+        "site \"a.test\" path \"/app\" files"
+    );
+
+    // `catalog show --toml` prints this form.
+    std::fs::write(file.path(), toml::to_string(&sections.desired).unwrap()).unwrap();
+    assert_eq!(read_catalog_sections(file.path()).unwrap().desired, sections.desired);
 }
 
 const HOSTS: [&str; 6] = ["a.test", "b.test", "x.a.test", "*.test", "*.a.test", "*.x.a.test"];

@@ -26,9 +26,9 @@ pub struct ReceiverTest {
     pub reply: ReceiverReply,
 }
 
-/// No reachable peer has a receiver with this name in its file.
+/// No reachable peer has a receiver with this name.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("no reachable peer has a [[webhook]] or [[command]] named \"{0}\" in its file")]
+#[error("no reachable peer has a [[shared.webhook]], [[webhook]] or [[command]] named \"{0}\"")]
 pub struct UnknownReceiverError(pub ReceiverName);
 
 impl Notifier {

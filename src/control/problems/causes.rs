@@ -35,6 +35,8 @@ pub(super) fn cause_at_peer(code: ProblemCode) -> Option<&'static str> {
         Code::ListFailing => "a list of clients cannot be read",
         Code::ReloadRejected => "the changed settings file was rejected, so the next start may fail",
         Code::RestartDue => "changed settings need a restart",
+        Code::SharedSettingUnused => "a shared setting cannot be used",
+        Code::SharedSettingsIgnored => "the settings file does not accept shared settings",
         Code::SecretsUnreadable => "saved users or certificates could not be read",
         Code::LoginWithoutUsers => "no user of a login has a password",
         Code::PasswordsMissing => "new passwords have not arrived",

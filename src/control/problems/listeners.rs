@@ -3,8 +3,11 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use evenkeel_cluster::catalog::{Etag, JsonObject};
 use evenkeel_cluster::state::State;
-use evenkeel_core::model::{FinalAction, PeerId, PeerState, Route, ServingSetup};
+use evenkeel_core::model::{
+    Catalog, FinalAction, Member, PeerId, PeerState, Route, ServingSetup, SharedItem, SharedKind,
+};
 use evenkeel_core::sys;
 
 use super::names::join_names;
@@ -19,6 +22,23 @@ pub struct PeerSetups<'s> {
     stopped: Vec<&'s ServingSetup>,
     /// True if further peers may have listeners.
     pub(super) is_partial: bool,
+    members: Vec<&'s Member>,
+    /// The shared settings in the catalog of this peer.
+    shared: &'s [SharedItem],
+    /// The result of [`shared_version`] for that catalog.
+    shared_version: Option<String>,
+}
+
+/// Returns a hash of the shared listeners and addresses in a catalog; `None` if it has none.
+pub fn shared_version(desired: &JsonObject) -> Option<String> {
+    let shared = desired.get("shared")?;
+    let mut lists = JsonObject::new();
+    for kind in [SharedKind::Listener, SharedKind::Address] {
+        if let Some(list) = shared.get(kind.section()) {
+            lists.insert(kind.section().to_owned(), list.clone());
+        }
+    }
+    (!lists.is_empty()).then(|| Etag::of(&lists).to_string())
 }
 
 impl<'s> PeerSetups<'s> {
@@ -29,6 +49,9 @@ impl<'s> PeerSetups<'s> {
             known: Vec::new(),
             stopped: Vec::new(),
             is_partial: state.leader().is_none(),
+            members: state.members.iter().collect(),
+            shared: state.applied.catalog.shared(),
+            shared_version: shared_version(state.applied.desired()),
         };
 
         let mut peers = vec![(&state.members.own().id, &state.report.summary)];
@@ -53,9 +76,16 @@ impl<'s> PeerSetups<'s> {
         setups
     }
 
+    /// Returns true while the peers take a change of shared settings. They report their new listeners one by one.
+    fn is_changing(&self) -> bool {
+        self.known
+            .iter()
+            .any(|(_, setup)| setup.shared_version != self.shared_version)
+    }
+
     /// Describes the sites for which no peer has a listener.
     pub fn sites_without_listener(&self, routes: &[Route]) -> Option<Problem> {
-        if self.is_partial || self.known.iter().any(|(_, setup)| setup.has_https()) {
+        if self.is_partial || self.is_changing() || self.known.iter().any(|(_, setup)| setup.has_https()) {
             return None;
         }
 
@@ -73,12 +103,13 @@ impl<'s> PeerSetups<'s> {
         let (message, advice) = if has_http {
             (
                 "Sites redirect to HTTPS, but no running peer has a listener with TLS.",
-                "Add a [[listener]] with `tls = {}`, or set `https = false` in the sites.",
+                "Add a [[shared.listener]] or [[listener]] with `tls = {}`, or set `https = false` in the sites.",
             )
         } else {
             (
                 "No running peer has an HTTP listener.",
-                "Start a peer that has one, or add a [[listener]] to the settings of a peer.",
+                "Start a peer that has one, or add a [[listener]] to the settings of a peer. A peer with a listener \
+                 of its own can also take a [[shared.listener]].",
             )
         };
         Some(Problem {
@@ -87,9 +118,18 @@ impl<'s> PeerSetups<'s> {
         })
     }
 
-    /// Returns a warning for each listener or folder that these routes need and peers lack.
-    pub fn warn_of_missing_parts(&self, routes: &[Route]) -> Vec<String> {
-        let mut warnings = Vec::from_iter(self.sites_without_listener(routes).map(|problem| problem.summary()));
+    /// Returns a warning for each listener or folder that the routes of the `next` catalog need and peers lack.
+    pub fn warn_of_missing_parts(&self, next: &Catalog) -> Vec<String> {
+        let routes = next.routes();
+        let may_bring_listener = next.shared().iter().any(|item| {
+            let is_http = item.text("protocol").is_none_or(|protocol| protocol == "http");
+            item.kind == SharedKind::Listener && is_http && !self.shared.contains(item)
+        });
+
+        let mut warnings = Vec::new();
+        if !may_bring_listener && let Some(problem) = self.sites_without_listener(routes) {
+            warnings.push(problem.summary());
+        }
 
         let mut seen = BTreeSet::new();
         for route in routes.iter().filter(|route| route.enabled) {
@@ -98,16 +138,23 @@ impl<'s> PeerSetups<'s> {
             };
             let folder = files.folder.as_str();
             let listeners = &route.when.listeners;
-            let lacking = self.peers_where(|setup| {
+            let mut lacking = self.peers_where(|setup| {
                 let has_listener =
                     listeners.is_empty() || listeners.iter().any(|name| setup.has_listener(name.as_str()));
                 has_listener && setup.has_http() && setup.folders.iter().all(|name| name != folder)
             });
 
+            // The peers say themselves whether they can use a shared folder.
+            if let Some(item) = find_item(next.shared(), SharedKind::Files, folder) {
+                for member in self.members.iter().filter(|member| item.is_for(member)) {
+                    lacking.retain(|peer| peer != member.id.as_str());
+                }
+            }
+
             if !lacking.is_empty() && seen.insert(folder) {
                 warnings.push(format!(
                     "route \"{}\": requests get 404 at {}; add a [[files]] with the name \"{folder}\" to the settings \
-                     there",
+                     there, or a [[shared.files]] to the catalog",
                     route.name,
                     join_names(&lacking, lacking.len())
                 ));
@@ -118,6 +165,10 @@ impl<'s> PeerSetups<'s> {
 
     /// Describes the listeners that only some of the serving peers have.
     pub fn differences(&self) -> Vec<Problem> {
+        if self.is_changing() {
+            return Vec::new();
+        }
+
         let mut problems = Vec::new();
         let mut seen = Vec::new();
         for address in self.known.iter().flat_map(|(_, setup)| &setup.addresses) {
@@ -130,13 +181,19 @@ impl<'s> PeerSetups<'s> {
         let listeners = self.known.iter().flat_map(|(_, setup)| &setup.listeners);
         let names: BTreeSet<&str> = listeners.map(|listener| listener.name.as_str()).collect();
         for name in names {
+            // A peer that lacks a shared listener is left out on purpose, or reports the reason itself.
+            if find_item(self.shared, SharedKind::Listener, name).is_some_and(|item| item.text("listen").is_some()) {
+                continue;
+            }
+
             let lacking = self.peers_where(|setup| !setup.has_listener(name));
             if !lacking.is_empty() {
                 let message = format!(
                     "Only some peers have listener {name}: it is missing at {}.",
                     join_names(&lacking, lacking.len())
                 );
-                let advice = "If its clients can arrive there, add it to the settings there.";
+                let advice = "If its clients can arrive there, add it to the settings there, or make it a \
+                    [[shared.listener]] of the catalog.";
                 problems.push(Problem {
                     of: lacking,
                     ..Problem::new(ProblemCode::ListenersDiffer, message, advice).named(name)
@@ -153,7 +210,9 @@ impl<'s> PeerSetups<'s> {
             .iter()
             .map(|(_, setup)| *setup)
             .chain(self.stopped.iter().copied());
-        let candidates = setups.filter(|setup| setup.addresses.contains(&address));
+        // A stopped peer still names the shared listeners that have been removed since.
+        let candidates =
+            setups.filter(|setup| setup.addresses.contains(&address) && setup.shared_version == self.shared_version);
         let running = self.peers_where(|setup| setup.addresses.contains(&address));
         let mut seen = Vec::new();
         let mut problems = Vec::new();
@@ -179,7 +238,8 @@ impl<'s> PeerSetups<'s> {
             let mut problem = Problem::new(
                 ProblemCode::StandbyWithoutListener,
                 message,
-                "Add the listener to the settings there.",
+                "Add the listener to the settings there, or make it a [[shared.listener]] of the catalog. If it is \
+                 shared already, see `evenkeel settings` there.",
             );
             if lacking == running {
                 problem.severity = Severity::Critical;
@@ -201,6 +261,10 @@ impl<'s> PeerSetups<'s> {
     }
 }
 
+fn find_item<'i>(items: &'i [SharedItem], kind: SharedKind, name: &str) -> Option<&'i SharedItem> {
+    items.iter().find(|item| item.kind == kind && item.name == name)
+}
+
 fn listens_at(setup: &ServingSetup, address: IpAddr, port: u16) -> bool {
     let mut bound = setup.listeners.iter().map(|listener| listener.address);
     bound.any(|bound| bound.port() == port && sys::receives_at(bound.ip(), address))
@@ -208,6 +272,7 @@ fn listens_at(setup: &ServingSetup, address: IpAddr, port: u16) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_cluster::catalog::schema::{UnknownKeys, read_catalog};
     use serde_json::json;
 
     use super::*;
@@ -235,5 +300,55 @@ mod tests {
         let problems = setups.differences();
         assert_eq!(problems[0].severity, Severity::Critical);
         assert_eq!(problems[0].unserved, ["listener db"]);
+    }
+
+    fn web_setup(address: &str, shared_version: Option<&str>) -> ServingSetup {
+        let listener = json!({ "name": "web", "address": address, "http": true, "https": false });
+        let setup = json!({ "listeners": [listener], "addresses": ["192.0.2.9"], "shared_version": shared_version });
+        serde_json::from_value(setup).unwrap()
+    }
+
+    #[test]
+    fn neither_ipv6_at_one_peer_nor_a_shared_change_in_progress_is_a_difference() {
+        let ids: [PeerId; 2] = ["lb-1", "lb-2"].map(|id| id.parse().unwrap());
+        let own = web_setup("0.0.0.0:80", None);
+        let stopped = web_setup("0.0.0.0:82", Some("earlier"));
+
+        for (address, version, count) in [
+            ("[::]:80", None, 0),
+            ("[::]:81", Some("later"), 0),
+            ("[::]:81", None, 2),
+        ] {
+            let other = web_setup(address, version);
+            let setups = PeerSetups {
+                known: vec![(&ids[0], &own), (&ids[1], &other)],
+                stopped: vec![&stopped],
+                ..PeerSetups::default()
+            };
+            assert_eq!(setups.differences().len(), count, "{address} {version:?}");
+        }
+    }
+
+    #[test]
+    fn a_shared_folder_is_missing_only_at_peers_that_it_is_not_for() {
+        let member = Member {
+            id: "lb-1".parse().unwrap(),
+            region: "eu".parse().unwrap(),
+        };
+        let setup = web_setup("0.0.0.0:80", None);
+        let setups = PeerSetups {
+            known: vec![(&member.id, &setup)],
+            members: vec![&member],
+            ..PeerSetups::default()
+        };
+
+        for (region, count) in [("eu", 0), ("us", 1)] {
+            let desired = json!({
+                "route": [{ "name": "docs", "then": { "files": { "folder": "docs" } } }],
+                "shared": { "files": [{ "name": "docs", "root": "/var/www", "regions": [region] }] },
+            });
+            let next = read_catalog(desired.as_object().unwrap(), UnknownKeys::Refused).unwrap();
+            assert_eq!(setups.warn_of_missing_parts(&next.catalog).len(), count, "{region}");
+        }
     }
 }

@@ -30,7 +30,7 @@ pub use all_peers::ClusterProblems;
 pub use causes::{describe_at_peers, describe_subject, describe_unserved};
 pub use failing_requests::failing_requests;
 pub use leader::{missing_leader_reason, no_leader};
-pub use listeners::PeerSetups;
+pub use listeners::{PeerSetups, shared_version};
 pub use names::{format_time, join_names};
 pub use nodes::{addresses_down, is_enabled, is_full, is_unexpectedly_down, node_problems, nodes_down};
 pub use now::Now;

@@ -42,9 +42,11 @@ fn weight(code: ProblemCode) -> (Severity, Option<HealthStatus>) {
         Code::NodesDraining | Code::RegionShifted | Code::Maintenance | Code::PresetUnsuitable => {
             (Severity::Notice, None)
         }
-        Code::CatalogWarning | Code::ListenersDiffer | Code::RestartDue | Code::PasswordsMissing => {
-            (Severity::Notice, None)
-        }
+        Code::CatalogWarning
+        | Code::ListenersDiffer
+        | Code::RestartDue
+        | Code::PasswordsMissing
+        | Code::SharedSettingsIgnored => (Severity::Notice, None),
         _ => (Severity::Warning, Some(HealthStatus::Degraded)),
     }
 }

@@ -162,8 +162,8 @@ pub const COMPRESSED_TYPES_MAX: usize = 64;
 pub const ERROR_PAGES_MAX: usize = 64;
 /// Maximum size of an error page, in bytes.
 pub const ERROR_PAGE_BYTES_MAX: usize = 256 * 1024;
-/// Maximum number of folders from which a peer serves files.
-pub const FOLDERS_MAX: usize = 256;
+/// Maximum number of folders from which a peer serves files. Each site may have a folder in place of a pool.
+pub const FOLDERS_MAX: usize = POOLS_MAX;
 /// Maximum number of listeners of a peer.
 pub const LISTENERS_MAX: usize = 256;
 /// Maximum number of IP addresses that a peer uses for a node's host name, and of SRV records for the name of a

@@ -33,8 +33,11 @@ pub struct ServingSetup {
     pub listeners: Vec<ListenerSummary>,
     /// The floating addresses that the peer may hold.
     pub addresses: Vec<IpAddr>,
-    /// The names of its `[[files]]`.
+    /// The names of its `[[files]]`, without the shared ones.
     pub folders: Vec<String>,
+    /// A hash of the shared listeners and addresses in its catalog; `None` if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shared_version: Option<String>,
 }
 
 impl ServingSetup {

@@ -56,7 +56,7 @@ fn rejected_sites_get_advice() {
         (site("https://blog.test/news", NODES), "[[site.path]]"),
         (site("a.test, b.test", NODES), "as a list"),
         (site(".blog.test", NODES), "[\"blog.test\", \"*.blog.test\"]"),
-        (site("blog.test", "files = '/srv/blog'"), "[[files]]"),
+        (site("blog.test", "files = 'srv/blog'"), "[[files]]"),
         (site("blog.test", "nodes = ['http://127.0.0.1:9/blog']"), "rewrite = "),
         (site("blog.test", &format!("{NODES}\ntls = true")), "[[pool]]"),
         (

@@ -10,7 +10,7 @@ mod pools;
 use std::collections::HashMap;
 
 use evenkeel_control::problems::{HealthStatus, Problem, ProblemCode, Severity};
-use evenkeel_core::model::{FinalAction, FolderName, ListenerRole, Login, PoolName, Route};
+use evenkeel_core::model::{FinalAction, FolderName, ListenerRole, Login, PoolName, Route, SharedKind};
 use evenkeel_core::view::View;
 use evenkeel_proxy::{ListenerSettings, Protocol};
 
@@ -139,16 +139,29 @@ impl OutageSearch<'_> {
         let (reason, advice) = if folders_of(self.listeners).iter().any(|folder| folder.name == *name) {
             (
                 self.closed_folders.reason(name)?,
-                "Restore the folder, or correct `root` in [[files]].",
+                "Restore the folder, or correct its path in the site, in [[shared.files]] or in [[files]].",
+            )
+        } else if self.is_shared_folder(name) {
+            (
+                "it does not use this shared folder",
+                "Check `catalog.accept_shared` and `catalog.file_folders` in its file; `evenkeel settings` shows more.",
             )
         } else {
             (
                 "its settings have no [[files]] with this name",
-                "Add it to the settings of this peer.",
+                "Add it to the catalog as [[shared.files]], or to the settings of this peer.",
             )
         };
         let message = format!("This peer cannot serve the files of {name}: {reason}.");
         Some(self.find_or_add(Problem::new(ProblemCode::FolderMissing, message, advice).named(name.as_str())))
+    }
+
+    fn is_shared_folder(&self, name: &FolderName) -> bool {
+        let applied = self.handles.catalog.applied();
+        let shared = applied.catalog.shared();
+        shared
+            .iter()
+            .any(|item| item.kind == SharedKind::Files && item.name == name.as_str())
     }
 
     fn login_cause(&self, route: &Route, login: &Login) -> Option<Cause> {

@@ -16,6 +16,7 @@ use super::json::{self, Etag, JsonError, JsonObject};
 use super::managed::ManagedState;
 use super::resource::{self, ResourceName};
 use super::schema::{self, ParsedCatalog, UnknownKeys};
+use super::secret::reject_hidden_secrets;
 use super::write::{Author, CatalogChange, CatalogWrite, CatalogWriteError};
 
 /// Size of a catalog from which on users are warned, in bytes. Drains, plans and alerts need the rest.
@@ -197,6 +198,10 @@ impl CatalogBody {
         discovered: &Discovered,
     ) -> Result<WriteEffect, CatalogWriteError> {
         self.check_etag(write)?;
+        if let CatalogChange::Apply { desired } = &write.change {
+            reject_hidden_secrets(desired)?;
+        }
+
         let (desired, mut managed) = self.apply_request(write, revision, discovered)?;
         let ParsedCatalog {
             catalog, mut warnings, ..

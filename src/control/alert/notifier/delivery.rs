@@ -191,7 +191,7 @@ impl AlertRunner {
             }
             (Err(why), Some(retry)) if retry.is_given_up(&due, now) => {
                 tracing::error!(alert = name, %receiver, why, "Cannot send an alert notification, giving up. Check \
-                    the [[webhook]] or [[command]] of the receiver.");
+                    the [[shared.webhook]], [[webhook]] or [[command]] of the receiver.");
                 self.tries.remove(&due);
                 self.done.insert(due);
             }

@@ -1,4 +1,4 @@
-//! Sends a notification through a peer whose file has the receiver. A receiver that this peer cannot reach may be
+//! Sends a notification through a peer that has the receiver. A receiver that this peer cannot reach may be
 //! reachable from another one, so each try goes through the next peer.
 
 use std::time::Duration;
@@ -25,12 +25,12 @@ pub(in crate::alert) enum DeliveryError {
         /// The reason in words, without secrets.
         why: String,
     },
-    /// No reachable peer has the receiver in its file.
-    #[error("no reachable peer has a [[webhook]] or [[command]] with this name in its file")]
+    /// No reachable peer has the receiver.
+    #[error("no reachable peer has a [[shared.webhook]], [[webhook]] or [[command]] with this name")]
     UnknownReceiver,
 }
 
-/// Sends a notice through the first reachable peer whose settings file defines the receiver, and returns the result of
+/// Sends a notice through the first reachable peer whose settings define the receiver, and returns the result of
 /// that one attempt. `last_failed_sender` is the last choice.
 pub(super) async fn deliver_notice(
     handle: &AlertHandle,
@@ -72,7 +72,7 @@ pub(super) async fn deliver_notice(
 enum Attempt {
     Delivered,
     Failed(String),
-    /// The peer is unreachable, or its file does not have the receiver.
+    /// The peer is unreachable, or does not have the receiver.
     TryNextPeer,
 }
 
