@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use evenkeel_core::model::{Cidr, PeerId};
 use tokio::time::{sleep, timeout};
 
+use super::allow::{AllowAddressesArgs, allow};
 use super::{AddressPeerResponse, FloatingAddressResponse, ListAddresses, MoveAddress, MoveResponse};
 use crate::api::client::{ApiConnection, CliError, Column, Reply, RequestArgs, format_list, or_dash, report_progress};
 use crate::api::operation::{ListResponse, join_values};
@@ -18,7 +19,8 @@ const MOVE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Clone, Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
-    after_help = "A floating address is an [[address]] in the settings files of several peers. One of them holds it."
+    after_help = "A floating address is a [[shared.address]] in the catalog, or an [[address]] in the settings files \
+                  of several peers. One of the peers holds it."
 )]
 pub(crate) struct AddressesArgs {
     #[command(flatten)]
@@ -30,7 +32,9 @@ pub(crate) struct AddressesArgs {
 #[derive(Clone, Debug, Subcommand)]
 enum AddressesCommand {
     /// Move an address to another peer; this ends WebSockets and other long connections to it
-    Move(MoveArgs),
+    Move(Box<MoveArgs>),
+    /// Let this machine hold addresses: give its service the capabilities, and restart it
+    Allow(AllowAddressesArgs),
 }
 
 #[derive(Clone, Debug, Args)]
@@ -45,7 +49,7 @@ struct MoveArgs {
     request: RequestArgs,
 }
 
-/// Runs `evenkeel addresses` and its subcommand.
+/// Runs `evenkeel addresses` and its subcommands.
 pub(crate) async fn addresses(args: &AddressesArgs, color: bool) -> Result<(), CliError> {
     match &args.command {
         None => {
@@ -54,6 +58,7 @@ pub(crate) async fn addresses(args: &AddressesArgs, color: bool) -> Result<(), C
                 .await
         }
         Some(AddressesCommand::Move(args)) => move_address(args).await,
+        Some(AddressesCommand::Allow(args)) => allow(args).await,
     }
 }
 
@@ -105,6 +110,12 @@ async fn wait_for_move(api: &ApiConnection, address: IpAddr, to: &PeerId) -> Res
     }
 }
 
+const NO_ADDRESSES: &str = "\
+No peer has a floating address. Run `sudo evenkeel addresses allow` on each machine, and add one to the catalog:
+
+  [[shared.address]]
+  address = \"192.0.2.10/24\"";
+
 const COLUMNS: [Column<FloatingAddressResponse>; 5] = [
     ("ADDRESS", |floating| floating.address.to_string()),
     ("HOLDER", |floating| or_dash(floating.holder.as_ref())),
@@ -120,12 +131,7 @@ const COLUMNS: [Column<FloatingAddressResponse>; 5] = [
 ];
 
 fn addresses_text(list: &ListResponse<FloatingAddressResponse>, color: bool) -> String {
-    let mut text = format_list(
-        &COLUMNS,
-        &list.items,
-        "No peer has an [[address]] in its settings",
-        color,
-    );
+    let mut text = format_list(&COLUMNS, &list.items, NO_ADDRESSES, color);
 
     for FloatingAddressResponse { address, peers, .. } in &list.items {
         for AddressPeerResponse { peer, problem, .. } in peers {

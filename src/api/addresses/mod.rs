@@ -1,6 +1,8 @@
 //! The floating addresses of all peers: their list, and the request that moves one.
 
 #[cfg(feature = "cli")]
+pub(crate) mod allow;
+#[cfg(feature = "cli")]
 pub(crate) mod command;
 
 use std::collections::BTreeMap;

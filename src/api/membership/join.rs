@@ -20,10 +20,12 @@ use tokio::time::sleep;
 use toml_edit::Array;
 use zeroize::Zeroizing;
 
+use super::gaps::MachineGaps;
 use super::machine::{AddressArgs, MachineArgs};
 use super::settings_file::{SettingsFile, file_error};
-use super::{ClusterDetails, MachineResponse};
-use crate::api::client::{CliError, format_warnings};
+use super::{ClusterDetails, MachineResponse, witness};
+use crate::api::addresses::allow::{GRANT_EFFECT, check_service, grant_capabilities};
+use crate::api::client::{CliError, confirm, format_warnings};
 use crate::api::operation::join_values;
 use crate::peer::NextStart;
 
@@ -46,7 +48,8 @@ const REPLACED_KEYS: [&str; 7] = [
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Get the invitation with `evenkeel invite` on a machine of the cluster. This command writes the key file and [cluster] \
-in the settings, and restarts the peer without downtime. If it is interrupted, run it again.")]
+in the settings, and restarts the peer without downtime. If it is interrupted, run it again.
+The machine gets the catalog with its shared settings. The command names what the machine still lacks.")]
 pub(crate) struct JoinArgs {
     /// File with the invitation; default: a prompt, or standard input
     #[arg(value_name = "FILE")]
@@ -57,6 +60,12 @@ pub(crate) struct JoinArgs {
     /// Join although this machine has a catalog, users or certificates; a copy stays in its data folder
     #[arg(long)]
     discard: bool,
+    /// Only vote: serve no clients and get no private keys; turns listeners and addresses in the settings into comments
+    #[arg(long)]
+    witness: bool,
+    /// Let this machine hold floating addresses without asking, as `evenkeel addresses allow` does
+    #[arg(long, conflicts_with = "witness")]
+    allow_addresses: bool,
     #[command(flatten)]
     address: AddressArgs,
     #[command(flatten)]
@@ -73,6 +82,12 @@ pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
     if !machine.has_cluster {
         check_that_nothing_is_lost(args, &machine)?;
     }
+    if args.witness {
+        witness::remove_serving_sections(&mut file, &machine)?;
+    }
+    if args.allow_addresses {
+        check_service(machine.setup.process).await?;
+    }
 
     let invitation = read_invitation(args.file.as_deref())?;
     let (admission, round_trip) = invitation
@@ -81,7 +96,7 @@ pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
         .map_err(|error| invitation_error(&error))?;
     let keys = Zeroizing::new(admission.keys);
     let mut details = serde_json::from_value::<ClusterDetails>(admission.details).map_err(unusable_cluster)?;
-    let mut warnings = describe_differences(&machine, &details);
+    let mut warnings = Vec::new();
 
     let is_new_member = !is_member(&machine, &details);
     if is_new_member {
@@ -110,10 +125,53 @@ pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
         args.machine.restart(&machine).await?;
     }
 
-    let joined = wait_until_joined(&args.machine, &details).await?;
+    finish(args, &details, warnings).await
+}
+
+/// Waits until the peer has joined, allows floating addresses if the user wants that, and prints the result.
+async fn finish(args: &JoinArgs, details: &ClusterDetails, mut warnings: Vec<String>) -> Result<(), CliError> {
+    let mut joined = wait_until_joined(&args.machine, details).await?;
+    let mut gaps = MachineGaps::find(&args.machine, details).await;
+
+    let allows_addresses = args.allow_addresses || offer_addresses(args, &joined, &gaps).await;
+    if allows_addresses {
+        let has_restarted = grant_capabilities(joined.setup.process).await.map_err(|error| {
+            CliError::new(
+                format_args!("This machine has joined, but cannot hold floating addresses yet. {error}"),
+                "See `systemctl status evenkeel`, and run `sudo evenkeel addresses allow`.",
+            )
+        })?;
+        if has_restarted {
+            joined = wait_until_joined(&args.machine, details).await?;
+            gaps = MachineGaps::find(&args.machine, details).await;
+        }
+    }
+    warnings.append(&mut gaps.warnings);
+
+    let mut text = joined_text(&joined);
+    if args.witness {
+        text += "This peer is a witness: it serves no clients, and gets no private keys.\n";
+    }
+    if allows_addresses {
+        text += &format!("This machine can hold floating addresses. {GRANT_EFFECT}\n");
+    }
+    text += &format_warnings(&warnings);
+
     let json = json!({ "id": joined.id, "others": joined.others, "election": joined.election, "warnings": warnings });
-    let text = joined_text(&joined) + &format_warnings(&warnings);
     args.machine.request.print(&json, &text)
+}
+
+/// Asks whether to grant the capabilities that floating addresses need here. Without a terminal, the answer is no.
+async fn offer_addresses(args: &JoinArgs, machine: &MachineResponse, gaps: &MachineGaps) -> bool {
+    if gaps.forbidden_addresses.is_empty() || check_service(machine.setup.process).await.is_err() {
+        return false;
+    }
+
+    let question = format!(
+        "To hold {}, the service needs two capabilities. {GRANT_EFFECT}\nGrant them, and restart the service?",
+        gaps.forbidden_addresses.join(", ")
+    );
+    confirm(&args.machine.request, &question).is_ok()
 }
 
 /// Returns true if a peer that is already a member must still get its settings and keys written again.
@@ -286,25 +344,6 @@ fn write_settings(
         file.set("cluster", "election_timeout", format!("{ms}ms"));
     }
     Ok(())
-}
-
-/// Describes the settings that are not shared, and that differ from those of the inviting peer.
-fn describe_differences(machine: &MachineResponse, details: &ClusterDetails) -> Vec<String> {
-    let inviter = &details.inviter;
-    let mut differences = Vec::new();
-
-    for listener in details.listeners.difference(&machine.listeners) {
-        differences.push(format!("only {inviter} has the listener {listener}"));
-    }
-    for listener in machine.listeners.difference(&details.listeners) {
-        differences.push(format!("only this peer has the listener {listener}"));
-    }
-    if details.has_cookie_key_file {
-        differences.push(format!(
-            "{inviter} has `cluster.cookie_key_file`; this peer needs the same file and key"
-        ));
-    }
-    differences
 }
 
 /// Waits until the peer has joined the cluster and the election has settled, and returns the state of the peer. After

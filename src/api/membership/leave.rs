@@ -17,7 +17,8 @@ use crate::peer::NextStart;
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Hands over the vote and the floating addresses of this peer, turns [cluster] and [[address]] in its settings into \
-comments, and deletes its cluster key, catalog, users and certificates. If no other peer runs, it keeps its data.
+comments, and deletes its cluster key, catalog, shared settings, users and certificates. If no other peer runs, it \
+keeps its data.
 Take the machine out of your DNS records first. If somebody else may have had its key, change the key of the cluster.")]
 pub(crate) struct LeaveArgs {
     /// Do not ask for confirmation
@@ -57,7 +58,7 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), CliError> {
         )?;
     }
 
-    let warnings = match hand_over(&request.api, &machine).await {
+    let mut warnings = match hand_over(&request.api, &machine).await {
         Ok(warnings) => warnings,
         Err(error) if args.force => vec![format!("{error}; check `evenkeel electors` in the cluster")],
         Err(error) => {
@@ -67,6 +68,14 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), CliError> {
             ));
         }
     };
+
+    // With the catalog that it keeps, the peer would claim a shared address that the others may still use.
+    if keeps_data && !is_last_peer(&machine) && machine.setup.takes_shared_address {
+        file.set("catalog", "accept_shared", false);
+        let warning = "this peer uses no shared settings now, because they have a floating address of the cluster; \
+            remove [[shared.address]] from its catalog, and write accept_shared = true in [catalog] again";
+        warnings.push(warning.to_owned());
+    }
 
     let next_start = if keeps_data { NextStart::Keep } else { NextStart::Delete };
     args.machine.prepare_next_start(next_start).await?;
@@ -78,6 +87,12 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), CliError> {
         &json!({ "id": id, "changed": true, "warnings": warnings }),
         &(text + &format_warnings(&warnings)),
     )
+}
+
+/// Returns true if the cluster has no other peer, not even one that is stopped.
+fn is_last_peer(machine: &MachineResponse) -> bool {
+    let is_only_elector = machine.election.electors.iter().all(|elector| elector.id == machine.id);
+    is_only_elector && machine.others.is_empty() && machine.dead.is_empty()
 }
 
 /// Saves the settings without the cluster, and then deletes its key files.
@@ -105,12 +120,10 @@ fn remove_cluster_settings(file: &mut SettingsFile, machine: &MachineResponse) -
 /// Moves the floating addresses and the vote of this peer to other peers. Fails if this peer has the only reachable
 /// copy of data that the cluster needs. Returns warnings about the electors that are left.
 async fn hand_over(api: &ApiConnection, machine: &MachineResponse) -> Result<Vec<String>, CliError> {
-    let electors = &machine.election.electors;
+    if is_last_peer(machine) {
+        return Ok(Vec::new());
+    }
     if machine.others.is_empty() {
-        let is_last = machine.dead.is_empty() && electors.iter().all(|elector| elector.id == machine.id);
-        if is_last {
-            return Ok(Vec::new());
-        }
         return Err(CliError::new("No other peer of the cluster is running", ""));
     }
     if machine.has_only_secrets {

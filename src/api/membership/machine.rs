@@ -10,7 +10,7 @@ use clap::Args;
 use super::settings_file::{Owner, SettingsFile, file_error};
 use super::{GetMachine, MachineResponse, PrepareNextStart};
 use crate::api::client::address::ApiAddress;
-use crate::api::client::{CliError, RequestArgs, format_ms, report_progress};
+use crate::api::client::{ApiConnection, CliError, RequestArgs, format_ms, report_progress};
 use crate::api::restart::command::restart_and_wait;
 use crate::config::CLUSTER_PORT;
 use crate::peer::NextStart;
@@ -89,6 +89,14 @@ impl MachineArgs {
         ));
         restart_and_wait(&self.request.api).await
     }
+}
+
+/// Returns true if the peer at this command socket responds and accepts traffic.
+pub(crate) async fn is_peer_ready(api: &ApiConnection) -> bool {
+    let Ok(reply) = api.call_at_command_socket(&GetMachine {}).await else {
+        return false;
+    };
+    reply.read_verbatim().is_ok_and(|machine| machine.setup.is_ready)
 }
 
 /// Options for the address of this machine in its cluster

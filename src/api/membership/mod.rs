@@ -1,8 +1,11 @@
 //! The operations and commands that add a machine to a cluster or remove it. They work only at the command socket.
 //!
 //! The service cannot write its own settings, so the commands do: `invite.rs`, `join.rs` and `leave.rs`, by way of
-//! `machine.rs` and `settings_file.rs`. They write what a user could write, and restart the peer.
+//! `machine.rs` and `settings_file.rs`. They write what a user could write, and restart the peer. `witness.rs`
+//! and `gaps.rs` are steps of `join`, which decide by the facts in `setup.rs`.
 
+#[cfg(feature = "cli")]
+mod gaps;
 #[cfg(feature = "cli")]
 pub(crate) mod invite;
 #[cfg(feature = "cli")]
@@ -15,6 +18,9 @@ mod machine;
 mod new_cluster;
 #[cfg(feature = "cli")]
 mod settings_file;
+mod setup;
+#[cfg(feature = "cli")]
+mod witness;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -35,6 +41,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+#[cfg(feature = "cli")]
+pub(crate) use self::machine::is_peer_ready;
+use self::setup::MachineSetup;
 use crate::api::access::RequiredAccess::CommandSocket;
 use crate::api::election::LeaderResponse;
 use crate::api::operation::{
@@ -76,6 +85,9 @@ struct MachineResponse {
     /// The floating addresses that it holds.
     held_addresses: Vec<IpAddr>,
     election: LeaderResponse,
+    /// A process of version 0.2 does not send it.
+    #[serde(default)]
+    setup: MachineSetup,
 }
 
 #[derive(Deserialize, JsonSchema, Serialize)]
@@ -126,6 +138,7 @@ impl Operation for GetMachine {
             dead: handles.dead_peers().iter().filter(is_permanent).cloned().collect(),
             held_addresses: held_addresses(handles),
             election: LeaderResponse::from_handles(handles),
+            setup: MachineSetup::from_call(call),
         })
     }
 }

@@ -51,6 +51,10 @@ impl SettingsFile {
         })
     }
 
+    pub(super) fn has_section(&self, section: &str) -> bool {
+        self.document.contains_key(section)
+    }
+
     /// Returns the value of a key, if it is a text.
     pub(super) fn text(&self, section: &str, key: &str) -> Option<&str> {
         self.document.get(section)?.get(key)?.as_str()
@@ -235,6 +239,21 @@ name = "web"
             changed(&format!("\u{feff}{}", before.replace('\n', "\r\n")), change),
             after.replace('\n', "\r\n")
         );
+    }
+
+    #[test]
+    fn the_file_of_the_package_still_accepts_shared_settings_as_that_of_a_witness() {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/debian/evenkeel.toml");
+        let after = changed(&fs::read_to_string(path).unwrap(), |file| {
+            file.comment_out("listener");
+            file.set("catalog", "follow_file", false);
+            file.set("cluster", "existing", true);
+        });
+
+        let after: DocumentMut = after.parse().unwrap();
+        assert!(!after.contains_key("listener"), "{after}");
+        assert_eq!(after["catalog"]["accept_shared"].as_bool(), Some(true));
+        assert_eq!(after["cluster"]["existing"].as_bool(), Some(true));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 mod local_accounts;
 mod machine;
 mod recovery;
+mod shared_settings;
 
 use std::io::copy;
 use std::net::{Shutdown, UdpSocket};
