@@ -136,6 +136,7 @@ fn check_names_and_checksums(workspace: &Workspace, printed: &str) {
 fn check_archive(workspace: &Workspace) {
     let files = [
         ("LICENSE", "LICENSE"),
+        ("evenkeel-change-key", "deploy/evenkeel-change-key"),
         ("evenkeel.toml", "deploy/debian/evenkeel.toml"),
         ("systemd/evenkeel.service", "deploy/systemd/evenkeel.service"),
         ("systemd/evenkeel.sysusers", "deploy/systemd/evenkeel.sysusers"),

@@ -17,6 +17,9 @@ const DEBIAN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/debian.tar"
 /// The response of a new installation.
 const NO_SITE: &str = "no site has this address";
 
+/// The kernel setting of a machine whose installation listens on `0.0.0.0`.
+const WITHOUT_IPV6: &str = "net.ipv6.conf.all.disable_ipv6=1";
+
 /// The device that VPN programs use to get packets.
 const TUN: &str = "/dev/net/tun";
 
@@ -141,13 +144,44 @@ impl<'e> Machine<'e> {
             "/tmp",
         ];
         cleanup.start(&name, &[&systemd[..], &folders, options, &[&image]].concat());
+
+        let machine = Self { engine, name };
+        machine.wait_booted();
+        engine.run(["cp", debian_package(), &format!("{}:/root/evenkeel.deb", machine.name)]);
+        machine
+    }
+
+    /// Ends all processes without warning, and starts the machine again.
+    #[track_caller]
+    pub(super) fn reboot(&self) {
+        self.engine.run(["restart", "-t", "0", &self.name]);
+        self.wait_booted();
+    }
+
+    #[track_caller]
+    fn wait_booted(&self) {
         wait_until("systemd", || {
-            engine
-                .try_run(["exec", &name, "systemctl", "is-system-running"])
+            self.engine
+                .try_run(["exec", &self.name, "systemctl", "is-system-running"])
                 .contains("running")
         });
-        engine.run(["cp", debian_package(), &format!("{name}:/root/evenkeel.deb")]);
-        Self { engine, name }
+    }
+
+    /// Returns its own IPv4 address.
+    pub(super) fn address(&self) -> String {
+        self.sh("hostname -i").trim().to_owned()
+    }
+
+    /// Writes a text and a line break to a file, and creates the folder if necessary.
+    #[track_caller]
+    pub(super) fn write(&self, file: &str, text: &str) {
+        self.sh(&format!("mkdir -p $(dirname {file}); cat >{file} <<'END'\n{text}\nEND"));
+    }
+
+    /// Returns true if a program listens on this port.
+    pub(super) fn listens_on(&self, port: u16) -> bool {
+        let find_socket = format!("ss --no-header --tcp --udp --listening --numeric 'sport = :{port}'");
+        !self.sh(&find_socket).is_empty()
     }
 
     /// Runs a script as root, and returns its output. Its standard input is empty, so a question fails the test.
@@ -200,18 +234,23 @@ impl<'e> Machine<'e> {
 
     /// Starts another server with these options of `systemd-socket-activate`, and waits until it has its port.
     #[track_caller]
-    fn start_other_server(&self, options: &str, port: u16) {
+    pub(super) fn start_other_server(&self, options: &str, port: u16) {
         self.sh(&format!(
             "systemd-run --quiet --unit=other systemd-socket-activate {options} /bin/true"
         ));
-        let find_socket = format!("ss --no-header --tcp --udp --listening --numeric 'sport = :{port}'");
-        wait_until("the port of the other server", || !self.sh(&find_socket).is_empty());
+        wait_until("the port of the other server", || self.listens_on(port));
     }
 
     /// Runs a script as root while clients connect all the time, and asserts that each of them gets a page.
     #[track_caller]
     fn sh_under_requests(&self, script: &str) {
-        let client = "curl --silent --show-error --fail --output /dev/null http://127.0.0.1/ 2>>/root/errors";
+        self.sh_under_requests_to("http://127.0.0.1/", script);
+    }
+
+    /// Does the same with these arguments of `curl`, and returns the output of the script.
+    #[track_caller]
+    pub(super) fn sh_under_requests_to(&self, request: &str, script: &str) -> String {
+        let client = format!("curl --silent --show-error --fail {request} >/dev/null 2>>/root/errors");
         self.sh(&format!(
             ": >/root/errors; : >/root/requests; systemd-run --quiet --collect --unit=clients \
                 sh -c 'while :; do {client}; echo >>/root/requests; done'"
@@ -223,11 +262,12 @@ impl<'e> Machine<'e> {
                 .expect("a number")
         };
         wait_until("a request before the script", || requests() > 0);
-        self.sh(script);
+        let output = self.sh(script);
         let until_now = requests();
         wait_until("a request after the script", || requests() > until_now);
         self.sh("systemctl stop clients");
         assert_eq!(self.sh("cat /root/errors"), "", "{script}");
+        output
     }
 
     /// Makes `/root/new.deb`: the package with a later version and with other default settings.
@@ -250,7 +290,7 @@ fn debian_package() -> &'static str {
 fn the_package_can_be_installed_upgraded_and_removed() {
     let engine = Engine::here();
     let mut cleanup = Cleanup::new(&engine);
-    let machine = Machine::start(&mut cleanup, "machine", &[]);
+    let machine = Machine::start(&mut cleanup, "machine", &["--sysctl", WITHOUT_IPV6]);
     let sh = |script: &str| machine.sh(script);
 
     install_beside_other_servers(&machine);
@@ -333,7 +373,8 @@ fn the_package_can_be_installed_upgraded_and_removed() {
         sh("stat --format '%a %U %G' /etc/evenkeel/evenkeel.toml"),
         "640 root evenkeel\n"
     );
-    upgrade_with_wider_access(&machine);
+    upgrade_earlier_settings(&machine);
+    opt_in_to_shared_settings(&machine);
     sh("rm /etc/evenkeel/evenkeel.toml; dpkg --install /root/new.deb; test ! -e /etc/evenkeel/evenkeel.toml");
 
     // The package is damaged, so dpkg fails while it unpacks the files.
@@ -377,9 +418,11 @@ fn use_another_account(machine: &Machine<'_>) {
     }
 }
 
-/// Asserts that an upgrade keeps an open API and a key that the group reads, and names both.
-fn upgrade_with_wider_access(machine: &Machine<'_>) {
-    machine.sh("cd /etc/evenkeel; sed -i '/without_users/,+1d' evenkeel.toml");
+/// Asserts that an upgrade adds no keys to the settings of an earlier version. It keeps an open API and a key that the
+/// group reads, and names both.
+fn upgrade_earlier_settings(machine: &Machine<'_>) {
+    machine.sh("cd /etc/evenkeel; sed -i '/without_users/,+1d; /^accept_shared/d; /_folders = /d' evenkeel.toml");
+    let settings = machine.sh("cat /etc/evenkeel/evenkeel.toml");
     machine.sh("evenkeel keygen | install -m 640 -g evenkeel /dev/stdin /etc/evenkeel/cluster.key");
 
     let output = machine.sh("dpkg --install /root/new.deb");
@@ -390,6 +433,25 @@ fn upgrade_with_wider_access(machine: &Machine<'_>) {
     );
     assert!(!output.contains("To serve a site"), "{output}");
     machine.sh("runuser --user nobody evenkeel bans add 192.0.2.10");
+    assert_eq!(machine.sh("cat /etc/evenkeel/evenkeel.toml"), settings);
+}
+
+/// Asserts that an upgraded machine opens a shared port only after its operator has allowed that.
+fn opt_in_to_shared_settings(machine: &Machine<'_>) {
+    machine.write(
+        "/root/shared.toml",
+        &format!("{OWN_CATALOG}[[shared.listener]]\nname = 'more'\nlisten = '0.0.0.0:81'"),
+    );
+    machine.sh("evenkeel apply --yes /root/shared.toml");
+    wait_until("the notice", || {
+        machine
+            .sh("evenkeel api /api/v1/problems")
+            .contains("shared_settings_ignored")
+    });
+    assert!(!machine.listens_on(81), "the port stays closed");
+
+    machine.sh("sed -i '/^follow_file/a accept_shared = true' /etc/evenkeel/evenkeel.toml; systemctl reload evenkeel");
+    wait_until("the shared port", || machine.listens_on(81));
 }
 
 /// Asserts that the package can be installed while other servers use its ports, and that the output names the port and
@@ -547,21 +609,20 @@ fn use_a_floating_address(machine: &Machine<'_>) {
     machine.sh("printf '[[address]]\\naddress = \"10.77.8.10/24\"\\n' >> /etc/evenkeel/evenkeel.toml");
     let restart = "systemctl daemon-reload; systemctl restart evenkeel";
     machine.sh(restart);
-    let drop_in = "/usr/share/doc/evenkeel/examples/addresses.conf";
     wait_until("the hint", || {
-        machine.sh("journalctl --quiet --unit evenkeel").contains(drop_in)
+        machine
+            .sh("journalctl --quiet --unit evenkeel")
+            .contains("evenkeel addresses allow")
     });
-    let (page, lines) = (
-        include_str!("../../../../docs/manual/floating-address.md"),
-        format!("grep -v '^#' {drop_in}"),
-    );
-    assert!(
-        page.contains(&machine.sh(&lines)),
-        "the manual has the lines of the drop-in"
-    );
-    let edit =
-        format!("SYSTEMD_EDITOR='cp {drop_in}' script --quiet --return --command 'systemctl edit evenkeel' /dev/null");
-    machine.sh(&format!("{edit}; systemctl restart evenkeel"));
+
+    machine.sh("evenkeel addresses allow");
+
+    let [written, example] = [
+        "/etc/systemd/system/evenkeel.service.d",
+        "/usr/share/doc/evenkeel/examples",
+    ]
+    .map(|folder| machine.sh(&format!("grep '^[^#]' {folder}/addresses.conf")));
+    assert_eq!(written, example);
     let has_address = || machine.sh("ip address show near").contains("10.77.8.10/32");
     wait_until("the address", has_address);
     machine

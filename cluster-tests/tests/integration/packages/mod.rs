@@ -7,6 +7,7 @@ use cluster_tests::binary;
 use cluster_tests::docker::Engine;
 use serde_json::Value;
 
+mod change_key;
 mod compose;
 mod debian;
 mod django;
