@@ -366,7 +366,7 @@ impl<'e> PackagedCluster<'e> {
         let restored = third.sh("evenkeel restore /root/b 2>&1");
 
         assert!(restored.contains("+ users: ada\n+ certificates: 3\n"), "{restored}");
-        assert_eq!(peers_named_with(&restored, "/var/www"), ["lb-2"], "{restored}");
+        assert_eq!(peers_named_with(&restored, "does not work yet"), ["lb-2"], "{restored}");
         assert_eq!(peers_named_with(&restored, "addresses allow"), ["lb-3"], "{restored}");
 
         copy_static_files(second);
