@@ -1,6 +1,6 @@
 //! The context that all parts of a peer share, with requests to several peers at the same time.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,10 +12,10 @@ use evenkeel_core::telemetry::events::EventLog;
 use evenkeel_core::telemetry::failed_requests::FailedRequests;
 use evenkeel_core::tls::SharedTls;
 use evenkeel_core::view::{self, TrafficCounter, ViewCell};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::catalog::AppliedCatalog;
+use crate::catalog::{AppliedCatalog, UpcomingCatalog};
 use crate::gossip::PeerRow;
 use crate::link::{CallError, Link, LinkState, PeerCall, PeerRequestError, Relayed};
 use crate::readiness::Readiness;
@@ -56,6 +56,10 @@ pub struct PeerContext {
     pub readiness: Readiness,
     /// Ordered certificates, answers to challenges, and keys for session tickets.
     pub tls: SharedTls,
+    /// Notified when the peer applies a committed catalog, for threads that the other changes of `state` must not wake.
+    pub applied_revisions: watch::Sender<()>,
+    /// Queue of the process that applies shared settings. An embedded peer has none.
+    pub upcoming_catalogs: Arc<OnceLock<mpsc::Sender<UpcomingCatalog>>>,
 }
 
 impl PeerContext {
@@ -81,6 +85,8 @@ impl PeerContext {
             traffic: TrafficCounter::default(),
             readiness: Readiness::default(),
             tls: SharedTls::default(),
+            applied_revisions: watch::Sender::default(),
+            upcoming_catalogs: Arc::default(),
         };
         (context, view_queue)
     }

@@ -12,6 +12,7 @@ use super::node::{Node, NodeScope};
 use super::pool::Pool;
 use super::region::Region;
 use super::server::Server;
+use super::shared_settings::{SharedItem, SharedSettings};
 use super::shift::{RegionFailoverPolicy, Shift};
 use super::strategy::Strategy;
 use crate::model::{NodeId, PoolName, RegionName, Route, RouteName, ServerId};
@@ -89,6 +90,9 @@ section! {
         /// and so do those that have a file for one of its names.
         certificates: Vec<WantedCertificate> =
             list(WantedCertificate::read).at_most(ORDERED_CERTIFICATES_MAX).named("certificate"),
+        /// Settings for all machines whose file has `catalog.accept_shared = true`. A machine's own keys win. See
+        /// docs/manual/shared-settings.md.
+        shared: Arc<SharedSettings> = table(SharedSettings::read).map(Arc::new),
         /// The regions from which traffic is kept away now.
         shifts: Vec<Shift> = Field::fixed(Vec::new()),
         /// The keys above that not every version understands.
@@ -247,6 +251,11 @@ impl Catalog {
     /// Returns the routes, in the order of the settings.
     pub fn routes(&self) -> &[Route] {
         &self.0.routes
+    }
+
+    /// Returns the settings that the catalog holds for all machines.
+    pub fn shared(&self) -> &[SharedItem] {
+        &self.0.shared.items
     }
 
     /// Returns the authority from which certificates are ordered.

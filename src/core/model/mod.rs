@@ -49,6 +49,7 @@ mod scaling;
 pub mod schema;
 mod security_headers;
 mod server;
+mod shared_settings;
 mod shift;
 mod slot;
 mod speed_test;
@@ -118,6 +119,7 @@ pub use sample::NodeSample;
 pub use scaling::{LoadMetric, LoadTarget, LoadThresholds, Scaling};
 pub use security_headers::SecurityHeaders;
 pub use server::{Server, ServerAddress};
+pub use shared_settings::{SharedItem, SharedKind, SharedSettings};
 pub use shift::{RegionFailoverPolicy, RetainedShare, Shift};
 pub use slot::{ClusterId, EntryHeader, EntryId, ValueHash, ValueHashError};
 pub use speed_test::{

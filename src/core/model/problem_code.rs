@@ -91,6 +91,8 @@ problem_codes! {
     CatalogWarning = "catalog_warning",
     ReloadRejected = "reload_rejected",
     RestartDue = "restart_due",
+    SharedSettingUnused = "shared_setting_unused",
+    SharedSettingsIgnored = "shared_settings_ignored",
     SecretsUnreadable = "secrets_unreadable",
     LoginWithoutUsers = "login_without_users",
     PasswordsMissing = "passwords_missing",

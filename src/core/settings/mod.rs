@@ -34,7 +34,9 @@ pub use nearest::find_nearest;
 pub use origin::ValueOrigin;
 pub use parse::parse_toml;
 pub use quantity::{BYTES, DurationRange, duration, parse_duration};
-pub use reader::{DocumentReader, KeyDescription, SectionDescription, Setting, UnknownKeys, defaults, describe};
+pub use reader::{
+    DocumentReader, KeyDescription, PermittedFolders, SectionDescription, Setting, UnknownKeys, defaults, describe,
+};
 pub use section_reader::SectionReader;
 pub use table::{inline, list, list_or_one, long_list, one_or_more, optional_table, table};
 pub use text::{

@@ -94,6 +94,15 @@ pub enum UnknownKeys {
     KeptOf(BTreeSet<String>),
 }
 
+/// The folders of a machine in which shared settings may name files.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct PermittedFolders {
+    /// The folders whose files may be served.
+    pub files: Vec<PathBuf>,
+    /// The folders in which access logs may be written.
+    pub logs: Vec<PathBuf>,
+}
+
 /// The purpose of a pass.
 #[derive(Default)]
 pub(super) enum Pass {
@@ -101,6 +110,8 @@ pub(super) enum Pass {
     File(Option<PathBuf>),
     /// Reads a catalog.
     Catalog(UnknownKeys),
+    /// Checks each key of a document by itself. No section is built, so keys may be missing, and no file is read.
+    Keys,
     /// Reads no document, and collects the descriptions of all keys.
     Describe(Vec<SectionDescription>),
     /// Reads no document, and gives each key its default.
@@ -129,6 +140,8 @@ pub struct DocumentReader {
     pub kept_keys: BTreeSet<String>,
     /// The keys that were read so far and that not every version understands.
     pub levels: KeyLevels,
+    /// The bounds for paths that come from the catalog.
+    pub permitted_folders: PermittedFolders,
 }
 
 /// Returns the description of all sections that the function `read` reads.
@@ -165,6 +178,15 @@ impl DocumentReader {
     pub fn for_catalog(unknown: UnknownKeys, sections: &'static [SectionDescription]) -> Self {
         Self {
             pass: Pass::Catalog(unknown),
+            sections,
+            ..Self::default()
+        }
+    }
+
+    /// Creates a reader that only checks the names, types and ranges of keys.
+    pub fn for_keys(sections: &'static [SectionDescription]) -> Self {
+        Self {
+            pass: Pass::Keys,
             sections,
             ..Self::default()
         }

@@ -3,6 +3,7 @@
 use super::document::{DocumentValue, ValueContent};
 use super::error::{DocumentFault, FAULTS_MAX};
 use super::key::{Declaration, Field};
+use super::origin::ValueOrigin;
 use super::other_programs::find_advice;
 use super::reader::{Pass, SectionDescription};
 use super::section_reader::SectionReader;
@@ -168,7 +169,7 @@ impl<'a> SectionReader<'a> {
         if matches!(value.content, ValueContent::Boolean(false) | ValueContent::Null) {
             return "remove it".to_owned();
         }
-        if matches!(self.reader.pass, Pass::File(_)) {
+        if value.origin != ValueOrigin::Catalog {
             return find_advice(&self.name, key).unwrap_or_else(|| format!("write {header}, and its keys below it"));
         }
 

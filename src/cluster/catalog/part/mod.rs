@@ -17,6 +17,7 @@ use super::json::JsonObject;
 use super::outdated_peers::Readers;
 use super::read::{CommittedCatalog, LoadedCatalog, read_committed};
 use super::replicated_value::CatalogBody;
+use super::upcoming::wait_until_prepared;
 use super::versions::VersionStore;
 use super::write::{CatalogWriteError, KeyedWrite, WriteReceipt};
 use crate::context::PeerContext;
@@ -236,11 +237,15 @@ impl CatalogPart {
             let value = Arc::clone(&value);
             move || read_committed(&slot, &value, file.as_deref())
         };
+        let context = self.context.clone();
         step.spawn(async move {
             let loaded = match spawn_blocking(read_catalog).await {
                 Ok(loaded) => loaded,
                 Err(task_error) => Err(task_error.to_string()),
             };
+            if let Ok(loaded) = &loaded {
+                wait_until_prepared(&context, &loaded.applied).await;
+            }
             // An unreadable value is not retried: this peer keeps the previous catalog.
             CatalogEvent::Read(slot, value, loaded)
         });
@@ -446,6 +451,7 @@ impl CatalogPart {
             tracing::info!(revision = %change_number, "Applied a revision of the catalog");
         }
         self.context.state.update(|state| state.apply_catalog(committed));
+        self.context.applied_revisions.send_replace(());
     }
 
     /// Saves desired states for rollbacks, one after the other, so that no task removes what a later one has saved.

@@ -19,7 +19,7 @@ pub use evenkeel_core::settings::UnknownKeys;
 pub use warnings::{is_about_empty_pool, is_about_filled_pool, warn_of_missing_nodes, warn_of_shared_values};
 
 /// Top-level keys of a catalog document. They are also the sections of the settings file that belong to the catalog.
-pub const PARTS: [&str; 8] = [
+pub const PARTS: [&str; 9] = [
     "pool",
     "region",
     "server",
@@ -28,6 +28,7 @@ pub const PARTS: [&str; 8] = [
     "alerts",
     "acme",
     "certificate",
+    "shared",
 ];
 
 /// A catalog that was read from a document, with warnings.

@@ -37,6 +37,8 @@ pub struct SectionReader<'a> {
     pub(super) lists_defaults: bool,
     /// The keys that were read.
     pub(super) known_keys: Vec<&'static str>,
+    /// True if other code checks the keys that are not read.
+    accepts_all_keys: bool,
     /// Keys whose values messages must not show.
     secret_keys: Vec<&'static str>,
     /// Conditions that were reported as not met. Each is reported once.
@@ -59,6 +61,7 @@ impl<'a> SectionReader<'a> {
             inherited: None,
             lists_defaults: true,
             known_keys: Vec::new(),
+            accepts_all_keys: false,
             secret_keys: Vec::new(),
             unmet: Vec::new(),
             deferred: Vec::new(),
@@ -70,7 +73,7 @@ impl<'a> SectionReader<'a> {
         let faults_before = self.reader.faults.count();
         let section = read(&mut self);
 
-        let has_unknown_keys = self.report_unknown_keys();
+        let has_unknown_keys = !self.accepts_all_keys && self.report_unknown_keys();
         if !has_unknown_keys {
             for fault in self.deferred {
                 self.reader.faults.push(fault);
@@ -84,6 +87,12 @@ impl<'a> SectionReader<'a> {
     /// Takes the values of keys that are not set from a section at the top level, as `text` describes.
     pub fn inherit(&mut self, section: &str, text: &'static str) {
         self.inherited = Some((self.root.get(section).and_then(DocumentValue::as_table), text));
+    }
+
+    /// Returns the section as it is written, and reports none of its keys as unknown.
+    pub fn accept_all_keys(&mut self) -> Option<&'a DocumentTable> {
+        self.accepts_all_keys = true;
+        self.table
     }
 
     /// Returns true if the pass only collects descriptions.

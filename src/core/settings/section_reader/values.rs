@@ -53,6 +53,10 @@ impl SectionReader<'_> {
             }
         }
 
+        if matches!(self.reader.pass, Pass::Keys) {
+            return None;
+        }
+
         let inherited = self.inherited.and_then(|(table, _)| table?.get(name));
         let (value, origin) = match (last_written, inherited, absent) {
             (Some((parsed, origin)), ..) => (parsed?, origin),
@@ -154,6 +158,10 @@ impl SectionReader<'_> {
     /// Returns the path that a value stands for. A relative path in the settings file is in the working directory if
     /// the file is there, and otherwise in the folder of the settings file.
     fn resolve_path<'v>(&self, value: &'v DocumentValue) -> Cow<'v, ValueContent> {
+        if value.origin == ValueOrigin::Catalog {
+            return Cow::Borrowed(&value.content);
+        }
+
         match (&self.reader.pass, &value.content) {
             (Pass::File(Some(folder)), ValueContent::Text(path))
                 if !path.is_empty() && !path.starts_with('~') && !Path::new(path).exists() =>
