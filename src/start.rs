@@ -158,6 +158,10 @@ impl BoundSockets {
 /// Starts a peer and its API. All addresses are bound when this returns. The caller needs a tokio runtime; the peer
 /// runs on its own threads.
 pub async fn start(settings: Settings) -> Result<Peer, StartError> {
+    if settings.peer.shared.is_accepted {
+        tracing::warn!("catalog.accept_shared has no effect: an embedded peer takes no shared settings");
+    }
+
     let sockets = BoundSockets::bind(&settings, &mut SharedSockets::default())?;
     start_on(settings, sockets, ready(())).await
 }

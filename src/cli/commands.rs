@@ -77,7 +77,7 @@ Not for containers: replace the container instead.")]
     Catalog(catalog::command::CatalogCommand),
     /// List certificates with their next step, or add, check and renew those that the cluster orders
     Certificates(certificates::command::CertificatesArgs),
-    /// List floating addresses with their holders, or move one to another peer
+    /// List floating addresses with their holders, move one, or allow them here
     Addresses(addresses::command::AddressesArgs),
     /// List banned clients, or add or remove a ban
     Bans(bans::command::BansArgs),

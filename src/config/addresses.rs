@@ -179,7 +179,7 @@ fn is_next_listener(traffic: &TrafficSections, pool: &Pool, listener: &ListenerS
 
 /// Returns the reason why sockets cannot listen on both `this` and `other`; `None` if they can. `owner` names the user
 /// of `other` in the reason.
-fn conflict_reason(this: SocketAddr, other: SocketAddr, owner: &str) -> Option<String> {
+pub(crate) fn conflict_reason(this: SocketAddr, other: SocketAddr, owner: &str) -> Option<String> {
     // Each port 0 becomes a different port.
     if this.port() != other.port() || this.port() == 0 {
         None

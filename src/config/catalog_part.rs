@@ -14,13 +14,13 @@ use evenkeel_core::settings::{
 
 use super::descriptions::descriptions;
 use super::file::{STANDARD_INPUT, read_file, read_standard_input};
-use super::short_forms;
 use super::sites::{self, SitePlaces};
 use super::skipped_sections::{SkippedSection, find_skipped_sections};
+use super::{shared, short_forms};
 
 /// Description of the catalog in a file, for hints.
 const CATALOG: &str = "a catalog consists of [[site]], [[pool]], [[region]], [[server]], [[route]], \
-    [[certificate]], [acme], [failover] and [alerts]";
+    [[certificate]], [acme], [failover], [alerts] and [shared]";
 
 /// The two kinds of files that users write.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -60,8 +60,8 @@ pub(crate) struct CatalogSections {
 }
 
 /// Reads the catalog sections of a file. Every section must be one of a settings file, because a misspelled one would
-/// otherwise remove a pool. Only the values of sites are checked here, because the peer may run a later version.
-/// The path `-` is the standard input.
+/// otherwise remove a pool. Only the values of sites and shared settings are checked here, because the peer may run a
+/// later version. The path `-` is the standard input.
 pub(crate) fn read_catalog_sections(path: &Path) -> Result<CatalogSections, DocumentError> {
     let (source_name, text): (Arc<str>, String) = if path == Path::new("-") {
         (STANDARD_INPUT.into(), read_standard_input()?)
@@ -122,13 +122,14 @@ fn check_section_names(root: &DocumentTable) -> Result<(), DocumentError> {
 }
 
 /// Checks the pools, routes and certificates that the sites in `root` were expanded to, and returns the errors that
-/// belong to a site. The peer that gets the catalog could not tell their line numbers.
+/// belong to a site or to shared settings. The peer that gets the catalog could not tell their line numbers.
 fn check_sites(mut reader: DocumentReader, root: &DocumentTable, sites: &SitePlaces) -> Result<(), DocumentError> {
     let parts: DocumentTable = PARTS
         .iter()
         .filter_map(|part| Some((*part, root.get(part)?.clone())))
         .collect();
     reader.read(&parts, ValueOrigin::Default, CatalogParts::read);
+    shared::report_invalid_keys(&mut reader, root);
 
     // Only references to pools are checked. Sections such as [[tls]] are in the settings files of the peers.
     for reference in reader.broken_references() {
@@ -140,7 +141,7 @@ fn check_sites(mut reader: DocumentReader, root: &DocumentTable, sites: &SitePla
     // After this, an error in a generated pool or route has the key of its site.
     sites.reword_errors(&mut reader.faults);
     let mut faults = reader.faults.faults;
-    faults.retain(|fault| fault.key.starts_with("site"));
+    faults.retain(|fault| fault.key.starts_with("site") || fault.key.starts_with("shared"));
     if faults.is_empty() {
         return Ok(());
     }

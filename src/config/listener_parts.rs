@@ -167,7 +167,12 @@ fn describe_missing_fallback(peer: &PeerSettings, files: &StaticFiles) -> Option
     // The path is percent-encoded.
     let path = files.fallback.as_deref().filter(|path| !path.contains('%'))?;
     let (_, http) = http_listeners(peer).next()?;
-    let root: &Path = &http.folders.iter().find(|folder| folder.name == files.folder)?.root;
+    let root: &Path = http
+        .folders
+        .iter()
+        .find(|folder| folder.name == files.folder)?
+        .root
+        .as_written();
     let file = root.join(path.trim_start_matches('/'));
 
     (root.is_dir() && !file.exists()).then(|| {

@@ -38,6 +38,7 @@ mod references;
 mod routes;
 mod sections;
 mod settings;
+mod shared;
 mod short_forms;
 mod sites;
 mod skipped_sections;
@@ -47,6 +48,7 @@ mod tests;
 mod tls_profile;
 mod traffic;
 
+pub(crate) use addresses::conflict_reason;
 pub(crate) use api::parse_time_or_date;
 pub(crate) use catalog_part::{CatalogSections, FileKind, read_catalog_sections};
 pub(crate) use catalog_warnings::find_catalog_warnings;
@@ -56,6 +58,7 @@ pub use loaded::{LoadedSettings, SettingsError};
 pub(crate) use overrides::PREDECESSOR_VARIABLE;
 pub(crate) use overrides::{os_user_name, secret_variable, user_file_path};
 pub use settings::Settings;
+pub(crate) use shared::{ItemSettings, MergedItem, check_shared_keys, read_merged_item, read_shared_items};
 pub(crate) use sites::SitePlaces;
 pub(crate) use skipped_sections::SkippedSection;
 pub use sources::{Environment, MachineDefaults, SettingsFlags, SettingsSources, StateFolder};
@@ -142,6 +145,7 @@ fn read_with_values(
     overrides::apply_builder_values(&mut root, builder_values);
     let parts = OptionalParts::from_document(&root);
     let sites = sites::expand(&mut reader, &mut root);
+    let own_items = shared::take_own_items(&mut reader, &mut root);
     short_forms::expand(&mut root);
 
     let sections = reader.read(&root, ValueOrigin::File { path, line: 0 }, |s| {
@@ -149,13 +153,25 @@ fn read_with_values(
     });
     let follows_file = sections.as_ref().is_none_or(FileSections::follows_file);
     references::report_broken_references(&mut reader, kind, parts.has_cluster, follows_file);
+    shared::report_invalid_keys(&mut reader, &root);
 
-    let settings = sections.and_then(|sections| {
+    let is_embedded = !builder_values.is_empty();
+    if is_embedded && sections.as_ref().is_some_and(|sections| sections.catalog.accept_shared) {
+        let hint = "remove it, and give the builder the listeners that the program needs";
+        reader.error(
+            "catalog.accept_shared",
+            "an embedded peer takes no shared settings",
+            hint,
+        );
+    }
+
+    let mut settings = sections.and_then(|sections| {
         let desired = catalog_part::catalog_document(&root).ok()?;
         sections.build(&mut reader, desired)
     });
-    if let Some(settings) = &settings {
-        let is_embedded = !builder_values.is_empty();
+    if let Some(settings) = &mut settings {
+        settings.peer.shared.own_items = own_items;
+        settings.peer.shared.settings_folder = folder.map(Path::to_owned);
         warn_of_probable_mistakes(&mut reader, settings, kind, sources, is_embedded);
     }
 
@@ -197,6 +213,7 @@ fn warn_of_probable_mistakes(
         addresses::warn_of_missing(reader, settings, &sources.machine);
         references::warn_of_unused_sections(reader, peer, is_embedded);
         missing_parts::warn_of_missing_peer_parts(reader, peer);
+        shared::warn_of_ignored_items(reader, peer);
     }
     compat::warn_of_confused_strategies(reader, peer.catalog.pools(), &sources.environment);
 }

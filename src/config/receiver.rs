@@ -1,5 +1,4 @@
-//! `[[webhook]]` and `[[command]]`: the receivers of alerts. The catalog uses them by name only, because their secrets
-//! are in the files of the peers.
+//! `[[webhook]]` and `[[command]]`: the receivers of alerts. Alerts use them by name.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -138,7 +137,7 @@ pub(super) fn read_receivers(s: &mut SectionReader<'_>) -> Option<Receivers> {
     })
 }
 
-fn read_webhook(s: &mut SectionReader<'_>) -> Option<(ReceiverName, Webhook)> {
+pub(super) fn read_webhook(s: &mut SectionReader<'_>) -> Option<(ReceiverName, Webhook)> {
     let keys = WebhookKeys::read(s)?;
 
     let url = match (keys.url, keys.url_file) {

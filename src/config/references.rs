@@ -71,6 +71,11 @@ pub(super) fn report_broken_references(
     };
 
     for reference in reader.broken_references() {
+        let shared_section = format!("shared.{}", reference.targets[0]);
+        if reader.names_in(&[&shared_section]).contains(&reference.name.as_str()) {
+            continue;
+        }
+
         match severity(&reference, &file) {
             Severity::Ignored => {}
             Severity::Warning(consequence) => warn_of_reference(reader, reference, consequence),

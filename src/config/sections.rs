@@ -14,7 +14,7 @@ use evenkeel_control::speed_test::PeerSpeedSettings;
 use evenkeel_core::login::ProviderSettings;
 use evenkeel_core::model::bounds::{DRIVERS_MAX, FLOATING_ADDRESSES_MAX};
 use evenkeel_core::model::{DriverName, PoolName};
-use evenkeel_core::settings::{DocumentReader, inline, list, section, table};
+use evenkeel_core::settings::{DocumentReader, PermittedFolders, inline, list, section, table};
 use evenkeel_core::telemetry::log::LogSettings;
 use evenkeel_driver::DriverSettings;
 use evenkeel_proxy::traces::TraceSettings;
@@ -31,7 +31,7 @@ use super::receiver::read_receivers;
 use super::settings::Settings;
 use super::sources::MachineDefaults;
 use super::traffic::TrafficSections;
-use crate::peer::{ClusterSettings, PeerSettings};
+use crate::peer::{ClusterSettings, PeerSettings, SharedSettingsBase};
 
 section! {
     /// The top level of the settings file.
@@ -57,7 +57,7 @@ section! {
         /// that peer fails. See docs/manual/floating-address.md.
         address: Vec<FloatingAddress> = list(FloatingAddress::read).at_most(FLOATING_ADDRESSES_MAX),
         /// Use of the catalog in this file by the cluster: `[[pool]]`, `[[region]]`, `[[server]]`, `[[route]]`,
-        /// `[[certificate]]`, `[acme]`, `[failover]` and `[alerts]`.
+        /// `[[certificate]]`, `[acme]`, `[failover]`, `[alerts]` and `[shared]`. Also the bounds for shared settings.
         catalog: CatalogKeys = table(|s| CatalogKeys::read(s, parts)),
         /// A source of nodes or servers that are not written in the catalog. All peers use what one of them finds. See
         /// docs/manual/discovery.md.
@@ -145,6 +145,15 @@ impl FileSections {
             connections_max: peer.max_connections,
             traces,
         };
+        let shared = SharedSettingsBase {
+            is_accepted: self.catalog.accept_shared,
+            permitted_folders: PermittedFolders {
+                files: self.catalog.file_folders,
+                logs: self.catalog.log_folders,
+            },
+            own_folders: traffic.files,
+            ..SharedSettingsBase::default()
+        };
         let peer = PeerSettings {
             id: peer.id,
             region: peer.region,
@@ -153,6 +162,7 @@ impl FileSections {
             catalog: build_catalog(reader, traffic.catalog)?,
             desired: Arc::new(desired),
             follow_file: self.catalog.follow_file,
+            shared,
             tls: traffic.tls,
             node_sockets: peer.node_sockets,
             carry_to: peer.carry_to,

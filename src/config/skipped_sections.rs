@@ -1,6 +1,7 @@
 //! Warnings about the sections that `evenkeel apply` skips, because each peer reads them from its own file.
 
 use evenkeel_cluster::catalog::schema::PARTS;
+use evenkeel_core::model::SharedKind;
 use evenkeel_core::settings::{DocumentTable, Warning};
 
 /// Sections that mark a file as the whole settings of a peer. Nobody expects `apply` to take all of such a file.
@@ -29,6 +30,13 @@ pub(super) fn find_skipped_sections(root: &DocumentTable) -> Vec<SkippedSection>
             continue;
         }
 
+        let message = if SharedKind::ALL.iter().any(|kind| kind.section() == key) {
+            format!(
+                "it is not applied, because it is no part of the catalog; write [[shared.{key}]] to give it to all peers"
+            )
+        } else {
+            MESSAGE.to_owned()
+        };
         for section in value.elements() {
             let name = section.as_table().and_then(|table| table.text("name"));
             let label = name.map_or_else(|| key.clone(), |name| format!("{key} {name:?}"));
@@ -43,7 +51,7 @@ pub(super) fn find_skipped_sections(root: &DocumentTable) -> Vec<SkippedSection>
                 warning: Warning {
                     origin: section.origin.clone(),
                     key: label,
-                    message: MESSAGE.to_owned(),
+                    message: message.clone(),
                 },
                 unless_listener: listener_name,
             });

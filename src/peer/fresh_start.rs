@@ -17,6 +17,8 @@ use super::handles::Handles;
 use super::settings::ClusterSettings;
 
 pub(super) const ELECTION_FOLDER: &str = "election";
+/// The file in which the process keeps the shared settings that the peer uses.
+pub(crate) const SHARED_SETTINGS_FILE: &str = "shared-settings.json";
 /// The place for the election files of an unused peer.
 const UNUSED_FOLDER: &str = "election.unused";
 /// The file with the request of a command: the name of the folder for the copy, or nothing if there is to be none.
@@ -24,7 +26,7 @@ const REQUEST_FILE: &str = "next-start";
 /// Beginning of the name of that folder.
 const COPY_PREFIX: &str = "discarded-";
 /// Everything in a data folder that belongs to its cluster.
-const OF_THE_CLUSTER: [&str; 10] = [
+const OF_THE_CLUSTER: [&str; 11] = [
     ELECTION_FOLDER,
     "catalog",
     "secrets",
@@ -35,6 +37,7 @@ const OF_THE_CLUSTER: [&str; 10] = [
     "discovered.json",
     "electors.json",
     "names.json",
+    SHARED_SETTINGS_FILE,
 ];
 
 /// The fate of the cluster in the data folder at the next start.

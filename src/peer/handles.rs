@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -38,8 +38,10 @@ use evenkeel_core::view::ViewCell;
 use evenkeel_proxy::DashboardQueue;
 use evenkeel_proxy::explain::Explainer;
 use evenkeel_proxy::traces::Tracer;
+use tokio::sync::mpsc;
 
 use super::bound_listeners::BoundListeners;
+use super::settings_query::SettingsRequest;
 use super::settings_status::SettingsStatus;
 
 /// Handles to the parts of a running peer.
@@ -93,6 +95,8 @@ pub struct Handles {
     pub(crate) settings: Arc<ArcSwapOption<SettingsStatus>>,
     /// The settings file and the files that it names; empty if a program has given the settings.
     pub(crate) settings_files: Arc<ArcSwap<Vec<PathBuf>>>,
+    /// Queue of the process that answers questions about the settings. An embedded peer has none.
+    pub(crate) settings_requests: Arc<OnceLock<mpsc::Sender<SettingsRequest>>>,
     /// TLS configuration for connections to nodes.
     pub(crate) tls: NodeTlsCell,
     pub(crate) data_folder: DataFolder,

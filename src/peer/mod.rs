@@ -35,7 +35,9 @@ mod saved_electors;
 mod saved_state;
 mod session_cookie_keys;
 mod settings;
+mod settings_query;
 mod settings_status;
+mod shared_base;
 #[cfg(feature = "simulation")]
 mod simulation;
 mod start_error;
@@ -49,13 +51,18 @@ pub(crate) use earlier_requests::{EarlierRequests, count_active_requests};
 pub use evenkeel_cluster::readiness::{NotReadyError, Readiness};
 #[doc(hidden)]
 pub use evenkeel_cluster::supervise;
-pub(crate) use fresh_start::NextStart;
+pub(crate) use fresh_start::{NextStart, SHARED_SETTINGS_FILE};
 pub use handles::ConsensusHandles;
 pub use handles::{ClusterHandles, Handles};
 pub(crate) use released_peer::ReleasedPeer;
 pub(crate) use resources::PeerSockets;
 pub use running_peer::Peer;
 pub use settings::{ClusterSettings, PeerSettings};
+pub(crate) use settings_query::{
+    ObstacleCause, SETTINGS_QUERY_TIMEOUT, SettingsQuery, SettingsReport, SettingsRequest, SharedItemObstacle,
+    SharedItemReport, SharedItemState, ValueReport,
+};
+pub use shared_base::SharedSettingsBase;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub use simulation::SimulatedParts;

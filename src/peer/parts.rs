@@ -91,6 +91,7 @@ impl Peer {
             traces: resources.traces.clone(),
             settings: Default::default(),
             settings_files: Arc::default(),
+            settings_requests: Arc::default(),
             tls: resources.tls.clone(),
             data_folder: resources.saved.folder.clone(),
         };

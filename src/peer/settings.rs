@@ -28,6 +28,8 @@ use evenkeel_driver::DriverSettings;
 use evenkeel_proxy::ProxySettings;
 use serde_json::{Map, Value};
 
+use super::shared_base::SharedSettingsBase;
+
 /// All settings of a peer, validated.
 #[derive(Clone, PartialEq)]
 pub struct PeerSettings {
@@ -47,6 +49,8 @@ pub struct PeerSettings {
     /// True if this catalog replaces the cluster's catalog each time the file is read. If false, it is only used to
     /// start a new cluster.
     pub follow_file: bool,
+    /// The bounds for the shared settings of the catalog. Only `evenkeel run` takes these.
+    pub shared: SharedSettingsBase,
     /// TLS profiles for connections to nodes. Pools refer to them by name.
     pub tls: Vec<TlsProfile>,
     /// Unix sockets of this machine that nodes may have, and folders with such sockets. Those of nodes in `catalog`

@@ -126,6 +126,7 @@ pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, Ch
         traces: None,
         settings: Arc::default(),
         settings_files: Arc::default(),
+        settings_requests: Arc::default(),
         tls,
         data_folder,
     };

@@ -1,8 +1,9 @@
 //! The process of `evenkeel run`: starts a peer, reloads its settings, and hands it over to a new process.
 //!
-//! `main_loop/` waits for signals and requests. `file_watcher.rs` and `reload.rs` apply changed files, except for the
+//! `main_loop/` waits for signals and requests. `file_watcher.rs` and `reload/` apply changed files, except for the
 //! settings that `restart_settings.rs` lists. In a restart, `launcher.rs` starts the new process, and `handover.rs` has
-//! the messages between `predecessor.rs` and `successor.rs`.
+//! the messages between `predecessor.rs` and `successor.rs`. `shared_settings/` adds what the catalog has for all
+//! machines.
 
 pub(crate) mod earlier_peers;
 pub(crate) mod file_watcher;
@@ -12,6 +13,7 @@ pub(crate) mod main_loop;
 pub(crate) mod predecessor;
 pub(crate) mod reload;
 mod restart_settings;
+mod shared_settings;
 pub(crate) mod successor;
 pub(crate) mod supervisor;
 
@@ -30,6 +32,7 @@ use self::file_watcher::file_stamp;
 use self::main_loop::PeerProcess;
 use self::predecessor::Predecessor;
 use self::reload::{SettingsReloader, load_settings};
+use self::shared_settings::SharedLayer;
 use crate::api::access::UserRole;
 use crate::api::client::error::CliError;
 use crate::config::{LoadedSettings, Settings, SettingsSources};
@@ -96,25 +99,30 @@ async fn start(
     // skipped, because reading it would look like an edit.
     let stamp = sources.file().filter(|file| file.is_file()).and_then(file_stamp);
     let LoadedSettings {
-        settings,
+        settings: own,
         files,
         values,
         warnings,
     } = load_settings(&sources).map_err(|refused| CliError::Settings(refused.to_string()))?;
-    log::init(&settings.log).map_err(|error| CliError::new(error, "This is a bug in Evenkeel. Please report it."))?;
-    raise_descriptor_limit(&settings);
+    log::init(&own.log).map_err(|error| CliError::new(error, "This is a bug in Evenkeel. Please report it."))?;
+    raise_descriptor_limit(&own);
     for warning in &warnings {
         tracing::warn!("{warning}");
     }
 
+    let shared = SharedLayer::restore(&own, &values, &inherited.tcp_addresses());
+    let settings = shared.selection.merge_with(&own);
+    let values = shared.selection.merge_values(values);
+    drop(own);
+
     let environment = sources.environment.clone();
-    let reloader = SettingsReloader::new(sources, settings.clone(), &files, stamp);
+    let reloader = SettingsReloader::new(sources, settings, shared, &files, stamp);
     let obstacle = supervisor::find_restart_obstacle(&environment, predecessor.is_some());
     let mut process = PeerProcess::new(&environment, signals, reloader, &inherited, obstacle)?;
 
     let sockets = match predecessor {
-        Some(_) => BoundSockets::bind(&settings, &mut inherited),
-        None => process.bind(&settings, std::mem::take(&mut inherited)).await,
+        Some(_) => BoundSockets::bind(process.settings(), &mut inherited),
+        None => process.bind(std::mem::take(&mut inherited)).await,
     };
     let sockets = sockets.map_err(|error| start_error(&error))?;
     // Close the inherited sockets whose addresses are no longer in the settings.
@@ -128,6 +136,7 @@ async fn start(
             .map_err(|error| handover_error(&error))?;
     }
 
+    let settings = process.settings().clone();
     let data_dir = &settings.peer.data_dir;
     let data_dir = path::absolute(data_dir).unwrap_or_else(|_| data_dir.clone());
 

@@ -31,6 +31,7 @@ pub(super) fn keeps_old_value(
         )) => current.peer.cluster.as_ref().map(cluster_keys) != new_settings.peer.cluster.as_ref().map(cluster_keys),
         // Unlike the rest of [peer], these take effect at once.
         Some(("peer", "carry_to" | "guard_checks")) => false,
+        Some(("catalog", "accept_shared" | "file_folders" | "log_folders")) => false,
         // DNS names and the rate limit take effect at once, unless the whole section was added or removed.
         Some(("dns", dns_key)) if !matches!(dns_key, "listen" | "public_addresses") => {
             current.peer.dns.is_some() != new_settings.peer.dns.is_some()
@@ -59,6 +60,7 @@ pub(super) fn sections_needing_restart(current: &Settings, new_settings: &Settin
         catalog: _,
         desired: _,
         follow_file,
+        shared: _,
         tls: _,
         node_sockets: _,
         carry_to: _,
@@ -106,6 +108,7 @@ pub(super) fn sections_needing_restart(current: &Settings, new_settings: &Settin
             cluster.as_ref().map(cluster_start_settings) != old.cluster.as_ref().map(cluster_start_settings),
         ),
         ("[catalog]", *follow_file != old.follow_file),
+        // A reload applies addresses, unless the process lacks the capabilities for them.
         ("[[address]]", *addresses != old.addresses),
         ("[[discover]]", *sources != old.sources),
         ("[[list]]", *lists != old.lists),

@@ -45,9 +45,11 @@ fn soak_shared_settings_are_refused_until_the_last_peer_is_upgraded() {
         let apply = || evenkeel(&["apply", "--yes", file.to_str().unwrap(), "--api", &api], &[]);
 
         let refused = apply();
-        // A leader of 0.2 rejects the part as unknown.
-        let reason = if old == 0 { "shared" } else { "would misread it: p2" };
-        assert!(!refused.status.success() && refused.err.contains(reason), "{refused:?}");
+        let reason = format!("would misread it: {}", loopback.id(old));
+        assert!(
+            !refused.status.success() && refused.err.contains(&reason),
+            "{refused:?}"
+        );
         assert!(new.json("/api/v1/catalog")["desired"]["shared"].is_null());
 
         peers[old].process().terminate();

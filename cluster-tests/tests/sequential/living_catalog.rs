@@ -82,6 +82,7 @@ impl Peer {
                 catalog: Catalog::default(),
                 desired: Arc::default(),
                 follow_file: false,
+                shared: Default::default(),
                 node_sockets: Vec::new(),
                 carry_to: Vec::new(),
                 guard_checks: Some(false),

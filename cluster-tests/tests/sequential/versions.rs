@@ -60,6 +60,7 @@ impl LaterVersion {
                 catalog: Catalog::default(),
                 desired: Arc::new(desired),
                 follow_file: false,
+                shared: Default::default(),
                 node_sockets: Vec::new(),
                 carry_to: Vec::new(),
                 guard_checks: Some(false),

@@ -204,6 +204,7 @@ impl Operation for PutCatalog {
         let desired = self.body.into_desired()?;
         let applied = call.handles.catalog.applied();
         shared_changes::check_if_changed(call.caller.as_ref(), &applied, &desired).map_err(write_error)?;
+        shared_changes::check_version_of_leader(&call.handles.state(), &desired).map_err(write_error)?;
         replace_catalog(call, CatalogChange::Apply { desired }).await
     }
 }

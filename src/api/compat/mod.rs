@@ -31,7 +31,7 @@ use super::reports::forecast::GetForecast;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
     let operations = endpoints_of![
-        GetSettings,
+        GetCompatSettings,
         countries::GetStats,
         countries::GetBestNode,
         countries::ListStrategies,
@@ -134,9 +134,9 @@ fn pool_of_region(view: &View, region: &str, name: Option<&str>) -> Result<PoolN
 
 /// The settings of this peer. The field `load_balancer` has the key names of the systems that Evenkeel replaces.
 #[derive(Deserialize, JsonSchema)]
-struct GetSettings {}
+struct GetCompatSettings {}
 
-impl Operation for GetSettings {
+impl Operation for GetCompatSettings {
     const ROUTE: ApiRoute = ApiRoute::get(
         "/api/config",
         "Get the settings of the peer, each with its origin; secrets are hidden",

@@ -191,6 +191,7 @@ fn settings(
             catalog,
             desired: Arc::new(desired),
             follow_file: false,
+            shared: Default::default(),
             node_sockets: Vec::new(),
             carry_to: Vec::new(),
             guard_checks: Some(false),

@@ -5,6 +5,7 @@ pub(crate) mod restart;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::process;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_core::sys::{self, ServiceManager, SharedSockets};
@@ -15,7 +16,7 @@ use self::restart::RETRY_INTERVAL;
 use super::earlier_peers::EarlierPeers;
 use super::predecessor::Predecessor;
 use super::print_now;
-use super::reload::{ReloadCause, SettingsReloader};
+use super::reload::{ReloadCause, SettingsReloader, SharedSettingsEvents};
 use crate::api::client::error::CliError;
 use crate::api::reload::{ReloadRequest, ReloadResult};
 use crate::api::{BoundApi, CommandSocket, RestartControl, RestartRequest, RestartStatus};
@@ -115,15 +116,28 @@ impl PeerProcess {
         }
     }
 
+    /// Returns the settings in effect, or those with which the peer is about to start.
+    pub(crate) fn settings(&self) -> &Settings {
+        self.reloader.settings()
+    }
+
+    /// Binds the addresses with which the peer starts. Shared settings never keep it from starting.
+    pub(crate) async fn bind(&mut self, stored: SharedSockets) -> Result<BoundSockets, StartError> {
+        let mut bound = self.bind_current(stored).await;
+        if bound.is_err() && self.reloader.postpone_shared() {
+            // The first attempt has asked systemd to close the stored sockets.
+            sleep(REMOVAL_CHECK_INTERVAL).await;
+            bound = BoundSockets::bind(self.settings(), &mut SharedSockets::default());
+        }
+        bound
+    }
+
     /// Binds the addresses in the settings, and reuses the sockets that systemd has `stored`.
     ///
     /// An obsolete stored socket can block a new address: 127.0.0.1:80 blocks 0.0.0.0:80. So after a failure, this asks
     /// systemd to close the obsolete sockets, and retries for up to [`REMOVAL_MAX`].
-    pub(crate) async fn bind(
-        &mut self,
-        settings: &Settings,
-        mut stored: SharedSockets,
-    ) -> Result<BoundSockets, StartError> {
+    async fn bind_current(&mut self, mut stored: SharedSockets) -> Result<BoundSockets, StartError> {
+        let settings = self.reloader.settings();
         // Binding takes the sockets, so further attempts need copies.
         let mut configured_sockets = stored.try_clone().unwrap_or_default();
         let obsolete_sockets = configured_sockets.take_except(&BoundSockets::configured_addresses(settings));
@@ -171,6 +185,7 @@ impl PeerProcess {
     /// Responds to signals and requests until the process ends. `predecessor`: the process that this one replaces.
     pub(crate) async fn run(mut self, mut running: Peer, mut predecessor: Option<Predecessor>) -> Result<(), CliError> {
         let mut is_settled = false;
+        let mut shared_events = SharedSettingsEvents::connect(&running).expect("the peer has just started");
         loop {
             self.reloader.publish_files(&running);
             // The branches that yield a value ask for a restart; `None`: not through the API.
@@ -182,22 +197,34 @@ impl PeerProcess {
                 }
                 () = self.signals.reloads.next() => {
                     // Nobody waits for the result, which is in the log and in the problems of the peer.
-                    let _ = self.reload(ReloadCause::Request, &running);
+                    let _ = self.reload(ReloadCause::Request, &running, &mut shared_events).await;
                     continue;
                 }
                 Some(request) = self.reloads.recv() => {
-                    let _ = request.send(self.reload(ReloadCause::Request, &running));
+                    let _ = request.send(self.reload(ReloadCause::Request, &running, &mut shared_events).await);
                     continue;
                 }
                 () = self.reloader.files_changed() => {
-                    let _ = self.reload(ReloadCause::Files, &running);
+                    let _ = self.reload(ReloadCause::Files, &running, &mut shared_events).await;
+                    continue;
+                }
+                event = shared_events.next(&running) => {
+                    let listeners = running.handles().listeners.now();
+                    self.reloader.handle_shared_event(event, &mut shared_events, &running).await;
+                    if is_settled && !Arc::ptr_eq(&listeners, &running.handles().listeners.now()) {
+                        self.store_sockets(&running);
+                    }
                     continue;
                 }
                 () = self.signals.reopens.next() => {
                     running.peer().reopen_logs();
                     continue;
                 }
-                () = self.stops.next() => return self.shut_down(running).await,
+                () = self.stops.next() => {
+                    // Otherwise catalogs and questions would wait for this process.
+                    drop(shared_events);
+                    return self.shut_down(running).await;
+                }
                 Some(restart_request) = self.requests.recv() => Some(restart_request),
                 // While the peer starts, the restart would be rejected, and the signal lost.
                 () = self.signals.restarts.next(), if is_settled => None,
@@ -207,6 +234,10 @@ impl PeerProcess {
             match self.restart(running, restart_request).await {
                 ControlFlow::Continue(still_running) => running = still_running,
                 ControlFlow::Break(ended) => return ended,
+            }
+            // After a failed restart, this process may have a new peer.
+            if let Some(events) = SharedSettingsEvents::connect(&running) {
+                shared_events = events;
             }
         }
     }
@@ -230,8 +261,14 @@ impl PeerProcess {
         print_now("ready\n".to_owned());
     }
 
-    fn reload(&mut self, cause: ReloadCause, running: &Peer) -> ReloadResult {
+    async fn reload(
+        &mut self,
+        cause: ReloadCause,
+        running: &Peer,
+        shared_events: &mut SharedSettingsEvents,
+    ) -> ReloadResult {
         let result = self.reloader.reload(cause, running);
+        self.reloader.save_shared(shared_events).await;
         self.store_sockets(running);
         result
     }

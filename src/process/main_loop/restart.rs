@@ -125,6 +125,10 @@ impl PeerProcess {
         let peer = running.peer();
         if !force {
             prepare_safe_restart(running).await?;
+            if let Some(error) = self.reloader.unsaved_shared_error() {
+                let reason = format!("shared listeners would close, unless their settings are saved: {error}");
+                return Err(RestartError::Failed(reason));
+            }
         }
 
         let sockets = running

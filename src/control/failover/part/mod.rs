@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use self::peer_reports::{PeerReports, ReportResponse};
+use self::peer_reports::{FailoverReports, ReportResponse};
 use super::effect_runner::EffectRunner;
 use super::events::events_between;
 use super::facts::Facts;
@@ -57,7 +57,7 @@ pub(super) struct Failover {
     /// Time at which a peer that is not the leader evaluates the cluster next.
     follow_at: Instant,
     /// Reports of all peers, on the leader and the other electors.
-    reports: PeerReports,
+    reports: FailoverReports,
     leading: Option<LeaderContext>,
     /// True if the catalog has anything that failover must watch.
     is_concerned: bool,
@@ -101,7 +101,7 @@ impl Part for Failover {
             applied,
             machine: Machine::default(),
             follow_at: now,
-            reports: PeerReports::new(now),
+            reports: FailoverReports::new(now),
             leading: None,
             tickets_given: 0,
             rejections_recorded: 0,

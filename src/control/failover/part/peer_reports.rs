@@ -23,7 +23,7 @@ pub(in crate::failover) struct ReportResponse {
 
 /// The latest failover report of each peer, and the requests for the next ones.
 #[derive(Debug)]
-pub(super) struct PeerReports {
+pub(super) struct FailoverReports {
     /// The reports that count, each with the time when it arrived.
     pub(super) latest: BTreeMap<PeerId, (Instant, PeerReport)>,
     /// Traffic in the reports so far.
@@ -37,7 +37,7 @@ pub(super) struct PeerReports {
     request_at: Instant,
 }
 
-impl PeerReports {
+impl FailoverReports {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             latest: BTreeMap::new(),

@@ -5,6 +5,8 @@
 //! If the settings have an error, or a listener cannot be bound, nothing is applied: the log has all errors, and the
 //! peer keeps its current settings.
 
+mod shared;
+
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,16 +14,20 @@ use std::{panic, thread};
 
 use evenkeel_cluster::catalog::{JsonObject, encode_canonical};
 use evenkeel_cluster::link::TrustSource;
+use evenkeel_control::addresses::check_permissions;
 use evenkeel_control::problems::{Problem, ProblemCode};
-use evenkeel_core::model::{ListenerName, PoolName};
-use evenkeel_proxy::{ListenersError, OpenListener};
+use evenkeel_core::model::{ListenerName, PoolName, SharedKind};
+use evenkeel_proxy::{ListenerSettings, Listeners, ListenersError, OpenListener};
 
 use super::file_watcher::{FileStamp, FileWatcher};
 use super::restart_settings::{cluster_keys, keeps_old_value, sections_needing_restart};
+use super::shared_settings::{Attempt, SharedLayer};
 use crate::api::reload::ReloadResult;
 use crate::config::{self, DocumentFault, LoadedSettings, Settings, SettingsError, SettingsSources};
 use crate::peer::PeerSettings;
 use crate::start::Peer;
+
+pub(crate) use self::shared::SharedSettingsEvents;
 
 /// Loads the settings on a thread of its own, if one can be started, and waits for it. The allocator releases the
 /// temporary memory of the parser when that thread ends; the main thread would keep it, because it is mostly idle.
@@ -45,13 +51,20 @@ fn all_files<'f>(sources: &'f SettingsSources, named: &'f BTreeSet<PathBuf>) -> 
 pub(crate) struct SettingsReloader {
     sources: SettingsSources,
     /// Settings in effect: those that need no restart are as last applied, the others as at the start. The catalog is
-    /// as last read.
+    /// as last read. They include the shared settings.
     settings: Settings,
+    shared: SharedLayer,
     watch: FileWatcher,
     /// The other files that the settings in effect name.
     files: BTreeSet<PathBuf>,
     /// The sections that needed a restart after the last reload that was applied.
     restart_sections: Vec<&'static str>,
+    /// The other files that the settings file named when it was read last, even if it was rejected.
+    last_named_files: BTreeSet<PathBuf>,
+    /// The reason why the last reload was rejected.
+    rejection: Option<String>,
+    /// The reason why the last change of the shared settings was not applied at all.
+    shared_bind_error: Option<String>,
 }
 
 /// Reason why the settings are read again.
@@ -71,6 +84,7 @@ impl SettingsReloader {
     pub(crate) fn new(
         sources: SettingsSources,
         settings: Settings,
+        shared: SharedLayer,
         files: &BTreeSet<PathBuf>,
         stamp: FileStamp,
     ) -> Self {
@@ -85,9 +99,13 @@ impl SettingsReloader {
         Self {
             sources,
             settings,
+            shared,
             watch,
             files: files.clone(),
             restart_sections: Vec::new(),
+            last_named_files: files.clone(),
+            rejection: None,
+            shared_bind_error: None,
         }
     }
 
@@ -118,9 +136,10 @@ impl SettingsReloader {
             Ok(loaded) => &loaded.files,
             Err(refused) => &refused.files,
         };
-        self.watch.watch_files(all_files(&self.sources, files));
+        self.last_named_files.clone_from(files);
+        self.watch_files();
 
-        let rejection = match loaded {
+        self.rejection = match loaded {
             Ok(loaded) => self.apply_loaded(loaded, cause, running),
             Err(refused) => {
                 log_settings_errors(&refused);
@@ -128,21 +147,40 @@ impl SettingsReloader {
             }
         };
 
-        let problems = describe_old_settings(rejection.as_deref(), &self.restart_sections);
-        running
-            .handles()
-            .set_settings(&self.settings.peer, problems, config::find_catalog_warnings);
+        self.publish_status(running);
 
-        match rejection {
+        match self.rejection.clone() {
             Some(reason) => Err(reason),
             None => Ok(self.restart_sections.clone()),
         }
     }
 
+    fn watch_files(&mut self) {
+        let own_files = all_files(&self.sources, &self.last_named_files);
+        self.watch.watch_files(own_files.chain(self.shared.selection.files()));
+    }
+
+    /// Tells the peer which settings are in effect, and why they differ from its file or from the catalog.
+    fn publish_status(&self, running: &Peer) {
+        let handles = running.handles();
+        handles.set_settings(&self.settings.peer, self.find_problems(), config::find_catalog_warnings);
+    }
+
+    fn find_problems(&self) -> Vec<Problem> {
+        let mut problems = describe_old_settings(self.rejection.as_deref(), &self.restart_sections);
+        problems.extend(self.shared.problems());
+        if let Some(error) = &self.shared_bind_error {
+            let message = format!("This peer keeps its previous shared settings: {error}.");
+            let advice = "Correct it on that machine, or run `evenkeel catalog rollback`.";
+            problems.push(Problem::new(ProblemCode::SharedSettingUnused, message, advice));
+        }
+        problems
+    }
+
     /// Applies valid settings, and shows them in the API. Returns the reason if all or some of them were rejected.
     fn apply_loaded(&mut self, loaded: LoadedSettings, cause: ReloadCause, running: &Peer) -> Option<String> {
         let LoadedSettings {
-            settings,
+            settings: own,
             warnings,
             values,
             files,
@@ -152,8 +190,21 @@ impl SettingsReloader {
             tracing::warn!("{warning}");
         }
 
+        // For a peer that follows its file, a requested reload is what `evenkeel apply` is for others.
+        let is_apply = self.settings.peer.follow_file && cause == ReloadCause::Request;
+        let attempt = if is_apply { Attempt::Retry } else { Attempt::Reload };
+        let selection = self
+            .shared
+            .select(&own, &self.shared.wanted, &self.listening_addresses(), attempt);
+        let settings = selection.merge_with(&own);
+
         match self.apply(&settings, cause, running) {
             Ok(restart_sections) => {
+                self.shared.set_own(&own, &values);
+                let values = selection.merge_values(values);
+                self.shared.set_selection(selection);
+                self.watch_files();
+
                 // `self.settings` now has the values in effect, and `settings` those in the file.
                 let is_unapplied = |key: &str| keeps_old_value(key, &restart_sections, &self.settings, &settings);
                 running.api().update_shown_settings(values, is_unapplied);
@@ -175,12 +226,7 @@ impl SettingsReloader {
         cause: ReloadCause,
         running: &Peer,
     ) -> Result<Vec<&'static str>, ListenersError> {
-        let new_listeners = &new_settings.peer.proxy.listeners;
-        let bound_listeners = if self.settings.peer.proxy.listeners == *new_listeners {
-            None
-        } else {
-            Some(running.peer().bind(new_listeners)?)
-        };
+        let bound_listeners = self.bind_if_changed(new_settings, running)?;
 
         new_settings.peer.apply_node_socket_rules();
         let has_changed_sections = self.apply_reloadable_sections(new_settings, running);
@@ -194,10 +240,11 @@ impl SettingsReloader {
             // catalog is applied.
             let waits_for_catalog =
                 self.settings.peer.follow_file && (pending_file.is_some() || catalog_reload != CatalogReload::Same);
-            running.peer().listen(listeners, waits_for_catalog);
-            self.settings.peer.proxy.listeners.clone_from(new_listeners);
-            log_listeners(listeners);
+            self.open_listeners(listeners, waits_for_catalog, running);
         }
+        // An address brings clients, so it follows the listeners.
+        let has_new_addresses = self.apply_addresses(new_settings, running);
+        self.settings.peer.shared.clone_from(&new_settings.peer.shared);
         running.peer().set_certificate_validity(self.settings.certificates());
 
         let restart_sections = sections_needing_restart(&self.settings, new_settings);
@@ -207,14 +254,46 @@ impl SettingsReloader {
                 "Some changed settings need a restart; until then, their old values stay in use"
             );
         }
-        let has_changed = has_changed_sections || catalog_reload != CatalogReload::Same || bound_listeners.is_some();
+        let has_changed = has_changed_sections
+            || has_new_addresses
+            || catalog_reload != CatalogReload::Same
+            || bound_listeners.is_some();
         if !has_changed && restart_sections.is_empty() {
             tracing::info!("Settings reloaded: nothing changed");
         }
         Ok(restart_sections)
     }
 
-    /// Applies the sections that need no restart, except listeners and the catalog. Returns true if any has changed.
+    /// Binds the listeners of the new settings; `None`: they have not changed.
+    fn bind_if_changed(&self, new_settings: &Settings, running: &Peer) -> Result<Option<Listeners>, ListenersError> {
+        let new_listeners = &new_settings.peer.proxy.listeners;
+        if self.settings.peer.proxy.listeners == *new_listeners {
+            return Ok(None);
+        }
+        running.peer().bind(new_listeners).map(Some)
+    }
+
+    fn open_listeners(&mut self, listeners: &Listeners, waits_for_catalog: bool, running: &Peer) {
+        running.peer().listen(listeners, waits_for_catalog);
+        self.settings.peer.proxy.listeners = listeners.iter().map(|open| open.listener.clone()).collect();
+        running.peer().set_certificate_validity(self.settings.certificates());
+        log_listeners(listeners);
+    }
+
+    /// Applies the floating addresses, if the process has the capabilities for them. Returns true if they have changed.
+    fn apply_addresses(&mut self, new_settings: &Settings, running: &Peer) -> bool {
+        let addresses = &new_settings.peer.addresses;
+        if self.settings.peer.addresses == *addresses || check_permissions(addresses).is_err() {
+            return false;
+        }
+
+        running.peer().set_addresses(addresses);
+        self.settings.peer.addresses.clone_from(addresses);
+        tracing::info!("Settings reloaded: floating addresses updated");
+        true
+    }
+
+    /// Applies the sections that need no restart and no order. Returns true if any has changed.
     fn apply_reloadable_sections(&mut self, new_settings: &Settings, running: &Peer) -> bool {
         let changed_sections = [
             self.apply_tls_profiles(new_settings, running),
@@ -472,11 +551,18 @@ enum CatalogReload {
 /// Returns a listener whose pool is missing in the catalog of the same settings file, with the name of the pool.
 fn find_listener_without_pool(new_settings: &PeerSettings) -> Option<(ListenerName, PoolName)> {
     let pools = new_settings.catalog.pools();
+    // The pool of a shared listener changes together with the catalog.
+    let has_own_pool = |listener: &&ListenerSettings| {
+        let own = new_settings
+            .shared
+            .own_item(SharedKind::Listener, listener.name.as_str());
+        own.is_some_and(|own| own.get("pool").is_some())
+    };
     new_settings
         .proxy
         .listeners
         .iter()
-        .filter(|listener| !listener.pool.is_none())
+        .filter(has_own_pool)
         .find(|listener| pools.iter().all(|pool| pool.name != listener.pool))
         .map(|listener| (listener.name.clone(), listener.pool.clone()))
 }
@@ -520,11 +606,12 @@ fn describe_old_settings(rejection: Option<&str>, restart_sections: &[&str]) -> 
             "Changed settings of this peer need a restart: {}.",
             restart_sections.join(", ")
         );
-        problems.push(Problem::new(
-            ProblemCode::RestartDue,
-            message,
-            "Run `evenkeel restart`.",
-        ));
+        let advice = if restart_sections.contains(&"[[address]]") {
+            "Run `sudo evenkeel addresses allow`, which grants the capabilities and restarts the service."
+        } else {
+            "Run `evenkeel restart`."
+        };
+        problems.push(Problem::new(ProblemCode::RestartDue, message, advice));
     }
     problems
 }
@@ -614,7 +701,8 @@ mod tests {
             file: Some(file),
             ..SettingsSources::default()
         };
-        let mut reloader = SettingsReloader::new(sources, settings(&[]), &BTreeSet::new(), stamp);
+        let shared = SharedLayer::restore(&settings(&[]), &[], &[]);
+        let mut reloader = SettingsReloader::new(sources, settings(&[]), shared, &BTreeSet::new(), stamp);
         timeout(Duration::from_secs(30), reloader.files_changed())
             .await
             .expect("the change is detected");

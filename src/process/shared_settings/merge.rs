@@ -1,0 +1,89 @@
+//! Adds the chosen shared items to the settings of a machine.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use evenkeel_core::model::{SharedItem, SharedKind};
+use evenkeel_core::settings::Setting;
+use evenkeel_proxy::{Protocol, StaticFolder};
+
+use super::selection::ItemSelection;
+use crate::config::{ItemSettings, Settings};
+use crate::peer::PeerSettings;
+
+/// Returns true if this full name of a key belongs to a listener, an address, a folder or a webhook.
+pub(crate) fn is_item_key(key: &str) -> bool {
+    let section = key.split(' ').next();
+    SharedKind::ALL.iter().any(|kind| section == Some(kind.section()))
+}
+
+/// Returns the machine's own listener or address to which a shared item adds keys.
+pub(super) fn find_own_settings(item: &SharedItem, own: &PeerSettings) -> Option<ItemSettings> {
+    match item.kind {
+        SharedKind::Listener => {
+            let listener = own.proxy.listeners.iter().find(|own| own.name.as_str() == item.name)?;
+            Some(ItemSettings::Listener(Box::new(listener.clone())))
+        }
+        SharedKind::Address => {
+            let address = own.addresses.iter().find(|own| own.ip().to_string() == item.name)?;
+            Some(ItemSettings::Address(address.clone()))
+        }
+        SharedKind::Files | SharedKind::Webhook => None,
+    }
+}
+
+impl ItemSelection {
+    /// Returns the machine's `own` settings together with the items in use.
+    pub(crate) fn merge_with(&self, own: &Settings) -> Settings {
+        let mut settings = own.clone();
+        let peer = &mut settings.peer;
+        let mut folders = peer.shared.own_folders.clone();
+
+        for merged in self.in_use() {
+            match merged.settings.clone() {
+                ItemSettings::Listener(listener) => {
+                    let listeners = &mut peer.proxy.listeners;
+                    match listeners.iter_mut().find(|own| own.name == listener.name) {
+                        Some(own) => *own = *listener,
+                        None => listeners.push(*listener),
+                    }
+                }
+                ItemSettings::Address(address) => {
+                    match peer.addresses.iter_mut().find(|own| own.ip() == address.ip()) {
+                        Some(own) => *own = address,
+                        None => peer.addresses.push(address),
+                    }
+                }
+                ItemSettings::Folder(folder) => folders.push(folder),
+                ItemSettings::Webhook(name, webhook) => {
+                    peer.receivers.webhooks.insert(name, *webhook);
+                }
+            }
+        }
+
+        let folders: Arc<[StaticFolder]> = folders.into();
+        for listener in &mut peer.proxy.listeners {
+            if let Protocol::Http(http) = &mut listener.protocol {
+                http.folders = Arc::clone(&folders);
+            }
+        }
+        settings
+    }
+
+    /// Returns the `values` of the machine's own settings together with those of the items in use.
+    pub(crate) fn merge_values(&self, mut values: Vec<Setting>) -> Vec<Setting> {
+        for item in &self.items {
+            if let Some(merged) = &item.merged {
+                let label = item.wanted.label();
+                values.retain(|value| !value.key.starts_with(&label));
+                values.extend_from_slice(&merged.values);
+            }
+        }
+        values
+    }
+
+    /// Returns the files that the items in use have read.
+    pub(crate) fn files(&self) -> impl Iterator<Item = &Path> {
+        self.in_use().flat_map(|merged| &merged.files).map(AsRef::as_ref)
+    }
+}
