@@ -84,6 +84,8 @@ pub(crate) enum SharedItemState {
     Used,
     /// In the last form that worked.
     LastGood,
+    /// Without its error pages or its access log.
+    Partial,
     /// Not at all.
     Unused,
     /// The peer's own file has a folder, webhook or command of this name.

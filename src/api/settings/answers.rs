@@ -67,6 +67,7 @@ fn describe_state(item: &SharedItemReport) -> String {
     let state = match item.state {
         SharedItemState::Used => "does not work yet",
         SharedItemState::LastGood => "keeps its last good form",
+        SharedItemState::Partial => "runs without its error pages or access log",
         SharedItemState::Unused => "is not used",
         SharedItemState::Replaced => "is replaced by the machine's own",
     };

@@ -85,6 +85,10 @@ impl CommonSettings {
             return None;
         }
 
+        // A new machine lacks these keys. It would admit all clients, or hold an address that is not routed to it.
+        let needs_own_key = |form: &Value| !form["tls"]["client_certificates"].is_null() || !form["command"].is_null();
+        let is_only_for_owners = forms.iter().any(needs_own_key);
+
         for form in &mut forms {
             for key in kind.local_keys() {
                 if remove_key(form, key).is_some() {
@@ -93,7 +97,7 @@ impl CommonSettings {
             }
         }
 
-        let keys = self.compare_tables(&format!("{label} "), &forms);
+        let mut keys = self.compare_tables(&format!("{label} "), &forms);
         let can_be_shared = match kind {
             // A name alone adds nothing.
             SharedKind::Listener => keys.len() > 1,
@@ -102,6 +106,9 @@ impl CommonSettings {
             // A machine cannot add keys to these.
             SharedKind::Files | SharedKind::Webhook => forms.iter().all(|form| *form == forms[0]),
         };
+        if is_only_for_owners {
+            keys.insert("peers".to_owned(), owners.into());
+        }
         can_be_shared.then_some(Value::Object(keys))
     }
 

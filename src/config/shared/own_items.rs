@@ -1,14 +1,14 @@
 //! The sections of a machine's file with which shared settings are merged.
 
 use evenkeel_core::model::SharedKind;
-use evenkeel_core::settings::{Bool, DocumentReader, DocumentTable, DocumentValue, SettingType, ValueContent};
+use evenkeel_core::settings::{DocumentReader, DocumentTable, DocumentValue, ValueContent};
 
 use super::keys::check_section;
 use crate::peer::PeerSettings;
 
 /// Returns a copy of the sections that shared settings can have too.
 ///
-/// If the file accepts shared settings, a listener without `listen` only adds keys to a shared one. It is checked and
+/// In a file with `accept_shared`, a listener without `listen` only adds keys to a shared one. It is checked and
 /// removed from `root`, because it is no listener by itself.
 pub(in crate::config) fn take_own_items(reader: &mut DocumentReader, root: &mut DocumentTable) -> DocumentTable {
     let mut own_items = DocumentTable::default();
@@ -18,7 +18,7 @@ pub(in crate::config) fn take_own_items(reader: &mut DocumentReader, root: &mut 
         }
     }
 
-    if accepts_shared(root)
+    if mentions_shared(root)
         && let Some(value) = root.get_mut("listener")
         && let ValueContent::List(listeners) = &mut value.content
         && listeners.len() <= SharedKind::Listener.count_max()
@@ -35,10 +35,10 @@ pub(in crate::config) fn take_own_items(reader: &mut DocumentReader, root: &mut 
     own_items
 }
 
-fn accepts_shared(root: &DocumentTable) -> bool {
+/// Returns true if the file sets `accept_shared`. Changing it to `false` must not make the file invalid.
+fn mentions_shared(root: &DocumentTable) -> bool {
     let catalog = root.get("catalog").and_then(DocumentValue::as_table);
-    let value = catalog.and_then(|catalog| catalog.get("accept_shared"));
-    value.is_some_and(|value| Bool.parse_value(&value.content).unwrap_or(false))
+    catalog.is_some_and(|catalog| catalog.get("accept_shared").is_some())
 }
 
 /// Returns true if a listener only adds keys to a shared one. A doubtful one stays, so that its error is reported.

@@ -193,13 +193,20 @@ impl SettingsReloader {
         // For a peer that follows its file, a requested reload is what `evenkeel apply` is for others.
         let is_apply = self.settings.peer.follow_file && cause == ReloadCause::Request;
         let attempt = if is_apply { Attempt::Retry } else { Attempt::Reload };
-        let selection = self
-            .shared
-            .select(&own, &self.shared.wanted, &self.listening_addresses(), attempt);
+        let wanted = self.shared.wanted_after_edit(&own.peer);
+        let selection = self.shared.select(&own, &wanted, &self.listening_addresses(), attempt);
+        if let Some(reason) = self.shared.describe_broken_listener(&own.peer, &selection) {
+            tracing::error!(
+                reason,
+                "Reload failed: it would break a shared listener. The peer keeps its current settings."
+            );
+            return Some(reason);
+        }
         let settings = selection.merge_with(&own);
 
         match self.apply(&settings, cause, running) {
             Ok(restart_sections) => {
+                self.shared.wanted = wanted;
                 self.shared.set_own(&own, &values);
                 let values = selection.merge_values(values);
                 self.shared.set_selection(selection);

@@ -15,7 +15,7 @@ use tokio::time::{sleep_until, timeout};
 use super::SettingsReloader;
 use crate::config::read_shared_items;
 use crate::peer::{SettingsQuery, SettingsReport, SettingsRequest, ValueReport};
-use crate::process::shared_settings::{Attempt, is_item_key, transitional_items};
+use crate::process::shared_settings::{Attempt, is_item_key};
 use crate::start::Peer;
 
 /// Time after which an item that has failed is tried again.
@@ -107,7 +107,7 @@ impl SettingsReloader {
                 self.save_shared(events).await;
             }
             SharedSettingsEvent::Upcoming(upcoming) => {
-                self.shared.wanted = transitional_items(&self.shared.wanted, &upcoming.catalog);
+                self.shared.prepare_for(&upcoming.catalog);
                 self.apply_shared(Attempt::Update, running);
                 // If that catalog is never applied, the attempt returns to the items of the served one.
                 events.next_attempt = Some(sys::now() + ATTEMPT_INTERVAL);

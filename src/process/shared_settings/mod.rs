@@ -2,7 +2,7 @@
 //!
 //! `selection.rs` chooses the form of each item, with the checks in `obstacles.rs`, and `merge.rs` adds the result to
 //! the machine's own settings. `saved.rs` keeps it for the next start, and `report.rs` describes it for users.
-//! `process/reload/shared.rs` applies it to the running peer.
+//! `process/reload/shared.rs` applies it to the running peer, in the order that `transition.rs` decides.
 
 mod merge;
 mod obstacles;
@@ -25,7 +25,6 @@ use crate::config::Settings;
 pub(super) use self::merge::is_item_key;
 pub(super) use self::saved::SelectionFile;
 pub(super) use self::selection::{Attempt, ItemSelection};
-pub(super) use self::transition::transitional_items;
 
 /// The shared settings of this peer.
 pub(crate) struct SharedLayer {

@@ -3,13 +3,13 @@
 use evenkeel_cluster::catalog::{JsonObject, hide_secrets};
 use evenkeel_control::problems::{Problem, ProblemCode};
 use evenkeel_core::model::SharedKind;
-use evenkeel_core::settings::DocumentValue;
+use evenkeel_core::settings::{DocumentValue, ValueContent, ValueOrigin};
 use serde_json::Value;
 
 use super::SharedLayer;
 use super::selection::{ItemSelection, SelectedItem, is_meant_for};
 use crate::config::ItemSettings;
-use crate::peer::{SettingsReport, SharedItemReport, SharedItemState};
+use crate::peer::{PeerSettings, SettingsReport, SharedItemReport, SharedItemState};
 
 impl SharedLayer {
     /// Describes a selection, which is the one in use or the result of a check.
@@ -101,6 +101,36 @@ impl SharedLayer {
         problems
     }
 
+    /// Describes a working shared listener that an edit of the machine's file would break. `selection` was chosen with
+    /// the edited settings `own`.
+    pub(crate) fn describe_broken_listener(&self, own: &PeerSettings, selection: &ItemSelection) -> Option<String> {
+        for item in &selection.items {
+            let Some(obstacle) = &item.obstacle else { continue };
+            let written_in = |peer: &PeerSettings| {
+                let keys = peer.shared.own_item(item.wanted.kind, &item.wanted.name)?;
+                ValueContent::Table(keys.clone())
+                    .at(&ValueOrigin::Default)
+                    .to_json()
+                    .ok()
+            };
+
+            // A complete listener is valid by itself, and the catalog must not keep its owner from changing it.
+            let written = written_in(own);
+            let is_addition = written.as_ref().is_some_and(|keys| keys.get("listen").is_none());
+            let mut previous_items = self.selection.items.iter();
+            let has_worked =
+                previous_items.any(|previous| previous.wanted == item.wanted && previous.obstacle.is_none());
+            if item.wanted.kind == SharedKind::Listener
+                && is_addition
+                && has_worked
+                && written != written_in(&self.own.peer)
+            {
+                return Some(format!("{}: {}", item.wanted.label(), obstacle.message));
+            }
+        }
+        None
+    }
+
     /// Replaces the selection after the peer has applied it, and logs the new failures.
     pub(crate) fn set_selection(&mut self, selection: ItemSelection) {
         for item in &selection.items {
@@ -120,6 +150,7 @@ fn describe_failure(item: &SelectedItem) -> Option<Problem> {
     let label = item.wanted.label();
     let consequence = match item.state {
         SharedItemState::LastGood => format!("This peer keeps the last good form of the shared {label}"),
+        SharedItemState::Partial => format!("This peer runs the shared {label} without its error pages or access log"),
         SharedItemState::Unused => format!("This peer cannot use the shared {label}"),
         // A missing folder that is in use has a problem of its own, which names the sites.
         SharedItemState::Used | SharedItemState::Replaced => return None,

@@ -39,7 +39,9 @@ pub(crate) struct ItemSelection {
 pub(super) struct SelectedItem {
     pub(super) wanted: SharedItem,
     pub(super) state: SharedItemState,
-    /// The form in use.
+    /// The form in use, as it is written.
+    form: Option<SharedItem>,
+    /// The form in use, as it was read.
     pub(super) merged: Option<Arc<MergedItem>>,
     pub(super) obstacle: Option<SharedItemObstacle>,
 }
@@ -89,67 +91,75 @@ pub(super) struct Selector<'a> {
     pub(super) attempt: Attempt,
 }
 
-/// The order in which items are chosen, so that a new one cannot take the port of one that works.
-#[derive(Clone, Copy, Eq, PartialEq)]
-enum Seniority {
-    Unchanged,
-    Changed,
-    New,
-}
-
 impl Selector<'_> {
     pub(super) fn select(&self, wanted: &[SharedItem]) -> ItemSelection {
+        let own = &self.own.peer;
+        let mut staying = Vec::new();
+        let mut moving = Vec::new();
+        let mut new = Vec::new();
+        for item in wanted {
+            if !own.shared.is_accepted || !is_meant_for(item, self.member, own) {
+                continue;
+            }
+            match self.previous.last_good_of(item) {
+                Some(form) if form.keys.get("listen") == item.keys.get("listen") => staying.push(item),
+                Some(_) => moving.push(item),
+                None => new.push(item),
+            }
+        }
+
+        // Earlier items get their ports first. A listener that cannot move to its new port must keep its old one, or
+        // its clients would reach the listener that has taken it.
+        loop {
+            let selection = self.select_in_order(&[&staying[..], &moving, &new].concat());
+            let mut moved = selection.items.iter().skip(staying.len()).take(moving.len());
+            match moved.position(|item| item.state == SharedItemState::Unused) {
+                Some(stuck) => staying.push(moving.remove(stuck)),
+                None => return self.finish(selection, wanted),
+            }
+        }
+    }
+
+    fn select_in_order(&self, items: &[&SharedItem]) -> ItemSelection {
         let mut selection = ItemSelection::default();
         if matches!(self.attempt, Attempt::Update | Attempt::Reload) {
             selection.busy_ports.clone_from(&self.previous.busy_ports);
         }
-        if !self.own.peer.shared.is_accepted {
-            return selection;
-        }
 
-        for turn in [Seniority::Unchanged, Seniority::Changed, Seniority::New] {
-            // The items of earlier turns are in the order of the catalog. Those of this turn go between them.
-            let mut position = 0;
-            for item in wanted {
-                let next = selection.items.get(position);
-                if next.is_some_and(|next| next.wanted.is_same_item(item)) {
-                    position += 1;
-                } else if self.seniority_of(item) == turn && is_meant_for(item, self.member, &self.own.peer) {
-                    let selected = self.select_form(item, &mut selection);
-                    selection.items.insert(position, selected);
-                    position += 1;
-                }
-            }
-        }
-
-        for item in &selection.items {
-            if item.state == SharedItemState::Used {
-                selection.last_good.push(item.wanted.clone());
-            } else if let Some(form) = self.previous.last_good_of(&item.wanted) {
-                selection.last_good.push(form.clone());
-            }
+        for item in items {
+            let selected = self.select_form(item, &mut selection);
+            selection.items.push(selected);
         }
         selection
     }
 
-    fn seniority_of(&self, item: &SharedItem) -> Seniority {
-        match self.previous.last_good_of(item) {
-            Some(form) if form.keys.get("listen") == item.keys.get("listen") => Seniority::Unchanged,
-            Some(_) => Seniority::Changed,
-            None => Seniority::New,
+    /// Puts the items into the order of the catalog, and notes their last good forms.
+    fn finish(&self, mut selection: ItemSelection, wanted: &[SharedItem]) -> ItemSelection {
+        let mut unordered = std::mem::take(&mut selection.items);
+        for item in wanted {
+            let Some(position) = unordered.iter().position(|other| other.wanted.is_same_item(item)) else {
+                continue;
+            };
+            let selected = unordered.remove(position);
+
+            let last_good = selected.form.as_ref().or(self.previous.last_good_of(item));
+            selection.last_good.extend(last_good.cloned());
+            selection.items.push(selected);
         }
+        selection
     }
 
     /// Chooses the form of one item, beside those in `selection`.
     fn select_form(&self, item: &SharedItem, selection: &mut ItemSelection) -> SelectedItem {
-        let selected = |state, merged, obstacle| SelectedItem {
+        let selected = |state, form: Option<&SharedItem>, merged, obstacle| SelectedItem {
             wanted: item.clone(),
             state,
+            form: form.cloned(),
             merged,
             obstacle,
         };
         if self.is_replaced(item) {
-            return selected(SharedItemState::Replaced, None, None);
+            return selected(SharedItemState::Replaced, None, None, None);
         }
 
         let read = self.read(item);
@@ -158,17 +168,25 @@ impl Selector<'_> {
             Err(obstacle) => Some(obstacle.clone()),
         };
         let Some(obstacle) = obstacle else {
-            return selected(SharedItemState::Used, read.ok(), None);
+            return selected(SharedItemState::Used, Some(item), read.ok(), None);
         };
 
-        if let Some(last_good) = self.find_last_good(item, selection) {
-            return selected(SharedItemState::LastGood, Some(last_good), Some(obstacle));
+        let last_good = self.previous.last_good_of(item);
+        if let Some(form) = last_good
+            && let Some(merged) = self.try_last_good(form, selection)
+        {
+            return selected(SharedItemState::LastGood, last_good, Some(merged), Some(obstacle));
         }
         // The files of a folder are served as soon as somebody copies them.
         if obstacle.cause == ObstacleCause::FolderMissing {
-            return selected(SharedItemState::Used, read.ok(), Some(obstacle));
+            return selected(SharedItemState::Used, Some(item), read.ok(), Some(obstacle));
         }
-        selected(SharedItemState::Unused, None, Some(obstacle))
+        for form in [item].into_iter().chain(last_good) {
+            if let Some(merged) = self.try_without_files(form, selection) {
+                return selected(SharedItemState::Partial, Some(form), Some(merged), Some(obstacle));
+            }
+        }
+        selected(SharedItemState::Unused, None, None, Some(obstacle))
     }
 
     /// Returns true if the machine has an item that takes the place of this one as a whole.
@@ -183,14 +201,31 @@ impl Selector<'_> {
     }
 
     /// Returns the last form of an item that worked, if it still does.
-    fn find_last_good(&self, item: &SharedItem, selection: &mut ItemSelection) -> Option<Arc<MergedItem>> {
-        let form = self.previous.last_good_of(item)?;
+    fn try_last_good(&self, form: &SharedItem, selection: &mut ItemSelection) -> Option<Arc<MergedItem>> {
         // An error page that is being replaced must not close its listener, so what is in memory stays in use.
         let merged = self.read(form).ok().or_else(|| self.find_in_memory(form))?;
         match self.find_obstacle(form, &merged, selection) {
             None => Some(merged),
             Some(_) => None,
         }
+    }
+
+    /// Returns a listener without its error pages or its access log, if it works so. A missing file must neither close
+    /// a port, nor take TLS or a restriction of clients from it.
+    fn try_without_files(&self, form: &SharedItem, selection: &mut ItemSelection) -> Option<Arc<MergedItem>> {
+        const OMISSIONS: [&[&str]; 3] = [&["error_pages"], &["access_log"], &["error_pages", "access_log"]];
+
+        for omitted in OMISSIONS {
+            let mut reduced = form.clone();
+            reduced.keys.retain(|key, _| !omitted.contains(&key.as_str()));
+            if reduced.keys.len() + omitted.len() == form.keys.len()
+                && let Ok(merged) = self.read(&reduced)
+                && self.find_obstacle(&reduced, &merged, selection).is_none()
+            {
+                return Some(merged);
+            }
+        }
+        None
     }
 
     /// Reads one form of an item, unless nothing can have changed since it was read last.
@@ -225,6 +260,9 @@ impl Selector<'_> {
 
         let mut previous_items = self.previous.items.iter();
         let previous = previous_items.find(|previous| previous.wanted.is_same_item(item))?;
+        if previous.state == SharedItemState::Partial {
+            return None;
+        }
         previous.merged.clone()
     }
 

@@ -125,6 +125,50 @@ fn a_new_listener_cannot_take_the_port_of_one_that_works() {
 }
 
 #[test]
+fn a_listener_that_cannot_move_keeps_its_port_from_another_one() {
+    let mut machine = TestMachine::new(WEB);
+    let owner = TcpListener::bind("127.0.0.79:0").unwrap();
+    let busy = owner.local_addr().unwrap().to_string();
+    let at = |a: &str, b: &str| json!({ "listener": [{ "name": "a", "listen": a }, { "name": "b", "listen": b }] });
+    let before = machine.take(&at("127.0.0.79:9071", "127.0.0.79:9072"), Attempt::Update);
+
+    let after = machine.take(&at("127.0.0.79:9072", &busy), Attempt::Update);
+
+    assert_eq!(machine.states(), [SharedItemState::LastGood; 2]);
+    assert_eq!(after.peer.proxy.listeners, before.peer.proxy.listeners);
+}
+
+#[test]
+fn a_missing_error_page_does_not_take_tls_from_a_listener() {
+    let mut machine = TestMachine::new(WEB);
+    let page = json!({ "status": "404", "file": machine.folder.path().join("www/missing.html") });
+    let shared = json!({ "listener": [{ "name": "web", "tls": {}, "error_pages": { "page": page } }] });
+
+    for attempt in [Attempt::Update, Attempt::Reload] {
+        assert!(machine.take(&shared, attempt).peer.proxy.listeners[0].tls.is_some());
+        assert_eq!(machine.states(), [SharedItemState::Partial]);
+    }
+}
+
+#[test]
+fn an_own_key_that_breaks_a_shared_listener_is_rejected() {
+    let mut machine = TestMachine::new(WEB);
+    machine.take(
+        &json!({ "listener": [{ "name": "db", "listen": "127.0.0.1:0" }] }),
+        Attempt::Update,
+    );
+    let edited = TestMachine::new(&format!("{WEB}[[listener]]\nname = 'db'\nproxy_protocol = true"));
+
+    let layer = &machine.layer;
+    let selection = layer.select(edited.layer.own(), &layer.wanted, &[], Attempt::Reload);
+
+    let reason = layer
+        .describe_broken_listener(&edited.layer.own().peer, &selection)
+        .unwrap();
+    assert!(reason.starts_with("listener \"db\": proxy_protocol"), "{reason}");
+}
+
+#[test]
 fn a_listener_keeps_its_error_page_while_the_file_is_missing() {
     let mut machine = TestMachine::new(WEB);
     let file = machine.folder.path().join("www/page.html");
@@ -143,7 +187,7 @@ fn a_listener_keeps_its_error_page_while_the_file_is_missing() {
 }
 
 #[test]
-fn only_folders_and_renamed_pools_precede_their_catalog() {
+fn only_folders_renamed_pools_and_closed_ports_precede_their_catalog() {
     let catalog = |pool: &str, more: &str| -> Catalog {
         let text = format!("[[pool]]\nname = '{pool}'\n[[shared.listener]]\nname = 'db'\npool = '{pool}'\n{more}");
         load_text(&text, &SettingsSources::default())
@@ -158,9 +202,13 @@ fn only_folders_and_renamed_pools_precede_their_catalog() {
         &format!("via = false\n[[shared.listener]]\nname = 'admin'\n{folder}"),
     );
 
-    let items = transitional_items(catalog("old", "").shared(), &next);
+    let mut layer = TestMachine::new(WEB).layer;
+    let removed = "[[shared.listener]]\nname = 'removed'\nlisten = '127.0.0.1:0'";
+    layer.wanted = catalog("old", removed).shared().to_vec();
 
-    assert_eq!(items, catalog("new", folder).shared());
+    layer.prepare_for(&next);
+
+    assert_eq!(layer.wanted, catalog("new", folder).shared());
 }
 
 /// Whoever adds such a key has to decide whether the catalog may set it.

@@ -2,25 +2,62 @@
 
 use evenkeel_core::model::{Catalog, SharedItem, SharedKind};
 
-/// Returns the `current` items, with what the routes and pools of `next` need from their first moment. All other
-/// changes wait, because the routes of `next` may be what protects a new port.
-pub(crate) fn transitional_items(current: &[SharedItem], next: &Catalog) -> Vec<SharedItem> {
-    let mut items = current.to_vec();
-    for next_item in next.shared() {
-        let Some(item) = items.iter_mut().find(|item| item.is_same_item(next_item)) else {
-            if matches!(next_item.kind, SharedKind::Files | SharedKind::Webhook) {
-                items.push(next_item.clone());
-            }
-            continue;
-        };
+use super::SharedLayer;
+use crate::peer::PeerSettings;
 
-        // A listener goes on with its previous pool until the catalog has the new one.
-        let is_removed = |name: &str| next.pools().iter().all(|pool| pool.name.as_str() != name);
-        if item.text("pool").is_some_and(is_removed)
-            && let Some(next_pool) = next_item.keys.get("pool")
-        {
-            item.keys.insert("pool".to_owned(), next_pool.clone());
+impl SharedLayer {
+    /// Makes the changes that must precede the routes and pools of `next`. All others wait, because these routes may be
+    /// what protects a new port.
+    pub(crate) fn prepare_for(&mut self, next: &Catalog) {
+        // A port closes before the routes that protect it are gone.
+        self.wanted.retain(|item| !is_port_removed(item, next));
+
+        for next_item in next.shared() {
+            let is_new = !self.wanted.iter().any(|item| item.is_same_item(next_item));
+            if is_new && matches!(next_item.kind, SharedKind::Files | SharedKind::Webhook) {
+                self.wanted.push(next_item.clone());
+            }
+        }
+
+        for item in self.wanted.iter_mut().chain(&mut self.selection.last_good) {
+            replace_removed_pool(item, next);
         }
     }
-    items
+
+    /// Returns the wanted items, with those that an edit has moved to `[shared]` in a file that the peer follows.
+    /// Without them, a port would be closed until the catalog of the file is committed.
+    pub(crate) fn wanted_after_edit(&self, edited: &PeerSettings) -> Vec<SharedItem> {
+        let mut wanted = self.wanted.clone();
+        if !edited.follow_file {
+            return wanted;
+        }
+
+        for item in edited.catalog.shared() {
+            let is_own = |peer: &PeerSettings| peer.shared.own_item(item.kind, &item.name).is_some();
+            if is_own(&self.own.peer) && !is_own(edited) {
+                wanted.retain(|other| !other.is_same_item(item));
+                wanted.push(item.clone());
+            }
+        }
+        wanted
+    }
+}
+
+fn is_port_removed(item: &SharedItem, next: &Catalog) -> bool {
+    let Some(address) = item.text("listen") else {
+        return false;
+    };
+    let continues_it = |other: &SharedItem| other.is_same_item(item) || other.text("listen") == Some(address);
+    !next.shared().iter().any(continues_it)
+}
+
+/// Gives a listener whose pool is renamed the new name. It goes on with the old pool until the new one exists.
+fn replace_removed_pool(item: &mut SharedItem, next: &Catalog) {
+    let is_removed = |name: &str| next.pools().iter().all(|pool| pool.name.as_str() != name);
+    if item.text("pool").is_some_and(is_removed)
+        && let Some(next_item) = next.shared().iter().find(|other| other.is_same_item(item))
+        && let Some(next_pool) = next_item.keys.get("pool")
+    {
+        item.keys.insert("pool".to_owned(), next_pool.clone());
+    }
 }

@@ -84,7 +84,7 @@ impl<'n> Installation<'n> {
 
             // `apply` also succeeds if a peer cannot use a shared item.
             let answers = self.run("evenkeel api /api/v1/shared-settings")?;
-            if answers.contains("\"unused\"") || answers.contains("\"last_good\"") {
+            if answers.contains("\"unused\"") || answers.contains("\"partial\"") || answers.contains("\"last_good\"") {
                 return Err(answers);
             }
         }
