@@ -56,7 +56,7 @@ impl PeerSurvey {
 
         let reply = api.call(&RetrySharedSettings { silent_peers }).await;
         let mut survey = Self::from_reply(reply, "make the peers try busy ports again");
-        let changes = format_changed_answers(&self.reports, &survey.reports);
+        let changes = format_changed_answers(&without_notes(&self.reports), &without_notes(&survey.reports));
         if !changes.is_empty() {
             survey.text = format!("Shared settings that differ from the preview:\n{changes}");
         }
@@ -123,6 +123,17 @@ impl PeerSurvey {
             ..Self::default()
         }
     }
+}
+
+/// Copies answers for a comparison. Some notes announce a change, so they are gone once it is made.
+fn without_notes(reports: &PeerReports) -> PeerReports {
+    let mut copy = reports.clone();
+    for report in copy.peers.iter_mut().filter_map(|answer| answer.report.as_mut()) {
+        for item in &mut report.items {
+            item.note = None;
+        }
+    }
+    copy
 }
 
 /// Returns the items of all peers that accept shared settings.

@@ -62,6 +62,28 @@ pub fn check_permissions(addresses: &[FloatingAddress]) -> Result<(), Permission
     Ok(())
 }
 
+/// The error for an address that does not fit the network of this machine.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct AddressFitError(HoldError);
+
+/// Checks that an interface of this machine could get this address now. Changes and sends nothing.
+pub fn check_interface(address: &FloatingAddress) -> Result<(), AddressFitError> {
+    if simulated::<Arc<dyn SimulatedInterface>>().is_some() {
+        return Ok(());
+    }
+
+    let from_kernel = |error: io::Error| AddressFitError(HoldError::Kernel(error.to_string()));
+    let interfaces = list_interfaces().map_err(from_kernel)?;
+    let addresses = netlink::list_addresses().map_err(from_kernel)?;
+
+    let interface = find_usable_interface(address, &interfaces, &addresses).map_err(AddressFitError)?;
+    if address.command.is_none() {
+        interface.ethernet().map_err(AddressFitError)?;
+    }
+    Ok(())
+}
+
 /// An operation on one address.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum KernelOperation {
@@ -209,24 +231,13 @@ impl KernelAddress {
     ) -> Result<KernelObservation, HoldError> {
         let ip = self.settings.ip();
         let entries_with_ip = || addresses.iter().filter(|entry| entry.address.address() == ip);
-        // No peer sets such a long lifetime, so somebody else has added the address.
-        if entries_with_ip().any(|entry| entry.lifetime > LIFETIME) {
+
+        let found = find_usable_interface(&self.settings, interfaces, addresses);
+        if matches!(found, Err(HoldError::Configured)) {
             // Without an interface, no operation can remove the address or shorten its life.
             self.interface = None;
-            return Err(HoldError::Configured);
         }
-        // Probes would not protect the router while it reboots, or if the settings name another interface.
-        if netlink::is_default_gateway(ip) {
-            return Err(HoldError::Gateway);
-        }
-
-        let current = find_interface(&self.settings, interfaces, addresses)?;
-        if !current
-            .flags
-            .contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING)
-        {
-            return Err(HoldError::InterfaceDown(current.name.clone()));
-        }
+        let current = found?;
 
         // The holder releases the address first, because nobody has probed the network of the new interface.
         if let Some(previous) = &self.interface
@@ -350,6 +361,35 @@ fn list_interfaces() -> io::Result<Vec<ListedInterface>> {
         });
     }
     Ok(interfaces)
+}
+
+/// Returns the interface for an address, provided that it is up and that the machine has no other use for the address.
+fn find_usable_interface<'a>(
+    settings: &FloatingAddress,
+    interfaces: &'a [ListedInterface],
+    addresses: &[InterfaceAddress],
+) -> Result<&'a ListedInterface, HoldError> {
+    let ip = settings.ip();
+    // No peer sets such a long lifetime, so somebody else has added the address.
+    if addresses
+        .iter()
+        .any(|entry| entry.address.address() == ip && entry.lifetime > LIFETIME)
+    {
+        return Err(HoldError::Configured);
+    }
+    // Probes would not protect the router while it reboots, or if the settings name another interface.
+    if netlink::is_default_gateway(ip) {
+        return Err(HoldError::Gateway);
+    }
+
+    let current = find_interface(settings, interfaces, addresses)?;
+    if !current
+        .flags
+        .contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING)
+    {
+        return Err(HoldError::InterfaceDown(current.name.clone()));
+    }
+    Ok(current)
 }
 
 /// Returns the interface in the settings, or else the one with the smallest network that fits the address.

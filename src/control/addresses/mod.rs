@@ -25,7 +25,7 @@ mod simulation;
 
 pub use claim::{AddressReport, Claim, Holding, MoveCause};
 pub use handle::{AddressHandle, AddressRequest, AddressResponse};
-pub use kernel::{PermissionError, check_permissions};
+pub use kernel::{AddressFitError, PermissionError, check_interface, check_permissions};
 pub use machine::{Service, Vacating};
 pub use obstacle::MoveError;
 pub use part::ListenerAccess;

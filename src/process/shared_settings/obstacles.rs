@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::slice;
 
-use evenkeel_control::addresses::{FloatingAddress, check_permissions};
+use evenkeel_control::addresses::{FloatingAddress, check_interface, check_permissions};
 use evenkeel_core::model::{SharedItem, SharedKind};
 use evenkeel_core::settings::{DocumentError, ValueOrigin};
 use evenkeel_proxy::access_log::AccessLog;
@@ -77,13 +77,23 @@ pub(super) fn of_count(kind: SharedKind, own: &PeerSettings, selection: &ItemSel
     Some(obstacle(ObstacleCause::Other, message, "remove some"))
 }
 
-pub(super) fn of_address(address: &FloatingAddress) -> Option<SharedItemObstacle> {
-    let error = check_permissions(slice::from_ref(address)).err()?;
-    Some(obstacle(
-        ObstacleCause::CapabilityMissing,
-        format!("the service lacks {}", error.missing()),
-        "run `sudo evenkeel addresses allow` on that machine",
-    ))
+/// Checks that this machine can hold an address. `has_worked`: this form is in use, or is the last good one.
+pub(super) fn of_address(address: &FloatingAddress, has_worked: bool) -> Option<SharedItemObstacle> {
+    if let Err(error) = check_permissions(slice::from_ref(address)) {
+        return Some(obstacle(
+            ObstacleCause::CapabilityMissing,
+            format!("the service lacks {}", error.missing()),
+            "run `sudo evenkeel addresses allow` on that machine",
+        ));
+    }
+    // An interface may be down or missing for a moment, as at boot. The part for addresses waits for it.
+    if has_worked {
+        return None;
+    }
+
+    let error = check_interface(address).err()?;
+    let hint = "correct `address`, `interface` or the network settings of that machine, or leave it out with `peers`";
+    Some(obstacle(ObstacleCause::Other, error.to_string(), hint))
 }
 
 pub(super) fn of_folder(folder: &StaticFolder) -> Option<SharedItemObstacle> {

@@ -1,9 +1,13 @@
 //! Describes the use of shared settings at this peer: for commands, for `health`, and in the log.
 
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+
 use evenkeel_cluster::catalog::{JsonObject, hide_secrets};
 use evenkeel_control::problems::{Problem, ProblemCode};
 use evenkeel_core::model::SharedKind;
 use evenkeel_core::settings::{DocumentValue, ValueContent, ValueOrigin};
+use evenkeel_proxy::{ListenerSettings, Protocol};
 use serde_json::Value;
 
 use super::SharedLayer;
@@ -19,7 +23,7 @@ impl SharedLayer {
             name: item.wanted.name.clone(),
             state: item.state,
             obstacle: item.obstacle.clone(),
-            note: self.find_note(item),
+            note: self.find_note(item, selection),
         };
 
         SettingsReport {
@@ -30,20 +34,51 @@ impl SharedLayer {
         }
     }
 
-    fn find_note(&self, item: &SelectedItem) -> Option<String> {
+    fn find_note(&self, item: &SelectedItem, selection: &ItemSelection) -> Option<String> {
         let merged = item.merged.as_deref()?;
-        if let ItemSettings::Listener(listener) = &merged.settings
-            && self.selection.busy_ports.contains(&listener.address)
-        {
-            let address = listener.address;
-            return Some(format!("it takes {address}, which another program has used before"));
+        let mut notes = Vec::new();
+        if let ItemSettings::Listener(listener) = &merged.settings {
+            notes = self.find_listener_notes(listener, selection);
         }
 
-        if merged.overridden_keys.is_empty() {
-            return None;
+        if !merged.overridden_keys.is_empty() {
+            let keys = merged.overridden_keys.join(", ");
+            notes.push(format!("the machine's own file overrides {keys}"));
         }
-        let keys = merged.overridden_keys.join(", ");
-        Some(format!("the machine's own file overrides {keys}"))
+        (!notes.is_empty()).then(|| notes.join("; "))
+    }
+
+    /// Describes what may be a mistake in a listener that can be opened.
+    fn find_listener_notes(&self, listener: &ListenerSettings, selection: &ItemSelection) -> Vec<String> {
+        let address = listener.address;
+        let mut notes = Vec::new();
+        if self.selection.busy_ports.contains(&address) {
+            notes.push(format!("it takes {address}, which another program has used before"));
+        }
+
+        let ip = address.ip().to_canonical();
+        let mut own_listeners = self.own.peer.proxy.listeners.iter();
+        if let Some(own) = own_listeners.find(|own| own.name == listener.name) {
+            let before = protocol_name(&own.protocol);
+            let after = protocol_name(&listener.protocol);
+            if before != after {
+                notes.push(format!(
+                    "it changes the protocol of the machine's own listener from {before} to {after}"
+                ));
+            }
+        } else if !self.is_floating(ip, selection) && is_foreign(address) {
+            notes.push(format!(
+                "it listens on {ip}, which is neither on this machine nor one of its floating addresses"
+            ));
+        }
+        notes
+    }
+
+    fn is_floating(&self, ip: IpAddr, selection: &ItemSelection) -> bool {
+        let is_shared = selection
+            .in_use()
+            .any(|merged| matches!(&merged.settings, ItemSettings::Address(shared) if shared.ip() == ip));
+        is_shared || self.own.peer.addresses.iter().any(|own| own.ip() == ip)
     }
 
     /// Returns the machine's own listeners, addresses, folders and webhooks as they are written, without secrets.
@@ -142,6 +177,21 @@ impl SharedLayer {
             }
         }
         self.selection = selection;
+    }
+}
+
+/// Returns true if this machine lacks the IP address. Listing the interfaces would need AF_NETLINK, which a service
+/// without floating addresses may not use.
+fn is_foreign(mut address: SocketAddr) -> bool {
+    address.set_port(0);
+    UdpSocket::bind(address).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
+}
+
+fn protocol_name(protocol: &Protocol) -> &'static str {
+    match protocol {
+        Protocol::Http(_) => "http",
+        Protocol::Tcp(_) => "tcp",
+        Protocol::Proxy(_) => "proxy",
     }
 }
 

@@ -278,16 +278,20 @@ impl Selector<'_> {
             return Some(obstacle);
         }
 
+        let is_in_use = self.previous.in_use().any(|open| open.settings == merged.settings);
         let listener = match &merged.settings {
             ItemSettings::Listener(listener) => listener,
-            ItemSettings::Address(address) => return obstacles::of_address(address),
+            ItemSettings::Address(address) => {
+                let has_worked = is_in_use || self.previous.last_good_of(form) == Some(form);
+                return obstacles::of_address(address, has_worked);
+            }
             ItemSettings::Folder(folder) => return obstacles::of_folder(folder),
             ItemSettings::Webhook(..) => return None,
         };
         if is_added && let Some(obstacle) = obstacles::of_port_conflict(listener, self.own, selection) {
             return Some(obstacle);
         }
-        if self.previous.in_use().any(|open| open.settings == merged.settings) {
+        if is_in_use {
             return None;
         }
 

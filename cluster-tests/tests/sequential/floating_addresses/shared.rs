@@ -27,12 +27,24 @@ fn a_shared_address_is_added_restricted_and_rolled_back() {
         for address in [permanent, gateway, IPV4] {
             catalog += &format!("\n[[shared.address]]\naddress = '{address}/24'\n");
         }
-        apply(&site, &catalog);
+        let preview = apply(&site, &catalog);
+        assert!(preview.contains("is not used: another program has put it"), "{preview}");
+        assert!(preview.contains("is not used: it is the default gateway"), "{preview}");
         let standby = 1 - site.wait_for_holder(IPV4);
         site.wait_for_response(IPV4);
 
+        let with_typo = format!("{catalog}interface = 'eht0'\n");
         catalog += &format!("peers = ['{}']\n", site.id(standby));
         assert_no_request_fails(&mut site, IPV4, |site| {
+            let kept = "keeps its last good form: there is no interface \"eht0\"";
+            let preview = apply(site, &with_typo);
+            assert!(preview.contains(kept), "{preview}");
+            wait_until("both peers to keep the last good form", || {
+                let answers = site.json(0, "/api/v1/shared-settings");
+                (0..2_usize).all(|peer| answers["peers"][peer].to_string().contains("last_good"))
+            });
+            assert_eq!(site.hosts_with(IPV4), [1 - standby]);
+
             apply(site, &catalog);
             wait_until("the handover", || site.hosts_with(IPV4) == [standby]);
         });
@@ -41,18 +53,18 @@ fn a_shared_address_is_added_restricted_and_rolled_back() {
 
         run(&site, &["catalog", "rollback", &revision.to_string(), "--yes"]);
         wait_until("the removal", || {
-            site.hosts_with(IPV4).is_empty() && site.describe(0, permanent).is_null()
+            site.hosts_with(IPV4).is_empty() && site.describe(1, permanent).is_null()
         });
         assert_eq!(site.hosts_with(permanent), [0]);
     });
 }
 
 #[track_caller]
-fn apply(site: &Site, catalog: &str) {
+fn apply(site: &Site, catalog: &str) -> String {
     let folder = tempfile::tempdir().expect("can create a folder");
     let file = folder.path().join("catalog.toml");
     fs::write(&file, catalog).expect("can write the catalog");
-    run(site, &["apply", &file.to_string_lossy(), "--yes"]);
+    run(site, &["apply", &file.to_string_lossy(), "--yes"])
 }
 
 #[track_caller]
