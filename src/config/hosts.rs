@@ -15,7 +15,7 @@ use evenkeel_proxy::{ListenerSettings, Protocol};
 use crate::peer::PeerSettings;
 
 /// Stands for the hosts that no route names.
-const OTHER_HOST: &str = "other-host.invalid";
+pub(super) const OTHER_HOST: &str = "other-host.invalid";
 
 /// A way in which HTTP requests arrive. A file with only a catalog has no listeners.
 #[derive(Clone, Copy)]

@@ -12,14 +12,38 @@ struct ListenerPool {
     is_tcp: bool,
 }
 
-impl ListenerPool {
-    fn from_table(listener: &DocumentTable) -> Self {
-        Self {
-            name: listener.text("name").unwrap_or_default().to_owned(),
-            pool: listener.text("pool").unwrap_or_default().to_owned(),
-            is_tcp: matches!(listener.text("protocol"), Some("tcp" | "proxy")),
+/// Returns the shared listeners and the own ones. If both have a name, the own keys win.
+fn find_listeners(root: &DocumentTable) -> Vec<ListenerPool> {
+    let shared = root.get("shared").and_then(|shared| shared.as_table()?.get("listener"));
+
+    let mut listeners: Vec<ListenerPool> = Vec::new();
+    for list in [shared, root.get("listener")].into_iter().flatten() {
+        for keys in list
+            .elements()
+            .iter()
+            .take(LISTENERS_MAX)
+            .filter_map(DocumentValue::as_table)
+        {
+            let name = keys.text("name").unwrap_or_default();
+            let mut listener = match listeners.iter().position(|known| known.name == name) {
+                Some(position) if !name.is_empty() => listeners.remove(position),
+                _ => ListenerPool {
+                    name: name.to_owned(),
+                    pool: String::new(),
+                    is_tcp: false,
+                },
+            };
+
+            if let Some(pool) = keys.text("pool") {
+                pool.clone_into(&mut listener.pool);
+            }
+            if let Some(protocol) = keys.text("protocol") {
+                listener.is_tcp = matches!(protocol, "tcp" | "proxy");
+            }
+            listeners.push(listener);
         }
     }
+    listeners
 }
 
 /// Replaces all short forms in a document.
@@ -28,12 +52,7 @@ pub(super) fn expand(root: &mut DocumentTable) {
         expand_nodes(pool);
     }
 
-    let listeners: Vec<_> = root
-        .tables_mut("listener")
-        .into_iter()
-        .take(LISTENERS_MAX)
-        .map(|listener| ListenerPool::from_table(listener))
-        .collect();
+    let listeners = find_listeners(root);
     for route in root.tables_mut("route") {
         if let Some(pool) = implied_pool(route, &listeners)
             && let Some(then) = route.tables_mut("then").pop()
@@ -171,4 +190,31 @@ fn implied_pool(route: &DocumentTable, listeners: &[ListenerPool]) -> Option<Doc
 
     let pool: PoolName = first.pool.parse().ok()?;
     Some(ValueContent::from(pool.as_str()).at(&region.origin))
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_core::settings::ValueOrigin;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn shared_listeners_imply_a_pool_unless_an_own_key_wins() {
+        for (own, expected) in [
+            (json!([]), Some("web")),
+            (json!([{ "name": "web" }, { "name": "db" }]), Some("web")),
+            (json!([{ "name": "web", "pool": "own" }]), Some("own")),
+            (json!([{ "name": "other", "pool": "own" }]), None),
+        ] {
+            let shared = json!([{ "name": "web", "pool": "web" }, { "name": "db", "pool": "db", "protocol": "tcp" }]);
+            let route = json!({ "then": { "region": "eu" } });
+            let file = json!({ "listener": own, "shared": { "listener": shared }, "route": [route] });
+            let mut root = DocumentTable::from_json(file.as_object().unwrap(), &ValueOrigin::Catalog);
+            expand(&mut root);
+
+            let routes = root.get("route").unwrap().to_json().unwrap();
+            assert_eq!(routes[0]["then"]["pool"].as_str(), expected, "{own}");
+        }
+    }
 }

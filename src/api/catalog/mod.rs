@@ -34,6 +34,7 @@ use super::operation::{
     Admin, ApiError, ApiRoute, Call, Endpoint, ListResponse, Operation, Viewer, endpoints_of, now_rfc3339,
     rfc3339_from_ms,
 };
+use crate::config::warn_of_shared_bypasses;
 use crate::peer::Handles;
 
 pub(crate) fn endpoints() -> Vec<Endpoint> {
@@ -261,6 +262,8 @@ impl Operation for DiffCatalog {
         let mut warnings = renames::describe_renames(&applied, &catalog);
         warnings.extend(format_catalog_warnings(&call.handles, &catalog, &read.warnings));
         shared_changes::remove_outdated_warnings(&mut warnings, applied.catalog.shared(), catalog.shared());
+        warn_of_shared_bypasses(&mut warnings, &catalog);
+        warnings.extend(shared_changes::describe_removed_webhooks(&applied.catalog, &catalog));
         warnings.extend(PeerSetups::from_state(&call.handles.state()).warn_of_missing_parts(&catalog));
         Ok(DiffResponse { difference, warnings })
     }

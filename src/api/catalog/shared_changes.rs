@@ -2,7 +2,7 @@
 
 use evenkeel_cluster::catalog::{AppliedCatalog, CatalogWriteError, JsonObject};
 use evenkeel_cluster::state::State;
-use evenkeel_core::model::{PeerId, SharedItem, SharedKind};
+use evenkeel_core::model::{Catalog, PeerId, SharedItem, SharedKind};
 use evenkeel_core::settings::CatalogLevel;
 
 use super::visible::visible_catalog;
@@ -59,6 +59,29 @@ pub(super) fn remove_outdated_warnings(warnings: &mut Vec<String>, before: &[Sha
     }
 }
 
+/// Returns a warning for each shared webhook that `next` no longer has, but still names in a `notify`.
+pub(super) fn describe_removed_webhooks(current: &Catalog, next: &Catalog) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for item in current.shared() {
+        if item.kind != SharedKind::Webhook || next.shared().iter().any(|other| other.is_same_item(item)) {
+            continue;
+        }
+
+        let pool_policies = next.pools().iter().map(|pool| next.alerts_of(pool));
+        let mut receivers = pool_policies
+            .chain([next.alerts(None)])
+            .flat_map(|policy| &policy.notify);
+        if receivers.any(|receiver| receiver.as_str() == item.name) {
+            warnings.push(format!(
+                "shared.{} is removed, but `notify` still names it, so only a peer that has it in its own file can \
+                 send these alerts; change `notify`, or keep the webhook",
+                item.label()
+            ));
+        }
+    }
+    warnings
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -105,5 +128,20 @@ mod tests {
             .to_vec();
         remove_outdated_warnings(&mut warnings, before.shared(), after.shared());
         assert_eq!(warnings, ["Listener db-2 rejects"]);
+    }
+
+    #[test]
+    fn a_removed_webhook_that_is_still_notified_gets_a_warning() {
+        let catalog = |name: &str, notified: &str| {
+            let webhook = json!({ "name": name, "url": "https://chat.test/" });
+            let file = applied(&json!({ "alerts": { "notify": [notified] }, "shared": { "webhook": [webhook] } }));
+            file.check(file.desired()).unwrap().catalog
+        };
+        let current = catalog("ops", "ops");
+
+        let warnings = describe_removed_webhooks(&current, &catalog("chat", "ops"));
+        assert!(warnings[0].starts_with("shared.webhook \"ops\" is removed"));
+        assert!(describe_removed_webhooks(&current, &catalog("chat", "chat")).is_empty());
+        assert!(describe_removed_webhooks(&current, &current).is_empty());
     }
 }

@@ -85,15 +85,24 @@ impl CommonSettings {
             return None;
         }
 
-        // A new machine lacks these keys. It would admit all clients, or hold an address that is not routed to it.
-        let needs_own_key = |form: &Value| !form["tls"]["client_certificates"].is_null() || !form["command"].is_null();
-        let is_only_for_owners = forms.iter().any(needs_own_key);
+        // A new machine would hold an address that is not routed to it. It would also admit all clients, unless the
+        // catalog has `client_certificates = {}`, which is common only if all peers check their clients.
+        let checks_clients = |form: &Value| !form["tls"]["client_certificates"].is_null();
+        let has_mixed_checks = forms.iter().any(checks_clients) && !forms.iter().all(checks_clients);
+        let is_only_for_owners = has_mixed_checks || forms.iter().any(|form| !form["command"].is_null());
 
         for form in &mut forms {
             for key in kind.local_keys() {
-                if remove_key(form, key).is_some() {
-                    push_once(&mut self.local_keys, format!("{label} {key}"));
+                if remove_key(form, key).is_none() {
+                    continue;
                 }
+                // A machine cannot add keys to a shared webhook.
+                if kind == SharedKind::Webhook {
+                    self.local_keys
+                        .push(format!("{label} {key}, and with it the whole webhook"));
+                    return None;
+                }
+                push_once(&mut self.local_keys, format!("{label} {key}"));
             }
         }
 
@@ -209,11 +218,15 @@ impl CommonSettings {
                 text += &comment(&format!("     {}", format_key(key, &json!(folders))));
             }
         }
+        if !self.file_folders.is_empty() || !self.log_folders.is_empty() {
+            text += "#    Keep the folders that are already listed there: other sites and logs need them.\n";
+        }
         if !self.file_folders.is_empty() {
             text += "#    The catalog can then publish every file in file_folders, so they must have no secrets.\n";
         }
 
         text + "# 2. Add the sections above to your catalog.toml, and run `sudo evenkeel apply catalog.toml`.\n\
+            #    If it already has a shared item of the same name, merge the keys into that one.\n\
             # 3. Remove the shared keys from each evenkeel.toml, where they would win, and reload again.\n\
             #    Keep one complete [[listener]] with `listen`: a peer without one takes only webhooks.\n"
     }
@@ -225,7 +238,7 @@ fn push_once(list: &mut Vec<String>, text: String) {
     }
 }
 
-/// Removes a key such as `command` or `tls.certificates`, and returns its value.
+/// Removes a key such as `command` or `tls.client_certificates.ca_file`, and returns its value. Its table stays.
 fn remove_key(table: &mut Value, key: &str) -> Option<Value> {
     match key.split_once('.') {
         Some((section, inner)) => remove_key(table.get_mut(section)?, inner),
@@ -345,7 +358,7 @@ mod tests {
 
         let expected = json!({
             "listener": [{ "name": "web", "tls": {}, "compression": { "min_size": 9 } }],
-            "address": [{ "address": "192.0.2.10/24" }],
+            "address": [{ "address": "192.0.2.10/24", "peers": ["a", "b"] }],
         });
         assert_eq!(parse_shared(&common), expected);
         assert_eq!(
@@ -382,6 +395,8 @@ mod tests {
         );
         let text = common.to_toml();
         for line in [
+            "Keep the folders that are already listed",
+            "merge the keys into that one",
             "#   [[shared.webhook]]\n",
             "#   listener \"one\": only at a\n",
             " file_folders = [\"/var/www/docs\"]\n",
@@ -389,5 +404,29 @@ mod tests {
         ] {
             assert!(text.contains(line), "{text}");
         }
+    }
+
+    #[test]
+    fn a_new_machine_does_not_admit_clients_without_certificates() {
+        let file = |tls: Value| json!({ "listener": [{ "name": "web", "tls": tls }] });
+        let checking = file(json!({ "client_certificates": { "ca_file": "/etc/ca.pem", "required": true } }));
+
+        let common = compare(&[checking.clone(), checking.clone()]);
+        assert_eq!(parse_shared(&common), file(json!({ "client_certificates": {} })));
+
+        let mixed = compare(&[checking, file(json!({}))]);
+        assert_eq!(parse_shared(&mixed)["listener"][0]["peers"], json!(["a", "b"]));
+    }
+
+    #[test]
+    fn a_webhook_with_a_file_stays_whole_on_the_machines() {
+        let file = json!({ "listener": [], "webhook": [{ "name": "ops", "url_file": "/etc/url" }] });
+        let text = compare(&[file.clone(), file]).to_toml();
+
+        assert!(
+            text.contains("\"ops\" url_file, and with it the whole webhook"),
+            "{text}"
+        );
+        assert!(!text.contains("Fill them in"), "{text}");
     }
 }
