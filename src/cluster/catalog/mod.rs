@@ -50,7 +50,6 @@ mod resource;
 pub mod schema;
 mod secret;
 pub mod site_checks;
-mod upcoming;
 mod versions;
 mod write;
 
@@ -70,12 +69,11 @@ pub use managed::{
     ServerSnapshot, ShiftChange, SilenceChange, StartedNode, StrategySwitch,
 };
 pub use outdated_peers::common_level;
-pub use part::CatalogSetup;
+pub use part::{CatalogSetup, UpcomingCatalog};
 pub use read::{load_committed, load_with_file};
 pub use replicated_value::{CatalogBody, CatalogHistoryEntry, ResolvedCatalog, WriteEffect};
 pub use resource::{PutMode, ResourceError, ResourceKind, ResourceName, find_etag, find_resource, list_resources};
 pub use secret::{hide_pool_secrets, hide_secrets};
-pub use upcoming::UpcomingCatalog;
 pub use versions::VersionStore;
 pub use write::{
     Author, CatalogChange, CatalogWrite, CatalogWriteError, ChangeElectorsError, InvalidSetting, KeyedWrite,

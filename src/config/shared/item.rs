@@ -49,17 +49,42 @@ pub(crate) fn read_merged_item(item: &SharedItem, base: &SharedSettingsBase) -> 
 
     let mut reader = DocumentReader::for_file(base.settings_folder.as_deref(), descriptions());
     reader.permitted_folders = base.permitted_folders.clone();
+    let mut values = describe_empty_tables(&table, &format!("{} ", item.label()));
     let section = ValueContent::Table(table).at(&ValueOrigin::Catalog);
     let Some(settings) = read_section(&mut reader, item.kind, section) else {
         return Err(reader.faults);
     };
 
+    // The name is read before the keys are named after it, and would be listed as that of the first section.
+    let label = item.label();
+    values.extend(
+        reader
+            .settings
+            .into_iter()
+            .filter(|value| value.key.starts_with(&label)),
+    );
+
     Ok(MergedItem {
         settings,
-        values: reader.settings,
+        values,
         files: reader.files,
         overridden_keys,
     })
+}
+
+/// Lists sections such as `compression = {}`, which have an effect although all of their keys are defaults.
+fn describe_empty_tables(table: &DocumentTable, prefix: &str) -> Vec<Setting> {
+    let mut values = Vec::new();
+    for (key, value) in &table.0 {
+        if value.as_table().is_some_and(|inner| inner.0.is_empty()) {
+            values.push(Setting {
+                key: format!("{prefix}{key}"),
+                value: "{}".to_owned(),
+                origin: value.origin.clone(),
+            });
+        }
+    }
+    values
 }
 
 /// Writes the keys of `own` over those of `shared`, also in inner tables. Notes the keys whose values differ.
@@ -74,6 +99,7 @@ fn overlay(shared: &mut DocumentTable, own: &DocumentTable, prefix: &str, overri
             && let Some(inner_own) = own_value.as_table()
         {
             overlay(inner_shared, inner_own, &format!("{prefix}{key}."), overridden_keys);
+            shared_value.origin = own_value.origin.clone();
             continue;
         }
 

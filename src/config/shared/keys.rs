@@ -72,6 +72,10 @@ pub(super) fn check_section(faults: &mut DocumentError, kind: SharedKind, sectio
             None => format!("{prefix}{}", fault.key),
         };
 
+        if let Some(hint) = &mut fault.hint {
+            *hint = hint.replace("[listener", &format!("[{prefix}listener"));
+        }
+
         // The catalog reads some of the keys too.
         let is_reported = faults.faults.iter().any(|earlier| {
             let has_same_place = earlier.origin == fault.origin && fault.origin != ValueOrigin::Catalog;

@@ -72,7 +72,11 @@ impl SharedKind {
     /// or to whom it trusts. A dot separates an inner section from its key.
     pub fn local_keys(self) -> &'static [&'static str] {
         match self {
-            Self::Listener => &["tls.certificates", "tls.client_certificates"],
+            Self::Listener => &[
+                "tls.certificates",
+                "tls.client_certificates.ca_file",
+                "tls.client_certificates.required",
+            ],
             Self::Address => &["command"],
             Self::Files => &[],
             Self::Webhook => &["url_file", "routing_key_file", "template_file", "tls"],
@@ -90,8 +94,8 @@ impl SharedKind {
     fn advice_for_local_key(self) -> &'static str {
         match self {
             Self::Listener => {
-                "write it in a [[listener]] of the same name in evenkeel.toml of each machine; with tls = {}, a \
-                 listener uses the certificates that the cluster has ordered or imported"
+                "write it in a [[listener]] of the same name in evenkeel.toml of each machine; here, tls = {} uses the \
+                 certificates of the cluster, and tls.client_certificates = {} makes each machine name its ca_file"
             }
             Self::Webhook => "write the value itself, or write the whole webhook in evenkeel.toml of each machine",
             Self::Address | Self::Files => "write it in the same section in evenkeel.toml of each machine",
@@ -216,17 +220,19 @@ impl SharedItem {
 
 /// Returns the value of a key such as `command` or `tls.certificates`.
 fn find_key<'a>(s: &SectionReader<'a>, key: &str) -> Option<&'a DocumentValue> {
-    match key.split_once('.') {
-        Some((section, inner)) => s.get(section)?.as_table()?.get(inner),
-        None => s.get(key),
+    let mut names = key.split('.');
+    let mut value = s.get(names.next()?)?;
+    for name in names {
+        value = value.as_table()?.get(name)?;
     }
+    Some(value)
 }
 
 section! {
     /// The lists of `[shared]`.
     struct SharedLists {
-        /// A listener of all machines. It also has the keys of `[[listener]]`, except `tls.certificates` and
-        /// `tls.client_certificates`. If a machine has a listener of this name, these keys are added to its own.
+        /// A listener of all machines. It also has the keys of `[[listener]]`, except `tls.certificates` and those
+        /// inside `tls.client_certificates`. If a machine has a listener of this name, these keys are added to its own.
         listener: Vec<SharedItem> = items_of(SharedKind::Listener),
         /// A floating address of all machines. It also has the keys of `[[address]]`, except `command`. If a machine
         /// has this address in its file, these keys are added to its own.

@@ -151,6 +151,17 @@ fn a_missing_error_page_does_not_take_tls_from_a_listener() {
 }
 
 #[test]
+fn a_port_for_clients_with_certificates_stays_closed_without_an_authority() {
+    let mut machine = TestMachine::new(WEB);
+    let listener = json!({ "name": "partners", "listen": "127.0.0.1:0", "tls": { "client_certificates": {} } });
+
+    machine.take(&json!({ "listener": [listener] }), Attempt::Update);
+
+    assert_eq!(machine.states(), [SharedItemState::Unused]);
+    assert!(machine.layer.problems()[0].message.contains("ca_file"));
+}
+
+#[test]
 fn an_own_key_that_breaks_a_shared_listener_is_rejected() {
     let mut machine = TestMachine::new(WEB);
     machine.take(

@@ -3,6 +3,7 @@
 //! threads, so that they do not block the one that keeps time.
 
 mod propose;
+mod upcoming;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,12 +13,12 @@ use evenkeel_core::sys::spawn_blocking;
 use tokio::sync::{mpsc, oneshot};
 
 use self::propose::{ProposalOutcome, ProposedValue, new_receipt, propose_first_catalog, propose_write};
+use self::upcoming::wait_until_prepared;
 use super::applied::{AppliedCatalog, CatalogSource, RejectedCatalog};
 use super::json::JsonObject;
 use super::outdated_peers::Readers;
 use super::read::{CommittedCatalog, LoadedCatalog, read_committed};
 use super::replicated_value::CatalogBody;
-use super::upcoming::wait_until_prepared;
 use super::versions::VersionStore;
 use super::write::{CatalogWriteError, KeyedWrite, WriteReceipt};
 use crate::context::PeerContext;
@@ -25,6 +26,8 @@ use crate::election::{
     ClusterValue, CommittedValue, ElectionRequest, ElectionStatus, ElectionStore, EnqueueResult, Leadership, WriteQueue,
 };
 use crate::part::{Part, Step};
+
+pub use self::upcoming::UpcomingCatalog;
 
 /// Delay before the first catalog of a cluster is proposed again after an error.
 const FIRST_CATALOG_DELAY: Duration = Duration::from_millis(200);

@@ -8,7 +8,7 @@ use evenkeel_core::model::Catalog;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::applied::AppliedCatalog;
+use crate::catalog::AppliedCatalog;
 use crate::context::PeerContext;
 
 /// Longest time for which a catalog is held back. A process that hangs must not stop a rollback or a failover.
