@@ -31,9 +31,7 @@ pub(super) fn find_skipped_sections(root: &DocumentTable) -> Vec<SkippedSection>
         }
 
         let message = if SharedKind::ALL.iter().any(|kind| kind.section() == key) {
-            format!(
-                "it is not applied, because it is no part of the catalog; write [[shared.{key}]] to give it to all peers"
-            )
+            format!("it is not applied, because it is no part of the catalog; write [[shared.{key}]] for all peers")
         } else {
             MESSAGE.to_owned()
         };

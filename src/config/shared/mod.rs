@@ -1,7 +1,7 @@
 //! The shared settings of the catalog, which lie below the file of each machine.
 //!
-//! `keys.rs` checks them as far as that is possible without a machine. `item.rs` merges one of them with a machine's own
-//! keys, and reads it like a section of its file. `own_items.rs` keeps those keys when the file is read.
+//! `keys.rs` checks them as far as that is possible without a machine. `item.rs` merges one of them with a machine's
+//! own keys, and reads it like a section of its file. `own_items.rs` keeps those keys when the file is read.
 
 mod item;
 mod keys;

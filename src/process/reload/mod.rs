@@ -21,7 +21,7 @@ use evenkeel_proxy::{ListenerSettings, Listeners, ListenersError, OpenListener};
 
 use super::file_watcher::{FileStamp, FileWatcher};
 use super::restart_settings::{cluster_keys, keeps_old_value, sections_needing_restart};
-use super::shared_settings::{Attempt, SharedLayer};
+use super::shared_settings::{SelectionCause, SharedLayer};
 use crate::api::reload::ReloadResult;
 use crate::config::{self, DocumentFault, LoadedSettings, Settings, SettingsError, SettingsSources};
 use crate::peer::PeerSettings;
@@ -116,7 +116,10 @@ impl SettingsReloader {
 
     /// Tells a peer its settings file and the files that it names, which a backup lists.
     pub(crate) fn publish_files(&self, running: &Peer) {
-        let files = all_files(&self.sources, &self.files).flat_map(std::path::absolute);
+        let of_shared = self.shared.selection.files().filter(|file| !self.files.contains(*file));
+        let files = all_files(&self.sources, &self.files)
+            .chain(of_shared)
+            .flat_map(std::path::absolute);
         running.handles().settings_files.store(Arc::new(files.collect()));
     }
 
@@ -192,9 +195,15 @@ impl SettingsReloader {
 
         // For a peer that follows its file, a requested reload is what `evenkeel apply` is for others.
         let is_apply = self.settings.peer.follow_file && cause == ReloadCause::Request;
-        let attempt = if is_apply { Attempt::Retry } else { Attempt::Reload };
+        let selection_cause = if is_apply {
+            SelectionCause::Retry
+        } else {
+            SelectionCause::Reload
+        };
         let wanted = self.shared.wanted_after_edit(&own.peer);
-        let selection = self.shared.select(&own, &wanted, &self.listening_addresses(), attempt);
+        let selection = self
+            .shared
+            .select(&own, &wanted, &self.listening_addresses(), selection_cause);
         if let Some(reason) = self.shared.describe_broken_listener(&own.peer, &selection) {
             tracing::error!(
                 reason,

@@ -15,7 +15,7 @@ use tokio::time::{sleep_until, timeout};
 use super::SettingsReloader;
 use crate::config::read_shared_items;
 use crate::peer::{SettingsQuery, SettingsReport, SettingsRequest, ValueReport};
-use crate::process::shared_settings::{Attempt, is_item_key};
+use crate::process::shared_settings::{SelectionCause, is_item_key};
 use crate::start::Peer;
 
 /// Time after which an item that has failed is tried again.
@@ -103,12 +103,12 @@ impl SettingsReloader {
 
                 events.next_attempt = None;
                 self.shared.wanted.clone_from(&events.followed);
-                self.apply_shared(Attempt::Update, running);
+                self.apply_shared(SelectionCause::Update, running);
                 self.save_shared(events).await;
             }
             SharedSettingsEvent::Upcoming(upcoming) => {
                 self.shared.prepare_for(&upcoming.catalog);
-                self.apply_shared(Attempt::Update, running);
+                self.apply_shared(SelectionCause::Update, running);
                 // If that catalog is never applied, the attempt returns to the items of the served one.
                 events.next_attempt = Some(sys::now() + ATTEMPT_INTERVAL);
             }
@@ -150,11 +150,11 @@ impl SettingsReloader {
     }
 
     /// Chooses the forms of the wanted items, and applies those that have changed.
-    fn apply_shared(&mut self, attempt: Attempt, running: &Peer) {
+    fn apply_shared(&mut self, cause: SelectionCause, running: &Peer) {
         let own = self.shared.own();
         let selection = self
             .shared
-            .select(own, &self.shared.wanted, &self.listening_addresses(), attempt);
+            .select(own, &self.shared.wanted, &self.listening_addresses(), cause);
         let new_settings = selection.merge_with(own);
 
         // Each listener was checked, so this fails only if the machine has changed since, or lacks file descriptors.
@@ -198,10 +198,10 @@ impl SettingsReloader {
     fn answer(&mut self, query: SettingsQuery, running: &Peer) -> Option<SettingsReport> {
         match query {
             SettingsQuery::Check { shared } => Some(self.predict(&read_shared_items(&shared)?)),
-            SettingsQuery::Status { .. } => Some(self.refresh_and_report(Attempt::Update, running)),
-            SettingsQuery::Retry { .. } => Some(self.refresh_and_report(Attempt::Retry, running)),
+            SettingsQuery::Status { .. } => Some(self.refresh_and_report(SelectionCause::Update, running)),
+            SettingsQuery::Retry { .. } => Some(self.refresh_and_report(SelectionCause::Retry, running)),
             SettingsQuery::Values => {
-                let mut report = self.refresh_and_report(Attempt::Update, running);
+                let mut report = self.refresh_and_report(SelectionCause::Update, running);
                 report.values = values_in_effect(running);
                 report.own_items = self.shared.visible_own_items();
                 Some(report)
@@ -211,11 +211,11 @@ impl SettingsReloader {
 
     fn predict(&self, items: &[SharedItem]) -> SettingsReport {
         let shared = &self.shared;
-        shared.report(&shared.select(shared.own(), items, &self.listening_addresses(), Attempt::Check))
+        shared.report(&shared.select(shared.own(), items, &self.listening_addresses(), SelectionCause::Check))
     }
 
-    fn refresh_and_report(&mut self, attempt: Attempt, running: &Peer) -> SettingsReport {
-        self.apply_shared(attempt, running);
+    fn refresh_and_report(&mut self, cause: SelectionCause, running: &Peer) -> SettingsReport {
+        self.apply_shared(cause, running);
         self.shared.report(&self.shared.selection)
     }
 }

@@ -24,7 +24,7 @@ use crate::config::Settings;
 
 pub(super) use self::merge::is_item_key;
 pub(super) use self::saved::SelectionFile;
-pub(super) use self::selection::{Attempt, ItemSelection};
+pub(super) use self::selection::{ItemSelection, SelectionCause};
 
 /// The shared settings of this peer.
 pub(crate) struct SharedLayer {
@@ -69,7 +69,7 @@ impl SharedLayer {
             },
             file,
         };
-        layer.set_selection(layer.select(own, &layer.wanted, inherited, Attempt::Update));
+        layer.set_selection(layer.select(own, &layer.wanted, inherited, SelectionCause::Update));
         layer
     }
 
@@ -95,7 +95,7 @@ impl SharedLayer {
         own: &Settings,
         wanted: &[SharedItem],
         listening: &[SocketAddr],
-        attempt: Attempt,
+        cause: SelectionCause,
     ) -> ItemSelection {
         let selector = Selector {
             member: &self.member,
@@ -103,7 +103,7 @@ impl SharedLayer {
             previous_own: &self.own,
             previous: &self.selection,
             listening,
-            attempt,
+            cause,
         };
         selector.select(wanted)
     }

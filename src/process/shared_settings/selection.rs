@@ -13,7 +13,7 @@ use crate::peer::{ObstacleCause, PeerSettings, SharedItemObstacle, SharedItemSta
 
 /// The occasion on which items are chosen.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Attempt {
+pub(crate) enum SelectionCause {
     /// The wanted items may have changed, or an obstacle may be gone.
     Update,
     /// The machine's file was read again, so the files of unchanged items are too.
@@ -88,7 +88,7 @@ pub(super) struct Selector<'a> {
     pub(super) previous_own: &'a Settings,
     pub(super) previous: &'a ItemSelection,
     pub(super) listening: &'a [SocketAddr],
-    pub(super) attempt: Attempt,
+    pub(super) cause: SelectionCause,
 }
 
 impl Selector<'_> {
@@ -122,7 +122,7 @@ impl Selector<'_> {
 
     fn select_in_order(&self, items: &[&SharedItem]) -> ItemSelection {
         let mut selection = ItemSelection::default();
-        if matches!(self.attempt, Attempt::Update | Attempt::Reload) {
+        if matches!(self.cause, SelectionCause::Update | SelectionCause::Reload) {
             selection.busy_ports.clone_from(&self.previous.busy_ports);
         }
 
@@ -231,7 +231,7 @@ impl Selector<'_> {
     /// Reads one form of an item, unless nothing can have changed since it was read last.
     fn read(&self, form: &SharedItem) -> Result<Arc<MergedItem>, SharedItemObstacle> {
         let is_unchanged = |item: &SelectedItem| item.state == SharedItemState::Used && item.wanted == *form;
-        if self.attempt == Attempt::Update
+        if self.cause == SelectionCause::Update
             && self.previous.items.iter().any(is_unchanged)
             && let Some(merged) = self.find_in_memory(form)
         {
@@ -300,7 +300,7 @@ impl Selector<'_> {
         if !is_added {
             listening.push(listener.address);
         }
-        let opens_log = self.attempt != Attempt::Check;
+        let opens_log = self.cause != SelectionCause::Check;
         obstacles::of_opening(listener, &listening, opens_log, &mut selection.busy_ports)
     }
 }

@@ -16,12 +16,12 @@ const WEB: &str = "[[listener]]\nname = 'web'\nlisten = '127.0.0.1:0'\n";
 const SECRET: &str = "http://secret.example/";
 
 /// A machine that permits the folders `www` and `logs`, and has a secret in `private`.
-struct TestMachine {
+struct BoundedMachine {
     folder: TempDir,
     layer: SharedLayer,
 }
 
-impl TestMachine {
+impl BoundedMachine {
     fn new(sections: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let root = folder.path();
@@ -42,10 +42,10 @@ impl TestMachine {
         Self { folder, layer }
     }
 
-    fn take(&mut self, shared: &Value, attempt: Attempt) -> Settings {
+    fn take(&mut self, shared: &Value, cause: SelectionCause) -> Settings {
         let layer = &mut self.layer;
         layer.wanted = read_shared_items(shared.as_object().unwrap()).unwrap_or_default();
-        layer.set_selection(layer.select(layer.own(), &layer.wanted, &[], attempt));
+        layer.set_selection(layer.select(layer.own(), &layer.wanted, &[], cause));
         layer.selection.merge_with(layer.own())
     }
 
@@ -64,14 +64,14 @@ fn error_page(listener: &ListenerSettings) -> Option<&[u8]> {
 #[test]
 fn own_keys_win_also_in_inner_tables_and_in_a_listener_without_an_address() {
     let addition = "[[listener]]\nname = 'more'\nmax_connections = 7\n";
-    let mut machine = TestMachine::new(&format!("{WEB}tls = {{ handshake_timeout = '3s' }}\n{addition}"));
+    let mut machine = BoundedMachine::new(&format!("{WEB}tls = {{ handshake_timeout = '3s' }}\n{addition}"));
     assert_eq!(machine.layer.problems().len(), 1, "the addition has no effect yet");
 
     let shared = json!({ "listener": [
         { "name": "web", "tls": { "handshake_timeout": "4s", "min_version": "1.3" } },
         { "name": "more", "listen": "127.0.0.1:0", "max_connections": 9 },
     ] });
-    let listeners = machine.take(&shared, Attempt::Update).peer.proxy.listeners;
+    let listeners = machine.take(&shared, SelectionCause::Update).peer.proxy.listeners;
 
     assert_eq!(listeners[0].tls.as_ref().unwrap().handshake_timeout.as_secs(), 3);
     assert_eq!(listeners[1].connections_max, 7);
@@ -83,10 +83,10 @@ fn own_keys_win_also_in_inner_tables_and_in_a_listener_without_an_address() {
 
 #[test]
 fn an_own_webhook_never_gets_the_url_of_the_catalog() {
-    let mut machine = TestMachine::new(&format!("[[webhook]]\nname = 'ops'\nurl = '{SECRET}'"));
+    let mut machine = BoundedMachine::new(&format!("[[webhook]]\nname = 'ops'\nurl = '{SECRET}'"));
     let shared = json!({ "webhook": [{ "name": "ops", "url": "http://other.example/" }] });
 
-    let settings = machine.take(&shared, Attempt::Update);
+    let settings = machine.take(&shared, SelectionCause::Update);
 
     assert_eq!(settings.peer.receivers, machine.layer.own().peer.receivers);
     assert_eq!(machine.states(), [SharedItemState::Replaced]);
@@ -99,14 +99,14 @@ fn an_own_webhook_never_gets_the_url_of_the_catalog() {
 
 #[test]
 fn a_busy_port_stays_untried_even_after_a_rollback() {
-    let mut machine = TestMachine::new(WEB);
+    let mut machine = BoundedMachine::new(WEB);
     let owner = TcpListener::bind("127.0.0.77:0").unwrap();
     let shared = json!({ "listener": [{ "name": "db", "listen": owner.local_addr().unwrap() }] });
-    machine.take(&shared, Attempt::Update);
+    machine.take(&shared, SelectionCause::Update);
     drop(owner);
 
-    machine.take(&json!({}), Attempt::Update);
-    machine.take(&shared, Attempt::Reload);
+    machine.take(&json!({}), SelectionCause::Update);
+    machine.take(&shared, SelectionCause::Reload);
 
     let obstacle = machine.layer.selection.items[0].obstacle.as_ref().unwrap();
     assert_eq!(obstacle.cause, ObstacleCause::PortBusy);
@@ -114,25 +114,25 @@ fn a_busy_port_stays_untried_even_after_a_rollback() {
 
 #[test]
 fn a_new_listener_cannot_take_the_port_of_one_that_works() {
-    let mut machine = TestMachine::new(WEB);
+    let mut machine = BoundedMachine::new(WEB);
     let old = json!({ "name": "old", "listen": "127.0.0.78:9071" });
     let new = json!({ "name": "new", "listen": "127.0.0.78:9071" });
-    machine.take(&json!({ "listener": [old] }), Attempt::Update);
+    machine.take(&json!({ "listener": [old] }), SelectionCause::Update);
 
-    machine.take(&json!({ "listener": [new, old] }), Attempt::Update);
+    machine.take(&json!({ "listener": [new, old] }), SelectionCause::Update);
 
     assert_eq!(machine.states(), [SharedItemState::Unused, SharedItemState::Used]);
 }
 
 #[test]
 fn a_listener_that_cannot_move_keeps_its_port_from_another_one() {
-    let mut machine = TestMachine::new(WEB);
+    let mut machine = BoundedMachine::new(WEB);
     let owner = TcpListener::bind("127.0.0.79:0").unwrap();
     let busy = owner.local_addr().unwrap().to_string();
     let at = |a: &str, b: &str| json!({ "listener": [{ "name": "a", "listen": a }, { "name": "b", "listen": b }] });
-    let before = machine.take(&at("127.0.0.79:9071", "127.0.0.79:9072"), Attempt::Update);
+    let before = machine.take(&at("127.0.0.79:9071", "127.0.0.79:9072"), SelectionCause::Update);
 
-    let after = machine.take(&at("127.0.0.79:9072", &busy), Attempt::Update);
+    let after = machine.take(&at("127.0.0.79:9072", &busy), SelectionCause::Update);
 
     assert_eq!(machine.states(), [SharedItemState::LastGood; 2]);
     assert_eq!(after.peer.proxy.listeners, before.peer.proxy.listeners);
@@ -140,22 +140,22 @@ fn a_listener_that_cannot_move_keeps_its_port_from_another_one() {
 
 #[test]
 fn a_missing_error_page_does_not_take_tls_from_a_listener() {
-    let mut machine = TestMachine::new(WEB);
+    let mut machine = BoundedMachine::new(WEB);
     let page = json!({ "status": "404", "file": machine.folder.path().join("www/missing.html") });
     let shared = json!({ "listener": [{ "name": "web", "tls": {}, "error_pages": { "page": page } }] });
 
-    for attempt in [Attempt::Update, Attempt::Reload] {
-        assert!(machine.take(&shared, attempt).peer.proxy.listeners[0].tls.is_some());
+    for cause in [SelectionCause::Update, SelectionCause::Reload] {
+        assert!(machine.take(&shared, cause).peer.proxy.listeners[0].tls.is_some());
         assert_eq!(machine.states(), [SharedItemState::Partial]);
     }
 }
 
 #[test]
 fn a_port_for_clients_with_certificates_stays_closed_without_an_authority() {
-    let mut machine = TestMachine::new(WEB);
+    let mut machine = BoundedMachine::new(WEB);
     let listener = json!({ "name": "partners", "listen": "127.0.0.1:0", "tls": { "client_certificates": {} } });
 
-    machine.take(&json!({ "listener": [listener] }), Attempt::Update);
+    machine.take(&json!({ "listener": [listener] }), SelectionCause::Update);
 
     assert_eq!(machine.states(), [SharedItemState::Unused]);
     assert!(machine.layer.problems()[0].message.contains("ca_file"));
@@ -163,15 +163,15 @@ fn a_port_for_clients_with_certificates_stays_closed_without_an_authority() {
 
 #[test]
 fn an_own_key_that_breaks_a_shared_listener_is_rejected() {
-    let mut machine = TestMachine::new(WEB);
+    let mut machine = BoundedMachine::new(WEB);
     machine.take(
         &json!({ "listener": [{ "name": "db", "listen": "127.0.0.1:0" }] }),
-        Attempt::Update,
+        SelectionCause::Update,
     );
-    let edited = TestMachine::new(&format!("{WEB}[[listener]]\nname = 'db'\nproxy_protocol = true"));
+    let edited = BoundedMachine::new(&format!("{WEB}[[listener]]\nname = 'db'\nproxy_protocol = true"));
 
     let layer = &machine.layer;
-    let selection = layer.select(edited.layer.own(), &layer.wanted, &[], Attempt::Reload);
+    let selection = layer.select(edited.layer.own(), &layer.wanted, &[], SelectionCause::Reload);
 
     let reason = layer
         .describe_broken_listener(&edited.layer.own().peer, &selection)
@@ -181,19 +181,19 @@ fn an_own_key_that_breaks_a_shared_listener_is_rejected() {
 
 #[test]
 fn a_listener_keeps_its_error_page_while_the_file_is_missing() {
-    let mut machine = TestMachine::new(WEB);
+    let mut machine = BoundedMachine::new(WEB);
     let file = machine.folder.path().join("www/page.html");
     let page = json!({ "status": "500-599", "file": file });
     let shared = json!({ "listener": [{ "name": "web", "error_pages": { "page": page } }] });
-    machine.take(&shared, Attempt::Update);
+    machine.take(&shared, SelectionCause::Update);
 
     fs::remove_file(&file).unwrap();
-    let settings = machine.take(&shared, Attempt::Reload);
+    let settings = machine.take(&shared, SelectionCause::Reload);
     assert_eq!(error_page(&settings.peer.proxy.listeners[0]).unwrap(), b"public");
     assert!(machine.layer.selection.needs_another_attempt());
 
     fs::write(&file, "newer").unwrap();
-    let settings = machine.take(&shared, Attempt::Update);
+    let settings = machine.take(&shared, SelectionCause::Update);
     assert_eq!(error_page(&settings.peer.proxy.listeners[0]).unwrap(), b"newer");
 }
 
@@ -213,7 +213,7 @@ fn only_folders_renamed_pools_and_closed_ports_precede_their_catalog() {
         &format!("via = false\n[[shared.listener]]\nname = 'admin'\n{folder}"),
     );
 
-    let mut layer = TestMachine::new(WEB).layer;
+    let mut layer = BoundedMachine::new(WEB).layer;
     let removed = "[[shared.listener]]\nname = 'removed'\nlisten = '127.0.0.1:0'";
     layer.wanted = catalog("old", removed).shared().to_vec();
 
@@ -272,7 +272,7 @@ proptest! {
     fn shared_settings_stay_in_their_folders_and_name_no_program(
         names in prop::collection::vec(prop::sample::select(vec!["www", "logs", "private", "out", "..", "."]), 0..4),
     ) {
-        let mut machine = TestMachine::new(WEB);
+        let mut machine = BoundedMachine::new(WEB);
         let root = machine.folder.path().canonicalize().unwrap();
         // The first name keeps `..` inside the temporary folder in most cases; the others are skipped.
         let path = names.iter().fold(root.join("www"), |path, name| path.join(name));
@@ -280,7 +280,7 @@ proptest! {
         prop_assume!(target.as_ref().is_none_or(|target| target.starts_with(&root)));
 
         for shared in settings_that_name(&path) {
-            let peer = machine.take(&shared, Attempt::Update).peer;
+            let peer = machine.take(&shared, SelectionCause::Update).peer;
 
             prop_assert!(error_page(&peer.proxy.listeners[0]).is_none_or(|page| page == b"public"));
             prop_assert!(peer.addresses.is_empty() && peer.proxy.listeners[0].tls.is_none());
