@@ -21,9 +21,9 @@ pub(crate) const SETTINGS_QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 #[derive(Clone, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum SettingsQuery {
-    /// What would the peer use of this content of `[shared]`, if it also tried busy ports again? Changes nothing.
+    /// Asks which items of this `[shared]` the peer would use if it also tried busy ports again. Changes nothing.
     Check { shared: JsonObject },
-    /// What does the peer use, once it has the catalog of at least this revision?
+    /// Asks which items the peer uses, once it has the catalog of at least this revision.
     Status { revision: u64 },
     /// The same, after it has tried the ports again that were busy.
     Retry { revision: u64 },
@@ -96,9 +96,9 @@ pub(crate) enum SharedItemState {
 #[derive(Clone, Debug, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub(crate) struct SharedItemObstacle {
     pub(crate) cause: ObstacleCause,
-    /// What is wrong, as a part of a sentence.
+    /// The description of the obstacle, as a part of a sentence.
     pub(crate) message: String,
-    /// What to do, as a part of a sentence.
+    /// The remedy, as a part of a sentence.
     pub(crate) hint: String,
 }
 

@@ -20,7 +20,7 @@ use crate::api::client::address::ApiAddress;
 use crate::api::client::{ApiConnection, CliError, RequestArgs, report_progress};
 use crate::api::membership::is_peer_ready;
 
-/// What the operator agrees to.
+/// The consequences to which the operator agrees.
 pub(crate) const GRANT_EFFECT: &str = "With CAP_NET_ADMIN and CAP_NET_RAW, the peer and its commands can change the \
     network settings of this machine, and read its traffic.";
 

@@ -1,4 +1,4 @@
-//! What a machine still lacks after `join` to serve like the others: shared settings that it cannot use, and sections
+//! The gaps that keep a joined machine from serving like the others: shared settings that it cannot use, and sections
 //! that only its own file can have.
 
 use std::time::Duration;
