@@ -29,7 +29,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let [service, region, listen, port, seeds @ ..] = &arguments[..] else {
         return Err(USAGE.into());
     };
-    let (region, listen): (_, SocketAddr) = (region.clone(), listen.parse()?);
+    let region = region.clone();
+    let listen: SocketAddr = listen.parse()?;
     // Beyond loopback, add `.key_file("cluster.key")`.
     let id = format!("{region}-{}", std::process::id());
     let peer = Peer::builder(id)

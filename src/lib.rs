@@ -1,6 +1,8 @@
 //! A load balancer whose instances form one cluster, as a library: a Rust service becomes a member of the cluster,
 //! offers itself, and calls others with health checks, regions and failover, without a proxy in between.
 //!
+//! **Linux only.** The crate does not compile for other systems.
+//!
 //! ```no_run
 //! #[tokio::main]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -27,26 +29,27 @@
 //! **A program with the cluster key is an administrator**: it can change everything, and ask for all private keys.
 //! Services that you trust less use `evenkeel register`, or a cluster of their own.
 //!
-//! `docs/manual/embedding.md` has the line for `Cargo.toml`, and the limits.
-//!
 //! | to | use |
 //! | --- | --- |
 //! | start and stop a peer | [`Peer::builder`], [`Peer::stop`] |
 //! | offer a service | [`Peer::register`], [`RegistrationBuilder::ready_when`], [`Registration::drain`] |
 //! | call a service | [`Pool::http`], [`Pool::grpc`], [`Pool::pick`] for other protocols, [`Pool::session`] |
-//! | watch the cluster | [`Pool::nodes`], [`Peer::events`] |
+//! | know the members and the leader | [`Peer::cluster`], [`Peer::cluster_changes`] |
+//! | watch nodes and events | [`Pool::nodes`], [`Peer::events`] |
+//! | start, stop and move nodes in a failover | [`NodeDriver`], [`PeerBuilder::driver`] |
 //! | serve the API | [`PeerBuilder::api`], [`Peer::api_router`] |
 //! | read settings as `evenkeel run` does | [`config::load`], [`start()`] |
 //!
 //! The program needs a tokio runtime. Messages for the log go to [`tracing`](https://docs.rs/tracing).
+//! The manual, which comes with the source code, describes the settings and the limits.
 //!
 //! # Complete programs
 //!
-//! - [`examples/shop.rs`](../../../examples/shop.rs): two axum services in two regions.
-//! - [`examples/grpc_client.rs`](../../../examples/grpc_client.rs): a tonic client.
-//! - [`examples/mqtt_brokers.rs`](../../../examples/mqtt_brokers.rs): an MQTT client that avoids failed brokers.
-//! - [`examples/cluster_in_one_process.rs`](../../../examples/cluster_in_one_process.rs): three ordinary peers that
-//!   replace their leader.
+//! - [`examples::shop`]: two axum services in two regions.
+//! - [`examples::grpc_client`]: a tonic client.
+//! - [`examples::mqtt_brokers`]: an MQTT client that avoids failed brokers.
+//! - [`examples::cluster_in_one_process`]: three ordinary peers that replace their leader.
+//! - [`examples::failover_in_regions`]: three peers in three regions, whose driver replaces a failed node.
 //!
 //! # Features
 //!
@@ -56,7 +59,19 @@
 //! | `docker`, `otlp` | the driver and the discovery for containers; traces |
 //! | `cli`, `top`, `mimalloc` | the program `evenkeel`, its command `top`, and its allocator |
 //!
-//! All are on by default. A program that embeds a peer needs none of them.
+//! All are on by default. A program that embeds a peer needs none of them: set `default-features = false`.
+//!
+//! # Effects on the rest of your program
+//!
+//! Cargo builds a dependency once, with the features that any crate asks for. So these features apply to your code too:
+//!
+//! - **`serde_json` has `preserve_order`.** A `Value`, a `Map` and `json!` keep their keys in the order of insertion,
+//!   and no longer sort them. If you hash, sign or compare JSON as text, call `Value::sort_all_objects` first. Structs
+//!   are written as before. `float_roundtrip` is on as well, which can change the last digit of a parsed number.
+//! - **`rustls` has `aws_lc_rs`.** If another dependency turns on `ring`, rustls has two providers and selects neither.
+//!   Then `ClientConfig::builder()` and `ServerConfig::builder()` panic, also inside other libraries. To prevent that,
+//!   call `rustls::crypto::ring::default_provider().install_default()` at the start of `main`. A peer always uses
+//!   AWS-LC; it does not read or install the default provider.
 
 // Commands and pages are the only users of many items.
 #![cfg_attr(not(feature = "cli"), allow(dead_code, unused_imports))]
@@ -71,6 +86,7 @@ mod embed;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;
+#[doc(hidden)]
 pub mod peer;
 #[cfg(feature = "cli")]
 mod process;
@@ -79,15 +95,66 @@ mod signals;
 
 mod start;
 
-pub use evenkeel_core::model;
+/// Names, addresses and events: the plain values that the rest of the library returns.
+///
+/// # Examples
+///
+/// ```no_run
+/// use evenkeel::model::NodeId;
+///
+/// let node: NodeId = "web-1".parse()?;
+/// assert_eq!(node.as_str(), "web-1");
+/// # Ok::<(), evenkeel::model::IdError>(())
+/// ```
+pub mod model {
+    #[doc(hidden)]
+    pub use evenkeel_core::model::*;
+    #[doc(inline)]
+    pub use evenkeel_core::model::{
+        AddressError, Alert, AlertCondition, AlertLevel, AlertSubject, DrillCounts, DrillEvent, DrillOutcome, Event,
+        EventKind, Health, Host, IdError, NodeAddress, NodeId, PeerEvent, PeerId, PeerVote, PlanEvent, PlanId,
+        PlanIdError, PlanKind, PlanOutcome, PlanStep, PlanStepRecord, PoolName, PresetError, RegionName,
+        ServerCandidate, ServerId, ShiftEvent, ShiftKind, Verdict, VerdictChange,
+    };
+}
+
+/// Complete programs. This module exists only in the documentation.
+#[cfg(doc)]
+pub mod examples {
+    macro_rules! pages {
+        ($($(#[$summary:meta])* $name:ident,)*) => {$(
+            $(#[$summary])*
+            #[doc = concat!("\n\n```no_run\n", include_str!(concat!("../examples/", stringify!($name), ".rs")), "```")]
+            pub mod $name {}
+        )*};
+    }
+
+    pages! {
+        /// Three ordinary peers that replace their leader.
+        cluster_in_one_process,
+        /// Three peers in three regions, whose driver replaces a failed node.
+        failover_in_regions,
+        /// A tonic client.
+        grpc_client,
+        /// An MQTT client that avoids failed brokers.
+        mqtt_brokers,
+        /// Two axum services in two regions.
+        shop,
+    }
+}
+
+pub use evenkeel_core::model::Preset;
 pub use evenkeel_core::telemetry::events::{EventSubscription, SkippedError};
 #[doc(hidden)]
 pub use evenkeel_core::{sys, view};
-pub use evenkeel_proxy::call::{CallError, Node, NodeStream, PoolResponseBody, PoolService};
+pub use evenkeel_proxy::call::{CallError, Node, NodeStream, PoolResponseBody, PoolService, RespondingNode};
 
 pub use embed::{
-    JoinError, NoUsersError, PeerBuilder, Pool, PoolNode, RegisterError, Registration, RegistrationBuilder,
+    ClusterMember, ClusterSnapshot, DriverError, DriverServer, DriverStep, JoinError, NoUsersError, NodeDriver,
+    PeerBuilder, Pool, PoolNode, RegisterError, Registration, RegistrationBuilder,
 };
+#[doc(inline)]
+pub use peer::PeerStartError;
 pub use start::{Peer, StartError, start};
 
 /// Earlier names, for programs that embed a peer.

@@ -3,28 +3,32 @@
 use std::fmt;
 use std::future::ready;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_core::sys::{SharedSockets, spawn_blocking};
+use evenkeel_cluster::link::TrustError;
+use evenkeel_control::problems::{Problem, ProblemCode};
+use evenkeel_core::sys::{self, FileWatcher, SharedSockets, spawn_blocking};
 use evenkeel_core::telemetry::events::EventSubscription;
 use evenkeel_proxy::call::ProgramCaller;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::api::problems::finder::Problems;
 use crate::api::{self, BoundApi, ListenAddress};
-use crate::config::{Settings, Warning, find_catalog_warnings};
+use crate::config::{Settings, Warning, find_catalog_warnings, reread_key_files};
 use crate::peer::goodbye::Goodbye;
 use crate::peer::leases::Registrations;
 use crate::peer::supervise::AddChildError;
-use crate::peer::{self, Handles, PeerSockets, ReleasedPeer};
+use crate::peer::{self, ClusterSettings, Handles, PeerSockets, ReleasedPeer};
 
 /// Number of threads for the API.
 const SERVICE_THREADS: usize = 2;
 /// Maximum time to wait for the API when a peer stops.
 const SERVICE_STOP_MAX: Duration = Duration::from_secs(1);
+/// Time that the requests at listeners get to finish, however long the earlier steps of a shutdown have taken.
+const LISTENER_DRAIN_MIN: Duration = Duration::from_secs(2);
 
 /// Error of starting a peer. No part of it is running then.
 #[derive(Debug, thiserror::Error)]
@@ -35,21 +39,42 @@ pub enum StartError {
         /// Configured address of the API that could not be bound.
         address: ListenAddress,
         /// Reason why the address could not be bound, from the operating system.
+        #[source]
         error: io::Error,
     },
     /// A thread could not be started.
     #[error("cannot start a thread: {0}")]
-    Thread(io::Error),
+    Thread(#[source] io::Error),
     /// The peer did not start.
-    #[error(transparent)]
+    #[error("{0}")]
     Peer(#[from] peer::PeerStartError),
     /// The API did not start.
-    #[error(transparent)]
+    #[error("{0}")]
     Child(#[from] AddChildError),
 }
 
 /// A running peer. One process can have several. Dropping it closes all connections immediately;
 /// [`Peer::stop`] drains first.
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn run() -> Result<(), Box<dyn std::error::Error>> {
+/// let peer = evenkeel::Peer::builder("orders-1")
+///     .listen("0.0.0.0:7940")
+///     .seeds(["10.0.0.1:7940"])
+///     .key_file("cluster.key")
+///     .start()
+///     .await?;
+/// let _registration = peer.register("orders", 8000).await?;
+///
+/// tokio::signal::ctrl_c().await?;
+/// if !peer.stop().await {
+///     eprintln!("Some requests did not finish in time");
+/// }
+/// # Ok(())
+/// # }
+/// ```
 pub struct Peer {
     /// It is dropped first, while the peer still runs.
     _goodbye: Option<Goodbye>,
@@ -59,6 +84,8 @@ pub struct Peer {
     pub(crate) caller: Arc<ProgramCaller>,
     pub(crate) registrations: Registrations,
     pub(crate) warnings: Vec<Warning>,
+    /// Time for the drains of services and listeners together; `None`: each of them has `peer.drain`.
+    pub(crate) total_drain: Option<Duration>,
 }
 
 /// Leaves out the state of the peer, which is large and has secrets.
@@ -138,6 +165,11 @@ impl BoundSockets {
         })
     }
 
+    /// Makes the peer use a bound socket for its cluster.
+    pub(crate) fn set_cluster_socket(&mut self, socket: UdpSocket) {
+        self.peer.cluster = Some(socket);
+    }
+
     /// Returns the API, which does not respond yet.
     pub(crate) fn api(&self) -> &BoundApi {
         &self.api
@@ -156,14 +188,73 @@ impl BoundSockets {
 }
 
 /// Starts a peer and its API. All addresses are bound when this returns. The caller needs a tokio runtime; the peer
-/// runs on its own threads.
+/// runs on its own threads. It reads the key files of `[cluster]` again when they change.
+///
+/// # Errors
+///
+/// Fails if an address or the data folder is in use, or if the system lacks something else that the peer needs.
 pub async fn start(settings: Settings) -> Result<Peer, StartError> {
     if settings.peer.shared.is_accepted {
         tracing::warn!("catalog.accept_shared has no effect: an embedded peer takes no shared settings");
     }
 
     let sockets = BoundSockets::bind(&settings, &mut SharedSockets::default())?;
-    start_on(settings, sockets, ready(())).await
+    start_embedded(settings, sockets).await
+}
+
+/// Starts a peer whose process does not reload settings, so that the peer has to follow its key files itself.
+pub(crate) async fn start_embedded(settings: Settings, sockets: BoundSockets) -> Result<Peer, StartError> {
+    let running = Box::pin(start_on(settings.clone(), sockets, ready(()))).await?;
+    if !settings.peer.shared.key_files.is_empty() {
+        let following = follow_key_files(settings, running.handles().clone(), running.peer.key_setter());
+        running.peer.runtime().spawn(following);
+    }
+    Ok(running)
+}
+
+/// Applies the key files after each change. While one is invalid, the peer keeps its keys and reports a problem.
+async fn follow_key_files(
+    mut settings: Settings,
+    handles: Handles,
+    set_keys: impl Fn(&ClusterSettings) -> Result<(), TrustError> + Clone + Send + 'static,
+) {
+    let mut watcher = FileWatcher::new();
+    for file in &settings.peer.shared.key_files {
+        watcher.store_stamp(&file.path, file.stamp);
+    }
+
+    loop {
+        watcher.next_change_without_thread().await;
+        watcher.store_stamps();
+
+        // The program may have replaced a key that is in no file.
+        let Some(status) = handles.settings.load_full() else {
+            return;
+        };
+        settings.peer.cluster.clone_from(&status.settings.cluster);
+        let set_keys = set_keys.clone();
+        let reload = spawn_blocking(move || -> Result<ClusterSettings, String> {
+            let current = status.settings.cluster.as_ref().ok_or("the peer is in no cluster")?;
+            let updated = reread_key_files(&status.settings, current)?;
+            if updated != *current {
+                set_keys(&updated).map_err(|error| error.to_string())?;
+            }
+            Ok(updated)
+        });
+
+        let mut problems = Vec::new();
+        match reload.await.unwrap_or_else(|error| Err(error.to_string())) {
+            Ok(cluster) => settings.peer.cluster = Some(cluster),
+            Err(reason) => {
+                let message = format!("This peer has rejected a changed key file, and keeps its old keys: {reason}.");
+                tracing::error!("{message}");
+                let advice = "Correct the file. The peer then reads it again.";
+                problems.push(Problem::new(ProblemCode::ReloadRejected, message, advice));
+            }
+        }
+        handles.set_settings(&settings.peer, problems, find_catalog_warnings);
+        handles.alerts.certificates.set(settings.certificates());
+    }
 }
 
 /// Starts a peer and its API like [`start`], on sockets that are bound already. When the peer is ready to accept
@@ -201,11 +292,13 @@ pub(crate) async fn start_on(
         caller,
         registrations: Registrations::default(),
         warnings: Vec::new(),
+        total_drain: None,
     })
 }
 
 impl Peer {
     /// Returns the handles for the state of the peer, such as its id and its leader.
+    #[doc(hidden)]
     pub fn handles(&self) -> &Handles {
         self.peer.handles()
     }
@@ -234,9 +327,21 @@ impl Peer {
 
     /// Drains the registrations of the program and then the listeners, each for up to `peer.drain`, says goodbye to the
     /// other peers, and stops. Returns true if all requests and connections finished in time.
-    pub async fn stop(self) -> bool {
+    ///
+    /// A picked [`Node`](crate::Node) counts as an active request until it is dropped, so it delays the drain of its
+    /// service. If that drain times out, peers get up to two more seconds to end their requests.
+    ///
+    /// If the settings of a [builder](Peer::builder) have no `peer.drain`, it is 20 seconds, and both drains together
+    /// take about 24. The peer then stops within the 30 seconds that Kubernetes allows, even if a stream stays open.
+    pub async fn stop(mut self) -> bool {
+        let deadline = self.total_drain.map(|time| sys::now() + time);
         let are_services_drained = self.registrations.drain_and_end_all().await;
-        let are_listeners_drained = self.stop_with(false, ready(())).await;
+
+        if let Some(deadline) = deadline {
+            let time_left = deadline.saturating_duration_since(sys::now());
+            self.peer.limit_shutdown(time_left, LISTENER_DRAIN_MIN);
+        }
+        let are_listeners_drained = Box::pin(self.stop_with(false, ready(()))).await;
         are_services_drained && are_listeners_drained
     }
 
@@ -296,7 +401,6 @@ mod tests {
     use std::fs;
     use std::path::Path;
 
-    use evenkeel_core::sys;
     use tokio::sync::oneshot;
     use tokio::time::{sleep, timeout};
 

@@ -9,6 +9,8 @@ use serde_json::Value;
 
 /// Environment variable with the path of a binary to test instead of building one.
 const OVERRIDE: &str = "EVENKEEL_TEST_BINARY";
+/// The same for `test-service`.
+const SERVICE_OVERRIDE: &str = "EVENKEEL_TEST_SERVICE";
 
 /// The features of released packages.
 const DIST_FEATURES: &str = "cli,dashboard,docker,mimalloc,otlp,top";
@@ -31,7 +33,7 @@ pub fn test_node() -> PathBuf {
 
 /// Returns the path of `test-service`, which cargo built together with the tests.
 pub fn test_service() -> PathBuf {
-    built_with_tests("test-service")
+    crate::environment::variable(SERVICE_OVERRIDE).map_or_else(|| built_with_tests("test-service"), PathBuf::from)
 }
 
 fn built_with_tests(name: &str) -> PathBuf {

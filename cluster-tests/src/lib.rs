@@ -25,6 +25,7 @@ pub mod front;
 pub mod grpc;
 pub mod haproxy;
 pub mod head;
+pub mod home_line;
 pub mod host_engine;
 pub mod http2;
 pub mod load;

@@ -60,6 +60,15 @@ pub fn cpu_time_by_thread(pid: u32) -> impl Iterator<Item = (u32, Duration)> {
     })
 }
 
+/// Returns how often a thread has slept and woken up; 0 if it has ended.
+pub fn wake_ups(pid: u32, thread: u32) -> u64 {
+    let status = fs::read_to_string(format!("/proc/{pid}/task/{thread}/status")).unwrap_or_default();
+    status
+        .lines()
+        .find_map(|line| line.strip_prefix("voluntary_ctxt_switches:")?.trim().parse().ok())
+        .unwrap_or(0)
+}
+
 /// Returns the CPU time of the threads with this name.
 pub fn cpu_time_of_threads(pid: u32, name: &str) -> Duration {
     let is_named = |id| fs::read_to_string(format!("/proc/{pid}/task/{id}/comm")).is_ok_and(|comm| comm.trim() == name);
@@ -98,16 +107,24 @@ impl Stolen {
 
 /// Returns the bytes received and sent by an interface in the network namespace of the calling thread.
 pub fn interface_bytes(interface: &str) -> (u64, u64) {
+    let columns = interface_columns(interface);
+    (columns[0], columns[8])
+}
+
+/// Returns the packets sent by an interface in the network namespace of the calling thread.
+pub fn interface_packets_sent(interface: &str) -> u64 {
+    interface_columns(interface)[9]
+}
+
+fn interface_columns(interface: &str) -> Vec<u64> {
     let table = fs::read_to_string("/proc/thread-self/net/dev").expect("can read the table of interfaces");
     let row = table
         .lines()
         .find_map(|line| line.trim_start().strip_prefix(interface)?.strip_prefix(':'));
     let row = row.unwrap_or_else(|| panic!("no interface {interface} in {table}"));
-    let columns: Vec<u64> = row
-        .split_whitespace()
+    row.split_whitespace()
         .filter_map(|column| column.parse().ok())
-        .collect();
-    (columns[0], columns[8])
+        .collect()
 }
 
 /// Returns the running child processes of `pid`.

@@ -254,7 +254,7 @@ data_dir = {data:?}
         });
     }
 
-    /// Returns the peers through which a peer has paths, with the number of connections on them.
+    /// Returns the peers through which a peer has paths that are not silent, with the number of connections on them.
     pub fn paths(&self, id: &str) -> BTreeMap<String, u64> {
         let peers = self.json(id, "/api/v1/peers");
         let mut found = BTreeMap::new();
@@ -263,7 +263,7 @@ data_dir = {data:?}
                 .as_array()
                 .into_iter()
                 .flatten()
-                .filter(|path| path["direction"] == "out")
+                .filter(|path| path["direction"] == "out" && path["silent_ms"].is_null())
             {
                 let id = peer["id"].as_str().unwrap_or_default().to_owned();
                 *found.entry(id).or_default() += path["connections"].as_u64().unwrap_or_default();
@@ -336,8 +336,9 @@ fn number_of(id: &str) -> usize {
         .expect("the id begins with its region")
 }
 
+/// Runs these lines of `ip` in a namespace.
 #[track_caller]
-fn ip(namespace: &Namespace, lines: &str) {
+pub(crate) fn ip(namespace: &Namespace, lines: &str) {
     namespace
         .run("ip", &["-batch", "-"], &format!("{lines}\n"))
         .unwrap_or_else(|error| panic!("{lines}: {error}"));

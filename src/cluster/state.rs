@@ -20,6 +20,8 @@ use crate::guard::{CarryPolicy, ConnectionGuard};
 /// A snapshot of what a peer knows about its cluster.
 #[derive(Clone, Debug)]
 pub struct State {
+    /// Number of the clusters that this transient peer has left for a rebuilt one.
+    pub(crate) clusters_left: u64,
     /// The living peers, including this one.
     pub members: Arc<Members>,
     /// All other known peers, including dead ones. A new heartbeat alone wakes no part.
@@ -90,6 +92,15 @@ impl State {
             catalog = Arc::clone(&self.applied.catalog);
         }
         self.applied = Arc::new(AppliedCatalog { catalog, ..applied });
+    }
+
+    /// Forgets the election, and restarts the parts that belong to one cluster. The applied catalog serves traffic
+    /// until that of the next cluster arrives; no other peer adopts it.
+    pub fn forget_cluster(&mut self, now: Instant) {
+        self.clusters_left += 1;
+        self.election = Arc::new(ElectionStatus::new(now));
+        self.committed = None;
+        self.levels = Arc::default();
     }
 
     /// Replaces the discovered parts of the catalog. Returns true if they have changed.
@@ -166,6 +177,7 @@ impl StateCell {
     /// Creates the state of a peer that knows no other one yet.
     pub fn new(own: Member, applied: AppliedCatalog) -> Self {
         let mut state = State {
+            clusters_left: 0,
             members: Arc::new(Members::alone(own)),
             peers: Arc::default(),
             levels: Arc::default(),

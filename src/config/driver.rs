@@ -8,7 +8,7 @@ use std::time::Duration;
 use evenkeel_core::model::{DriverName, FailoverDriver};
 use evenkeel_core::settings::{Bool, OneOf, SectionReader, SettingType, duration, inline, is_one_of, section};
 use evenkeel_core::sys::command::Program;
-use evenkeel_driver::{DriverSettings, ExecSettings};
+use evenkeel_driver::{DriverSettings, ExecSettings, NODE_LOCKS_FOLDER};
 
 const TYPE: OneOf = OneOf(if cfg!(feature = "docker") {
     &["exec", "docker"]
@@ -82,7 +82,7 @@ pub(super) fn read_driver(s: &mut SectionReader<'_>, data_dir: &Path) -> Option<
         program,
         probes,
         locates,
-        folder: data_dir.join("driver/exec"),
+        folder: data_dir.join(NODE_LOCKS_FOLDER),
     };
     Some((name, DriverSettings::Exec(settings)))
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::PathBuf;
 
-use evenkeel_core::settings::{DocumentError, Setting, Warning};
+use evenkeel_core::settings::{DocumentError, DocumentFault, Setting, Warning};
 
 use super::settings::Settings;
 
@@ -55,7 +55,11 @@ impl fmt::Display for SettingsError {
     }
 }
 
-impl std::error::Error for SettingsError {}
+impl std::error::Error for SettingsError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        Some(&self.faults)
+    }
+}
 
 impl From<DocumentError> for SettingsError {
     fn from(faults: DocumentError) -> Self {
@@ -64,5 +68,14 @@ impl From<DocumentError> for SettingsError {
             warnings: Vec::new(),
             files: BTreeSet::new(),
         }
+    }
+}
+
+/// Describes an error in the settings. The value is left out, because it may be a secret in the wrong place.
+pub(crate) fn describe_fault(fault: &DocumentFault) -> String {
+    let DocumentFault { origin, key, wrong, .. } = fault;
+    match key.as_str() {
+        "" => format!("{origin}: {wrong}"),
+        key => format!("{origin}: {key}: {wrong}"),
     }
 }

@@ -1,8 +1,11 @@
 //! Converts the settings file, the environment and the flags to the settings of each module and a catalog.
 //!
-//! [`load`] and [`load_text`] are the entry points. Each key is declared once, with its name, type, range, default and
-//! description: beside the code that uses it, or in this folder if its section only names files or other parts. This
-//! declaration reads the key, and generates the reference in `docs/reference/settings.md`.
+//! [`load`] and [`load_text`] return the settings for [`start`](crate::start()). Most programs use
+//! [`Peer::builder`](crate::Peer::builder) instead.
+
+// Each key is declared once, with its name, type, range, default and description: beside the code that uses it, or in
+// this folder if its section only names files or other parts. This declaration reads the key, and generates the
+// reference in `docs/reference/settings.md`.
 
 mod addresses;
 mod api;
@@ -30,6 +33,7 @@ mod node_regions;
 mod optional_parts;
 mod overrides;
 mod peer;
+mod program;
 mod protocols;
 mod receiver;
 #[cfg(test)]
@@ -53,24 +57,32 @@ pub(crate) use addresses::conflict_reason;
 pub(crate) use api::parse_time_or_date;
 pub(crate) use catalog_part::{CatalogSections, FileKind, read_catalog_sections};
 pub(crate) use catalog_warnings::find_catalog_warnings;
-pub(crate) use cluster::PORT as CLUSTER_PORT;
-pub use evenkeel_core::settings::{DocumentError, DocumentFault, Setting, ValueOrigin, Warning};
+pub(crate) use cluster::{PORT as CLUSTER_PORT, reread_key_files};
+#[doc(hidden)]
+pub use evenkeel_core::settings::Setting;
+#[doc(inline)]
+pub use evenkeel_core::settings::{DocumentError, DocumentFault, ValueOrigin, Warning};
+pub(crate) use loaded::describe_fault;
 pub use loaded::{LoadedSettings, SettingsError};
 pub(crate) use overrides::PREDECESSOR_VARIABLE;
 pub(crate) use overrides::{os_user_name, secret_variable, user_file_path};
+pub(crate) use program::{ProgramSettings, builder_error, builder_origin, key_error};
 pub use settings::Settings;
 pub(crate) use shared::{ItemSettings, MergedItem, check_shared_keys, read_merged_item, read_shared_items};
 pub(crate) use shared_bypasses::warn_of_shared_bypasses;
 pub(crate) use sites::SitePlaces;
 pub(crate) use skipped_sections::SkippedSection;
-pub use sources::{Environment, MachineDefaults, SettingsFlags, SettingsSources, StateFolder};
+#[doc(hidden)]
+pub use sources::{Environment, MachineDefaults, StateFolder};
+pub use sources::{SettingsFlags, SettingsSources};
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
-use evenkeel_core::settings::{DocumentReader, parse_toml};
+use evenkeel_core::settings::{DocumentReader, DocumentTable, parse_toml};
 
 use self::optional_parts::OptionalParts;
+use self::program::ProgramInput;
 use self::sections::FileSections;
 
 /// Loads the settings from all sources. The error lists all keys that are invalid.
@@ -100,24 +112,6 @@ pub fn load_text(text: &str, sources: &SettingsSources) -> Result<LoadedSettings
     read_text(FileKind::Settings, "settings", text, None, sources)
 }
 
-/// A value that a program has given to the builder of its peer, with its section and its key.
-pub(crate) type BuilderValue = (&'static str, &'static str, String);
-
-/// Loads the settings of a peer that a program builds. Without a value for `peer.data_dir`, it has no data folder.
-pub(crate) fn load_for_builder(text: &str, values: &[BuilderValue]) -> Result<LoadedSettings, SettingsError> {
-    let state = StateFolder::Own(PathBuf::new());
-    let machine = MachineDefaults {
-        state,
-        ..MachineDefaults::of_process(&Environment::default())
-    };
-    let sources = SettingsSources {
-        machine,
-        ..Default::default()
-    };
-
-    read_with_values(FileKind::Settings, "settings", text, None, &sources, values)
-}
-
 /// Loads the settings from the text of a file in `folder`, whose name in messages is `path`.
 fn read_text(
     kind: FileKind,
@@ -126,38 +120,38 @@ fn read_text(
     folder: Option<&Path>,
     sources: &SettingsSources,
 ) -> Result<LoadedSettings, SettingsError> {
-    read_with_values(kind, path, text, folder, sources, &[])
+    let path: Arc<str> = Arc::from(path);
+    let root = parse_toml(&path, text)?;
+    read_document(kind, path, root, folder, sources, None)
 }
 
-/// Parses and checks the `text` of a settings file. Environment variables, flags and the `builder_values` of an
-/// embedding program override its keys. Both the settings and the error come with the warnings.
-fn read_with_values(
+/// Checks the document `root`, which is from a file or from the builder of a `program`. Environment variables and flags
+/// override its keys. Both the settings and the error come with the warnings.
+fn read_document(
     kind: FileKind,
-    path: &str,
-    text: &str,
+    path: Arc<str>,
+    mut root: DocumentTable,
     folder: Option<&Path>,
     sources: &SettingsSources,
-    builder_values: &[BuilderValue],
+    program: Option<ProgramInput>,
 ) -> Result<LoadedSettings, SettingsError> {
-    let path: Arc<str> = Arc::from(path);
-    let mut root = parse_toml(&path, text)?;
+    let is_embedded = program.is_some();
+    let program = program.unwrap_or_default();
     let mut reader = DocumentReader::for_file(folder, descriptions::descriptions());
 
     overrides::apply(&mut reader, &mut root, sources);
-    overrides::apply_builder_values(&mut root, builder_values);
     let parts = OptionalParts::from_document(&root);
     let sites = sites::expand(&mut reader, &mut root);
     let own_items = shared::take_own_items(&mut reader, &mut root);
     short_forms::expand(&mut root);
 
     let sections = reader.read(&root, ValueOrigin::File { path, line: 0 }, |s| {
-        FileSections::read(s, &sources.machine, parts)
+        FileSections::read(s, &sources.machine, parts, &program.cluster)
     });
     let follows_file = sections.as_ref().is_none_or(FileSections::follows_file);
-    references::report_broken_references(&mut reader, kind, parts.has_cluster, follows_file);
+    references::report_broken_references(&mut reader, kind, parts.has_cluster, follows_file, &program.drivers);
     shared::report_invalid_keys(&mut reader, &root);
 
-    let is_embedded = !builder_values.is_empty();
     if is_embedded && sections.as_ref().is_some_and(|sections| sections.catalog.accept_shared) {
         let hint = "remove it, and give the builder the listeners that the program needs";
         reader.error(
@@ -220,11 +214,19 @@ fn warn_of_probable_mistakes(
     compat::warn_of_confused_strategies(reader, peer.catalog.pools(), &sources.environment);
 }
 
+#[doc(hidden)]
 pub use DocumentError as Faults;
+#[doc(hidden)]
 pub use DocumentFault as Fault;
+#[doc(hidden)]
 pub use LoadedSettings as Loaded;
+#[doc(hidden)]
 pub use MachineDefaults as Machine;
+#[doc(hidden)]
 pub use SettingsError as Refused;
+#[doc(hidden)]
 pub use SettingsFlags as Flags;
+#[doc(hidden)]
 pub use SettingsSources as Sources;
+#[doc(hidden)]
 pub use ValueOrigin as Origin;

@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use evenkeel_core::settings::{DocumentFault, DocumentReader, DocumentTable, ValueContent, ValueOrigin, find_nearest};
 use zeroize::Zeroizing;
 
-use super::BuilderValue;
 use super::compat;
 use super::descriptions::descriptions;
 use super::sources::{Environment, FILE_VARIABLE, SettingsSources};
@@ -99,25 +98,10 @@ fn set_listener_address(root: &mut DocumentTable, address: &str) {
 }
 
 /// Sets a key in a section such as `api.tls`, which is created if it is missing.
-fn set_key(root: &mut DocumentTable, section: &str, key: &str, text: &str, origin: &ValueOrigin) {
+pub(super) fn set_key(root: &mut DocumentTable, section: &str, key: &str, text: &str, origin: &ValueOrigin) {
     let path: Vec<&str> = section.split('.').collect();
     for table in root.tables_at(&path, origin) {
         table.set(key, ValueContent::Word(text.to_owned()).at(origin));
-    }
-}
-
-/// Sets the keys for which a program has called a method of the builder, if there is such a program.
-pub(super) fn apply_builder_values(root: &mut DocumentTable, values: &[BuilderValue]) {
-    let origin = ValueOrigin::File {
-        path: "Peer::builder".into(),
-        line: 0,
-    };
-    for (section, key, text) in values {
-        // With this section, the peer needs neither a listener nor a pool.
-        root.tables_at(&["catalog"], &origin);
-        for table in root.tables_at(&[section], &origin) {
-            table.set(key, ValueContent::Word(text.clone()).at(&origin));
-        }
     }
 }
 

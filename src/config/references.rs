@@ -59,6 +59,7 @@ pub(super) fn report_broken_references(
     kind: FileKind,
     has_cluster: bool,
     follows_file: bool,
+    program_drivers: &[String],
 ) {
     let has_section = |section: &str| !reader.names_in(&[section]).is_empty();
     let file = FileFacts {
@@ -66,11 +67,15 @@ pub(super) fn report_broken_references(
         has_cluster,
         follows_file,
         has_pools: has_section("pool"),
-        has_drivers: has_section("driver"),
+        has_drivers: has_section("driver") || !program_drivers.is_empty(),
         has_listeners: has_section("listener"),
     };
 
     for reference in reader.broken_references() {
+        if reference.targets[0] == "driver" && program_drivers.contains(&reference.name) {
+            continue;
+        }
+
         let shared_section = format!("shared.{}", reference.targets[0]);
         if reader.names_in(&[&shared_section]).contains(&reference.name.as_str()) {
             continue;

@@ -15,6 +15,7 @@ use evenkeel_core::login::ProviderSettings;
 use evenkeel_core::model::bounds::{DRIVERS_MAX, FLOATING_ADDRESSES_MAX};
 use evenkeel_core::model::{DriverName, PoolName};
 use evenkeel_core::settings::{DocumentReader, PermittedFolders, inline, list, section, table};
+use evenkeel_core::sys::WatchedFile;
 use evenkeel_core::telemetry::log::LogSettings;
 use evenkeel_driver::DriverSettings;
 use evenkeel_proxy::traces::TraceSettings;
@@ -23,7 +24,7 @@ use serde_json::{Map, Value};
 
 use super::api::read_api;
 use super::api_settings::ApiSettings;
-use super::cluster::read_cluster;
+use super::cluster::{ClusterOverrides, read_cluster};
 use super::driver::read_driver;
 use super::optional_parts::OptionalParts;
 use super::peer::{CatalogKeys, PeerKeys};
@@ -35,7 +36,7 @@ use crate::peer::{ClusterSettings, PeerSettings, SharedSettingsBase};
 
 section! {
     /// The top level of the settings file.
-    pub(super) struct FileSections(machine: &MachineDefaults, parts: OptionalParts) {
+    pub(super) struct FileSections(machine: &MachineDefaults, parts: OptionalParts, overrides: &ClusterOverrides) {
         /// Name, location and resources of this peer, and how it shuts down.
         peer: PeerKeys = table(|s| PeerKeys::read_with_guard(s, machine)),
         /// The HTTP API for operators, and `/metrics`.
@@ -49,9 +50,9 @@ section! {
         upstream: ConnectionPoolSettings = table(ConnectionPoolSettings::read),
         /// Peers that share the catalog and the health of nodes. Without this section, the peer runs alone and opens no
         /// port for other peers.
-        cluster: Option<ClusterSettings> = table(|s| {
+        cluster: Option<(ClusterSettings, Vec<WatchedFile>)> = table(|s| {
             let id = if parts.has_cluster { peer.as_ref().map(|peer| &peer.id) } else { None };
-            Some(read_cluster(s, id))
+            Some(read_cluster(s, id, overrides))
         }),
         /// A floating address: one of the peers that have it in their settings holds it, and another one takes it when
         /// that peer fails. See docs/manual/floating-address.md.
@@ -145,6 +146,7 @@ impl FileSections {
             connections_max: peer.max_connections,
             traces,
         };
+        let (cluster, key_files) = cluster.unzip();
         let shared = SharedSettingsBase {
             is_accepted: self.catalog.accept_shared,
             permitted_folders: PermittedFolders {
@@ -152,6 +154,7 @@ impl FileSections {
                 logs: self.catalog.log_folders,
             },
             own_folders: traffic.files,
+            key_files: key_files.unwrap_or_default(),
             ..SharedSettingsBase::default()
         };
         let peer = PeerSettings {

@@ -19,6 +19,7 @@ pub struct Settings {
 
 impl Settings {
     /// Lists all certificates in the settings.
+    #[doc(hidden)]
     pub fn certificates(&self) -> Vec<CertificateUse> {
         let Self { peer, api, log: _ } = self;
         let mut found = Vec::new();

@@ -2,6 +2,8 @@
 //! `cluster/carry/` implements them with QUIC.
 
 use std::fmt::Debug;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -10,8 +12,20 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::model::{NodeKey, PeerId};
 
-/// The longest time for which a trunk is silent before it counts as lost. Before that, no node is blamed for a delay.
-pub const TRUNK_SILENCE_MAX: Duration = Duration::from_millis(1_500);
+/// The silence of a trunk after which new requests no longer wait for it.
+pub const TRUNK_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Interval at which a trunk looks for signs of life, and so the precision of its times.
+pub const TRUNK_LOOK_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval at which the entry of an idle trunk asks for a sign of life.
+pub const TRUNK_KEEP_ALIVE: Duration = Duration::from_millis(500);
+
+/// Returns the time without a sign of life after which a trunk is silent. It is enough to repeat a lost keep-alive.
+pub fn trunk_silence_limit(round_trip: Duration) -> Duration {
+    TRUNK_KEEP_ALIVE + 3 * round_trip.clamp(Duration::from_millis(250), Duration::from_secs(2))
+}
+
+/// A wait for the silence of a trunk.
+pub type SilenceFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The trunk from this peer to a carrier.
 pub trait PeerTrunk: Debug + Send + Sync {
@@ -27,8 +41,28 @@ pub trait PeerTrunk: Debug + Send + Sync {
     /// Returns the round-trip time to the carrier.
     fn round_trip(&self) -> Duration;
 
-    /// Returns the number of packets that have arrived. It grows several times a second while the carrier lives.
-    fn packets_received(&self) -> u64;
+    /// Returns the number of acknowledgments that have arrived. It grows about twice a second, or faster, while packets
+    /// pass in both directions.
+    fn acks_received(&self) -> u64;
+
+    /// Returns the time since the last sign of life, if the trunk is silent. Its streams stay open meanwhile.
+    fn silence(&self) -> Option<Duration>;
+
+    /// Returns the sum of all silences, including the current one.
+    fn total_silence(&self) -> Duration;
+
+    /// Waits until the trunk is silent.
+    fn wait_for_silence(self: Arc<Self>) -> SilenceFuture;
+
+    /// Returns true if the trunk is neither retired nor silent.
+    fn takes_requests(&self) -> bool {
+        !self.is_retired() && self.silence().is_none()
+    }
+
+    /// Returns the longest time until a broken trunk counts as silent. No node is blamed for a shorter delay.
+    fn detection_time(&self) -> Duration {
+        trunk_silence_limit(self.round_trip()) + TRUNK_LOOK_INTERVAL
+    }
 
     /// Returns the number of open streams.
     fn streams(&self) -> usize;
@@ -58,7 +92,7 @@ pub enum CarryError {
     /// This peer has no trunk to a carrier of the node.
     #[error("there is no path to a peer that reaches the node")]
     NoTrunk,
-    /// The trunk was lost. Unlike with all other errors, the node may have received data.
+    /// The trunk was lost or is silent. Unlike with all other errors, the node may have received data.
     #[error("the path to the peer in between was lost")]
     Lost,
     /// The carrier does not know the node, or may not connect to it.
@@ -82,21 +116,38 @@ pub struct Carrier {
     pub trunk: Arc<dyn PeerTrunk>,
     /// The reason why the carrier has not connected the stream.
     pub refusal: OnceLock<CarryError>,
+    aborts: AtomicBool,
 }
 
 impl Carrier {
+    /// Creates the carrier of a stream on this trunk.
+    pub fn new(trunk: Arc<dyn PeerTrunk>) -> Self {
+        Self {
+            trunk,
+            refusal: OnceLock::new(),
+            aborts: AtomicBool::new(false),
+        }
+    }
+
     /// Opens a stream to a node on a trunk. See [`PeerTrunk::open`].
     pub fn open(
         trunk: Option<Arc<dyn PeerTrunk>>,
         node: NodeKey,
         timeout: Duration,
     ) -> Result<(Arc<Self>, Box<dyn CarriedStream>), CarryError> {
-        let carrier = Arc::new(Self {
-            trunk: trunk.ok_or(CarryError::NoTrunk)?,
-            refusal: OnceLock::new(),
-        });
+        let carrier = Arc::new(Self::new(trunk.ok_or(CarryError::NoTrunk)?));
         let stream = Arc::clone(&carrier.trunk).open(node, timeout, Arc::clone(&carrier))?;
         Ok((carrier, stream))
+    }
+
+    /// Does the same as [`CarriedStream::abort_on_close`], for a caller that has given the stream away.
+    pub fn abort_on_close(&self) {
+        self.aborts.store(true, Ordering::Release);
+    }
+
+    /// Returns true if the stream is reset when it is dropped, which discards its unsent data.
+    pub fn aborts_on_close(&self) -> bool {
+        self.aborts.load(Ordering::Acquire)
     }
 
     /// Returns the reason why the stream has failed; `None` if the node has ended it after it was connected.
@@ -117,6 +168,8 @@ pub struct TrunkStatus {
     pub is_outgoing: bool,
     /// Round-trip time of the trunk.
     pub round_trip: Duration,
+    /// Time since the last sign of life, if the trunk is silent.
+    pub silence: Option<Duration>,
     /// Number of open connections.
     pub streams: usize,
     /// Bytes sent on the trunk, including overhead.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 #[cfg(feature = "docker")]
 use super::docker::{Docker, DockerSettings, EngineAddress};
 use super::effect::Driver;
+use super::embedded::{EmbeddedDriver, EmbeddedDriverSettings};
 use super::exec::{Exec, ExecSettings};
 use super::owner::ContainerOwner;
 use super::server_probe::ProbeGuard;
@@ -15,6 +16,8 @@ use super::server_probe::ProbeGuard;
 pub enum DriverSettings {
     /// Runs a command.
     Exec(ExecSettings),
+    /// Calls the program that embeds the peer.
+    Embedded(EmbeddedDriverSettings),
     /// Manages Docker containers.
     #[cfg(feature = "docker")]
     Docker(DockerSettings),
@@ -41,6 +44,7 @@ impl DriverSettings {
     pub fn into_driver(self, owner: &ContainerOwner, guard: Arc<ProbeGuard>) -> Result<Arc<dyn Driver>, String> {
         Ok(match self {
             Self::Exec(settings) => Arc::new(Exec::new(settings).with_probe_guard(guard)),
+            Self::Embedded(settings) => Arc::new(EmbeddedDriver::new(settings, guard)),
             #[cfg(feature = "docker")]
             Self::Docker(settings) => {
                 let docker = Docker::new(settings, owner.clone()).map_err(|fault| fault.to_string())?;

@@ -7,7 +7,7 @@
 //! the stored result.
 //!
 //! `executor/` processes the orders of leaders (`order.rs`), and `fence/` has the state that it stores. The drivers
-//! are `exec/` and `docker/`. `container_measurement.rs` is about measurements from inside of a container.
+//! are `exec/`, `docker/` and `embedded/`. `container_measurement.rs` is about measurements from inside a container.
 //!
 //! `container_watch.rs` tracks the addresses of containers, and `location.rs` compares them with those of their nodes.
 //! `located_containers.rs` and `restart_watch.rs` decide which addresses stay valid while a driver or its engine does
@@ -19,6 +19,7 @@ mod describe;
 #[cfg(feature = "docker")]
 mod docker;
 mod effect;
+mod embedded;
 mod exec;
 mod executor;
 mod fence;
@@ -44,7 +45,8 @@ pub use docker::{
     EngineAddress, EngineAddressError, LabeledContainer, PublishMode, watch_labeled,
 };
 pub use effect::{Driver, DriverAction, Effect, EffectError, EffectNode, EffectResult, EffectServer, NodeUsage};
-pub use exec::{Exec, ExecSettings};
+pub use embedded::{ActionFuture, EffectFunction, EmbeddedDriverSettings};
+pub use exec::{Exec, ExecSettings, NODE_LOCKS_FOLDER};
 pub use executor::Executor;
 pub use kind::DriverSettings;
 pub use located_containers::{ContainerSigns, LocatedContainers};

@@ -1,5 +1,6 @@
 //! A pool, as a program calls and watches it.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -19,7 +20,24 @@ use crate::start::Peer;
 /// Number of lists of nodes that a stream keeps for a slow reader.
 const LISTS_MAX: usize = 16;
 
-/// A pool whose nodes a program calls. Cheap to clone.
+/// A pool whose nodes a program calls. [`Peer::pool`] returns it. It is cheap to clone.
+///
+/// Use [`http`](Self::http) and [`grpc`](Self::grpc) for requests, and [`pick`](Self::pick) for other protocols.
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn example(peer: &evenkeel::Peer) -> Result<(), Box<dyn std::error::Error>> {
+/// use axum::body::Body;
+/// use http::Request;
+///
+/// let stock = peer.pool("stock");
+/// let request = Request::get("/items").body(Body::empty())?;
+/// let response = stock.http().send(request).await?;
+/// println!("{}", response.status());
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone)]
 pub struct Pool {
     target: CallTarget,
@@ -36,7 +54,7 @@ impl fmt::Debug for Pool {
     }
 }
 
-/// A node of a pool, as a peer sees it.
+/// A node of a pool, as a peer sees it. [`Pool::nodes`] lists the nodes, and has an example.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct PoolNode {
@@ -48,10 +66,14 @@ pub struct PoolNode {
     pub region: Option<RegionName>,
     /// True if the node passes its health checks, is ready, and is not drained.
     pub is_usable: bool,
+    /// Share of traffic relative to the other nodes, from the settings or the registration of the node.
+    pub weight: u32,
+    /// Labels from the settings or the registration of the node.
+    pub labels: BTreeMap<String, String>,
 }
 
 impl Peer {
-    /// Returns the pool with this name. It need not exist yet.
+    /// Returns the pool with this name. It need not exist yet. If the name is invalid, each call fails.
     pub fn pool(&self, name: &str) -> Pool {
         let pool = name.parse().map_err(|error: IdError| error.to_string());
         let target = CallTarget {
@@ -72,21 +94,71 @@ impl Pool {
     /// `queue_timeout` of the pool, by default 5 s. A node that has failed is picked only after a second without a
     /// better one, so a loop that tries again needs no pause. A node in a private region counts as none until this peer
     /// has a path to it.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`CallError::NoPool`], [`CallError::NoNode`] or [`CallError::Busy`] if the wait ends without a node,
+    /// [`CallError::Name`] if the name of the pool is invalid, and [`CallError::Stopped`] if the peer has stopped.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(peer: &evenkeel::Peer) -> Result<(), Box<dyn std::error::Error>> {
+    /// use tokio::io::AsyncWriteExt;
+    ///
+    /// let node = peer.pool("cache").pick().await?;
+    /// let mut stream = node.connect().await?;
+    /// match stream.write_all(b"PING\r\n").await {
+    ///     Ok(()) => node.succeeded(),
+    ///     Err(_) => node.failed(),
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
     pub async fn pick(&self) -> Result<Node, CallError> {
         self.target.pick().await
     }
 
     /// Returns a service that sends each HTTP request to a node, in the version of HTTP that the pool has.
+    ///
+    /// A failed request returns a [`CallError`]. [`Pool`] has an example.
     pub fn http(&self) -> PoolService {
         self.target.service(false)
     }
 
     /// Returns a service that sends each request over HTTP/2, for gRPC clients such as those of tonic.
+    ///
+    /// The service takes the place of tonic's `Channel`. It observes the deadline of a call, and reports a failure as a
+    /// `grpc-status`: 14 (`UNAVAILABLE`) if the pool is missing, or if no node can be reached.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(peer: &evenkeel::Peer) -> Result<(), Box<dyn std::error::Error>> {
+    /// use tonic_health::pb::HealthCheckRequest;
+    /// use tonic_health::pb::health_client::HealthClient;
+    ///
+    /// let mut client = HealthClient::new(peer.pool("stock").grpc());
+    /// let response = client.check(HealthCheckRequest::default()).await?;
+    /// println!("{:?}", response.get_ref().status());
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn grpc(&self) -> PoolService {
         self.target.service(true)
     }
 
     /// Returns the pool for one session: picks and requests with the same key go to the same node while it works.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(peer: &evenkeel::Peer) -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = peer.pool("carts").session("ada").pick().await?;
+    /// println!("Node {} has the cart of ada", node.id());
+    /// # Ok(())
+    /// # }
+    /// ```
     #[must_use]
     pub fn session(&self, key: impl AsRef<[u8]>) -> Self {
         let mut pool = self.clone();
@@ -95,6 +167,23 @@ impl Pool {
     }
 
     /// Returns a stream with all nodes of the pool, sorted by id: now, and after each change. It ends with the peer.
+    ///
+    /// A slow reader gets a [`SkippedError`], and then the newer lists.
+    ///
+    /// # Examples
+    ///
+    /// ```no_run
+    /// # async fn example(peer: &evenkeel::Peer) {
+    /// use tokio_stream::StreamExt;
+    ///
+    /// let mut lists = peer.pool("stock").nodes().filter_map(Result::ok);
+    /// while let Some(nodes) = lists.next().await {
+    ///     for node in nodes.iter().filter(|node| node.is_usable) {
+    ///         println!("{}: weight {}, version {:?}", node.id, node.weight, node.labels.get("version"));
+    ///     }
+    /// }
+    /// # }
+    /// ```
     pub fn nodes(&self) -> impl Stream<Item = Result<Vec<PoolNode>, SkippedError>> + Send + Unpin + use<> {
         let (lists, receiver) = broadcast::channel(LISTS_MAX);
         let view = self.view.clone();
@@ -137,10 +226,15 @@ fn list_nodes(view: &ViewCell, name: &PoolName) -> Vec<PoolNode> {
 }
 
 fn describe(node: &NodeView) -> PoolNode {
+    let labels = node.settings().labels.iter();
     PoolNode {
         id: node.settings().id.clone(),
         address: node.settings().address.clone(),
         region: node.settings().region.clone(),
         is_usable: node.is_usable(),
+        weight: node.settings().weight.get().into(),
+        labels: labels
+            .map(|(key, value)| (key.as_ref().to_owned(), value.as_ref().to_owned()))
+            .collect(),
     }
 }

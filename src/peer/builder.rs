@@ -45,6 +45,7 @@ use super::cluster::ClusterLink;
 use super::data_plane::DataPlane;
 use super::handles::ClusterHandles;
 use super::missing_pools::{missing_pools_child, missing_profiles_child};
+use super::rebuilt_cluster::follow_seeds_child;
 use super::resources::PeerResources;
 use super::rpc_server::peer_requests_child;
 use super::running_peer::PeerDns;
@@ -530,6 +531,11 @@ impl<'p> PartBuilder<'p> {
         };
         self.children
             .push(handles.addresses.child(self.context, Arc::new(traffic)));
+    }
+
+    /// Adds the task that moves a transient peer into a rebuilt cluster.
+    pub(super) fn seed_follower(&mut self, handles: &Handles) {
+        self.children.extend(follow_seeds_child(self.settings, handles));
     }
 }
 

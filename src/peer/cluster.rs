@@ -1,7 +1,7 @@
 //! Starts the link of a peer to the others of its cluster.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 
 use evenkeel_cluster::link::memory::SimulatedNetwork;
@@ -27,11 +27,12 @@ pub(super) struct ClusterLink {
 impl ClusterLink {
     /// Starts the link on the runtime of the cluster thread, and returns it with the inboxes for received messages.
     /// Without cluster settings, returns `None` and closed inboxes. `api` is the address of this peer's API, which
-    /// other peers display.
+    /// other peers display. Without a `socket`, the link binds the address in the settings.
     pub(super) async fn start(
         runtime: &runtime::Handle,
         settings: &PeerSettings,
         api: &str,
+        socket: Option<UdpSocket>,
     ) -> Result<(Option<Self>, Inboxes), PeerStartError> {
         let Some(cluster) = &settings.cluster else {
             return Ok((None, Inboxes::closed()));
@@ -79,7 +80,7 @@ impl ClusterLink {
                     timing,
                     protocols,
                 };
-                start_quic(runtime, link_settings).await?
+                start_quic(runtime, link_settings, socket).await?
             }
         };
 
@@ -112,8 +113,17 @@ struct Transport {
 }
 
 /// Starts a QUIC link whose tasks run on `runtime`.
-async fn start_quic(runtime: &runtime::Handle, settings: LinkSettings) -> Result<Transport, PeerStartError> {
-    let task = runtime.spawn(async move { QuicLink::start(&settings) });
+async fn start_quic(
+    runtime: &runtime::Handle,
+    settings: LinkSettings,
+    socket: Option<UdpSocket>,
+) -> Result<Transport, PeerStartError> {
+    let task = runtime.spawn(async move {
+        match socket {
+            Some(socket) => QuicLink::start_on(&settings, socket),
+            None => QuicLink::start(&settings),
+        }
+    });
     let started = task
         .await
         .map_err(|error| PeerStartError::Thread(io::Error::other(error)))?;

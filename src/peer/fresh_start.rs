@@ -148,8 +148,12 @@ fn is_unused(folder: &DataFolder) -> bool {
         CatalogBody::parse(&value.body).is_ok_and(|body| body.desired.is_empty() && body.history.len() <= 1)
     };
 
+    // A peer that was stopped before its first catalog would otherwise go on founding a cluster of its own.
+    let is_founding_alone = ballot.founding.as_ref().is_some_and(|electors| electors.len() == 1);
+    let has_own_cluster = is_founding_alone || catalog_versions().next().is_some();
+
     damage.is_empty()
-        && catalog_versions().next().is_some()
+        && has_own_cluster
         && catalog_versions().all(|version| version.electors.len() == 1 && is_untouched(version.hash))
         && load_entries(folder).is_empty()
         && !SavedClients::load(folder).has_bans()
@@ -165,5 +169,34 @@ fn remove(path: &Path) -> io::Result<()> {
     match removed {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
         result => result,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_cluster::election::Ballot;
+    use evenkeel_cluster::wire::BallotMemory;
+    use evenkeel_core::model::{Electors, MinElectionTimeout};
+
+    use super::*;
+
+    #[test]
+    fn a_peer_that_was_stopped_before_its_first_catalog_is_unused_until_it_has_had_a_link() {
+        let path = tempfile::tempdir().unwrap();
+        let folder = DataFolder::open_and_lock(path.path()).unwrap();
+        let store = ElectionStore::new(folder.create_subfolder(ELECTION_FOLDER));
+        store.mark_if_new();
+        assert!(!is_unused(&folder), "a new folder has no cluster to forget");
+
+        let ballot = Ballot {
+            memory: BallotMemory::Whole,
+            founding: Some(Electors::alone("ams".parse().unwrap())),
+            ..Ballot::lost(MinElectionTimeout::default())
+        };
+        store.write_ballot(&ballot).unwrap();
+        assert!(is_unused(&folder));
+
+        store.mark_as_linked().unwrap();
+        assert!(!is_unused(&folder));
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use std::{fmt, thread};
 
 use evenkeel_cluster::link::Link;
+use evenkeel_core::sys::simulation::is_simulated;
 use tokio::runtime::Handle;
 
 use super::running_peer::Peer;
@@ -24,7 +25,8 @@ impl Goodbye {
     /// Returns the guard for a peer; `None`: it has a data folder, or no cluster.
     pub(crate) fn for_peer(peer: &Peer) -> Option<Self> {
         let is_transient = peer.handles().data_folder.is_none();
-        if !is_transient {
+        // A simulation has one thread, which must not wait for itself.
+        if !is_transient || is_simulated() {
             return None;
         }
 

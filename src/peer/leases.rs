@@ -13,9 +13,31 @@ use tokio::time::{sleep, timeout};
 
 /// Interval at which a drain asks the peers for their active requests.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(50);
+/// Time for the peers to end their requests after a drain has timed out.
+const CUT_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// A registered service. It gets traffic until it is drained or dropped, or its peer ends.
-#[must_use = "the service is registered only until this is dropped"]
+///
+/// Dropping it does not wait for active requests. [`drain`](Self::drain) does, and so does stopping the peer.
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn example(peer: evenkeel::Peer, shutdown: impl Future<Output = ()>) -> Result<(), Box<dyn std::error::Error>> {
+/// let listener = tokio::net::TcpListener::bind("0.0.0.0:8000").await?;
+/// let app = axum::Router::new().fallback(async || "in stock");
+/// let server = tokio::spawn(async move { axum::serve(listener, app).await });
+/// let registration = peer.register("stock", 8000).await?;
+///
+/// shutdown.await;
+/// if !registration.drain().await {
+///     eprintln!("Some requests did not finish in time");
+/// }
+/// server.abort();
+/// # Ok(())
+/// # }
+/// ```
+#[must_use = "the service is registered only until this is dropped; keep it with `let _registration = ...`"]
 pub struct Registration(pub(crate) Arc<ServiceLease>);
 
 /// Leaves out the state of the peer, which is large and has secrets.
@@ -34,21 +56,32 @@ impl Registration {
     }
 
     /// Stops new requests, waits until no peer has one left at the service, and ends the registration. Returns false if
-    /// that takes longer than `peer.drain` of the settings, by default 30 s. Keep serving until it returns.
+    /// that takes longer than `peer.drain` of the settings. Keep serving until it returns.
+    ///
+    /// After that time, callers and listeners end the requests that are left, which takes up to two more seconds.
+    /// A picked [`Node`](crate::Node) counts as an active request until it and its streams are dropped, and stays open.
     pub async fn drain(self) -> bool {
         let lease = &self.0;
         let Some(discovery) = sys::lock(&lease.state).as_ref().map(|state| state.discovery.clone()) else {
             return true;
         };
 
-        let is_drained = async {
+        let wait_for_requests = || async {
             while lease.renew_with(|state| state.service.is_draining = true) == Ok(true)
                 && discovery.active_requests(&lease.id).await != Some(0)
             {
                 sleep(DRAIN_INTERVAL).await;
             }
         };
-        timeout(lease.drain_time, is_drained).await.is_ok()
+        if timeout(lease.drain_time, wait_for_requests()).await.is_ok() {
+            return true;
+        }
+
+        tracing::warn!(node = %lease.id, "The drain of a service has timed out. Peers end its remaining requests.");
+        // Peers learn of this only while the registration lasts.
+        let _ = lease.renew_with(|state| state.service.is_drain_over = true);
+        let _ = timeout(CUT_TIME_MAX, wait_for_requests()).await;
+        false
     }
 }
 

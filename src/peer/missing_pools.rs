@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use evenkeel_cluster::supervise::{ChildSpec, next_change};
 use evenkeel_core::model::{ListenerName, PoolName, TlsName};
+use evenkeel_core::sys;
 use evenkeel_core::tls::{NodeTls, NodeTlsCell};
 use evenkeel_core::view::{View, ViewCell};
 
@@ -115,7 +116,7 @@ pub(super) fn missing_profiles_child(tls: NodeTlsCell, view: ViewCell) -> ChildS
 
             tokio::select! {
                 () = next_change(&mut catalogs) => {}
-                () = tokio::time::sleep(LOOK_INTERVAL) => {}
+                () = sys::sleep_until_tick(LOOK_INTERVAL) => {}
             }
         }
     })

@@ -22,6 +22,7 @@ mod listener_list;
 mod missing_pools;
 mod opening;
 mod parts;
+mod rebuilt_cluster;
 #[cfg(test)]
 mod released;
 mod released_peer;

@@ -26,15 +26,16 @@ impl Peer {
     pub(crate) async fn start_on(
         settings: PeerSettings,
         api: String,
-        sockets: PeerSockets,
+        mut sockets: PeerSockets,
     ) -> Result<Self, PeerStartError> {
         let started = sys::now();
         let settings = Arc::new(settings);
         let board = ChildStatusBoard::default();
 
+        let cluster_socket = sockets.cluster.take();
         let (mut resources, view_queue) = PeerResources::open(&settings, sockets).await?;
         let (thread, supervisor) = ClusterThread::start(board.clone()).await?;
-        let (cluster, inboxes) = ClusterLink::start(&thread.runtime, &settings, &api).await?;
+        let (cluster, inboxes) = ClusterLink::start(&thread.runtime, &settings, &api, cluster_socket).await?;
         let trunks = TrunksGuard(cluster.as_ref().and_then(|cluster| cluster.handles.trunks.clone()));
         resources.context.link = cluster.as_ref().map(|cluster| Arc::clone(&cluster.handles.link));
         let dns_sockets = resources.dns.take();
@@ -97,17 +98,17 @@ impl Peer {
         };
         add.peer_requests(&handles, inboxes.query);
         add.floating_addresses(&handles, &data);
+        add.seed_follower(&handles);
 
         for child in add.into_children() {
             supervisor.add(child).await?;
         }
 
-        let history = resources.history;
         let control = ControlPlane {
             catalog,
             limits,
             shared_entries,
-            history,
+            history: resources.history,
             recorder,
             supervisor,
             cluster,

@@ -1,24 +1,27 @@
 //! Applies changed settings to a running peer.
 //!
-//! `process/file_watcher.rs` detects changed files. `process/reload.rs` reads them, and calls a function here for each
+//! `sys/file_watcher.rs` detects changed files. `process/reload.rs` reads them, and calls a function here for each
 //! changed section that needs no restart. It calls `Peer::bind` first: if a new listener cannot be bound, nothing is
 //! applied. `Peer::listen` then sends the whole list of listeners to the workers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use evenkeel_cluster::catalog::JsonObject;
 use evenkeel_cluster::guard::CarryPolicy;
-use evenkeel_cluster::link::TrustError;
+use evenkeel_cluster::link::{TrustError, TrustSource};
 use evenkeel_control::addresses::FloatingAddress;
 use evenkeel_control::alert::Receivers;
 use evenkeel_control::dns::DnsSettings;
 use evenkeel_control::speed_test::PeerSpeedSettings;
 use evenkeel_core::geo::GeoDatabase;
+use evenkeel_core::keys::KeyRing;
 use evenkeel_core::model::{Catalog, DriverName};
 use evenkeel_core::tls::{CertificateUse, TlsError, TlsProfile};
 use evenkeel_driver::DriverSettings;
-use evenkeel_proxy::{CookieKeys, ListenerSettings, Listeners, ListenersError};
+use evenkeel_proxy::{CookieKeys, CookieKeysCell, ListenerSettings, Listeners, ListenersError};
+use tokio::sync::watch;
 
 use super::builder::create_drivers;
 use super::handles::Handles;
@@ -31,20 +34,23 @@ impl Peer {
     /// affected. In a peer without a cluster, only the cookie keys change. If the peers share no cookie keys any more,
     /// this peer uses its own key, which it reads from the data folder.
     pub fn rekey(&self, settings: &ClusterSettings) -> Result<(), TrustError> {
-        if let Some(cluster) = &self.handles.cluster
-            && let Some(link) = &cluster.quic
-        {
-            link.set_trust(&settings.trust)?;
-        }
-        if let Some(trunks) = self.trunks.get() {
-            trunks.set_trust(settings.trust.clone());
-        }
+        self.key_setter()(settings)
+    }
 
-        let folder = &self.handles.data_folder;
-        if let Some(keys) = cookie_keys_after_reload(settings, &self.data.own_cookie_key, folder) {
-            self.data.cookie_keys.replace(CookieKeys::from_key_ring(&keys));
-        }
-        Ok(())
+    /// Returns [`Peer::rekey`] as a function that a task can own.
+    pub(crate) fn key_setter(&self) -> impl Fn(&ClusterSettings) -> Result<(), TrustError> + Clone + Send + use<> {
+        let handles = self.handles.clone();
+        let cookie_keys = self.data.cookie_keys.clone();
+        let own_cookie_key = self.data.own_cookie_key.clone();
+        move |settings: &ClusterSettings| set_keys(settings, &handles, &cookie_keys, &own_cookie_key)
+    }
+
+    /// Shortens the drain of the listeners so that it ends within `time` after the announcement has begun. Requests
+    /// keep at least `drain_min`.
+    pub(crate) fn limit_shutdown(&mut self, time: Duration, drain_min: Duration) {
+        let settings = Arc::make_mut(&mut self.data.settings);
+        let drain_max = time.saturating_sub(settings.announce).max(drain_min);
+        settings.drain = settings.drain.min(drain_max);
     }
 
     /// Binds those of `listeners` that are not bound yet, for [`Peer::listen`]. If one of them cannot be bound, nothing
@@ -159,5 +165,42 @@ impl Peer {
             .context()
             .state
             .update(|state| Arc::make_mut(&mut state.applied).catalog = catalog);
+    }
+}
+
+fn set_keys(
+    settings: &ClusterSettings,
+    handles: &Handles,
+    cookie_keys: &CookieKeysCell,
+    own_cookie_key: &watch::Sender<Option<KeyRing>>,
+) -> Result<(), TrustError> {
+    if let Some(cluster) = &handles.cluster {
+        if let Some(link) = &cluster.quic {
+            link.set_trust(&settings.trust)?;
+        }
+        if let Some(trunks) = &cluster.trunks {
+            trunks.set_trust(settings.trust.clone());
+        }
+    }
+
+    if let Some(keys) = cookie_keys_after_reload(settings, own_cookie_key, &handles.data_folder) {
+        cookie_keys.replace(CookieKeys::from_key_ring(&keys));
+    }
+    log_keys(&settings.trust);
+    Ok(())
+}
+
+/// Logs the fingerprints of the cluster keys in use, which are the same on every peer.
+fn log_keys(trust: &TrustSource) {
+    match trust {
+        TrustSource::Keys(ring) => {
+            let issuing = ring.issuing().fingerprint();
+            let trusted: Vec<String> = ring.trusted().map(|key| key.fingerprint().to_string()).collect();
+            let trusted = trusted.join(", ");
+            tracing::info!(%issuing, trusted, "Settings reloaded: cluster keys updated");
+        }
+        TrustSource::Authority(_) => {
+            tracing::info!("Settings reloaded: certificates of peers updated");
+        }
     }
 }

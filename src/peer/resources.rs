@@ -4,7 +4,7 @@
 //! error, and are passed on to the process that replaces this one.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;
 
 use evenkeel_cluster::catalog::AppliedCatalog;
@@ -56,6 +56,7 @@ impl PeerResources {
             listeners,
             dns,
             is_restart,
+            ..
         } = sockets;
         settings.apply_node_socket_rules();
 
@@ -120,6 +121,8 @@ pub(crate) struct PeerSockets {
     pub(super) listeners: Listeners,
     /// The sockets of the DNS server; `None`: the settings have none.
     pub(super) dns: Option<DnsSockets>,
+    /// The socket for other peers; `None`: the link binds its address itself.
+    pub(crate) cluster: Option<UdpSocket>,
     /// True if the peer takes the place of a running one.
     pub(super) is_restart: bool,
 }
@@ -138,6 +141,7 @@ impl PeerSockets {
         Ok(Self {
             listeners,
             dns,
+            cluster: None,
             is_restart: inherited.are_served(),
         })
     }

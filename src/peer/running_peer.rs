@@ -9,9 +9,10 @@ use std::time::Duration;
 use evenkeel_cluster::supervise::{AddChildError, ChildSpec};
 use evenkeel_control::dns::{DnsHandle, DnsSettings, DnsSockets};
 use evenkeel_control::speed_test::PeerSpeedSettings;
+use evenkeel_core::model::PoolName;
 use evenkeel_core::sys::{self, SharedSockets};
 use evenkeel_core::telemetry::events::EventLog;
-use evenkeel_proxy::call::ProgramCaller;
+use evenkeel_proxy::call::{ProgramCaller, UndeclaredPoolCheck, UnreachableServiceFinder};
 use tokio::runtime;
 use tokio::sync::watch;
 
@@ -94,6 +95,8 @@ impl Peer {
         struct EndGuard {
             caller: Arc<ProgramCaller>,
             events: EventLog,
+            _find_unreachable: Arc<UnreachableServiceFinder>,
+            _is_undeclared: Arc<UndeclaredPoolCheck>,
         }
 
         impl Drop for EndGuard {
@@ -103,18 +106,36 @@ impl Peer {
             }
         }
 
-        let caller = Arc::new(ProgramCaller::new(
+        let own = self.handles.context().own.id.clone();
+        let discovery = self.handles.discovery.clone();
+        let find_unreachable: Arc<UnreachableServiceFinder> = Arc::new(move |pool: &PoolName| {
+            let mut instances = discovery.instances().into_iter();
+            let found = instances
+                .find(|instance| instance.pool.as_ref() == Some(pool) && instance.is_local && instance.peer != own);
+            found.map(|instance| instance.peer)
+        });
+
+        let state = self.handles.context().state.clone();
+        let is_undeclared: Arc<UndeclaredPoolCheck> =
+            Arc::new(move |pool: &PoolName| state.load().is_made_by_programs(pool));
+
+        let caller = ProgramCaller::new(
             self.handles.view.clone(),
             self.handles.tls.clone(),
             self.data.suspects.clone(),
             self.handles.ip(),
             self.data.settings.idle,
-        ));
+            self.handles.context().failed_requests.clone(),
+            Arc::downgrade(&find_unreachable),
+        );
+        let caller = Arc::new(caller.with_undeclared_check(Arc::downgrade(&is_undeclared)));
 
         // The task owns the guard, and the runtime drops the task when the peer ends.
         let guard = Box::new(EndGuard {
             caller: Arc::clone(&caller),
             events: self.handles.context().events.clone(),
+            _find_unreachable: find_unreachable,
+            _is_undeclared: is_undeclared,
         });
         self.runtime()
             .spawn(async move { guard.caller.close_unusable_connections().await });

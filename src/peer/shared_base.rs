@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use evenkeel_core::model::SharedKind;
 use evenkeel_core::settings::{DocumentTable, DocumentValue, PermittedFolders};
+use evenkeel_core::sys::WatchedFile;
 use evenkeel_proxy::StaticFolder;
 
 /// The bounds that a machine sets for shared settings, and its own items with which they are merged.
@@ -19,6 +20,8 @@ pub struct SharedSettingsBase {
     pub(crate) own_items: DocumentTable,
     /// The folder of the settings file, for relative paths in `own_items`.
     pub(crate) settings_folder: Option<PathBuf>,
+    /// The files that the machine's `[cluster]` names. An embedded peer reads them again when they change.
+    pub(crate) key_files: Vec<WatchedFile>,
 }
 
 impl SharedSettingsBase {

@@ -51,31 +51,37 @@ impl Peer {
     ) -> Result<(Self, SimulatedParts), PeerStartError> {
         let listeners = evenkeel_proxy::bind_inherited(&settings.proxy.listeners, 0, &mut SharedSockets::default())?;
         let sockets = PeerSockets {
+            cluster: None,
             listeners,
             dns: None,
             is_restart: false,
         };
         let peer = Self::start_on(settings, String::new(), sockets).await?;
-        let handles = &peer.handles;
-        handles.failover.executor().set_drivers(drivers);
+        peer.handles.failover.executor().set_drivers(drivers);
         peer.open(ready(()));
 
-        let parts = SimulatedParts {
+        let parts = peer.simulated_parts();
+        Ok((peer, parts))
+    }
+
+    /// Returns the parts that a simulation uses or checks.
+    #[doc(hidden)]
+    pub fn simulated_parts(&self) -> SimulatedParts {
+        let handles = &self.handles;
+        SimulatedParts {
             context: handles.context().clone(),
-            gossip: peer
-                .handles
+            gossip: handles
                 .cluster
                 .as_ref()
                 .map(|cluster| Arc::clone(&cluster.gossip))
                 .unwrap_or_default(),
-            suspects: peer.data.suspects.clone(),
+            suspects: self.data.suspects.clone(),
             logins: Arc::clone(&handles.users.logins),
-            cookie_keys: peer.data.cookie_keys.clone(),
+            cookie_keys: self.data.cookie_keys.clone(),
             certificates: handles.certificates.clone(),
             discovery: handles.discovery.clone(),
             limits: handles.limits.clone(),
             folder: handles.data_folder.clone(),
-        };
-        Ok((peer, parts))
+        }
     }
 }

@@ -28,7 +28,7 @@ pub enum PeerStartError {
     Tls(#[from] TlsError),
     /// The operating system did not provide a thread or a runtime.
     #[error("cannot start a thread: {0}")]
-    Thread(io::Error),
+    Thread(#[source] io::Error),
     /// The link to other peers cannot be started.
     #[error(transparent)]
     Link(#[from] LinkStartError),

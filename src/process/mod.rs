@@ -1,12 +1,11 @@
 //! The process of `evenkeel run`: starts a peer, reloads its settings, and hands it over to a new process.
 //!
-//! `main_loop/` waits for signals and requests. `file_watcher.rs` and `reload/` apply changed files, except for the
+//! `main_loop/` waits for signals and requests. `reload/` applies changed files, except for the
 //! settings that `restart_settings.rs` lists. In a restart, `launcher.rs` starts the new process, and `handover.rs` has
 //! the messages between `predecessor.rs` and `successor.rs`. `shared_settings/` adds what the catalog has for all
 //! machines.
 
 pub(crate) mod earlier_peers;
-pub(crate) mod file_watcher;
 pub(crate) mod handover;
 pub(crate) mod launcher;
 pub(crate) mod main_loop;
@@ -24,11 +23,10 @@ use std::thread;
 use std::time::Duration;
 
 use evenkeel_control::history;
-use evenkeel_core::sys::{self, SharedSockets};
+use evenkeel_core::sys::{self, SharedSockets, file_stamp};
 use evenkeel_core::telemetry::log;
 use tokio::runtime;
 
-use self::file_watcher::file_stamp;
 use self::main_loop::PeerProcess;
 use self::predecessor::Predecessor;
 use self::reload::{SettingsReloader, load_settings};
@@ -50,6 +48,7 @@ pub(crate) fn run(sources: SettingsSources) -> Result<(), CliError> {
     // This comes first, because the process must not have other threads yet.
     let stored = supervisor::take_stored_sockets();
     history::allocate_database_statics();
+    sys::allow_raised_priority();
 
     // The peer has its own runtimes; this one waits for signals.
     let signal_runtime = runtime::Builder::new_current_thread()

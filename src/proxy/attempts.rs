@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_core::balance::RetryPermit;
-use evenkeel_core::model::{ListenerRole, NodeKey};
+use evenkeel_core::model::{ListenerRole, NodeKey, PoolName};
 use evenkeel_core::sys;
 use evenkeel_core::view::{AttemptedNodes, LocalStatus, NodeView, PickRequest, PickedNode, PoolView, View};
 use tokio::time::{sleep, timeout};
@@ -43,6 +43,10 @@ pub(crate) struct Attempts {
     permit: Option<RetryPermit>,
     /// The time of the first of several consecutive connection failures.
     unreachable_since: Option<Instant>,
+    /// The pool that takes over when no node of this pool is reached.
+    fallback: Option<PoolName>,
+    /// True if a node was tried again because its carrier got no connection to it.
+    has_changed_carrier: bool,
 }
 
 /// The decision whether a failed attempt at a node is followed by another one.
@@ -60,6 +64,11 @@ impl Attempts {
             nodes: AttemptedNodes::for_relay(),
             ..Self::default()
         }
+    }
+
+    /// Sets the pool that takes over when no node of this pool is reached.
+    pub(crate) fn with_fallback(self, fallback: Option<PoolName>) -> Self {
+        Self { fallback, ..self }
     }
 
     /// Returns the nodes at which the request or connection was tried.
@@ -251,7 +260,40 @@ impl Attempts {
         let mut attempted = self.nodes.clone();
         attempted.add(node);
         self.has_healthy_alternative(node, pick_request.role)
-            && pick_next_now(source, pick_request, &attempted).is_ok_and(|next| is_healthy(next.node()))
+            && pick_next_now(source, pick_request, &attempted).is_ok_and(|next| can_take_over(next.node()))
+    }
+
+    fn has_usable_fallback(&self, view: &View) -> bool {
+        let pool = self.fallback.as_ref().and_then(|name| view.pool(name));
+        pool.is_some_and(|pool| pool.instances.iter().any(|node| can_take_over(node)))
+    }
+
+    /// Returns true if another trunk, another node or a fallback pool can take over from a silent trunk to `node`.
+    pub(crate) fn has_other_way(
+        &self,
+        source: &impl PickSource,
+        node: &PickedNode,
+        pick_request: &PickRequest<'_>,
+    ) -> bool {
+        source.with_view(|view| self.has_usable_fallback(view))
+            || node.node().live.best_trunk().is_some()
+            || self.can_switch_node(source, node, pick_request)
+    }
+
+    /// Returns true, at most once, if a failed connection to `node` is tried again through another carrier. Other nodes
+    /// come first, because this one may be dead.
+    pub(crate) fn claim_other_carrier(
+        &mut self,
+        source: &impl PickSource,
+        node: &PickedNode,
+        pick_request: &PickRequest<'_>,
+    ) -> bool {
+        let is_granted = !self.has_changed_carrier
+            && node.node().live.trunks.has_spare_carrier()
+            && !source.with_view(|view| self.has_usable_fallback(view))
+            && !self.can_switch_node(source, node, pick_request);
+        self.has_changed_carrier |= is_granted;
+        is_granted
     }
 
     /// Returns the time limit of an attempt at `node`, if `remaining` is left for all attempts. As long as another
@@ -278,6 +320,11 @@ impl Attempts {
 /// Returns true if an instance is healthy as far as this peer can tell.
 pub(crate) fn is_healthy(node: &NodeView) -> bool {
     node.is_usable() && node.local() == LocalStatus::Admitted
+}
+
+fn can_take_over(node: &NodeView) -> bool {
+    // A node is marked only a moment after its trunks have become silent.
+    is_healthy(node) && !node.live.trunks.is_stalled()
 }
 
 /// Returns true if a node is gone or down, or has failed a connection or its latest health check.
@@ -615,5 +662,13 @@ mod tests {
             ]
         );
         assert_eq!((attempts.repeated_attempts(), attempts.retries), (4, 3));
+    }
+
+    #[test]
+    fn a_fallback_counts_only_with_a_healthy_node() {
+        for (pool, nodes, is_usable) in [("web", "DU", true), ("web", "DS", false), ("gone", "U", false)] {
+            let attempts = Attempts::default().with_fallback(Some(pool.parse().unwrap()));
+            assert_eq!(attempts.has_usable_fallback(&view(1, nodes)), is_usable, "{nodes}");
+        }
     }
 }

@@ -3,13 +3,13 @@
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_core::model::{CheckKind, Host, ListenerRole, Node, Pool, Transport};
-use evenkeel_core::peer_trunk::{Carrier, CarryError, TRUNK_SILENCE_MAX};
+use evenkeel_core::peer_trunk::{Carrier, CarryError};
 use evenkeel_core::probe::ProbeError;
 use evenkeel_core::sys;
 use evenkeel_core::tls::{ClientHandshakeError, InnerProtocol, NodeTlsError};
@@ -30,6 +30,7 @@ use super::listen::OpenListener;
 use super::listener_counters::increment;
 use super::stream::Stream;
 use super::tls_stream::{ScratchBuffer, TlsStream};
+use super::trunk_watch::{leave_stalled_node, run_opening_step, timeout_without_stalls, wait_for_trunk};
 use super::upstream_pool::{ConnectionSetup, NodeConnection};
 use super::worker::Worker;
 
@@ -259,8 +260,15 @@ async fn connect_for_request(
     let header = needs.proxy_header.as_deref();
     let connect_timeout = picked.pool().settings().connect_timeout;
     if needs.node_version.is_http2() {
-        let opening = open_http2_connection(worker, node, connect_timeout, tls, header, needs.may_share());
-        return timeout(opening_timeout(node, connect_timeout), opening)
+        let opening = pin!(open_http2_connection(
+            worker,
+            node,
+            connect_timeout,
+            tls,
+            header,
+            needs.may_share()
+        ));
+        return timeout_opening(node, connect_timeout, opening)
             .await
             .unwrap_or(Err(ConnectError::Timeout(connect_timeout)));
     }
@@ -270,7 +278,7 @@ async fn connect_for_request(
     if needs.may_go_ahead {
         Ok(connection)
     } else {
-        confirm(connection, connect_timeout).await
+        confirm(node, connection, connect_timeout).await
     }
 }
 
@@ -298,7 +306,10 @@ async fn open_http2_connection(
     increment(&node.live.counts.connections);
     let NodeConnection { stream, setup } =
         begin_connection(node, connect_timeout, tls, proxy_header, &worker.scratch).await?;
-    let handshake = SharedConnection::handshake(worker, stream).await;
+    let handshaking = pin!(SharedConnection::handshake(worker, stream));
+    let handshake = run_opening_step(&node.live, setup.carrier.as_deref(), handshaking)
+        .await
+        .map_err(ConnectError::Trunk)?;
     let multiplexed = handshake.map_err(|error| match setup.carry_error() {
         Some(carry_error) => ConnectError::from_carrier(carry_error, connect_timeout),
         None => ConnectError::Http2(error),
@@ -356,7 +367,38 @@ async fn wait_for_turn_to_open(worker: &Worker, node: &NodeView, tls: Option<&Up
 /// client connection, this fails before `connect_timeout`. Nothing was sent yet.
 ///
 /// A session stays at its node, unless its request is replayable.
+///
+/// It also fails if all trunks to the node are silent and there is another way.
 pub(crate) async fn connect_or_fail_early(
+    worker: &Worker,
+    picked: &PickedNode,
+    is_replayable: bool,
+    pick_request: &PickRequest<'_>,
+    attempts: &Attempts,
+    connecting: Pin<&mut impl Future<Output = Result<NodeConnection, ConnectError>>>,
+) -> Result<NodeConnection, ConnectError> {
+    let node = picked.node();
+    let connecting = pin!(leave_late_node(
+        worker,
+        picked,
+        is_replayable,
+        pick_request,
+        attempts,
+        connecting
+    ));
+    if !node.settings().is_carried {
+        return connecting.await;
+    }
+
+    let has_other_way = || attempts.has_other_way(worker, picked, pick_request);
+    // On the heap, so that direct connections do not need the memory.
+    Box::pin(leave_stalled_node(&node.live, has_other_way, connecting))
+        .await
+        .map_err(ConnectError::Trunk)?
+}
+
+/// Waits for a connection, and fails with [`ConnectError::Late`] if it takes long and another node can take over.
+async fn leave_late_node(
     worker: &Worker,
     picked: &PickedNode,
     is_replayable: bool,
@@ -367,14 +409,15 @@ pub(crate) async fn connect_or_fail_early(
     let node = picked.node();
     let pool = picked.pool().settings();
 
-    let patience = connect_patience(node);
+    let time_for_node = connect_patience(node);
+    let patience = time_for_node.saturating_add(node.live.trunks.detection_time());
     let may_switch_node = pool.avoid_silent_nodes && (is_replayable || !pick_request.ask.stays_at(node));
     if !may_switch_node || patience >= pool.connect_timeout {
         return connecting.await;
     }
 
     let began = sys::now();
-    if let Ok(connected) = timeout(patience, &mut connecting).await {
+    if let Some(connected) = timeout_opening(node, time_for_node, connecting.as_mut()).await {
         return connected;
     }
 
@@ -391,25 +434,32 @@ fn connect_patience(node: &NodeView) -> Duration {
     let slow_connect_time = node.connect_time().unwrap_or_default().saturating_mul(CONNECT_TIMES);
     let address_count = u32::try_from(node.addresses.len()).unwrap_or(u32::MAX);
     let patience_per_address = silence_timeout(node.live.response_time()).max(slow_connect_time);
-    opening_timeout(node, patience_per_address.saturating_mul(address_count))
+    patience_per_address.saturating_mul(address_count)
 }
 
-/// Returns the time after which a node is blamed for a connection that it has `limit` for. A trunk has failed by then.
-pub(crate) fn opening_timeout(node: &NodeView, limit: Duration) -> Duration {
+/// Waits for a connection for which a node has the time `limit`; `None`: the node has used it up.
+pub(crate) async fn timeout_opening<T>(
+    node: &NodeView,
+    limit: Duration,
+    opening: Pin<&mut impl Future<Output = T>>,
+) -> Option<T> {
     if node.settings().is_carried {
-        limit.saturating_add(TRUNK_SILENCE_MAX)
+        timeout_without_stalls(&node.live, limit, opening).await
     } else {
-        limit
+        timeout(limit, opening).await.ok()
     }
 }
 
 /// Waits until a connection from [`begin_connection`] has reached its node.
 pub(crate) async fn confirm(
+    node: &NodeView,
     mut connection: NodeConnection,
     connect_timeout: Duration,
 ) -> Result<NodeConnection, ConnectError> {
-    wait_connected(&mut connection.stream)
+    let carrier = connection.setup.carrier.as_deref();
+    run_opening_step(&node.live, carrier, pin!(wait_connected(&mut connection.stream)))
         .await
+        .map_err(ConnectError::Trunk)?
         .map_err(|error| ConnectError::from_carrier(error, connect_timeout))?;
     Ok(connection)
 }
@@ -440,7 +490,14 @@ pub(crate) async fn begin_connection(
     if node.settings().is_carried
         && let Some(&address) = node.addresses.first()
     {
-        let (stream, carrier) = connect_through_carrier(node, connect_timeout, tls, proxy_header, scratch).await?;
+        let (stream, carrier) = Box::pin(connect_through_carrier(
+            node,
+            connect_timeout,
+            tls,
+            proxy_header,
+            scratch,
+        ))
+        .await?;
         return Ok(new_connection(stream, address, Some(carrier)));
     }
 
@@ -477,10 +534,16 @@ async fn connect_through_carrier(
     scratch: &ScratchBuffer,
 ) -> Result<(Stream, Arc<Carrier>), ConnectError> {
     let convert = |error| ConnectError::from_carrier(error, connect_timeout);
-    let (carrier, stream) = Carrier::open(node.live.best_trunk(), node.key, connect_timeout).map_err(convert)?;
-    let greeting = Box::pin(greet_node(Stream::Carried(stream), tls, proxy_header, scratch));
-    let Ok(greeted) = timeout(opening_timeout(node, connect_timeout), greeting).await else {
-        return Err(ConnectError::Timeout(connect_timeout));
+    let trunk = wait_for_trunk(&node.live).await;
+    let (carrier, stream) = Carrier::open(trunk, node.key, connect_timeout).map_err(convert)?;
+
+    let greeted = {
+        let greeting = pin!(greet_node(Stream::Carried(stream), tls, proxy_header, scratch));
+        let step = pin!(run_opening_step(&node.live, Some(&*carrier), greeting));
+        let in_time = timeout_without_stalls(&node.live, connect_timeout, step).await;
+        in_time
+            .ok_or(ConnectError::Timeout(connect_timeout))?
+            .map_err(convert)?
     };
     // If the carrier has failed, its error is the cause of the failed greeting.
     let stream = greeted.map_err(|error| carrier.error().map_or(error, convert))?;
@@ -566,6 +629,9 @@ pub(crate) fn report_node_connect_failure(worker: &Worker, picked: &PickedNode, 
     }
 
     increment(&node.live.counts.connect_failures);
+    if matches!(error, ConnectError::Failed(_)) {
+        node.live.record_refusal();
+    }
     tracing::debug!(node = %node.settings().id, %error, "a connection to a node failed");
     match error {
         ConnectError::Late(waited) => {

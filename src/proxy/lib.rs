@@ -48,6 +48,7 @@ mod stream;
 mod tcp;
 mod tls_stream;
 pub mod traces;
+mod trunk_watch;
 mod upstream_pool;
 mod upstream_target;
 mod worker;

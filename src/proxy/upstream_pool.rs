@@ -57,7 +57,7 @@ impl ConnectionSetup {
 
 impl<S> NodeConnection<S> {
     /// Returns true if the connection, which got no request since this time, is neither idle for too long nor too old,
-    /// and is not on a trunk that ends.
+    /// and is not on a trunk that ends or is silent.
     fn is_in_time(&self, since: Instant, now: Instant, settings: &ConnectionPoolSettings) -> bool {
         now.saturating_duration_since(since) < settings.idle_timeout
             && now.saturating_duration_since(self.setup.opened) < settings.age_max
@@ -65,11 +65,16 @@ impl<S> NodeConnection<S> {
                 .setup
                 .carrier
                 .as_ref()
-                .is_none_or(|carrier| !carrier.trunk.is_retired())
+                .is_none_or(|carrier| carrier.trunk.takes_requests())
     }
 
-    /// Returns true if a new connection to the node could have the same address and TLS configuration.
+    /// Returns true if a new connection to the node could have the same carrier, address and TLS configuration.
     fn leads_to(&self, node: &NodeView, tls: Option<&Arc<ClientConfig>>) -> bool {
+        if let Some(carrier) = &self.setup.carrier
+            && node.live.trunks.has_better_than(carrier.trunk.peer())
+        {
+            return false;
+        }
         node.addresses.contains(&self.setup.address) && self.setup.tls.as_ref().map(Arc::as_ptr) == tls.map(Arc::as_ptr)
     }
 }

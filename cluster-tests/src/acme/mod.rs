@@ -2,6 +2,7 @@
 //! proxy that tests control, and peers on the ports 80, 443 and 53.
 
 mod authority;
+mod local;
 mod proxy;
 
 use std::fs;
@@ -13,6 +14,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 pub use authority::{AcmeServer, BINDING_KEY, ServerKind};
+pub use local::LocalAuthority;
 pub use proxy::{AuthorityProxy, Interference};
 
 use crate::certificates::Authority;
@@ -87,7 +89,7 @@ impl AcmeWorld {
         let network = Network::of(1);
         network.host(0).within(|| {
             let folder = tempfile::tempdir().expect("can create a temporary folder");
-            fs::write(folder.path().join("resolv.conf"), format!("nameserver {RESOLVER}\n")).expect("can write");
+            write_resolver_file(folder.path());
             let authority = Authority::new();
             let server = AcmeServer::start(
                 kind,
@@ -279,8 +281,13 @@ pub fn served_certificate(peer: usize, client: &TlsClient) -> Option<Vec<u8>> {
     Some(connection.tls()?.peer_certificates()?.first()?.to_vec())
 }
 
+/// Writes a `resolv.conf` that names the resolver of the namespace.
+pub(crate) fn write_resolver_file(folder: &Path) {
+    fs::write(folder.join("resolv.conf"), format!("nameserver {RESOLVER}\n")).expect("can write");
+}
+
 /// Prepares a process that has the `resolv.conf` in this folder.
-fn spawn_with_resolver(name: &str, program: &Path, folder: &Path) -> Spawn {
+pub(crate) fn spawn_with_resolver(name: &str, program: &Path, folder: &Path) -> Spawn {
     let script = "mount --bind \"$0\" /etc/resolv.conf && exec \"$@\"";
     let spawn = Spawn::new(name, Path::new("unshare"), Signal::KILL).args(["--mount", "sh", "-c", script]);
     spawn.arg(folder.join("resolv.conf")).arg(program)

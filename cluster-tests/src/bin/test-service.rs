@@ -1,17 +1,20 @@
 //! A service with an embedded peer: `test-service ID POOL ADDRESS SETTINGS`. It stops on SIGTERM.
 //!
 //! It responds with its id. For `/stock` it calls that pool with the same method and body, and responds with both ids.
+//! `/links` has the id, the sent bytes and the received bytes of each link, as JSON.
 
 #![expect(clippy::print_stdout, reason = "tests read its output")]
 
 use std::error::Error;
 use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
 
 use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{Method, Request, StatusCode};
 use axum::routing::any;
 use evenkeel::{Peer, PoolService};
+use evenkeel_cluster::link::Link;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -34,8 +37,16 @@ async fn main() -> Result<(), Box<dyn Error>> {
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{own}: {error}")),
     };
     let own = id.clone();
+    // A strong reference would keep the socket open after the stop.
+    let link = peer
+        .handles()
+        .cluster
+        .as_ref()
+        .map(|cluster| Arc::downgrade(&cluster.link));
+    let links = move || std::future::ready(describe_links(link.as_ref()));
     let app = Router::new()
         .route("/stock", any(call))
+        .route("/links", any(links))
         .fallback(async move |_: Bytes| format!("{own}\n"));
     tokio::spawn(axum::serve(listener, app).into_future());
     let _registration = peer.register(pool, address.port()).address(address.ip()).await?;
@@ -59,6 +70,17 @@ async fn call(stock: &PoolService, method: Method, body: Bytes) -> Result<String
     Ok(String::from_utf8(
         to_bytes(Body::new(response.into_body()), 1_024).await?.into(),
     )?)
+}
+
+fn describe_links(link: Option<&Weak<dyn Link>>) -> String {
+    let links = link
+        .and_then(Weak::upgrade)
+        .map(|link| link.known().peers)
+        .unwrap_or_default();
+    let rows = links
+        .iter()
+        .map(|link| serde_json::json!([link.id.as_str(), link.bytes_sent, link.bytes_received]));
+    rows.collect::<serde_json::Value>().to_string()
 }
 
 fn threads_and_files() -> std::io::Result<[usize; 2]> {

@@ -9,7 +9,9 @@
 //! | `faults.rs` | injects random faults |
 //! | `scenario.rs`, `invariants.rs`, `catalogs.rs` | scenarios and invariants for gossip and health checks |
 //! | `regions.rs` | the scenario for peers that are far from each other |
+//! | `quiet_peers.rs` | the scenario for peers without a vote in private regions |
 //! | `unused_peers.rs` | the scenario for peers that have run alone, and get a list of seeds |
+//! | `transient_peers/` | the scenario for programs that embed a peer, offer services and call each other |
 //! | `shared_state/` | clients and invariants for everything else that peers share |
 
 mod authority;
@@ -21,6 +23,7 @@ mod machine;
 mod nodes;
 mod peers;
 mod process;
+mod quiet_peers;
 mod regions;
 pub mod scenario;
 mod segment;
@@ -28,6 +31,7 @@ mod setup;
 mod shared_state;
 pub mod system;
 pub mod trace;
+mod transient_peers;
 mod unused_peers;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel::model::{AdminState, Catalog, NodeId, PeerState, TrafficFailure, Verdict};
-use evenkeel::sys::simulation::SimulatedMachine;
+use evenkeel::sys::simulation::{ClosedPorts, SimulatedMachine};
 use evenkeel::sys::{self, Rng};
 use evenkeel_cluster::link::memory::{NetworkPath, SimulatedNetwork};
 use evenkeel_driver::Driver;
@@ -252,6 +252,7 @@ impl Peers {
         let (machine, mut fakes) = (Arc::clone(&self.slots[peer].machine), Extensions::new());
         fakes.insert::<Arc<dyn SimulatedMachine>>(Arc::<Machine>::clone(&machine));
         fakes.insert(self.network.clone());
+        fakes.insert(ClosedPorts);
         fakes.insert(self.nodes.seen_by(peer));
         fakes.insert(self.segment.open(peer));
         fakes.insert(self.authority.seen_by(peer));
@@ -377,7 +378,12 @@ impl Peers {
 
     /// Advances the network and all peers by one step.
     pub(super) fn step(&mut self) {
-        self.elapsed += STEP;
+        self.step_by(STEP);
+    }
+
+    /// Advances the network and all peers by a step of this length. Longer steps cost less, and delay messages more.
+    pub(super) fn step_by(&mut self, step: Duration) {
+        self.elapsed += step;
         self.steps += 1;
         let (until, count) = (self.now(), self.count());
         run_until(&self.network_runtime, until);

@@ -21,15 +21,33 @@ use tokio::time::{advance, sleep_until};
 /// The status and the body of a response of the API. The channel closes if the peer is killed before it responds.
 pub(super) type PendingResponse = oneshot::Receiver<(u16, Value)>;
 
+/// The peer of a process.
+#[derive(Debug)]
+enum HostedPeer {
+    Ordinary(Box<Peer>),
+    /// A peer without a data folder, as a program embeds it.
+    Transient(Box<evenkeel::Peer>),
+}
+
+impl HostedPeer {
+    fn inner(&self) -> &Peer {
+        match self {
+            Self::Ordinary(peer) => peer,
+            Self::Transient(embedded) => embedded.peer(),
+        }
+    }
+}
+
 /// A process. Dropping it kills it, whatever it is doing.
 #[derive(Debug)]
 pub(super) struct Process {
     pub(super) parts: SimulatedParts,
     pub(super) handles: Handles,
     pub(super) is_starved: bool,
-    api: SimulatedApi,
+    /// `None`: the peer is transient.
+    api: Option<SimulatedApi>,
     /// The peer, until it begins to leave.
-    peer: Option<Peer>,
+    peer: Option<HostedPeer>,
     leaving: Option<JoinHandle<bool>>,
     fakes: Arc<Extensions>,
     // The last field, because the fields above must be dropped before the runtime.
@@ -47,14 +65,22 @@ impl Process {
         let (runtime, fakes) = (new_runtime(), Arc::new(fakes));
         let starting = async {
             advance(elapsed).await;
+            if settings.peer.is_transient() {
+                let peer = evenkeel::Peer::start_simulated(settings)
+                    .await
+                    .expect("the peer starts");
+                let parts = peer.peer().simulated_parts();
+                return (None, HostedPeer::Transient(Box::new(peer)), parts);
+            }
+
             let (peer, parts) = Peer::start_simulated(settings.peer, drivers)
                 .await
                 .expect("the peer starts");
             let api = SimulatedApi::start(&peer, settings.api).await;
-            (api, peer, parts)
+            (Some(api), HostedPeer::Ordinary(Box::new(peer)), parts)
         };
         let (api, peer, parts) = with_fakes(&fakes, || runtime.block_on(starting));
-        let handles = peer.handles().clone();
+        let handles = peer.inner().handles().clone();
         Self {
             parts,
             handles,
@@ -69,7 +95,15 @@ impl Process {
 
     /// Returns the peer; `None`: it is leaving.
     pub(super) fn peer(&self) -> Option<&Peer> {
-        self.peer.as_ref()
+        self.peer.as_ref().map(HostedPeer::inner)
+    }
+
+    /// Returns the peer as its program uses it; `None`: it is ordinary, or is leaving.
+    pub(super) fn embedded(&self) -> Option<&evenkeel::Peer> {
+        match self.peer.as_ref()? {
+            HostedPeer::Ordinary(_) => None,
+            HostedPeer::Transient(peer) => Some(peer),
+        }
     }
 
     /// Runs a function with the clocks of this process.
@@ -93,7 +127,8 @@ impl Process {
     pub(super) fn call(&self, method: &str, path: &str, body: &Value) -> PendingResponse {
         let (sender, response) = oneshot::channel();
         self.enter(|_| {
-            let responding = self.api.call(method, path, body);
+            let api = self.api.as_ref().expect("the peer is ordinary");
+            let responding = api.call(method, path, body);
             // The client may have stopped waiting.
             let mut call = Box::pin(async { _ = sender.send(responding.await) });
             if call.as_mut().poll(&mut Context::from_waker(Waker::noop())) == Poll::Pending {
@@ -112,9 +147,11 @@ impl Process {
 
     /// Begins a graceful shutdown.
     pub(super) fn leave(&mut self) {
-        if let Some(peer) = self.peer.take() {
-            self.leaving = Some(self.runtime.spawn(peer.stop()));
-        }
+        let Some(peer) = self.peer.take() else { return };
+        self.leaving = Some(match peer {
+            HostedPeer::Ordinary(peer) => self.runtime.spawn(peer.stop()),
+            HostedPeer::Transient(peer) => self.runtime.spawn(peer.stop()),
+        });
     }
 
     pub(super) fn has_left(&self) -> bool {

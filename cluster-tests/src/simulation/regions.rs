@@ -33,6 +33,7 @@ pub(super) fn simulate(seed: u64, trace: &mut Trace) -> Result<u64, Violation> {
     let setup = Setup {
         peers: PEER_REGIONS.len(),
         regions: PEER_REGIONS.to_vec(),
+        is_wan: true,
         ..Setup::default()
     };
     let mut run = Run {

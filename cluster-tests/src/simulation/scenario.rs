@@ -11,7 +11,7 @@ use super::peers::{Peers, STEP};
 use super::setup::Setup;
 use super::trace::Trace;
 use super::unused_peers;
-use super::{Violation, catalogs, random_time, regions, shared_state};
+use super::{Violation, catalogs, quiet_peers, random_time, regions, shared_state, transient_peers};
 
 /// Time limit after the last fault for all peers to agree on which peers are alive and on every node.
 const AGREED_WITHIN: Duration = Duration::from_secs(2);
@@ -51,6 +51,12 @@ pub enum Scenario {
     Regions,
     /// Three peers that have run alone get the same seeds, while they crash and one of them may get a catalog.
     UnusedPeers,
+    /// Up to four peers without a vote are behind NAT. Their regions become private and public, one of them becomes an
+    /// elector, and peers die. It has no nodes.
+    QuietPeers,
+    /// Three peers are ordinary. The others are in programs that offer services and call each other, while they stop,
+    /// crash, restart and are cut off. It needs at least 7 peers, and has nodes of its own.
+    TransientPeers,
 }
 
 /// The parameters of a simulation.
@@ -86,6 +92,8 @@ pub fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
         Scenario::SharedState => return shared_state::simulate(plan, trace),
         Scenario::Regions => return regions::simulate(plan.seed, trace),
         Scenario::UnusedPeers => return unused_peers::simulate(plan, trace),
+        Scenario::QuietPeers => return quiet_peers::simulate(plan, trace),
+        Scenario::TransientPeers => return transient_peers::simulate(plan, trace),
         _ => {}
     }
     let mut rng = Rng::from_seed(plan.seed);
@@ -105,13 +113,27 @@ pub fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation> {
         Scenario::Starved => run.starved(end)?,
         Scenario::Doubtful => run.doubtful(end)?,
         Scenario::Crowd => run.crowd(end)?,
-        Scenario::Catalogs | Scenario::SharedState | Scenario::Regions | Scenario::UnusedPeers => {}
+        Scenario::Catalogs
+        | Scenario::SharedState
+        | Scenario::Regions
+        | Scenario::UnusedPeers
+        | Scenario::QuietPeers
+        | Scenario::TransientPeers => {}
     }
     if let Some(restarted) = run.peers.restarted_part() {
         return Err(Violation(restarted));
     }
     let trace = run.peers.trace();
     Ok(run.trace.number(trace))
+}
+
+/// Returns the time limit to detect a dead peer in a cluster of this size, with the preset `lan`.
+pub(super) fn death_seen_within(peers: usize) -> Duration {
+    if peers <= 5 {
+        DEATH_SEEN_WITHIN.0
+    } else {
+        DEATH_SEEN_WITHIN.1
+    }
 }
 
 impl Run<'_> {
@@ -297,11 +319,7 @@ impl Run<'_> {
         self.trace
             .event(self.peers.elapsed(), &format_args!("-- p{dead:02} killed"));
         self.peers.kill(dead);
-        let within = if count <= 5 {
-            DEATH_SEEN_WITHIN.0
-        } else {
-            DEATH_SEEN_WITHIN.1
-        };
+        let within = death_seen_within(count);
         let seen = self.run_until_correct(within, "all to see the dead peer", |run| {
             run.invariants.disagree_on_peers(&run.peers)
         })?;

@@ -1,6 +1,8 @@
 //! The settings of simulated peers.
 
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
 
 use evenkeel::config::{self, Settings, SettingsSources};
 use evenkeel::model::PeerId;
@@ -24,10 +26,14 @@ pub(super) struct Setup {
     /// The sections that a witness lacks.
     pub(super) serving: String,
     pub(super) witness: Option<usize>,
-    /// The region of each peer. With regions, the peers have the preset `wan`.
+    /// The region of each peer.
     pub(super) regions: Vec<&'static str>,
+    /// True if the peers have the preset `wan`, and not `lan`.
+    pub(super) is_wan: bool,
     /// The peers whose settings have no `[cluster]` at their next start.
     pub(super) alone: Vec<usize>,
+    /// The peers that programs embed without a data folder, each with the id for its next start.
+    pub(super) transient: BTreeMap<usize, PeerId>,
 }
 
 impl Setup {
@@ -41,13 +47,12 @@ impl Setup {
     }
 
     pub(super) fn settings(&self, peer: usize, machine: &Machine) -> Settings {
-        let (id, folder) = (peer_id(peer), machine.data_folder());
+        let id = self.transient.get(&peer).cloned().unwrap_or_else(|| peer_id(peer));
+        let folder = machine.data_folder();
         let common = self.common.replace("LIST_FILE", &format!("{:?}", machine.list_file()));
         let serving = if self.witness == Some(peer) { "" } else { &self.serving };
-        let (region, preset) = self
-            .regions
-            .get(peer)
-            .map_or(("default", "lan"), |region| (region, "wan"));
+        let region = self.regions.get(peer).unwrap_or(&"default");
+        let preset = if self.is_wan { "wan" } else { "lan" };
         let text = format!(
             r#"
             [peer]
@@ -68,6 +73,9 @@ impl Setup {
         let loaded = config::load_text(&text, &SettingsSources::default());
         let mut settings = loaded.unwrap_or_else(|error| panic!("{error}")).settings;
         (settings.peer.history, settings.peer.drivers) = Default::default();
+        if self.transient.contains_key(&peer) {
+            settings.peer.data_dir = PathBuf::new();
+        }
         // Other addresses than loopback would need files with keys, which the simulated links do not use.
         let cluster = settings.peer.cluster.as_mut().expect("the settings have a cluster");
         (cluster.listen, cluster.advertise) = (peer_address(peer), None);

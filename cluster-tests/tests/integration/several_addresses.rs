@@ -60,6 +60,8 @@ impl Site {
         let pool = Pool::new("web")
             .checked_fast()
             .line("strategy = \"round_robin\"")
+            // The share of a new address would depend on the age of the others.
+            .line("slow_start = \"0s\"")
             .node(address, &[]);
         let peer = dns.start_peer_on(
             network.host(0),
@@ -165,7 +167,7 @@ fn each_address_gets_its_share_while_dns_changes_under_load() {
     site.await_servers(&[0, 3]);
     let later = next_shares(&load, 600);
     assert!(
-        later.len() == 2 && later.values().all(|count| *count >= 200),
+        later.len() == 2 && later.values().all(|count| count.abs_diff(300) <= 30),
         "{later:?}"
     );
     for request in slow {

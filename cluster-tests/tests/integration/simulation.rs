@@ -96,6 +96,18 @@ fn distant_regions_with_private_addresses_form_one_cluster() {
 }
 
 #[test]
+fn quiet_peers_cause_no_false_death_and_delay_no_detection_among_the_others() {
+    for (peers, fresh) in [(2, 100), (4, 100), (6, 100), (12, 30)] {
+        for seed in seeds(&[1], fresh) {
+            let minutes = minutes(0.2, 1.0);
+            assert_simulation(&format!(
+                "--seed {seed} --peers {peers} --minutes {minutes} --scenario quiet-peers"
+            ));
+        }
+    }
+}
+
+#[test]
 fn ten_percent_packet_loss_marks_no_peer_dead() {
     assert_simulation(&format!("--minutes {} --scenario loss", minutes(0.5, 30.0)));
 }
@@ -124,6 +136,26 @@ fn unused_peers_with_the_same_seeds_form_one_cluster_and_lose_no_catalog() {
         assert_simulation(&format!(
             "--seed {seed} --minutes {} --scenario unused-peers",
             minutes(1.5, 5.0)
+        ));
+    }
+}
+
+#[test]
+fn programs_call_no_service_that_has_ended_and_nothing_is_left_of_it() {
+    for seed in seeds(&[2], 100) {
+        let minutes = minutes(1.5, 5.0);
+        assert_simulation(&format!(
+            "--seed {seed} --peers 9 --minutes {minutes} --scenario transient-peers"
+        ));
+    }
+}
+
+#[test]
+#[ignore = "soak: simulates 100 peers for ten minutes"]
+fn soak_a_hundred_peers_drop_no_living_service_during_calls_and_restarts() {
+    for seed in seeds(&[2], 1) {
+        assert_simulation(&format!(
+            "--seed {seed} --peers 100 --minutes 10 --scenario transient-peers"
         ));
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! The front page of the crate and `examples/` describe the library. Their programs are recorded for each release;
 //! 712bda5 described `start` and `config::load` only, and the program in this file uses them by the names of that time.
+//! 873e26b1 has the same programs as 2723688d. Only e8904392 has code in its manual.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -63,6 +64,11 @@ mod mqtt_brokers_e8904392;
 #[rustfmt::skip]
 #[path = "e8904392/shop.rs"]
 mod shop_e8904392;
+
+#[allow(dead_code, reason = "the fragments only have to compile")]
+#[rustfmt::skip]
+#[path = "e8904392/manual.rs"]
+mod manual_e8904392;
 
 /// Returns the sources of the settings: a file, a variable, a flag, and a data folder.
 fn sources(folder: &Path, file: PathBuf) -> Sources {

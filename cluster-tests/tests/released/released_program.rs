@@ -9,7 +9,7 @@ use cluster_tests::report;
 /// Commits of the releases.
 const RELEASES: [&str; 4] = ["712bda5", "2723688d", "873e26b1", "e8904392"];
 /// Variable that names an existing program of a release.
-const BINARY: &str = "EVENKEEL_RELEASED_BINARY";
+pub(super) const BINARY: &str = "EVENKEEL_RELEASED_BINARY";
 
 /// Returns the program of each release with its commit: the one that the variable names, or those built from the
 /// history of this repository.

@@ -15,6 +15,7 @@ use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_until};
 use cluster_tests::{binary, procfs, report};
 use evenkeel::sys;
+use evenkeel_core::peer_trunk::TRUNK_WAIT_MAX;
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::task::JoinSet;
@@ -233,7 +234,8 @@ fn a_call_waits_for_a_path_as_long_as_for_a_node() {
         let mut nearby = shop.services.remove("us-2").unwrap();
         nearby.signal(Signal::TERM);
         assert!(nearby.wait(WAIT_TIMEOUT).success());
-        pause(Duration::from_secs(3));
+        // Before that, a call waits for the silent paths to return, and only for the rest of this time.
+        pause(TRUNK_WAIT_MAX + Duration::from_secs(2));
         let (_there, began) = (shop.regions.visit("us-1"), sys::now());
         let response = get_once(ORDERS, "/stock").unwrap();
         assert!(response.text().contains("there is no path"), "{}", response.text());

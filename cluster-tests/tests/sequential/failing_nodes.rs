@@ -17,6 +17,8 @@ const FAILING: &str = "/checkout";
 fn start_peer(nodes: &[TestNode]) -> Peer {
     let pool = Pool::new("web")
         .checked_fast()
+        // Otherwise the node that passes its first check earlier has a larger share for half a minute.
+        .line("slow_start = \"0s\"")
         .nodes(nodes.iter().map(TestNode::address));
     Peer::start(&Settings::default().serve("http", pool))
 }
@@ -71,9 +73,13 @@ fn a_node_that_fails_a_third_of_its_requests_gets_fewer_within_five_seconds() {
             let end = count() + seconds * 500;
             wait_until(&format!("{seconds} seconds of traffic"), || count() > end);
         };
-        wait_for_traffic(2);
-        let share = share_of_first_node(&nodes, &[0, 0]);
-        assert!((0.4..0.6).contains(&share), "the share was {share} before the failures");
+        // A first check that is late or slow lowers the share of its node for a while.
+        wait_until("both nodes get about half of the requests", || {
+            let before = request_counts(&nodes);
+            wait_for_traffic(2);
+            (0.4..0.6).contains(&share_of_first_node(&nodes, &before))
+        });
+
         nodes[0].set_behavior(FAILING, Behavior::status(500));
         wait_for_traffic(5);
         let before = request_counts(&nodes);

@@ -328,7 +328,10 @@ fn requests_survive_a_peer_in_between_that_is_frozen_cut_off_or_killed() {
             let _stop = StopOnDrop(&is_over);
             let post = |number| {
                 let request = format!("POST /ap/{number} HTTP/1.1\r\nHost: test\r\nContent-Length: 1\r\n\r\nx");
-                RawClient::connect(WEB).request(request).is_ok()
+                // It cannot be repeated, so it waits until its path has been silent for 10 s.
+                let mut client = RawClient::connect(WEB);
+                client.set_timeout(WAIT_TIMEOUT);
+                client.request(request).is_ok()
             };
             for first in 0..4 {
                 let numbers = (first..).step_by(4).take_while(|_| !is_over.load(Ordering::Relaxed));
@@ -346,11 +349,11 @@ fn requests_survive_a_peer_in_between_that_is_frozen_cut_off_or_killed() {
             regions.peer("ap-1").process().signal(Signal::STOP);
             wait_for_carriers(&regions, &["ap-2"]);
             regions.peer("ap-1").process().signal(Signal::CONT);
-            wait_until("a new path", || regions.paths("us-1").contains_key("ap-1"));
+            wait_until("the return of the path", || regions.paths("us-1").contains_key("ap-1"));
             regions.set_plugged("ap-2", false);
             wait_for_carriers(&regions, &["ap-1"]);
             regions.set_plugged("ap-2", true);
-            wait_until("a new path", || regions.paths("us-1").contains_key("ap-2"));
+            wait_until("the return of the path", || regions.paths("us-1").contains_key("ap-2"));
             regions.peer("ap-1").process().kill();
             wait_for_carriers(&regions, &["ap-2"]);
         });
@@ -430,7 +433,7 @@ fn slow_requests_blame_no_node_for_a_frozen_peer_in_between() {
                 .max_by_key(|(_, connections)| *connections)
                 .unwrap();
             regions.peer(&used).process().signal(Signal::STOP);
-            wait_until("the loss of the path", || {
+            wait_until("the silence of the path", || {
                 // A node that responds to nothing for 2.5 s is avoided during its checks, also without a frozen peer.
                 assert_zero_for_all_nodes(&regions, &FAILURES);
                 !regions.paths("us-1").contains_key(&used)
@@ -543,8 +546,12 @@ fn a_server_at_home_is_reached_despite_other_mistakes_until_the_port_is_blocked(
 
         regions.block_sent_traffic("us-1");
         let began = sys::now();
-        assert!(get_once(WEB, "/ap/data").unwrap().status >= 502);
-        assert_in_time!(began.elapsed() < WAIT_MAX, "{:?}", began.elapsed());
+        let mut client = RawClient::connect(WEB);
+        client.set_timeout(WAIT_TIMEOUT);
+        let response = client.request("GET /ap/data HTTP/1.1\r\nHost: test\r\n\r\n").unwrap();
+        assert_eq!(response.status, 503);
+        // There is no other way, so the request waits until the path has been silent for 10 s.
+        assert_in_time!((8..12).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
         let problems = || regions.json("us-1", "/api/v1/problems").to_string();
         wait_until("the problem", || problems().contains("Open UDP port 7941 at this peer"));
     });

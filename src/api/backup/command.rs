@@ -342,20 +342,27 @@ fn read_file(path: &Path) -> Result<Backup, CliError> {
     file::decode(&bytes).map_err(|error| refuse(&error, "Use another copy, or the version that has written it."))
 }
 
-/// Sends the secrets and bans of the plan to the cluster, in parts that each fit into one request.
-async fn write_entries(request: &RequestArgs, RestorePlan { secrets, bans, .. }: &RestorePlan) -> Result<(), CliError> {
-    let secret_parts = secrets.chunks(SECRETS_PER_REQUEST).map(|chunk| RestoreEntries {
+/// Sends the entries of the plan to the cluster, in parts that each fit into one request.
+async fn write_entries(request: &RequestArgs, plan: &RestorePlan) -> Result<(), CliError> {
+    let secret_parts = plan.secrets.chunks(SECRETS_PER_REQUEST).map(|chunk| RestoreEntries {
         secrets: chunk.to_vec(),
-        bans: Vec::new(),
+        ..RestoreEntries::default()
     });
-    let ban_parts = bans.chunks(BANS_PER_REQUEST).map(|chunk| RestoreEntries {
-        secrets: Vec::new(),
+    let ban_parts = plan.bans.chunks(BANS_PER_REQUEST).map(|chunk| RestoreEntries {
         bans: chunk.to_vec(),
+        ..RestoreEntries::default()
     });
-    let parts: Vec<RestoreEntries> = secret_parts.chain(ban_parts).collect();
+    let mut parts: Vec<RestoreEntries> = secret_parts.chain(ban_parts).collect();
 
     // A small restore has up to two parts: one with secrets and one with bans.
     let is_large_restore = parts.len() > 2;
+    if !plan.private_regions.is_empty() {
+        parts.push(RestoreEntries {
+            private_regions: plan.private_regions.clone(),
+            ..RestoreEntries::default()
+        });
+    }
+
     for (number, part) in (1..).zip(&parts) {
         if is_large_restore {
             report_progress(format_args!("Writing part {number} of {}", parts.len()));

@@ -12,15 +12,16 @@ mod plan;
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use evenkeel_cluster::catalog::JsonObject;
+use evenkeel_cluster::catalog::{Author, CatalogChange, CatalogWriteError, JsonObject};
 use evenkeel_cluster::shared_entries::{EntryChange, EntryScope, USER_PREFIX};
 use evenkeel_control::certificates::is_lasting_entry;
-use evenkeel_core::model::{Cidr, PeerId};
+use evenkeel_core::model::{Cidr, PeerId, RegionName};
 use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::access::RequiredAccess::CommandSocket;
+use super::operation::write::write_error;
 use super::operation::{Admin, ApiError, ApiRoute, Call, Endpoint, Operation, endpoints_of, join_values, now_rfc3339};
 use crate::peer::Handles;
 
@@ -36,6 +37,9 @@ struct Backup {
     /// The files that only the machine of this peer has. Their content is not in the backup.
     files: Vec<String>,
     catalog: JsonObject,
+    /// The regions that `evenkeel join` has made private.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    private_regions: Vec<RegionName>,
     /// Users, certificates and their accounts. A removed user has an empty value.
     secrets: Vec<BackupSecret>,
     bans: Vec<BackupBan>,
@@ -121,6 +125,7 @@ impl Operation for GetBackup {
             peer: handles.id.clone(),
             files: settings_file_paths(handles),
             catalog: JsonObject::clone(state.applied.desired()),
+            private_regions: state.applied.regions_made_private(),
             secrets: secrets.collect(),
             bans: bans.collect(),
         };
@@ -149,9 +154,12 @@ fn settings_file_paths(handles: &Handles) -> Vec<String> {
 }
 
 /// Some entries of a backup, which replace those of the cluster.
-#[derive(Deserialize, JsonSchema, Serialize)]
+#[derive(Default, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 struct RestoreEntries {
+    /// The regions that `evenkeel join` has made private.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    private_regions: Vec<RegionName>,
     secrets: Vec<BackupSecret>,
     bans: Vec<BackupBan>,
 }
@@ -172,11 +180,14 @@ impl Operation for RestoreEntries {
             ));
         }
 
+        let by = call.author()?;
+        let mut warnings = restore_private_regions(handles, self.private_regions, &by).await?;
+
         let secret_names: Vec<String> = self.secrets.iter().map(|secret| secret.name.clone()).collect();
         let changes = self.secrets.into_iter().map(to_entry_change);
         let mut delivery = handles.shared_entries.share(changes.collect()).await;
 
-        let warnings = restore_bans(handles, self.bans);
+        warnings.extend(restore_bans(handles, self.bans));
         if let Err(error) = handles.limits.save().await {
             delivery.unsaved.insert(handles.id.clone(), error);
         }
@@ -198,6 +209,28 @@ impl Operation for RestoreEntries {
         }
         Ok(warnings)
     }
+}
+
+/// Makes regions private again, even if their peers have joined already. Returns a warning for each that stays public.
+async fn restore_private_regions(
+    handles: &Handles,
+    regions: Vec<RegionName>,
+    by: &Author,
+) -> Result<Vec<String>, ApiError> {
+    let mut warnings = Vec::new();
+    for region in regions {
+        let write = handles
+            .catalog
+            .new_write(CatalogChange::PrivateRegion(region.clone()), by.clone());
+        match handles.catalog.write(write).await {
+            Ok(_) => {}
+            Err(CatalogWriteError::Conflict { .. }) => warnings.push(format!(
+                "Region {region} is private in the backup, but stays public. Write private = true in its [[region]]."
+            )),
+            Err(error) => return Err(write_error(error)),
+        }
+    }
+    Ok(warnings)
 }
 
 /// Bans each client for the remaining time of its ban. Returns a warning for each ban that fails.

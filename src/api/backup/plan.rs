@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet};
 
 use evenkeel_cluster::shared_entries::USER_PREFIX;
 use evenkeel_control::certificates::CERTIFICATE_PREFIX;
-use evenkeel_core::model::sanitize_line;
+use evenkeel_core::model::{RegionName, sanitize_line};
 use serde::Serialize;
 
 use super::{Backup, BackupBan, BackupSecret};
@@ -17,6 +17,8 @@ pub(super) struct RestorePlan {
     pub(super) secrets: Vec<BackupSecret>,
     #[serde(skip)]
     pub(super) bans: Vec<BackupBan>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) private_regions: Vec<RegionName>,
     added_users: Vec<String>,
     /// Users who were removed after the backup, and come back.
     removed_users: Vec<String>,
@@ -61,6 +63,10 @@ impl RestorePlan {
             .cloned()
             .collect();
         plan.ban_count = plan.bans.len();
+
+        plan.private_regions.clone_from(&backup.private_regions);
+        plan.private_regions
+            .retain(|region| !current.private_regions.contains(region));
         plan
     }
 
@@ -89,7 +95,7 @@ impl RestorePlan {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.secrets.is_empty() && self.bans.is_empty()
+        self.secrets.is_empty() && self.bans.is_empty() && self.private_regions.is_empty()
     }
 
     /// Returns true if the plan undoes no change of a user.
@@ -118,6 +124,9 @@ impl RestorePlan {
             if count > 0 {
                 text += &format!("+ {kind}: {count}\n");
             }
+        }
+        for region in &self.private_regions {
+            text += &format!("+ private region {region}\n");
         }
         text
     }
@@ -149,6 +158,17 @@ mod tests {
         let (secrets, bans): (Value, Value) = (secrets.iter().map(secret).collect(), bans.iter().map(ban).collect());
         let fields = json!({ "at": "", "peer": "a", "files": [], "catalog": {}, "secrets": secrets, "bans": bans });
         serde_json::from_value(fields).unwrap()
+    }
+
+    #[test]
+    fn a_restore_makes_the_regions_of_joined_machines_private_again() {
+        let mut saved = backup(&[], &[]);
+        saved.private_regions.push("home".parse().unwrap());
+
+        let plan = RestorePlan::new(&saved, &backup(&[], &[]), NOW_MS);
+        assert_eq!(plan.describe(), "+ private region home\n");
+        assert!(!plan.is_empty());
+        assert!(RestorePlan::new(&saved, &saved, NOW_MS).is_empty());
     }
 
     #[test]

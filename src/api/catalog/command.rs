@@ -100,10 +100,15 @@ pub(crate) async fn catalog(command: &CatalogCommand, color: bool) -> Result<(),
 
 /// Prints the desired state of the catalog as TOML.
 async fn show_as_toml(request: &RequestArgs) -> Result<(), CliError> {
-    let desired = request.api.call(&GetCatalog {}).await?.read_verbatim()?.desired;
+    let catalog = request.api.call(&GetCatalog {}).await?.read_verbatim()?;
     let hint = "`evenkeel catalog show` prints it as JSON.";
-    let text = toml::to_string(&desired)
+    let mut text = toml::to_string(&catalog.desired)
         .map_err(|error| CliError::new(format_args!("The catalog has no form in TOML: {error}"), hint))?;
+
+    // The file may be meant for another cluster, in which these regions would be public.
+    if let Some(regions) = catalog.managed.get("private_regions") {
+        text += &format!("\n# Private by `evenkeel join`, in this cluster and unless `private = false`: {regions}\n");
+    }
     request.print(&Value::Null, &text)
 }
 

@@ -221,15 +221,15 @@ pub(crate) async fn show_run(page: PageContext, Path(id): Path<String>) -> Resul
         p.quiet { "Started by " (run.by) " at " (time_element(run.at_ms, TimeStyle::Full)) }
         p { a.button href=(run.page) { "Continue" } " " a href="/ui/changes" { "Who did what" } }
     };
-    let response = page.respond_with_live_page(&run.title, &content);
-    Ok(if run.outcome.is_none() {
-        with_refresh(response)
-    } else {
-        response
-    })
+    if run.outcome.is_some() {
+        return Ok(page.respond_with_live_page(&run.title, &content));
+    }
+
+    // A live page would show the result just before it is loaded again, and lose the reader's next click.
+    Ok(with_refresh(page.respond_with_static_page(&run.title, &content)))
 }
 
-/// Lets browsers without JavaScript load the page again after two seconds.
+/// Lets browsers load the page again after two seconds, also without JavaScript.
 fn with_refresh(mut response: Response) -> Response {
     response
         .headers_mut()

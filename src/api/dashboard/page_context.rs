@@ -66,7 +66,7 @@ impl PageContext {
         html_response(StatusCode::OK, wrap_in_frame(&self.frame(true), title, content))
     }
 
-    /// Returns a page that stays as it is, because the reader fills in a form.
+    /// Returns a page that the script does not update, such as a form that the reader fills in.
     pub(crate) fn respond_with_static_page(&self, title: &str, content: &Markup) -> Response {
         html_response(StatusCode::OK, wrap_in_frame(&self.frame(false), title, content))
     }

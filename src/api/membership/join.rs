@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use evenkeel_cluster::guard::CarryRule;
 use evenkeel_cluster::link::{Invitation, InvitationError, TrustSource};
 use evenkeel_control::problems::LAN_ROUND_TRIP_MAX;
 use evenkeel_core::keys::KeyRing;
@@ -20,10 +21,13 @@ use tokio::time::sleep;
 use toml_edit::Array;
 use zeroize::Zeroizing;
 
+use super::carrier::{self, Inviter};
 use super::gaps::MachineGaps;
-use super::machine::{AddressArgs, MachineArgs};
+use super::leave::has_other_running_server;
+use super::machine::{AddressArgs, MachineArgs, written_listen};
+use super::own_address::NetworkPosition;
 use super::settings_file::{SettingsFile, file_error};
-use super::{ClusterDetails, MachineResponse, witness};
+use super::{ClusterDetails, MachineResponse, carrier_settings, witness};
 use crate::api::addresses::allow::{GRANT_EFFECT, check_service, grant_capabilities};
 use crate::api::client::{CliError, confirm, format_warnings};
 use crate::api::operation::join_values;
@@ -31,8 +35,12 @@ use crate::peer::NextStart;
 
 /// Maximum size of the text that contains the invitation.
 const INPUT_BYTES_MAX: u64 = 16 * 1024;
-/// Time for the restarted peer to meet its cluster, and for the leader to add electors.
+/// Time for the restarted peer to meet its cluster, and for the leader to add electors, in a local network.
 const JOINED_WITHIN: Duration = Duration::from_secs(30);
+/// Number of round trips that a slow line adds to that time.
+const JOINING_ROUND_TRIPS: u32 = 15;
+/// The leader gets one of this many parts of that time to choose electors. Only it knows which peers it can dial.
+const CHOOSING_TIME_DIVISOR: u32 = 3;
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The keys of `[cluster]` that belong to a previous cluster of the machine.
 const REPLACED_KEYS: [&str; 7] = [
@@ -49,7 +57,9 @@ const REPLACED_KEYS: [&str; 7] = [
 #[command(after_help = "\
 Get the invitation with `evenkeel invite` on a machine of the cluster. This command writes the key file and [cluster] \
 in the settings, and restarts the peer without downtime. If it is interrupted, run it again.
-The machine gets the catalog with its shared settings. The command names what the machine still lacks.")]
+The machine gets the catalog with its shared settings. The command names what the machine still lacks.
+With --carry-to, it tests both UDP ports, makes a new region private, and removes the listeners of the package. The \
+machine gets the cluster key, but no vote, no shared settings and no private keys of sites.")]
 pub(crate) struct JoinArgs {
     /// File with the invitation; default: a prompt, or standard input
     #[arg(value_name = "FILE")]
@@ -57,6 +67,10 @@ pub(crate) struct JoinArgs {
     /// Region of this peer; sets peer.region
     #[arg(long)]
     region: Option<RegionName>,
+    /// Only carry traffic to these addresses, such as a server at home: 192.168.1.20:8000; adds to peer.carry_to
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',', value_parser = carrier::parse_rule)]
+    #[arg(requires = "region", conflicts_with_all = ["witness", "allow_addresses"])]
+    carry_to: Vec<CarryRule>,
     /// Join although this machine has a catalog, users or certificates; a copy stays in its data folder
     #[arg(long)]
     discard: bool,
@@ -72,6 +86,17 @@ pub(crate) struct JoinArgs {
     machine: MachineArgs,
 }
 
+impl JoinArgs {
+    /// Returns the region of a peer that joins with `--carry-to`.
+    fn carrier_region(&self) -> Option<&RegionName> {
+        if self.carry_to.is_empty() {
+            None
+        } else {
+            self.region.as_ref()
+        }
+    }
+}
+
 /// Runs `evenkeel join`: exchanges an invitation for the cluster's keys, restarts the peer with new settings if
 /// necessary, and waits until the peer has joined.
 pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
@@ -85,18 +110,33 @@ pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
     if args.witness {
         witness::remove_serving_sections(&mut file, &machine)?;
     }
+    if let Some(region) = args.carrier_region() {
+        carrier::check_machine(&file, &machine)?;
+        carrier_settings::write(&mut file, region, &args.carry_to)?;
+    }
     if args.allow_addresses {
         check_service(machine.setup.process).await?;
     }
 
     let invitation = read_invitation(args.file.as_deref())?;
-    let (admission, round_trip) = invitation
+    let (admission, address, round_trip) = invitation
         .present(&machine.id)
         .await
         .map_err(|error| invitation_error(&error))?;
+    let inviter = Inviter {
+        invitation: &invitation,
+        address,
+        round_trip,
+    };
     let keys = Zeroizing::new(admission.keys);
     let mut details = serde_json::from_value::<ClusterDetails>(admission.details).map_err(unusable_cluster)?;
+    let is_carrier = joins_as_carrier(args, &file, &details);
     let mut warnings = Vec::new();
+    if is_carrier {
+        warnings.extend(upgrade_warning(&details));
+    } else if !args.witness {
+        warnings.extend(ordinary_peer_warning(args.region.as_ref(), &details));
+    }
 
     let is_new_member = !is_member(&machine, &details);
     if is_new_member {
@@ -107,12 +147,18 @@ pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
         check_that_id_is_free(&machine, &details)?;
         check_keys(&keys, &machine, &details)?;
 
-        if details.preset != Preset::Wan && round_trip > LAN_ROUND_TRIP_MAX {
+        // With `lan`, a carrier and its partners use the timers of `wan` by themselves, once all are upgraded.
+        let suits_distance = details.preset == Preset::Wan || (is_carrier && details.preset == Preset::Lan);
+        if !suits_distance && round_trip > LAN_ROUND_TRIP_MAX {
             details.preset = Preset::Wan;
             warnings.push(wan_preset_warning(&details, round_trip));
         }
 
-        write_settings(args, &mut file, &machine, &details)?;
+        write_settings(args, &mut file, &machine, &details, &inviter)?;
+        if let Some(region) = args.carrier_region() {
+            inviter.prepare_for_carrier(&machine.id, region, &details).await?;
+        }
+
         file.write_keys(&keys, args.machine.service_account(&machine)?)?;
         file.save()?;
 
@@ -125,12 +171,36 @@ pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
         args.machine.restart(&machine).await?;
     }
 
-    finish(args, &details, warnings).await
+    let limit = JOINED_WITHIN + JOINING_ROUND_TRIPS * round_trip;
+    let joined = wait_until_joined(&args.machine, &details, limit).await?;
+    if let Some(region) = args.carrier_region() {
+        return print_result(args, &joined, &carrier_text(&file, &joined, region), &warnings);
+    }
+    finish(args, &details, joined, warnings).await
 }
 
-/// Waits until the peer has joined, allows floating addresses if the user wants that, and prints the result.
-async fn finish(args: &JoinArgs, details: &ClusterDetails, mut warnings: Vec<String>) -> Result<(), CliError> {
-    let mut joined = wait_until_joined(&args.machine, details).await?;
+/// Returns true if the peer will only carry traffic into a private region, by `--carry-to` or by its settings.
+fn joins_as_carrier(args: &JoinArgs, file: &SettingsFile, details: &ClusterDetails) -> bool {
+    if args.carrier_region().is_some() {
+        return true;
+    }
+
+    let region = args
+        .region
+        .as_ref()
+        .map(RegionName::as_str)
+        .or(file.text("peer", "region"));
+    let is_private = details.private_regions.iter().any(|name| Some(name.as_str()) == region);
+    is_private && !args.witness && file.value("peer", "carry_to").is_some() && !file.has_section("listener")
+}
+
+/// Allows floating addresses if the user wants that, and prints the result.
+async fn finish(
+    args: &JoinArgs,
+    details: &ClusterDetails,
+    mut joined: MachineResponse,
+    mut warnings: Vec<String>,
+) -> Result<(), CliError> {
     let mut gaps = MachineGaps::find(&args.machine, details).await;
 
     let allows_addresses = args.allow_addresses || offer_addresses(args, &joined, &gaps).await;
@@ -142,7 +212,7 @@ async fn finish(args: &JoinArgs, details: &ClusterDetails, mut warnings: Vec<Str
             )
         })?;
         if has_restarted {
-            joined = wait_until_joined(&args.machine, details).await?;
+            joined = wait_until_joined(&args.machine, details, JOINED_WITHIN).await?;
             gaps = MachineGaps::find(&args.machine, details).await;
         }
     }
@@ -155,8 +225,11 @@ async fn finish(args: &JoinArgs, details: &ClusterDetails, mut warnings: Vec<Str
     if allows_addresses {
         text += &format!("This machine can hold floating addresses. {GRANT_EFFECT}\n");
     }
-    text += &format_warnings(&warnings);
+    print_result(args, &joined, &text, &warnings)
+}
 
+fn print_result(args: &JoinArgs, joined: &MachineResponse, text: &str, warnings: &[String]) -> Result<(), CliError> {
+    let text = format!("{text}{}", format_warnings(warnings));
     let json = json!({ "id": joined.id, "others": joined.others, "election": joined.election, "warnings": warnings });
     args.machine.request.print(&json, &text)
 }
@@ -191,6 +264,38 @@ fn wan_preset_warning(details: &ClusterDetails, round_trip: Duration) -> String 
     )
 }
 
+/// Returns a warning for a carrier that cannot become quiet, because the cluster has peers of an earlier release.
+fn upgrade_warning(details: &ClusterDetails) -> Option<String> {
+    let is_inviter_outdated = details.traffic_port.is_none();
+    if details.preset != Preset::Lan || (!is_inviter_outdated && details.outdated_peers.is_empty()) {
+        return None;
+    }
+
+    let outdated = if is_inviter_outdated {
+        details.inviter.to_string()
+    } else {
+        join_values(details.outdated_peers.iter())
+    };
+    Some(format!(
+        "an earlier release runs on {outdated}. Upgrade all peers of the cluster. Until then, this peer uses the \
+         timers of \"lan\": it causes more traffic, and may be taken for dead on a slow line."
+    ))
+}
+
+/// Returns a warning for a peer that is no carrier, if `region` is private.
+fn ordinary_peer_warning(region: Option<&RegionName>, details: &ClusterDetails) -> Option<String> {
+    let region = region?;
+    if !details.private_regions.contains(region) {
+        return None;
+    }
+
+    Some(format!(
+        "region {region} is private, but without --carry-to this is an ordinary peer: with a listener, it gets the \
+         private keys of all sites, and may get a vote. For a machine at home, run `sudo evenkeel leave`, and join \
+         again with --carry-to."
+    ))
+}
+
 fn check_keys(keys: &str, machine: &MachineResponse, details: &ClusterDetails) -> Result<(), CliError> {
     let ring = KeyRing::parse(keys).map_err(unusable_cluster)?;
     TrustSource::Keys(ring)
@@ -211,20 +316,37 @@ fn check_that_nothing_is_lost(args: &JoinArgs, machine: &MachineResponse) -> Res
     let has_other_electors = machine.election.electors.iter().any(|elector| elector.id != machine.id);
     let is_alone = !has_other_electors && machine.others.is_empty();
     if machine.has_cluster && machine.election.cluster_id.is_some() && !is_alone {
-        return Err(CliError::new(
-            "This peer is in another cluster",
-            "Run `sudo evenkeel leave` first.",
-        ));
+        return Err(CliError::new("This peer is in another cluster", leave_hint(machine)));
     }
 
     if machine.has_data && !args.discard {
+        let hint = if args.carry_to.is_empty() {
+            "To keep them, run `evenkeel invite` here, and `evenkeel join` on the others. To give them up, add \
+             --discard; a copy stays in the data folder."
+        } else {
+            "Run this command again with --discard; a copy stays in the data folder."
+        };
         return Err(CliError::new(
             "This machine has a catalog, users, certificates or bans of its own, and the cluster would replace them",
-            "To keep them, run `evenkeel invite` here, and `evenkeel join` on the others. To give them up, add \
-             --discard; a copy stays in the data folder.",
+            hint,
         ));
     }
     Ok(())
+}
+
+/// Returns the steps that lead from the present cluster of the machine into another one.
+fn leave_hint(machine: &MachineResponse) -> String {
+    let steps = if has_other_running_server(machine) {
+        "Run `sudo evenkeel leave` first."
+    } else {
+        "No other server of that cluster responds. If it is gone for good, run `sudo evenkeel leave --force`, and \
+         then this command with --discard."
+    };
+
+    if machine.setup.carriers.contains(&machine.id) {
+        return format!("{steps} Name all addresses in --carry-to again.");
+    }
+    steps.to_owned()
 }
 
 fn check_that_id_is_free(machine: &MachineResponse, details: &ClusterDetails) -> Result<(), CliError> {
@@ -294,6 +416,7 @@ fn prompt_for_invitation(input: &mut impl BufRead, bytes: &mut Vec<u8>) -> io::R
 fn invitation_error(error: &InvitationError) -> CliError {
     let hint = match error {
         InvitationError::Malformed => "Copy the whole line that `evenkeel invite` has printed.".to_owned(),
+        InvitationError::Name(_) => "Check the DNS record, or run `evenkeel invite --advertise IP` there.".to_owned(),
         InvitationError::Silent(address) => format!(
             "Check that the inviting peer runs, and open UDP port {} between the machines, also in the firewall of \
              your cloud. If its address is another one, run `evenkeel invite --advertise IP` there.",
@@ -310,6 +433,7 @@ fn write_settings(
     file: &mut SettingsFile,
     machine: &MachineResponse,
     details: &ClusterDetails,
+    inviter: &Inviter<'_>,
 ) -> Result<(), CliError> {
     // A peer that follows its settings file would overwrite the cluster's catalog with the catalog in that file.
     file.set("catalog", "follow_file", false);
@@ -317,20 +441,33 @@ fn write_settings(
         file.set("peer", "region", region.as_str());
     }
 
-    // A peer that would not find its address by itself advertises the one at which the inviter saw it.
-    let knows_own_address = args.address.listen.is_some_and(|listen| !listen.ip().is_unspecified())
-        || file.text("cluster", "advertise").is_some()
-        || sys::outgoing_address(details.seen_at) == Some(details.seen_at);
     let mut address = args.address.clone();
-    if address.advertise.is_none() && !knows_own_address {
-        address.advertise = Some(details.seen_at);
+    if address.advertise.is_none() && file.text("cluster", "advertise").is_none() {
+        let others = details.peers.iter().filter(|(id, _)| **id != machine.id);
+        let position = NetworkPosition {
+            seen_at: details.seen_at,
+            source: sys::source_address(inviter.address.ip()),
+            outgoing: sys::outgoing_address(details.seen_at),
+            listen: address.listen.or(written_listen(file)),
+            is_carrier: joins_as_carrier(args, file, details),
+            taken: others.map(|(_, other)| other).chain(&details.seeds).copied().collect(),
+        };
+        let chosen = position.choose_addresses(&machine.id)?;
+        address.advertise = chosen.advertise;
+        if position.listen.is_none() {
+            address.listen = chosen.listen;
+        }
     }
     address.write(file, machine.has_cluster, details.seen_at)?;
 
     for key in REPLACED_KEYS {
         file.remove("cluster", key);
     }
-    let seeds = Array::from_iter(details.seeds.iter().map(ToString::to_string));
+    let mut seeds = Array::from_iter(details.seeds.iter().map(ToString::to_string));
+    // The name still leads to the cluster after a change of its address.
+    if inviter.invitation.has_host_name() {
+        seeds.push(inviter.invitation.address.as_str());
+    }
     file.set("cluster", "seeds", seeds);
     file.set("cluster", "existing", true);
 
@@ -347,17 +484,30 @@ fn write_settings(
 }
 
 /// Waits until the peer has joined the cluster and the election has settled, and returns the state of the peer. After
-/// `JOINED_WITHIN`, having joined is enough, and not having joined is an error.
-async fn wait_until_joined(args: &MachineArgs, details: &ClusterDetails) -> Result<MachineResponse, CliError> {
+/// `limit`, having joined is enough, and not having joined is an error.
+async fn wait_until_joined(
+    args: &MachineArgs,
+    details: &ClusterDetails,
+    limit: Duration,
+) -> Result<MachineResponse, CliError> {
     let began = sys::now();
+    let mut choice_due_at = None;
     loop {
         let machine = args.read_state().await?;
         let has_joined = is_member(&machine, details) && !machine.others.is_empty();
-        if has_joined && (is_settled(&machine, details) || began.elapsed() > JOINED_WITHIN) {
+
+        if has_joined && knows_cluster(&machine, details) {
+            let now = sys::now();
+            let due_at = *choice_due_at.get_or_insert(now + limit / CHOOSING_TIME_DIVISOR);
+            if !awaits_electors(&machine, now >= due_at) {
+                return Ok(machine);
+            }
+        }
+        if has_joined && began.elapsed() > limit {
             return Ok(machine);
         }
 
-        if began.elapsed() > JOINED_WITHIN {
+        if began.elapsed() > limit {
             let port = details
                 .seeds
                 .first()
@@ -373,17 +523,41 @@ async fn wait_until_joined(args: &MachineArgs, details: &ClusterDetails) -> Resu
     }
 }
 
-/// Returns true if the peer knows the leader and all running peers, and the leader adds no more electors.
-fn is_settled(machine: &MachineResponse, details: &ClusterDetails) -> bool {
+/// Returns true if the peer knows the leader and all running peers.
+fn knows_cluster(machine: &MachineResponse, details: &ClusterDetails) -> bool {
     // The list lacks the inviting peer.
     let expected_others = details.peers.keys().filter(|id| **id != machine.id).count() + 1;
     let knows_all = machine.others.len() >= expected_others;
 
     let election = &machine.election;
     let has_leader = election.committed_revision.is_some() && election.leader.is_some();
-    let awaits_electors = machine.adds_electors && machine.others.len() > 1 && election.electors.len() < 3;
+    has_leader && knows_all
+}
 
-    has_leader && knows_all && !awaits_electors
+/// Returns true if the leader is expected to add electors because this peer has joined.
+fn awaits_electors(machine: &MachineResponse, is_choice_overdue: bool) -> bool {
+    let lacks_electors = machine.adds_electors && machine.election.electors.len() < 3;
+    if !lacks_electors || machine.setup.private_non_voters.contains(&machine.id) {
+        return false;
+    }
+    count_possible_electors(machine) >= 3 && (machine.setup.has_chosen_electors || !is_choice_overdue)
+}
+
+fn count_possible_electors(machine: &MachineResponse) -> usize {
+    let peers = machine.others.iter().chain([&machine.id]);
+    peers
+        .filter(|id| !machine.setup.private_non_voters.contains(*id))
+        .count()
+}
+
+fn carrier_text(file: &SettingsFile, machine: &MachineResponse, region: &RegionName) -> String {
+    format!(
+        "Joined as {}, in the private region {region}. This peer carries traffic to {}.\n\
+         It has the cluster key, but no vote, no listeners and no private keys of sites.\n\
+         To publish a server, write region = \"{region}\" in its [[site]], and apply the catalog.\n",
+        machine.id,
+        join_values(carrier_settings::written_rules(file))
+    )
 }
 
 fn joined_text(machine: &MachineResponse) -> String {
@@ -405,11 +579,90 @@ fn joined_text(machine: &MachineResponse) -> String {
         format!("The electors are {electors}, so any one machine may fail.")
     } else if !*adds_electors {
         format!("Only {electors} can vote; for three electors, use `evenkeel electors add`.")
+    } else if machine.setup.private_non_voters.contains(id) {
+        format!("Only {electors} can vote; in a private region, the leader gives no vote to {id}.")
+    } else if !machine.setup.private_non_voters.is_empty() && count_possible_electors(machine) < 3 {
+        format!("Only {electors} can vote. Three electors need three peers that do more than carry traffic.")
     } else if peer_count < 3 {
-        "With a third one, any machine may fail.".to_owned()
+        "With a third one, any machine may fail, if all can dial each other.".to_owned()
     } else {
-        "Not yet three electors: check that all peers reach each other.".to_owned()
+        format!("Only {electors} can vote. The leader adds only peers that it can dial: check firewalls and NAT.")
     };
 
     format!("Joined as {id}. {peer_count} peers; the leader is {leader}. {outlook}\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the third peer of a cluster whose only elector is `a`.
+    fn third_peer() -> MachineResponse {
+        let election = json!({ "term": 1, "since": "", "electors": [{ "id": "a" }], "warnings": [] });
+        let machine = json!({
+            "id": "c", "group": 0, "follow_file": false, "drain_ms": 0, "listeners": [], "has_cluster": true,
+            "founds_alone": false, "has_data": false, "has_only_secrets": false, "adds_electors": true,
+            "others": ["a", "b"], "dead": [], "held_addresses": [], "election": election,
+        });
+        serde_json::from_str(&machine.to_string()).unwrap()
+    }
+
+    #[test]
+    fn a_join_expects_no_vote_in_a_private_region() {
+        let mut machine = third_peer();
+        machine.setup.private_non_voters.push("b".parse().unwrap());
+        assert!(!awaits_electors(&machine, false));
+        assert!(joined_text(&machine).ends_with("do more than carry traffic.\n"));
+
+        machine.setup.private_non_voters.push("c".parse().unwrap());
+        assert!(joined_text(&machine).ends_with("gives no vote to c.\n"));
+    }
+
+    #[test]
+    fn a_peer_without_a_running_server_is_told_all_steps_at_once() {
+        let mut machine = third_peer();
+        assert_eq!(leave_hint(&machine), "Run `sudo evenkeel leave` first.");
+
+        machine.others.clear();
+        assert!(leave_hint(&machine).ends_with("leave --force`, and then this command with --discard."));
+    }
+
+    #[test]
+    fn an_ordinary_peer_is_warned_only_in_a_private_region() {
+        let text = r#"{ "inviter": "a", "seen_at": "192.0.2.1", "name": "evenkeel", "preset": "lan",
+            "has_cookie_key_file": false, "peers": {}, "seeds": [], "listeners": [], "private_regions": ["home"] }"#;
+        let details: ClusterDetails = serde_json::from_str(text).unwrap();
+        let warning = |region: &str| ordinary_peer_warning(Some(&region.parse().unwrap()), &details);
+
+        assert!(warning("home").unwrap().contains("an ordinary peer"));
+        assert_eq!(warning("eu"), None);
+    }
+
+    #[test]
+    fn a_join_waits_long_only_for_electors_that_the_leader_has_chosen() {
+        let mut machine = third_peer();
+        assert!(awaits_electors(&machine, false));
+        assert!(!awaits_electors(&machine, true));
+        assert!(joined_text(&machine).contains("Only a can vote. The leader adds only peers that it can dial"));
+
+        machine.setup.has_chosen_electors = true;
+        assert!(awaits_electors(&machine, true));
+    }
+
+    #[test]
+    fn a_carrier_is_warned_of_peers_that_keep_it_from_being_quiet() {
+        let released = r#"{ "inviter": "a", "seen_at": "192.0.2.1", "name": "evenkeel", "preset": "lan",
+            "has_cookie_key_file": false, "peers": {}, "seeds": [], "listeners": [] }"#;
+        let mut details: ClusterDetails = serde_json::from_str(released).unwrap();
+        assert!(upgrade_warning(&details).unwrap().contains("runs on a. Upgrade"));
+
+        details.traffic_port = Some(7_941);
+        assert_eq!(upgrade_warning(&details), None);
+
+        details.outdated_peers.push("b".parse().unwrap());
+        assert!(upgrade_warning(&details).unwrap().contains("runs on b. Upgrade"));
+
+        details.preset = Preset::Wan;
+        assert_eq!(upgrade_warning(&details), None);
+    }
 }

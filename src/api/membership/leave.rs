@@ -1,14 +1,16 @@
 //! `evenkeel leave`: takes the peer on this machine out of its cluster. It then runs alone.
 
 use std::fs;
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, TcpListener};
 
 use clap::Args;
 use evenkeel_core::model::PeerId;
 use serde_json::json;
 
-use super::MachineResponse;
 use super::machine::MachineArgs;
 use super::settings_file::{SettingsFile, file_error};
+use super::{MachineResponse, carrier_settings};
 use crate::api::addresses::command::move_and_wait;
 use crate::api::client::{ApiConnection, CliError, confirm, format_warnings, report_progress};
 use crate::api::election::{AddElector, RemoveElector};
@@ -17,8 +19,8 @@ use crate::peer::NextStart;
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Hands over the vote and the floating addresses of this peer, turns [cluster] and [[address]] in its settings into \
-comments, and deletes its cluster key, catalog, shared settings, users and certificates. If no other peer runs, it \
-keeps its data.
+comments, and deletes its cluster key, catalog, shared settings, users and certificates. If no other peer runs, or \
+the others only carry traffic, it keeps its data. It restores the settings that `join --carry-to` has changed.
 Take the machine out of your DNS records first. If somebody else may have had its key, change the key of the cluster.")]
 pub(crate) struct LeaveArgs {
     /// Do not ask for confirmation
@@ -44,8 +46,8 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), CliError> {
     }
 
     let mut file = args.machine.read_settings(&machine)?;
-    // Without another running peer, this one may have the last copy of the data.
-    let keeps_data = machine.others.is_empty();
+    // Without another running server, this one may have the last copy of the data.
+    let keeps_data = !has_other_running_server(&machine);
     let consequence = if keeps_data {
         "keeps its catalog and users"
     } else {
@@ -62,15 +64,22 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), CliError> {
         Ok(warnings) => warnings,
         Err(error) if args.force => vec![format!("{error}; check `evenkeel electors` in the cluster")],
         Err(error) => {
+            let remedy = if machine.others.is_empty() {
+                "Start one, or add --force if the cluster is gone for good"
+            } else {
+                "Correct that and run the command again, or add --force"
+            };
             return Err(CliError::new(
                 error,
-                "Correct that and run the command again, or add --force.",
+                format_args!("{remedy}. The peer then {consequence}."),
             ));
         }
     };
 
+    warnings.extend(carrier_settings::restore(&mut file, is_port_taken)?);
+
     // With the catalog that it keeps, the peer would claim a shared address that the others may still use.
-    if keeps_data && !is_last_peer(&machine) && machine.setup.takes_shared_address {
+    if keeps_data && !is_last_server(&machine) && would_take_shared_address(&machine) {
         file.set("catalog", "accept_shared", false);
         let warning = "this peer uses no shared settings now, because they have a floating address of the cluster; \
             remove [[shared.address]] from its catalog, and write accept_shared = true in [catalog] again";
@@ -89,10 +98,25 @@ pub(crate) async fn leave(args: &LeaveArgs) -> Result<(), CliError> {
     )
 }
 
-/// Returns true if the cluster has no other peer, not even one that is stopped.
-fn is_last_peer(machine: &MachineResponse) -> bool {
+/// Returns true if the peer takes a floating address from the catalog, or may do so with its restored settings.
+fn would_take_shared_address(machine: &MachineResponse) -> bool {
+    let setup = &machine.setup;
+    setup.takes_shared_address || (setup.has_shared_address && setup.carriers.contains(&machine.id))
+}
+
+fn is_port_taken(port: u16) -> bool {
+    TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+}
+
+/// Returns true if another peer runs that does more than carry traffic.
+pub(super) fn has_other_running_server(machine: &MachineResponse) -> bool {
+    machine.others.iter().any(|id| !machine.setup.carriers.contains(id))
+}
+
+/// Returns true if the cluster has no other peer, not even one that is stopped, except for running carriers.
+fn is_last_server(machine: &MachineResponse) -> bool {
     let is_only_elector = machine.election.electors.iter().all(|elector| elector.id == machine.id);
-    is_only_elector && machine.others.is_empty() && machine.dead.is_empty()
+    is_only_elector && !has_other_running_server(machine) && machine.dead.is_empty()
 }
 
 /// Saves the settings without the cluster, and then deletes its key files.
@@ -120,8 +144,14 @@ fn remove_cluster_settings(file: &mut SettingsFile, machine: &MachineResponse) -
 /// Moves the floating addresses and the vote of this peer to other peers. Fails if this peer has the only reachable
 /// copy of data that the cluster needs. Returns warnings about the electors that are left.
 async fn hand_over(api: &ApiConnection, machine: &MachineResponse) -> Result<Vec<String>, CliError> {
-    if is_last_peer(machine) {
-        return Ok(Vec::new());
+    if is_last_server(machine) {
+        if machine.others.is_empty() {
+            return Ok(Vec::new());
+        }
+        return Err(CliError::new(
+            "All other peers only carry traffic, and their sites cannot be reached without a server in the cluster",
+            "",
+        ));
     }
     if machine.others.is_empty() {
         return Err(CliError::new("No other peer of the cluster is running", ""));
@@ -147,7 +177,9 @@ async fn hand_over_vote(api: &ApiConnection, machine: &MachineResponse) -> Resul
     if !is_elector(&machine.id) {
         return Ok(Vec::new());
     }
-    if let Some(successor) = machine.others.iter().find(|id| !is_elector(id)) {
+
+    let may_succeed = |id: &&PeerId| !is_elector(id) && !machine.setup.carriers.contains(*id);
+    if let Some(successor) = machine.others.iter().find(may_succeed) {
         report_progress(format_args!("Giving the vote to {successor}"));
         api.call(&AddElector {
             id: successor.to_string(),

@@ -111,19 +111,24 @@ pub(super) struct AddressArgs {
 }
 
 impl AddressArgs {
-    /// Sets `listen` and `advertise` in `[cluster]`. `own_ip` only decides whether the default of `listen` is IPv4 or
-    /// IPv6.
+    /// Sets `listen` and `advertise` in `[cluster]`. `own_ip` only decides whether `listen` includes IPv6.
     pub(super) fn write(&self, file: &mut SettingsFile, has_cluster: bool, own_ip: IpAddr) -> Result<(), CliError> {
-        let wildcard_ip: IpAddr = if own_ip.is_ipv4() {
-            Ipv4Addr::UNSPECIFIED.into()
-        } else {
-            Ipv6Addr::UNSPECIFIED.into()
-        };
-        let old_listen = file.text("cluster", "listen").and_then(|text| text.parse().ok());
-        let listen = self
+        let old_listen = written_listen(file);
+        let mut listen = self
             .listen
             .or(old_listen)
-            .unwrap_or(SocketAddr::new(wildcard_ip, CLUSTER_PORT));
+            .unwrap_or(SocketAddr::new(wildcard_ip(own_ip), CLUSTER_PORT));
+
+        if own_ip.is_ipv6() && listen.is_ipv4() && self.listen.is_none() {
+            if !listen.ip().is_unspecified() {
+                return Err(CliError::new(
+                    format_args!("This peer listens on {listen}, so others cannot reach it at {own_ip}"),
+                    format_args!("Nothing was changed. Add --listen [::]:{}.", listen.port()),
+                ));
+            }
+            // This includes IPv4, so the present peers still reach this one.
+            listen.set_ip(wildcard_ip(own_ip));
+        }
 
         // Test that a new port is free. Otherwise the peer would fail only after it has given up its data.
         let changes_port = old_listen.is_some_and(|old_listen: SocketAddr| old_listen.port() != listen.port());
@@ -139,5 +144,46 @@ impl AddressArgs {
             file.set("cluster", "advertise", ip.to_string());
         }
         Ok(())
+    }
+}
+
+/// Returns `cluster.listen` of a file.
+pub(super) fn written_listen(file: &SettingsFile) -> Option<SocketAddr> {
+    file.text("cluster", "listen")?.parse().ok()
+}
+
+/// Returns the address that stands for all addresses of the same family.
+pub(super) fn wildcard_ip(family: IpAddr) -> IpAddr {
+    if family.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::settings_file::tests::changed;
+    use super::*;
+
+    #[test]
+    fn a_peer_that_advertises_ipv6_listens_on_it() {
+        let ip: IpAddr = "2001:db8::1".parse().unwrap();
+        let args = AddressArgs {
+            listen: None,
+            advertise: Some(ip),
+        };
+
+        let after = changed("[cluster]\nlisten = \"0.0.0.0:7950\"\n", |file| {
+            args.write(file, true, ip).unwrap();
+        });
+        assert_eq!(
+            after,
+            "[cluster]\nlisten = \"[::]:7950\"\nadvertise = \"2001:db8::1\"\n"
+        );
+
+        changed("[cluster]\nlisten = \"10.0.0.1:7940\"\n", |file| {
+            assert!(args.write(file, true, ip).is_err());
+        });
     }
 }

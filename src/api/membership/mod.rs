@@ -1,11 +1,17 @@
 //! The operations and commands that add a machine to a cluster or remove it. They work only at the command socket.
 //!
 //! The service cannot write its own settings, so the commands do: `invite.rs`, `join.rs` and `leave.rs`, by way of
-//! `machine.rs` and `settings_file.rs`. They write what a user could write, and restart the peer. `witness.rs`
-//! and `gaps.rs` are steps of `join`, which decide by the facts in `setup.rs`.
+//! `machine.rs` and `settings_file.rs`. They write what a user could write, and restart the peer. `witness.rs`,
+//! `carrier.rs`, `carrier_settings.rs`, `port_test.rs`, `own_address.rs` and `gaps.rs` are steps of `join`, which
+//! decide by the facts in `setup.rs`. `guest_requests.rs` is the inviting peer's side of `carrier.rs`.
 
 #[cfg(feature = "cli")]
+mod carrier;
+#[cfg(feature = "cli")]
+mod carrier_settings;
+#[cfg(feature = "cli")]
 mod gaps;
+mod guest_requests;
 #[cfg(feature = "cli")]
 pub(crate) mod invite;
 #[cfg(feature = "cli")]
@@ -16,6 +22,10 @@ pub(crate) mod leave;
 mod machine;
 #[cfg(feature = "cli")]
 mod new_cluster;
+#[cfg(feature = "cli")]
+mod own_address;
+#[cfg(feature = "cli")]
+mod port_test;
 #[cfg(feature = "cli")]
 mod settings_file;
 mod setup;
@@ -34,13 +44,14 @@ use evenkeel_cluster::election::Founders;
 use evenkeel_cluster::gossip::Seed;
 use evenkeel_cluster::link::{OnAdmission, QuicLink, TrustSource};
 use evenkeel_core::keys::KeyRing;
-use evenkeel_core::model::{ClusterName, Event, EventKind, PeerId, PeerState, Preset};
-use evenkeel_core::settings::ValueOrigin;
+use evenkeel_core::model::{ClusterName, Event, EventKind, PeerId, PeerState, Preset, RegionName};
+use evenkeel_core::settings::{CatalogLevel, ValueOrigin};
 use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use self::guest_requests::GuestService;
 #[cfg(feature = "cli")]
 pub(crate) use self::machine::is_peer_ready;
 use self::setup::MachineSetup;
@@ -225,6 +236,13 @@ struct ClusterDetails {
     /// The address of the inviting peer, and those of the other electors.
     seeds: Vec<SocketAddr>,
     listeners: BTreeSet<String>,
+    /// The traffic port of the inviting peer; `None`: it has version 0.2, and takes no further requests.
+    traffic_port: Option<u16>,
+    #[serde(default)]
+    private_regions: Vec<RegionName>,
+    /// The other peers whose release is too old for quiet peers.
+    #[serde(default)]
+    outdated_peers: Vec<PeerId>,
 }
 
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
@@ -271,7 +289,14 @@ impl Operation for CreateInvitation {
             ));
         };
 
-        let invitation = link.invite(validity, on_admission(handles, settings));
+        let service = Arc::new(GuestService::new(handles.catalog.clone(), settings.traffic_address()));
+        let invitation = link.invite(validity, on_admission(handles, settings), move |guest, request| {
+            let service = Arc::clone(&service);
+            Box::pin(async move {
+                let outcome = service.handle(&guest, request).await;
+                json!(outcome)
+            })
+        });
         let hint = "To add a machine without an invitation, see docs/manual/cluster-changes.md.";
         let invitation = invitation.map_err(|error| refused(format!("Cannot invite: {error}"), hint))?;
         tracing::info!(
@@ -280,10 +305,9 @@ impl Operation for CreateInvitation {
             "Opened an invitation"
         );
 
-        let address = invitation.address;
         Ok(InvitationResponse {
             invitation: invitation.to_text(),
-            address,
+            address: link.advertised(),
             valid_ms: whole_ms(validity),
         })
     }
@@ -319,6 +343,7 @@ fn on_admission(handles: &Handles, settings: ClusterSettings) -> OnAdmission {
             .filter(|row| row.state != PeerState::Dead && !row.is_transient);
         let is_elector = |id: &PeerId| state.election.electors.as_ref().is_some_and(|all| all.contains(id));
         let other_electors = running.clone().filter(|row| is_elector(&row.id) && row.id != *member);
+        let private_regions = state.applied.catalog.regions().iter().filter(|region| region.private);
 
         json!(ClusterDetails {
             inviter: inviter.clone(),
@@ -334,6 +359,9 @@ fn on_admission(handles: &Handles, settings: ClusterSettings) -> OnAdmission {
                 .chain(other_electors.map(|row| row.address))
                 .collect(),
             listeners: describe_listeners(&listeners.now()),
+            traffic_port: Some(settings.traffic_address().port()),
+            private_regions: private_regions.map(|region| region.name.clone()).collect(),
+            outdated_peers: state.levels.below(CatalogLevel::V0_3).cloned().collect(),
         })
     })
 }

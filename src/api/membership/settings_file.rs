@@ -55,9 +55,18 @@ impl SettingsFile {
         self.document.contains_key(section)
     }
 
+    /// Returns a section, or a list of them.
+    pub(super) fn item(&self, section: &str) -> Option<&Item> {
+        self.document.get(section)
+    }
+
+    pub(super) fn value(&self, section: &str, key: &str) -> Option<&Value> {
+        self.item(section)?.get(key)?.as_value()
+    }
+
     /// Returns the value of a key, if it is a text.
     pub(super) fn text(&self, section: &str, key: &str) -> Option<&str> {
-        self.document.get(section)?.get(key)?.as_str()
+        self.value(section, key)?.as_str()
     }
 
     /// Sets a key, and keeps the comment behind it. A missing section is added at the end.
@@ -106,6 +115,44 @@ impl SettingsFile {
             comments.push('\n');
         }
         self.document.set_trailing(comments);
+    }
+
+    /// Adds each line of `text` at the end of the file, as a comment that begins with `prefix`.
+    pub(super) fn add_comments(&mut self, prefix: &str, text: &str) {
+        let mut comments = self.take_last_comments() + "\n";
+        for line in text.lines() {
+            comments += &format!("{prefix}{line}\n");
+        }
+        self.document.set_trailing(comments);
+    }
+
+    /// Removes the comments that begin with `prefix`, and returns their text.
+    pub(super) fn take_comments(&mut self, prefix: &str) -> Result<String, CliError> {
+        let mut taken = String::new();
+        let mut rest = String::new();
+        for line in self.document.to_string().split_inclusive('\n') {
+            match line.strip_prefix(prefix) {
+                Some(comment) => taken.push_str(comment),
+                None => rest.push_str(line),
+            }
+        }
+
+        self.replace_text(&rest)?;
+        Ok(taken)
+    }
+
+    /// Adds sections at the end of the file.
+    pub(super) fn append(&mut self, sections: &str) -> Result<(), CliError> {
+        let text = format!("{}{sections}", self.document);
+        self.replace_text(&text)
+    }
+
+    fn replace_text(&mut self, text: &str) -> Result<(), CliError> {
+        // The error of the parser could quote a secret.
+        self.document = text
+            .parse()
+            .map_err(|_| file_error("edit", &self.path, &io::ErrorKind::InvalidData.into()))?;
+        Ok(())
     }
 
     fn section(&mut self, name: &str) -> Option<&mut dyn TableLike> {
@@ -202,11 +249,11 @@ pub(super) fn file_error(action: &str, path: &Path, error: &io::Error) -> CliErr
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
     /// Returns a file after a change.
-    fn changed(text: &str, change: impl FnOnce(&mut SettingsFile)) -> String {
+    pub(in crate::api::membership) fn changed(text: &str, change: impl FnOnce(&mut SettingsFile)) -> String {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("evenkeel.toml");
         fs::write(&path, text).unwrap();

@@ -42,7 +42,11 @@ fn path_lines(peer: &PeerResponse) -> impl Iterator<Item = String> {
         let way = if path.direction == "out" { "through" } else { "for" };
         let connections = format_count(path.connections as u64, "connection", "connections");
         let rtt = format_number(path.rtt_ms, " ms");
-        format!("  Traffic {way} {id}: {connections}, round trip {rtt}\n")
+        let silence = path
+            .silent_ms
+            .map(|ms| format!(", silent for {:.0} s", ms / 1_000.0))
+            .unwrap_or_default();
+        format!("  Traffic {way} {id}: {connections}, round trip {rtt}{silence}\n")
     })
 }
 

@@ -115,6 +115,9 @@ pub(crate) struct PathResponse {
     pub(crate) direction: String,
     /// The number of open connections to nodes.
     pub(crate) connections: usize,
+    /// The time since the last sign of life, if the path is silent. It then gets no new requests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) silent_ms: Option<f64>,
     pub(crate) rtt_ms: f64,
     pub(crate) bytes_sent: u64,
     pub(crate) bytes_received: u64,
@@ -125,6 +128,7 @@ impl PathResponse {
         Self {
             direction: trunk.direction().to_owned(),
             connections: trunk.streams,
+            silent_ms: trunk.silence.map(to_ms),
             rtt_ms: to_ms(trunk.round_trip),
             bytes_sent: trunk.bytes_sent,
             bytes_received: trunk.bytes_received,

@@ -7,7 +7,7 @@ use arc_swap::ArcSwap;
 use evenkeel_cluster::catalog::ManagedState;
 use evenkeel_control::alert::ActiveAlert;
 use evenkeel_control::problems::{self, ClusterProblems, Now, PeerSetups, Problem, ProblemCode, Severity, StartTimes};
-use evenkeel_core::model::{AlertCondition, NodeId, StableSort};
+use evenkeel_core::model::{AlertCondition, AlertSubject, NodeId, StableSort};
 use evenkeel_core::sys;
 use evenkeel_core::view::{PoolView, View};
 use tokio::time::sleep;
@@ -122,11 +122,12 @@ fn find_problems(handles: &Handles, closed_folders: &ClosedFolders, now: Now) ->
     let state = handles.state();
     let empty_state = ManagedState::default();
     let managed = state.applied.managed().unwrap_or(&empty_state);
+    let has_listeners = !handles.listeners.now().is_empty();
 
     let mut found = Vec::from_iter(own::not_ready(handles));
     found.extend(own::pool_outages(handles, &view, managed));
     for pool in view.pools() {
-        found.extend(pool_problems(&view, pool, managed, now));
+        found.extend(pool_problems(&view, pool, managed, has_listeners, now));
     }
     found.extend(own::listener_problems(handles, &view, now));
     found.extend(providers::provider_problems(handles));
@@ -138,16 +139,25 @@ fn find_problems(handles: &Handles, closed_folders: &ClosedFolders, now: Now) ->
         }
         let links = cluster.link.known().peers;
         let round_trips = links.iter().filter_map(|link| Some((link.min_rtt?, &link.id)));
-        let farthest_peer = round_trips.max();
-        found.extend(problems::unsuitable_preset(cluster.preset, &state.peers, farthest_peer));
+        found.extend(problems::unsuitable_preset(cluster.preset, &state.peers, round_trips));
     }
 
-    if !handles.listeners.now().is_empty() {
+    if has_listeners {
         let obstacle_to = |peer: &_| {
             let cluster = handles.cluster.as_ref()?;
             cluster.trunks.as_ref()?.obstacle(&*cluster.link, peer)
         };
-        found.extend(problems::trunk_problems(&view, &handles.trunk_statuses(), obstacle_to));
+        let links: Vec<_> = handles
+            .cluster
+            .iter()
+            .flat_map(|cluster| cluster.link.known().peers)
+            .collect();
+        found.extend(problems::trunk_problems(
+            &view,
+            &handles.trunk_statuses(),
+            &links,
+            obstacle_to,
+        ));
     }
 
     found.extend(handles.disk_error().map(|error| problems::disk_failing(&error)));
@@ -186,9 +196,9 @@ fn excuse_maintenance(problems: &mut [Problem], handles: &Handles, view: &View) 
 }
 
 /// Returns the problems of the nodes in a pool, and one more if the pool is full.
-fn pool_problems(view: &View, pool: &PoolView, managed: &ManagedState, now: Now) -> Vec<Problem> {
-    let is_pool_down = !is_serving(pool);
-    let mut pool_problems = problems::node_problems(view, pool, managed, now);
+fn pool_problems(view: &View, pool: &PoolView, managed: &ManagedState, has_listeners: bool, now: Now) -> Vec<Problem> {
+    let is_pool_down = !own::may_be_serving(view, pool, has_listeners);
+    let mut pool_problems = problems::node_problems(view, pool, managed, has_listeners, now);
     if is_pool_down {
         // The outage of the pool determines the health status, so its nodes must not count as further reasons.
         for problem in &mut pool_problems {
@@ -205,7 +215,7 @@ fn pool_problems(view: &View, pool: &PoolView, managed: &ManagedState, now: Now)
 fn merge_alerts(problems: &mut Vec<Problem>, alerts: &[ActiveAlert], view: &View, started_ms: u64) {
     for alert in alerts {
         let matches_problem = alert.mark_reported(problems);
-        if matches_problem || is_known_here(alert, view) {
+        if matches_problem || is_known_here(&alert.alert.alert.subject, &alert.alert.alert.of, view) {
             continue;
         }
         problems.extend(alert.to_problem(started_ms));
@@ -213,18 +223,39 @@ fn merge_alerts(problems: &mut Vec<Problem>, alerts: &[ActiveAlert], view: &View
 }
 
 /// Returns true if this peer knows the condition of an alert itself, and sees its end before the alert does.
-fn is_known_here(alert: &ActiveAlert, view: &View) -> bool {
-    let subject = &alert.alert.alert.subject;
+fn is_known_here(subject: &AlertSubject, affected: &[String], view: &View) -> bool {
+    let pool = subject.pool.as_ref().and_then(|name| view.pool(name));
     match subject.condition {
-        AlertCondition::NodeDown
-        | AlertCondition::NoLeader
-        | AlertCondition::CertificateLate
-        | AlertCondition::Problem(_) => true,
-        AlertCondition::PoolDown => subject
-            .pool
-            .iter()
-            .filter_map(|pool| view.pool(pool))
-            .all(|pool| is_serving(pool)),
+        AlertCondition::NodeDown => pool.is_none_or(|pool| !problems::has_nodes_left_to_others(view, pool)),
+        // This peer is running, and finds the other missing peers itself.
+        AlertCondition::PeerLost => affected.iter().any(|id| id == view.members().own().id.as_str()),
+        AlertCondition::NoLeader | AlertCondition::CertificateLate | AlertCondition::Problem(_) => true,
+        AlertCondition::PoolDown => pool.is_none_or(|pool| is_serving(pool)),
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_core::model::{Catalog, Member, Members};
+    use evenkeel_core::view::first_view;
+
+    use super::*;
+
+    #[test]
+    fn a_peer_does_not_repeat_an_alert_that_it_is_lost() {
+        let members = Members::alone(Member {
+            id: "attic".parse().unwrap(),
+            region: "home".parse().unwrap(),
+        });
+        let view = first_view(&Catalog::default(), Arc::new(members), Now::read().at);
+        let subject = AlertSubject {
+            condition: AlertCondition::PeerLost,
+            pool: None,
+            region: None,
+        };
+
+        assert!(is_known_here(&subject, &["attic".to_owned()], &view));
+        assert!(!is_known_here(&subject, &["cellar".to_owned()], &view));
     }
 }

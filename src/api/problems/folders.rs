@@ -7,7 +7,8 @@ use arc_swap::ArcSwap;
 use evenkeel_core::model::FolderName;
 use evenkeel_core::sys;
 use evenkeel_proxy::{ListenerSettings, Protocol, StaticFolder};
-use tokio::time::{sleep, timeout};
+use tokio::sync::Notify;
+use tokio::time::timeout;
 
 use crate::peer::Handles;
 
@@ -36,8 +37,8 @@ pub(super) fn folders_of(listeners: &[ListenerSettings]) -> &[StaticFolder] {
     &[]
 }
 
-/// Checks the folders for as long as the peer runs.
-pub(super) async fn keep_checked(handles: &Handles, published: &ArcSwap<ClosedFolders>) {
+/// Checks the folders for as long as the peer runs. Notifies `changed` if a check has a new result.
+pub(super) async fn keep_checked(handles: &Handles, published: &ArcSwap<ClosedFolders>, changed: &Notify) {
     loop {
         if let Some(status) = handles.settings.load_full() {
             let mut closed = ClosedFolders::default();
@@ -46,9 +47,12 @@ pub(super) async fn keep_checked(handles: &Handles, published: &ArcSwap<ClosedFo
                     closed.0.push((folder.name.clone(), reason));
                 }
             }
-            published.store(Arc::new(closed));
+            if published.load().0 != closed.0 {
+                published.store(Arc::new(closed));
+                changed.notify_one();
+            }
         }
-        sleep(CHECK_INTERVAL).await;
+        sys::sleep_until_tick(CHECK_INTERVAL).await;
     }
 }
 

@@ -72,14 +72,23 @@ pub(crate) fn is_serving(pool: &PoolView) -> bool {
     VerdictCounts::from_nodes(&pool.nodes).usable > 0 || pool.settings().is_asleep()
 }
 
+/// Returns whether a pool is serving, or this peer has no listeners and leaves that question to others.
+pub(super) fn may_be_serving(view: &View, pool: &PoolView, has_listeners: bool) -> bool {
+    is_serving(pool) || (!has_listeners && problems::has_nodes_left_to_others(view, pool))
+}
+
 /// Describes the pools that need nodes and have no usable one. The peer is unhealthy if its clients can use no pool.
 pub(crate) fn pool_outages(handles: &Handles, view: &View, managed: &ManagedState) -> Vec<Problem> {
-    let mut empty: Vec<_> = view.pools().filter(|pool| !is_serving(pool)).collect();
+    let has_listeners = !handles.listeners.now().is_empty();
+    let mut empty: Vec<_> = view
+        .pools()
+        .filter(|pool| !may_be_serving(view, pool, has_listeners))
+        .collect();
     empty.stable_sort_by_key(|pool| &pool.settings().name);
     let serves_any = !empty.is_empty()
         && view
             .pools()
-            .any(|pool| is_serving(pool) && is_in_use(pool, handles, view));
+            .any(|pool| may_be_serving(view, pool, has_listeners) && is_in_use(pool, handles, view));
 
     let outages = empty.into_iter().filter_map(|pool| {
         let is_in_use = is_in_use(pool, handles, view);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use evenkeel_control::problems::{Problem, ProblemCode};
 use evenkeel_core::model::ProviderName;
-use tokio::time::sleep;
+use evenkeel_core::sys;
 
 use crate::peer::Handles;
 
@@ -41,7 +41,7 @@ fn find_used(handles: &Handles) -> [BTreeSet<ProviderName>; 2] {
 pub(crate) async fn keep_refreshed(handles: &Handles) {
     let logins = &handles.users.logins;
     loop {
-        sleep(REFRESH_INTERVAL).await;
+        sys::sleep_until_tick(REFRESH_INTERVAL).await;
         let [oidc, jwt] = find_used(handles);
         for provider in oidc.iter().filter_map(|name| logins.provider(name.as_str())) {
             provider.refresh().await;

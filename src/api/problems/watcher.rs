@@ -10,6 +10,7 @@ use evenkeel_control::problems::{Problem, ProblemCode, Severity, shared_version,
 use evenkeel_core::model::{ListenerSummary, PeerSummary, Scheme, ServingSetup, SharedKind};
 use evenkeel_core::sys;
 use evenkeel_proxy::Protocol;
+use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::finder::Problems;
@@ -29,16 +30,17 @@ impl Problems {
     pub(crate) fn child(&self) -> ChildSpec {
         ChildSpec::task("problems", self.clone(), |problems| async move {
             let handles = problems.handles();
+            let folders_changed = Notify::new();
             tokio::join!(
-                keep_searching(&problems),
-                folders::keep_checked(handles, &problems.closed_folders),
+                keep_searching(&problems, &folders_changed),
+                folders::keep_checked(handles, &problems.closed_folders, &folders_changed),
                 providers::keep_refreshed(handles),
             );
         })
     }
 }
 
-async fn keep_searching(problems: &Problems) {
+async fn keep_searching(problems: &Problems, folders_changed: &Notify) {
     let read_version = || shared_version(problems.handles().catalog.applied().desired());
     let mut last_version = read_version();
     loop {
@@ -48,8 +50,14 @@ async fn keep_searching(problems: &Problems) {
             sleep(SHARED_CHANGE_TIME).await;
         }
 
+        let quiet_interval = problems.handles().view.load().pass_interval() * QUIET_INTERVALS;
         let problems = problems.clone();
         match sys::spawn_blocking(move || search_and_publish(&problems, version)).await {
+            // The folders are checked at the same tick, so their result would wait for a whole interval.
+            Ok(pause) if pause == quiet_interval => tokio::select! {
+                () = sys::sleep_until_tick(pause) => {}
+                () = folders_changed.notified() => {}
+            },
             Ok(pause) => sleep(pause).await,
             Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
             Err(_) => return,

@@ -35,7 +35,7 @@ fn describe_report(report: &SettingsReport) -> Vec<String> {
         return vec!["runs inside another program, so it takes no shared settings".to_owned()];
     }
     if !report.accepts_shared {
-        let hint = "set `accept_shared = true` in [catalog] of its evenkeel.toml, and reload it";
+        let hint = "if it serves clients, set `accept_shared = true` in [catalog] of its evenkeel.toml, and reload it";
         return vec![format!("does not accept shared settings; {hint}")];
     }
     if report.items.is_empty() {

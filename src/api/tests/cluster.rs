@@ -33,6 +33,18 @@ impl Link for FixedLink {
         unreachable!("the API does not set the cluster id");
     }
 
+    fn set_wan_peers(&self, _: std::collections::BTreeSet<PeerId>, _: evenkeel_cluster::link::LinkTiming) {
+        unreachable!("the API changes no timers");
+    }
+
+    fn set_gate(&self, _: evenkeel_cluster::link::LinkGate) {
+        unreachable!("the API keeps no peer out");
+    }
+
+    fn other_cluster_at(&self, _: std::net::SocketAddr) -> LinkFuture<'_, Option<ClusterId>> {
+        unreachable!("the API dials no peer");
+    }
+
     fn forget(&self, _: &PeerId) {
         unreachable!("the API forgets no peer");
     }
@@ -74,6 +86,8 @@ pub(crate) fn in_cluster() -> Handles {
             bytes_sent: 10,
             bytes_received: 20,
             datagrams_received: 3,
+            heard_at: None,
+            dial_refusal: None,
         }],
         refusals: vec![SeenRefusal {
             reason: RejectReason::WrongKey,
@@ -83,6 +97,7 @@ pub(crate) fn in_cluster() -> Handles {
             last: now,
         }],
         counts,
+        aliases: Vec::new(),
         cluster_id: None,
     };
     let peers = Arc::new(vec![row("fra-1", PeerState::Alive), row("waw-1", PeerState::Dead)]);

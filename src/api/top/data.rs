@@ -14,7 +14,7 @@ use crate::api::requests::counters::{ListCounters, PeerCounters, rates};
 
 /// State of the cluster at one moment, as `evenkeel top` shows it.
 #[derive(Clone, Debug)]
-pub(crate) struct ClusterSnapshot {
+pub(crate) struct TopSnapshot {
     pub(crate) cluster: ClusterResponse,
     pub(crate) leader: LeaderResponse,
     pub(crate) alerts: Vec<AlertResponse>,
@@ -24,7 +24,7 @@ pub(crate) struct ClusterSnapshot {
 }
 
 /// Returns the current state, and the responses of the API as one JSON object for scripts.
-pub(crate) async fn fetch_snapshot(api: &ApiConnection) -> Result<(ClusterSnapshot, Value), CliError> {
+pub(crate) async fn fetch_snapshot(api: &ApiConnection) -> Result<(TopSnapshot, Value), CliError> {
     let cluster = api.call(&GetCluster {}).await?;
     let leader = api.call(&GetLeader {}).await?;
     let alerts = api
@@ -43,7 +43,7 @@ pub(crate) async fn fetch_snapshot(api: &ApiConnection) -> Result<(ClusterSnapsh
         "nodes": nodes.json_of("items"),
         "counters": counters,
     });
-    let snapshot = ClusterSnapshot {
+    let snapshot = TopSnapshot {
         alerts: alerts.read()?.items,
         nodes: nodes.read()?.items,
         cluster: cluster.read()?,
@@ -54,7 +54,7 @@ pub(crate) async fn fetch_snapshot(api: &ApiConnection) -> Result<(ClusterSnapsh
 }
 
 /// Returns the requests per second of each node between two updates, over all peers; empty if they are not known.
-pub(crate) fn request_rates(previous: &ClusterSnapshot, current: &ClusterSnapshot) -> BTreeMap<NodeId, f64> {
+pub(crate) fn request_rates(previous: &TopSnapshot, current: &TopSnapshot) -> BTreeMap<NodeId, f64> {
     if current.counters.is_empty() {
         return BTreeMap::new();
     }

@@ -10,7 +10,7 @@ use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Cell, Paragraph, Row, Table};
 
-use super::data::{ClusterSnapshot, request_rates};
+use super::data::{TopSnapshot, request_rates};
 use crate::api::client::{CliError, format_number, or_dash};
 use crate::api::nodes::{NodeResponse, NodeStateResponse};
 use crate::api::operation::join_values;
@@ -154,7 +154,7 @@ fn node_state(node: &NodeResponse) -> String {
 
 /// The screen of `evenkeel top`, with its data and settings.
 pub(crate) struct Screen {
-    seen: ClusterSnapshot,
+    seen: TopSnapshot,
     rates: BTreeMap<NodeId, f64>,
     /// Error of the last request for data.
     failure: Option<String>,
@@ -164,7 +164,7 @@ pub(crate) struct Screen {
 }
 
 impl Screen {
-    pub(crate) fn new(seen: ClusterSnapshot, color: bool) -> Self {
+    pub(crate) fn new(seen: TopSnapshot, color: bool) -> Self {
         Self {
             seen,
             rates: BTreeMap::new(),
@@ -176,7 +176,7 @@ impl Screen {
     }
 
     /// Updates the data on the screen, or shows the error if the request for data failed.
-    pub(crate) fn update(&mut self, seen: Result<ClusterSnapshot, CliError>) {
+    pub(crate) fn update(&mut self, seen: Result<TopSnapshot, CliError>) {
         match seen {
             Ok(seen) => {
                 self.rates = request_rates(&self.seen, &seen);
@@ -236,7 +236,7 @@ impl Screen {
 
     /// Returns the lines above the table: a summary of the cluster, the warnings, and an empty line.
     fn header_lines(&self) -> Vec<Line<'static>> {
-        let ClusterSnapshot {
+        let TopSnapshot {
             cluster,
             leader,
             alerts,
@@ -282,7 +282,7 @@ impl Screen {
 
     /// Returns the warnings of the header: active alerts, missing peers, and the error of the last refresh.
     fn warnings(&self) -> Vec<String> {
-        let ClusterSnapshot { cluster, alerts, .. } = &self.seen;
+        let TopSnapshot { cluster, alerts, .. } = &self.seen;
         let mut warnings = Vec::new();
         for alert in alerts.iter().take(ALERTS_MAX) {
             let silenced = if alert.silence.is_none() { "" } else { " (silenced)" };
@@ -360,7 +360,7 @@ mod tests {
     use super::*;
     use crate::api::tests::complete;
 
-    fn snapshot(requests: u64) -> ClusterSnapshot {
+    fn snapshot(requests: u64) -> TopSnapshot {
         let node = |id: &str, verdict: &str, connections: u32| {
             json!({
                 "id": id, "pool": "web", "region": "eu-west", "address": "10.0.1.10:8000", "server": null,
@@ -374,7 +374,7 @@ mod tests {
                 &json!({ "peer": peer, "region": "eu-west", "uptime_s": requests / 100, "nodes": { "web-1": requests } }),
             )
         };
-        ClusterSnapshot {
+        TopSnapshot {
             counters: vec![counters("ams-1"), counters("fra-1")],
             cluster: complete(&json!({
                 "name": "prod", "peer": "ams-1", "peers": { "alive": 2, "total": 3 },

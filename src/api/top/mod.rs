@@ -13,7 +13,7 @@ use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers
 use tokio::runtime;
 use tokio::time::sleep;
 
-use self::data::{ClusterSnapshot, fetch_snapshot};
+use self::data::{TopSnapshot, fetch_snapshot};
 use self::layout::Screen;
 use super::client::transport::block_on;
 use super::client::{CliError, RequestArgs};
@@ -82,7 +82,7 @@ pub(crate) fn top(args: &TopArgs, color: bool) -> Result<(), CliError> {
 fn run_screen(
     terminal: &mut ratatui::DefaultTerminal,
     mut screen: Screen,
-    snapshots: &Receiver<Result<ClusterSnapshot, CliError>>,
+    snapshots: &Receiver<Result<TopSnapshot, CliError>>,
 ) -> io::Result<()> {
     loop {
         while let Ok(seen) = snapshots.try_recv() {

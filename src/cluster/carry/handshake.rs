@@ -7,21 +7,22 @@ use std::time::Duration;
 
 use evenkeel_core::model::ClusterName;
 use evenkeel_core::model::bounds::HANDSHAKES_MAX;
-use quinn::congestion::BbrConfig;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{ClientConfig, Connection, Endpoint, Incoming, ServerConfig, TransportConfig, VarInt};
 
+use super::congestion::controller_factory;
 use super::stream::WINDOW_MAX;
 use super::trunk::{receive, send};
-use crate::link::{LinkTiming, PeerTlsConfig, Protocols, TrustSource};
+use crate::link::{PeerTlsConfig, Protocols, TrustSource};
 use crate::wire::{TrunkEnd, TrunkMessage};
 
-/// Time for the start of a trunk.
-pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time for the start of a trunk. It takes up to three round trips, which may last 2 s each.
+pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The name of the protocol in TLS, so that no link ends at the port for traffic.
 const PROTOCOL: &[u8] = b"evenkeel-path/1";
-/// Time without a packet after which QUIC closes a trunk, in milliseconds. A trunk in use is closed much sooner.
-const IDLE_TIMEOUT_MS: u32 = 6_000;
+/// Time without a packet after which QUIC closes a trunk, in milliseconds. It is longer than the silence after
+/// which a trunk closes itself. The lower value of both ends applies, and peers of 0.2 have 6 s.
+const IDLE_TIMEOUT_MS: u32 = 75_000;
 /// The assumed round-trip time to a new peer. A first packet is sent again after three times this time.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
 
@@ -42,10 +43,9 @@ pub(super) fn transport_config() -> TransportConfig {
     let mut transport = TransportConfig::default();
     transport
         .max_idle_timeout(Some(VarInt::from_u32(IDLE_TIMEOUT_MS).into()))
-        .keep_alive_interval(Some(LinkTiming::TRUNK.keep_alive()))
         .initial_rtt(INITIAL_RTT)
         // All connections share one congestion window, which Cubic keeps small if packets are lost by chance.
-        .congestion_controller_factory(Arc::new(BbrConfig::default()))
+        .congestion_controller_factory(controller_factory())
         // The carrier permits streams once it knows the entry.
         .max_concurrent_bidi_streams(VarInt::from_u32(0))
         .max_concurrent_uni_streams(VarInt::from_u32(4_096))

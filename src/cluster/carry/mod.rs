@@ -8,9 +8,12 @@
 //! `part.rs` requests the trunks that this peer needs, and gives them to the nodes. `trunks.rs` has all trunks of the
 //! process and their threads, `handshake.rs` starts one, and `trunk.rs` runs it. `stream.rs` is one stream with its
 //! flow control, `node_copy.rs` its end at the carrier, and `targets.rs` decides where it may lead. `port.rs` has the
-//! UDP port, which a restart hands over.
+//! UDP port, which a restart hands over. `liveness.rs` decides when a trunk is silent. `congestion/` and
+//! `window_budget.rs` limit the data that is on its way.
 
+mod congestion;
 mod handshake;
+mod liveness;
 mod node_copy;
 mod part;
 mod port;
@@ -20,6 +23,7 @@ mod targets;
 mod tests;
 mod trunk;
 mod trunks;
+mod window_budget;
 
 pub use part::{TrunkOutcome, TrunkRequest, trunks_child};
 pub use trunks::{TrunkSettings, Trunks};

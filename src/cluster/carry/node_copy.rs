@@ -117,7 +117,10 @@ async fn connect_to_address(target: &Target, address: SocketAddr, limit: Duratio
     let stream = connected.map_err(|error| match ProbeError::from_connect(&error, address) {
         ProbeError::Own(_) => CarryError::Busy,
         ProbeError::TimedOut(_) | ProbeError::Unreachable(_) => CarryError::Unreachable,
-        _ => CarryError::Refused,
+        _ => {
+            target.live.record_refusal();
+            CarryError::Refused
+        }
     })?;
 
     // The address may have passed to another container.

@@ -12,9 +12,8 @@ use evenkeel_core::sys;
 use evenkeel_core::view::{NodeView, View};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep_until, timeout};
 
-use super::handshake::HANDSHAKE_TIMEOUT;
 use super::targets::find_targets;
 use super::trunk::Trunk;
 use super::trunks::Trunks;
@@ -24,8 +23,14 @@ use crate::part::{Inbox, Part, Step};
 use crate::supervise::ChildSpec;
 use crate::wire::{Query, TrunkEnd};
 
-/// Interval at which changes of the view and of the links are applied.
+/// The shortest interval at which changes of the view are applied, and that of updates while a trunk is missing.
 const TICK: Duration = Duration::from_millis(200);
+/// Interval of updates while nothing changes.
+const IDLE_TICK: Duration = Duration::from_secs(1);
+/// Time for the response to a request, and then for the trunk on a fast line. After that, its ports count as blocked.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time for the trunk on a slow line, in round trips: the proof of the address, TLS, the offer, and two to spare.
+const START_ROUND_TRIPS: u32 = 5;
 /// The longest pause between two requests for a trunk. The first one is a [`TICK`], and each failure doubles it.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// The longest time for which a starting carrier waits for its first checks. Some nodes never get one, for example
@@ -82,7 +87,7 @@ impl Trunks {
         let request = TrunkRequest {
             port: own_port.clone().ok(),
         };
-        let response = link.call(&carrier.id, &request, HANDSHAKE_TIMEOUT).await;
+        let response = link.call(&carrier.id, &request, REQUEST_TIMEOUT).await;
         let carrier_port: Result<u16, String> = match response {
             Ok(Some(port_or_error)) => port_or_error,
             Ok(None) => return Err(TrunkObstacle::NoOffer),
@@ -96,7 +101,8 @@ impl Trunks {
         let mut list = self.shared.list.subscribe();
         let trunk_ready =
             list.wait_for(|trunks| trunks.iter().any(|trunk| is_ready(trunk) && leads_to(trunk, carrier)));
-        if timeout(HANDSHAKE_TIMEOUT, trunk_ready).await.is_ok() {
+        let limit = REQUEST_TIMEOUT.max(START_ROUND_TRIPS * carrier.rtt.unwrap_or_default());
+        if timeout(limit, trunk_ready).await.is_ok() {
             return Ok(());
         }
 
@@ -122,6 +128,8 @@ struct TrunksPart {
     requests: BTreeMap<PeerId, SentRequest>,
     /// The subscription to the open trunks, unless an effect waits for its next change.
     changes: Option<watch::Receiver<Vec<Arc<Trunk>>>>,
+    /// The subscription to the view, unless an effect waits for its next change.
+    views: Option<watch::Receiver<()>>,
 }
 
 struct SentRequest {
@@ -141,6 +149,7 @@ impl SentRequest {
 
 enum Event {
     Changed(watch::Receiver<Vec<Arc<Trunk>>>),
+    ViewChanged(watch::Receiver<()>),
     Requested(PeerId, Result<(), TrunkObstacle>),
 }
 
@@ -152,6 +161,8 @@ impl Part for TrunksPart {
     async fn start(context: PeerContext, trunks: Trunks) -> Result<Self, String> {
         let link = context.link.clone().ok_or("the peer is in no cluster")?;
         let changes = Some(trunks.shared.list.subscribe());
+        let views = Some(context.view.changes());
+        *sys::lock(&trunks.shared.events) = context.events.clone();
         Ok(Self {
             context,
             link,
@@ -159,12 +170,14 @@ impl Part for TrunksPart {
             started: sys::now(),
             requests: BTreeMap::new(),
             changes,
+            views,
         })
     }
 
     fn on_event(&mut self, event: Event, step: &mut Step<Event>) {
         match event {
             Event::Changed(changes) => self.changes = Some(changes),
+            Event::ViewChanged(views) => self.views = Some(views),
             Event::Requested(peer, result) => {
                 if let Some(sent) = self.requests.get_mut(&peer) {
                     sent.repeats_at = Some(step.now + sent.pause);
@@ -197,7 +210,8 @@ impl Part for TrunksPart {
         let carried: Vec<&NodeView> = nodes().filter(|node| node.settings().is_carried).collect();
         let carriers = self.find_carriers(&view, &carried);
 
-        let chosen = self.choose_trunks(&view, &carriers);
+        self.trunks.close_outlived(step.now);
+        let chosen = self.choose_trunks(&view, &carriers, step.now);
         self.request_missing_trunks(&carriers, &chosen, step);
 
         if carried.is_empty() && !self.trunks.has_offer() {
@@ -205,11 +219,30 @@ impl Part for TrunksPart {
         }
 
         let has_private_nodes = nodes().any(|node| node.settings().scope != NodeScope::Cluster);
-        has_private_nodes.then_some(step.now + TICK)
+        if !has_private_nodes {
+            return None;
+        }
+        self.wake_at_next_view(step);
+
+        let has_trunk = |carrier: &PeerLink| chosen.iter().any(|trunk| leads_to(trunk, carrier));
+        let is_settled = may_offer_nodes && carriers.iter().all(has_trunk);
+        Some(sys::next_tick(step.now, if is_settled { IDLE_TICK } else { TICK }))
     }
 }
 
 impl TrunksPart {
+    /// Causes a step when the view changes, but not before the next [`TICK`].
+    fn wake_at_next_view(&mut self, step: &mut Step<Event>) {
+        let Some(mut views) = self.views.take() else { return };
+        let earliest = sys::next_tick(step.now, TICK);
+        step.spawn(async move {
+            let changed = views.changed().await;
+            sleep_until(earliest.into()).await;
+            views.mark_unchanged();
+            changed.ok().map(|()| Event::ViewChanged(views))
+        });
+    }
+
     /// Returns the known peers that may carry connections to one of these nodes.
     fn find_carriers(&self, view: &View, carried: &[&NodeView]) -> Vec<PeerLink> {
         if carried.is_empty() {
@@ -231,7 +264,7 @@ impl TrunksPart {
 
     /// Chooses one trunk for each carrier, gives the chosen trunks to the nodes, and returns them. The remaining trunks
     /// are retired only afterwards, so that no node is without a trunk in between.
-    fn choose_trunks(&self, view: &View, carriers: &[PeerLink]) -> Vec<Arc<Trunk>> {
+    fn choose_trunks(&self, view: &View, carriers: &[PeerLink], now: Instant) -> Vec<Arc<Trunk>> {
         let list = &self.trunks.shared.list;
         let ready: Vec<Arc<Trunk>> = list.borrow().iter().filter(|trunk| is_ready(trunk)).cloned().collect();
         let chosen: Vec<Arc<Trunk>> = carriers
@@ -240,7 +273,7 @@ impl TrunksPart {
             .cloned()
             .collect();
 
-        give_trunks_to_nodes(view, &chosen);
+        give_trunks_to_nodes(view, &chosen, now);
 
         for trunk in &ready {
             let is_chosen = chosen.iter().any(|other| Arc::ptr_eq(other, trunk));
@@ -251,7 +284,8 @@ impl TrunksPart {
         chosen
     }
 
-    /// Requests a trunk from each linked carrier that has none in `chosen`, with exponential backoff.
+    /// Requests a trunk from each linked carrier that has none in `chosen`, with exponential backoff. A silent trunk
+    /// does not count, because a router may have forgotten it while a new one would pass.
     fn request_missing_trunks(&mut self, carriers: &[PeerLink], chosen: &[Arc<Trunk>], step: &mut Step<Event>) {
         let missing: Vec<_> = carriers
             .iter()
@@ -288,15 +322,18 @@ impl TrunksPart {
     }
 }
 
-/// Returns the trunk to the newest process of a carrier. Of several trunks to that process, returns the first.
+/// Returns the trunk to the newest process of a carrier. Of several trunks to that process, returns the first, and
+/// prefers those that are not silent.
 fn newest_trunk_to<'t>(carrier: &PeerLink, trunks: &'t [Arc<Trunk>]) -> Option<&'t Arc<Trunk>> {
     let to_carrier = trunks.iter().filter(|trunk| trunk.other.id == carrier.id);
     // Reversed, because `max_by_key` returns the last of equal elements.
-    to_carrier.rev().max_by_key(|trunk| trunk.other.incarnation)
+    to_carrier
+        .rev()
+        .max_by_key(|trunk| (trunk.other.incarnation, trunk.silence().is_none()))
 }
 
 /// Gives each carried node the trunks whose carriers offer it. Carriers whose checks reach the node are preferred.
-fn give_trunks_to_nodes(view: &View, trunks: &[Arc<Trunk>]) {
+fn give_trunks_to_nodes(view: &View, trunks: &[Arc<Trunk>], now: Instant) {
     let offers: Vec<_> = trunks
         .iter()
         .filter_map(|trunk| Some((trunk, trunk.offer.load_full()?)))
@@ -305,8 +342,9 @@ fn give_trunks_to_nodes(view: &View, trunks: &[Arc<Trunk>]) {
     for pool in view.pools() {
         for node in pool.nodes.iter().filter(|node| node.settings().is_carried) {
             // An offer maps each node to whether the checks of the carrier reach it.
-            let is_offered = offers.iter().any(|(_, offer)| offer.contains_key(&node.key));
-            let is_reached_by_any = offers.iter().any(|(_, offer)| offer.get(&node.key) == Some(&true));
+            let is_reached_by_any = offers
+                .iter()
+                .any(|(trunk, offer)| trunk.silence().is_none() && offer.get(&node.key) == Some(&true));
             let is_eligible = |is_reached: &bool| *is_reached || !is_reached_by_any;
             let best_trunks = offers
                 .iter()
@@ -314,20 +352,20 @@ fn give_trunks_to_nodes(view: &View, trunks: &[Arc<Trunk>]) {
                 .map(|(trunk, _)| Arc::<Trunk>::clone(trunk) as Arc<dyn PeerTrunk>);
 
             let lacked_trunk = node.live.lacks_trunk();
-            node.live.set_trunks(best_trunks.collect());
-            if lacked_trunk && is_offered {
+            node.live.set_trunks(best_trunks.collect(), now);
+            if lacked_trunk && !node.live.lacks_trunk() {
                 pool.live.wake_all();
             }
         }
     }
 }
 
-/// Returns true if this peer can send new connections on a trunk.
+/// Returns true if this peer can send new connections on a trunk whenever it is not silent.
 fn is_ready(trunk: &Trunk) -> bool {
     trunk.is_outgoing && !trunk.is_retired() && trunk.offer.load().is_some()
 }
 
-/// Returns true if a trunk ends at the current process of a peer.
+/// Returns true if a trunk ends at the current process of a peer, and is not silent.
 fn leads_to(trunk: &Trunk, peer: &PeerLink) -> bool {
-    trunk.other.id == peer.id && trunk.other.incarnation == peer.incarnation
+    trunk.other.id == peer.id && trunk.other.incarnation == peer.incarnation && trunk.silence().is_none()
 }

@@ -8,7 +8,6 @@
 //! The entry begins a stream with the key of the node and the timeout in milliseconds. The carrier responds with one
 //! byte when it has connected, or resets the stream with the code of its refusal.
 
-use std::cell::Cell;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -22,6 +21,7 @@ use quinn::{ReadError, RecvStream, SendStream, VarInt, WriteError};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::congestion::StreamPriority;
 use super::trunk::Trunk;
 use crate::wire::TrunkMessage;
 
@@ -132,6 +132,7 @@ pub(super) fn register(trunk: Arc<Trunk>, send: SendStream, recv: RecvStream) ->
         send,
         stream: Arc::clone(&stream),
         written: 0,
+        priority: StreamPriority::new(index),
     };
     let reader = StreamReader {
         recv,
@@ -233,6 +234,7 @@ pub(super) struct StreamWriter {
     send: SendStream,
     stream: Arc<StreamRegistration>,
     written: u64,
+    priority: StreamPriority,
 }
 
 impl StreamWriter {
@@ -269,11 +271,20 @@ impl StreamWriter {
         let mut signals = self.stream.signals();
         let end = signals.reserve(self.written + bytes.len() as u64, &self.stream.trunk.window_budget);
         let room = usize::try_from(end.saturating_sub(self.written)).unwrap_or(0);
+        // This includes each writer that has to wait for credit.
+        if self.written.saturating_sub(signals.read) >= WINDOW_MIN {
+            self.priority.continue_message();
+        }
         if room == 0 && !bytes.is_empty() {
             signals.writer = Some(cx.waker().clone());
             return Poll::Pending;
         }
         drop(signals);
+
+        if let Some(priority) = self.priority.on_write(sys::now(), room) {
+            // This fails only if the stream has ended, which the write reports.
+            let _ = self.send.set_priority(priority);
+        }
 
         let count = ready!(Pin::new(&mut self.send).poll_write(cx, &bytes[..room]))?;
         self.written += count as u64;
@@ -303,7 +314,8 @@ pub(super) struct EntryStream {
     reader: StreamReader,
     writer: StreamWriter,
     carrier: Arc<Carrier>,
-    aborts: Cell<bool>,
+    /// The total silence of the trunk when the stream was opened.
+    silence_before: Duration,
 }
 
 impl EntryStream {
@@ -321,8 +333,8 @@ impl EntryStream {
             Poll::Ready(Ok(count)) if count == request.len() => Ok(Self {
                 reader,
                 writer,
+                silence_before: carrier.trunk.total_silence(),
                 carrier,
-                aborts: false.into(),
             }),
             _ => Err(CarryError::NoTrunk),
         }
@@ -333,9 +345,13 @@ impl EntryStream {
         let found = (1..)
             .zip(REFUSALS)
             .find(|(number, _)| VarInt::from_u32(*number) == code);
-        if let Some((_, refusal)) = found {
-            let _ = self.carrier.refusal.set(refusal);
+        let Some((_, mut refusal)) = found else { return };
+
+        // A carrier that was frozen or cut off has reached no node meanwhile, which is not the fault of this one.
+        if refusal == CarryError::Unreachable && self.carrier.trunk.total_silence() > self.silence_before {
+            refusal = CarryError::NoTrunk;
         }
+        let _ = self.carrier.refusal.set(refusal);
     }
 }
 
@@ -355,7 +371,7 @@ impl CarriedStream for EntryStream {
     }
 
     fn abort_on_close(&self) {
-        self.aborts.set(true);
+        self.carrier.abort_on_close();
     }
 }
 
@@ -386,7 +402,7 @@ impl AsyncWrite for EntryStream {
 
 impl Drop for EntryStream {
     fn drop(&mut self) {
-        if self.aborts.get() {
+        if self.carrier.aborts_on_close() {
             let _ = self.writer.send.reset(ABORTED);
         }
     }

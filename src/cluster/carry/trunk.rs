@@ -2,33 +2,55 @@
 //!
 //! The entry ends a trunk: it retires it, and says when its last stream has ended. So no request that is on its way
 //! meets a closed trunk.
+//!
+//! A silent trunk gets no new requests, but keeps its streams, because most lines return.
 
 use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::{Context, Poll, Waker};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
 use evenkeel_core::model::{NodeKey, PeerId};
-use evenkeel_core::peer_trunk::{CarriedStream, Carrier, CarryError, PeerTrunk, TrunkStatus};
+use evenkeel_core::peer_trunk::{
+    CarriedStream, Carrier, CarryError, PeerTrunk, SilenceFuture, TRUNK_LOOK_INTERVAL, TRUNK_WAIT_MAX, TrunkStatus,
+};
 use evenkeel_core::sys;
-use quinn::{Connection, VarInt};
+use quinn::{Connection, ConnectionError, VarInt};
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::sleep_until;
 
+use super::congestion::allow_probe;
+use super::liveness::{AckCounter, Arrivals, TrunkLiveness};
 use super::node_copy::carry;
 use super::stream::{EntryStream, StreamSignals, register};
 use super::targets::Targets;
 use crate::guard::CarryRule;
-use crate::link::{LinkTiming, SilenceTimer};
 use crate::wire::{Offer, TrunkEnd, TrunkMessage};
 
 /// Maximum number of connections on one trunk.
 const STREAMS_MAX: u32 = 16_384;
+/// The silence after which a trunk ends with its streams.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// The reason why a trunk has ended while it was still needed.
+#[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
+pub(super) enum TrunkLossError {
+    #[error("it was silent for {} s", .0.as_secs())]
+    Silent(Duration),
+    #[error("it was silent while this peer was stopping")]
+    Stopping,
+    #[error("the process of the other peer is gone, and a new one runs")]
+    ProcessGone,
+    #[error("the other peer closed it")]
+    Closed,
+    #[error("its connection failed: {0}")]
+    Connection(ConnectionError),
+}
 
 /// The QUIC connection between an entry and a carrier.
 #[derive(Debug)]
@@ -48,6 +70,16 @@ pub(super) struct Trunk {
     is_retired: AtomicBool,
     /// Notified when a retired trunk may have no stream left.
     may_be_unused: Notify,
+    opened: Instant,
+    acks: Arc<Mutex<AckCounter>>,
+    /// The current silence in milliseconds; 0: the trunk is not silent.
+    silence_ms: AtomicU64,
+    total_silence_ms: AtomicU64,
+    became_silent: Notify,
+    /// True if this process waits for the end of the trunk in order to exit.
+    is_stopping: AtomicBool,
+    /// The reason for the end of the trunk, unless that end was orderly.
+    pub(super) loss: OnceLock<TrunkLossError>,
 }
 
 impl Trunk {
@@ -69,23 +101,30 @@ impl Trunk {
             stream_count: AtomicUsize::new(0),
             is_retired: AtomicBool::new(false),
             may_be_unused: Notify::new(),
+            opened: sys::now(),
+            acks: Arc::default(),
+            silence_ms: AtomicU64::new(0),
+            total_silence_ms: AtomicU64::new(0),
+            became_silent: Notify::new(),
+            is_stopping: AtomicBool::new(false),
+            loss: OnceLock::new(),
         }
     }
 
-    /// Runs the trunk at its entry until it ends. Calls the function `on_offer` after each offer.
-    pub(super) async fn run_as_entry(&self, on_offer: impl Fn()) {
+    /// Runs the trunk at its entry until it ends. Calls the function `on_change` after each offer, and when a silence
+    /// begins or ends.
+    pub(super) async fn run_as_entry(&self, on_change: impl Fn()) {
         let end_when_unused = async {
             self.wait_unused().await;
             send(&self.connection, &TrunkMessage::Unused).await;
             self.connection.closed().await;
         };
         tokio::select! {
-            () = self.receive_messages(on_offer) => {}
+            () = self.receive_messages(&on_change) => {}
             () = end_when_unused => {}
-            () = self.wait_for_silence() => {
-                tracing::warn!(peer = %self.other.id, "A path for traffic is silent; closing it");
-            }
+            loss = self.watch_liveness(&on_change) => self.abandon(loss),
         }
+        self.record_loss_of_connection();
         self.close();
     }
 
@@ -114,19 +153,22 @@ impl Trunk {
             }
         };
 
+        let mut silent_for_too_long = pin!(self.watch_liveness(|| ()));
         tokio::select! {
             () = self.receive_messages(|| ()) => {}
             () = send_offers => {}
             () = accept_streams => {}
             // The entry may still receive packets although none of its own arrive here. Closing tells it of the loss.
-            () = self.wait_for_silence() => return self.close(),
+            loss = &mut silent_for_too_long => return self.abandon(loss),
         }
+        self.record_loss_of_connection();
 
         // The last data of the entry may still be on its way to a node.
         self.retire();
         tokio::select! {
             () = self.wait_unused() => {}
             _ = self.connection.closed() => {}
+            loss = silent_for_too_long => self.abandon(loss),
         }
         self.close();
     }
@@ -135,6 +177,31 @@ impl Trunk {
     pub(super) fn retire(&self) {
         self.is_retired.store(true, SeqCst);
         self.may_be_unused.notify_one();
+    }
+
+    /// Makes a silence end the trunk sooner, because this process wants to exit.
+    pub(super) fn set_stopping(&self) {
+        self.is_stopping.store(true, Relaxed);
+    }
+
+    /// Returns true if `newer` shows that the process at the other end is gone: the line works for a later process of
+    /// that peer, and this one was not heard since. After a graceful restart, both processes respond.
+    pub(super) fn is_outlived_by(&self, newer: &Self, now: Instant) -> bool {
+        let Some(silence) = self.silence() else { return false };
+        let is_successor = newer.other.id == self.other.id && newer.other.incarnation > self.other.incarnation;
+        if !is_successor || newer.silence().is_some() {
+            return false;
+        }
+
+        // If the line has just returned, the next probe needs time. If it has just failed, `newer` has to notice that.
+        let age = now.saturating_duration_since(newer.opened);
+        age >= 2 * newer.detection_time() && age <= silence + 2 * TRUNK_LOOK_INTERVAL
+    }
+
+    /// Closes the trunk for this reason.
+    pub(super) fn abandon(&self, loss: TrunkLossError) {
+        let _ = self.loss.set(loss);
+        self.close();
     }
 
     /// Closes the trunk at once, and lets its streams fail.
@@ -154,6 +221,7 @@ impl Trunk {
             peer: self.other.id.clone(),
             is_outgoing: self.is_outgoing,
             round_trip: stats.path.rtt,
+            silence: self.silence(),
             streams: self.streams(),
             bytes_sent: stats.udp_tx.bytes,
             bytes_received: stats.udp_rx.bytes,
@@ -188,11 +256,85 @@ impl Trunk {
         }
     }
 
-    async fn wait_for_silence(&self) {
-        let mut timer = SilenceTimer::new(LinkTiming::TRUNK, sys::now());
-        while let Some(next) = timer.look(self.packets_received(), sys::now()) {
-            sleep_until(next.into()).await;
+    /// Sends keep-alives and probes, and publishes the silence. Returns when the trunk has been silent for too long.
+    async fn watch_liveness(&self, on_change: impl Fn()) -> TrunkLossError {
+        let mut liveness = TrunkLiveness::new(self.is_outgoing, sys::now());
+        loop {
+            let stats = self.connection.stats();
+            let arrivals = Arrivals {
+                packets: stats.udp_rx.datagrams,
+                acks: self.acks_received(),
+            };
+            let step = liveness.look(arrivals, stats.path.rtt, sys::now());
+            if self.publish_silence(step.silence) {
+                on_change();
+            }
+
+            if let Some(silence) = step.silence {
+                if silence >= SILENCE_MAX {
+                    return TrunkLossError::Silent(silence);
+                }
+                if self.is_stopping.load(Relaxed) && (self.streams() == 0 || silence >= TRUNK_WAIT_MAX) {
+                    return TrunkLossError::Stopping;
+                }
+            }
+
+            if step.sends_probe {
+                self.send_probe();
+            }
+            sleep_until(step.next_look.into()).await;
         }
+    }
+
+    /// Stores the current silence. Returns true if it has just begun or ended.
+    fn publish_silence(&self, silence: Option<Duration>) -> bool {
+        let silence_ms = u64::try_from(silence.unwrap_or_default().as_millis()).unwrap_or(u64::MAX);
+        let before_ms = self.silence_ms.swap(silence_ms, SeqCst);
+        self.total_silence_ms
+            .fetch_add(silence_ms.saturating_sub(before_ms), Relaxed);
+
+        let was_silent = before_ms > 0;
+        if was_silent == silence.is_some() {
+            return false;
+        }
+
+        if was_silent {
+            tracing::info!(peer = %self.other.id, silent_ms = before_ms, "A path for traffic works again");
+        } else {
+            tracing::warn!(peer = %self.other.id, "A path for traffic is silent; its connections stay open");
+            self.became_silent.notify_waiters();
+        }
+        true
+    }
+
+    /// Sends an empty stream, which the other end acknowledges and skips.
+    fn send_probe(&self) {
+        allow_probe(&self.connection);
+        let opened = pin!(self.connection.open_uni()).poll(&mut Context::from_waker(Waker::noop()));
+        let Poll::Ready(Ok(mut stream)) = opened else { return };
+        let _ = stream.set_priority(1);
+        let _ = stream.finish();
+
+        let acks = Arc::clone(&self.acks);
+        self.runtime.spawn(async move {
+            if stream.stopped().await.is_ok() {
+                sys::lock(&acks).count_probe();
+            }
+        });
+    }
+
+    /// Records why QUIC or the other end has closed the connection, unless the trunk had no more use.
+    fn record_loss_of_connection(&self) {
+        if self.is_retired() && self.streams() == 0 {
+            return;
+        }
+
+        let loss = match self.connection.close_reason() {
+            None | Some(ConnectionError::LocallyClosed) => return,
+            Some(ConnectionError::ApplicationClosed(_)) => TrunkLossError::Closed,
+            Some(error) => TrunkLossError::Connection(error),
+        };
+        let _ = self.loss.set(loss);
     }
 
     /// Changes the signals of a stream, unless the stream has ended.
@@ -205,7 +347,7 @@ impl Trunk {
     /// Handles the messages of the other side, until the trunk is closed or unused.
     async fn receive_messages(&self, on_offer: impl Fn()) {
         while let Some(decoded) = receive(&self.connection).await {
-            // Skip a message that cannot be decoded, for example one of a later version.
+            // Skip a message that cannot be decoded: a probe, or a message of a later version.
             let Some(message) = decoded else { continue };
 
             match message {
@@ -246,8 +388,31 @@ impl PeerTrunk for Trunk {
         self.connection.rtt()
     }
 
-    fn packets_received(&self) -> u64 {
-        self.connection.stats().udp_rx.datagrams
+    fn acks_received(&self) -> u64 {
+        let mut acks = sys::lock(&self.acks);
+        let stats = self.connection.stats();
+        acks.update(stats.frame_rx.acks, stats.path.rtt)
+    }
+
+    fn silence(&self) -> Option<Duration> {
+        match self.silence_ms.load(SeqCst) {
+            0 => None,
+            ms => Some(Duration::from_millis(ms)),
+        }
+    }
+
+    fn total_silence(&self) -> Duration {
+        Duration::from_millis(self.total_silence_ms.load(Relaxed))
+    }
+
+    fn wait_for_silence(self: Arc<Self>) -> SilenceFuture {
+        Box::pin(async move {
+            // Created first, so that it gets a notification that follows the check.
+            let became_silent = self.became_silent.notified();
+            if self.silence().is_none() {
+                became_silent.await;
+            }
+        })
     }
 
     fn streams(&self) -> usize {

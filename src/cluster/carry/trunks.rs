@@ -7,9 +7,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use evenkeel_core::model::bounds::{HANDSHAKES_MAX, PEERS_MAX};
-use evenkeel_core::model::{ClusterName, PeerId};
+use evenkeel_core::model::{ClusterName, Event, EventKind, PeerId};
 use evenkeel_core::peer_trunk::{PeerTrunk, TrunkObstacle, TrunkStatus};
 use evenkeel_core::sys;
+use evenkeel_core::telemetry::events::EventLog;
 use quinn::{Endpoint, Side};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Semaphore, watch};
@@ -18,13 +19,12 @@ use tokio::time::{sleep, timeout, timeout_at};
 use super::handshake::{HANDSHAKE_TIMEOUT, NewTrunk, TrunkConfig, transport_config};
 use super::port::{Port, dialing_endpoint};
 use super::targets::Targets;
-use super::trunk::Trunk;
+use super::trunk::{Trunk, TrunkLossError};
+use super::window_budget::window_budget_bytes;
 use crate::guard::CarryRule;
 use crate::link::{Link, LinkState, PeerLink, TrustSource};
 use crate::wire::{Offer, TrunkEnd};
 
-/// The unread bytes that all streams together may have sent beyond their smallest windows.
-pub(super) const WINDOW_BUDGET_BYTES: usize = 512 * 1024 * 1024;
 /// Maximum number of trunks: in both directions to each peer, and as many that end.
 const TRUNKS_MAX: usize = 4 * PEERS_MAX;
 /// Time in which the last packets of closed trunks leave.
@@ -57,13 +57,15 @@ pub(super) struct SharedTrunks {
     trust: Mutex<(TrustSource, Option<Arc<TrunkConfig>>)>,
     /// The rules that open connections still have to meet.
     rules: watch::Sender<Vec<CarryRule>>,
-    /// The open trunks. A new offer counts as a change.
+    /// The open trunks. A new offer counts as a change, and so do the start and the end of a silence at the entry.
     pub(super) list: watch::Sender<Vec<Arc<Trunk>>>,
     targets: watch::Sender<Arc<Targets>>,
     offer: watch::Sender<Offer>,
     pub(super) obstacles: Mutex<BTreeMap<PeerId, TrunkObstacle>>,
     phase: Mutex<TrunksPhase>,
     window_budget: Arc<Semaphore>,
+    /// The log for the losses of trunks. The part replaces it by that of the peer.
+    pub(super) events: Mutex<EventLog>,
 }
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -117,7 +119,8 @@ impl Trunks {
             offer: watch::Sender::default(),
             obstacles: Mutex::default(),
             phase: Mutex::new(TrunksPhase::Serving),
-            window_budget: Arc::new(Semaphore::new(WINDOW_BUDGET_BYTES)),
+            window_budget: Arc::new(Semaphore::new(window_budget_bytes())),
+            events: Mutex::default(),
         };
         Self {
             shared: Arc::new(shared),
@@ -139,7 +142,8 @@ impl Trunks {
 
     /// Returns the reason why there is no trunk to a carrier; `None`: there is one, or the first request is on its way.
     pub fn obstacle(&self, link: &dyn Link, carrier: &PeerId) -> Option<TrunkObstacle> {
-        let leads_to_carrier = |trunk: &Arc<Trunk>| trunk.is_outgoing && trunk.other.id == *carrier;
+        let leads_to_carrier =
+            |trunk: &Arc<Trunk>| trunk.is_outgoing && trunk.other.id == *carrier && trunk.silence().is_none();
         let has_trunk = self.shared.list.borrow().iter().any(leads_to_carrier);
         let is_linked_carrier = |peer: &PeerLink| peer.id == *carrier && peer.state == LinkState::Up;
         if !has_trunk && !link.known().peers.iter().any(is_linked_carrier) {
@@ -174,6 +178,24 @@ impl Trunks {
         let mut phase = sys::lock(&self.shared.phase);
         *phase = TrunksPhase::Withdrawn.max(*phase);
         self.shared.offer.send_replace(Offer::new());
+        drop(phase);
+        self.set_stopping();
+    }
+
+    fn set_stopping(&self) {
+        for trunk in self.shared.list.borrow().iter() {
+            trunk.set_stopping();
+        }
+    }
+
+    /// Closes the silent trunks whose other process is known to be gone.
+    pub(super) fn close_outlived(&self, now: Instant) {
+        let list = self.shared.list.borrow().clone();
+        for trunk in list.iter().filter(|trunk| trunk.silence().is_some()) {
+            if list.iter().any(|newer| trunk.is_outlived_by(newer, now)) {
+                trunk.abandon(TrunkLossError::ProcessGone);
+            }
+        }
     }
 
     /// Leaves the port to the next process. The trunks go on until the other peers have new ones.
@@ -215,6 +237,7 @@ impl Trunks {
     /// cuts connections. Call it after the workers have stopped.
     pub async fn finish(&self, deadline: Instant) -> bool {
         *sys::lock(&self.shared.phase) = TrunksPhase::Ending;
+        self.set_stopping();
         let mut list = self.shared.list.subscribe();
         for trunk in list.borrow().iter().filter(|trunk| trunk.is_outgoing) {
             trunk.retire();
@@ -370,7 +393,7 @@ impl SharedTrunks {
         self.list.send_modify(|list| list.push(Arc::clone(&trunk)));
 
         if is_outgoing {
-            // A new offer leaves the list as it is, but its subscribers must look at the trunk again.
+            // An offer or a silence leaves the list as it is, but its subscribers must look at the trunk again.
             let notify_subscribers = || self.list.send_modify(|_| ());
             trunk.run_as_entry(notify_subscribers).await;
         } else {
@@ -379,7 +402,27 @@ impl SharedTrunks {
                 .await;
         }
 
+        if let Some(loss) = trunk.loss.get() {
+            self.report_loss(&trunk, loss);
+        }
         self.list
             .send_modify(|list| list.retain(|listed| !Arc::ptr_eq(listed, &trunk)));
+    }
+
+    fn report_loss(&self, trunk: &Trunk, loss: &TrunkLossError) {
+        let peer = self.settings.own.id.clone();
+        let member = trunk.other.id.clone();
+        let direction = trunk.status().direction().to_owned();
+        let at_ms = sys::wall_now_ms();
+        sys::lock(&self.events).push(Event {
+            id: format!("path-{peer}-{direction}-{member}-{at_ms}"),
+            at_ms,
+            peer,
+            happened: EventKind::PathEnded {
+                member,
+                direction,
+                why: loss.to_string(),
+            },
+        });
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use evenkeel_core::model::{AlertSubject, Catalog, NodeId, Revision};
+use evenkeel_core::model::{AlertSubject, Catalog, NodeId, RegionName, Revision};
 use evenkeel_core::settings::Warning;
 
 use super::json::{Etag, JsonObject};
@@ -126,7 +126,13 @@ impl AppliedCatalog {
                 ..CatalogBody::default()
             }
             .check(desired),
-            CatalogSource::Committed { body, .. } => body.check(desired),
+            CatalogSource::Committed { body, .. } => {
+                let mut parsed = body.check(desired)?;
+                let mut managed = body.managed.clone();
+                managed.forget_public_regions(&body.desired, desired);
+                managed.apply_private_regions(desired, &mut parsed.catalog);
+                Ok(parsed)
+            }
         }
     }
 
@@ -137,6 +143,15 @@ impl AppliedCatalog {
             CatalogSource::File { .. } => None,
             CatalogSource::Committed { body, .. } => Some(&body.managed),
         }
+    }
+
+    /// Returns the regions that `evenkeel join` has made private, and that still are.
+    pub fn regions_made_private(&self) -> Vec<RegionName> {
+        let recorded = self.managed().into_iter().flat_map(|managed| &managed.private_regions);
+        recorded
+            .filter(|region| self.catalog.is_private(region))
+            .cloned()
+            .collect()
     }
 
     /// Returns true if scaling has started the node, so that it is not among those that users have written.

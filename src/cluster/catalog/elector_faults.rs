@@ -2,22 +2,21 @@
 
 use evenkeel_core::model::{Electors, PeerId, PeerState};
 
+use super::elector_candidates::elector_candidates;
 use crate::election::ElectionStatus;
 use crate::gossip::{PeerRow, leader_known_elsewhere};
+use crate::state::State;
 use crate::wire::BallotMemory;
 
 /// Number of electors from which on the loss of one does no harm.
-const ELECTORS_MIN: usize = 3;
+pub(super) const ELECTORS_MIN: usize = 3;
 
-/// Returns a warning with the remedy if there are fewer than three electors although enough peers are running.
-pub fn describe_few_electors(own: &PeerId, electors: &Electors, rows: &[PeerRow]) -> Option<String> {
-    let living_peers = rows
-        .iter()
-        .filter(|row| row.state == PeerState::Alive && !row.is_transient)
-        .map(|row| &row.id);
-    let mut others: Vec<&PeerId> = living_peers.chain([own]).filter(|id| !electors.contains(id)).collect();
-    others.sort_unstable();
+/// Returns a warning with the remedy if there are fewer than three electors although enough candidates are running.
+pub fn advise_more_electors(state: &State) -> Option<String> {
+    describe_additions(state.election.electors.as_ref()?, &elector_candidates(state))
+}
 
+fn describe_additions(electors: &Electors, others: &[&PeerId]) -> Option<String> {
     let missing_count = ELECTORS_MIN.saturating_sub(electors.len());
     if missing_count == 0 || others.len() < missing_count {
         return None;
@@ -159,12 +158,7 @@ mod tests {
 
     #[test]
     fn too_few_electors_are_reported_with_the_commands_that_add_others() {
-        let peers = rows(&[
-            ("lon", ALIVE, ""),
-            ("fra", ALIVE, ""),
-            ("waw", ALIVE, ""),
-            ("zrh", DEAD, ""),
-        ]);
+        let peers = ["ams", "fra", "lon", "waw"].map(id);
         for (electors, running, commands) in [
             (
                 &["ams"][..],
@@ -181,7 +175,8 @@ mod tests {
             (&["ams", "fra", "lon"], 3, ""),
         ] {
             let list = Electors::new(electors.iter().map(|elector| id(elector))).unwrap();
-            let warning = describe_few_electors(&id("ams"), &list, &peers[..running]).unwrap_or_default();
+            let others: Vec<&PeerId> = peers[..=running].iter().filter(|peer| !list.contains(peer)).collect();
+            let warning = describe_additions(&list, &others).unwrap_or_default();
             assert!(
                 warning.ends_with(commands) && warning.is_empty() == commands.is_empty(),
                 "{electors:?}: {warning}"

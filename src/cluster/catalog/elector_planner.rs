@@ -1,25 +1,32 @@
 //! Decides which electors the leader adds and removes by itself, one at a time:
 //!
 //! - If the only elector founded the cluster and no user has ever changed the electors, it adds two peers: at once
-//!   if they are its seeds, have joined by invitation or have joined early (`early_joiners.rs`), and else after an
+//!   if they are its seeds, have joined by invitation or have joined early, and else after an
 //!   hour. It does not if the settings name the electors, or if a release that does not record the founder created
-//!   the cluster. Two founders get a third elector in the same way.
+//!   the cluster. Two founders get a third elector in the same way. It chooses among the peers that
+//!   `elector_candidates.rs` finds, and prefers regions without an elector.
 //! - If several electors lost their votes, they wait for each other, because each needs the status of all others. It
 //!   removes them until the last one can vote again, and then adds them again.
 //!
 //! The list that it aims at is in the catalog ([`ManagedState::target_electors`](super::ManagedState)), so that the
 //! next leader continues. A change of the electors by a user removes it.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use evenkeel_core::model::{Electors, PeerId, PeerState};
+use evenkeel_core::model::{Electors, PeerId, PeerState, RegionName};
 
+use super::elector_candidates::ElectorFitness;
+use super::elector_faults::ELECTORS_MIN;
 use crate::gossip::PeerRow;
 use crate::wire::{BallotMemory, ElectorsChange};
 
 /// Time for which a peer must have run before the leader makes it an elector.
 const TENURE_MIN: Duration = Duration::from_secs(3_600);
+/// Time for which the leader waits for the tenure of a peer in another region. The peers of one installation start
+/// minutes apart.
+const REGION_WAIT_MAX: Duration = Duration::from_secs(600);
 /// Time after which electors without votes are waiting for each other. A single one votes again sooner.
 const MUTUAL_WAIT_MIN: Duration = Duration::from_secs(5);
 
@@ -33,8 +40,9 @@ pub(super) enum ElectorStep {
 }
 
 /// Decides about the electors, and remembers for how long the other peers have been running.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct ElectorPlanner {
+    own_region: RegionName,
     running: BTreeMap<PeerId, RunningPeer>,
 }
 
@@ -42,6 +50,8 @@ pub(super) struct ElectorPlanner {
 #[derive(Debug)]
 struct RunningPeer {
     incarnation: u64,
+    region: Option<RegionName>,
+    fitness: ElectorFitness,
     memory: BallotMemory,
     /// Time since which the incarnation and the completeness of the ballot are the same.
     since: Instant,
@@ -52,8 +62,28 @@ struct RunningPeer {
 }
 
 impl ElectorPlanner {
+    pub(super) fn new(own_region: RegionName) -> Self {
+        Self {
+            own_region,
+            running: BTreeMap::new(),
+        }
+    }
+
+    /// Returns true if an elector has lost its votes, so that a step may become due by the passing of time alone.
+    pub(super) fn awaits_votes(&self, electors: &Electors) -> bool {
+        self.running
+            .iter()
+            .any(|(id, peer)| peer.memory == BallotMemory::Lost && electors.contains(id))
+    }
+
     /// Records the state of the other peers. `counts_as_seed` is true for this peer's seeds and early joiners.
-    pub(super) fn observe(&mut self, rows: &[PeerRow], counts_as_seed: impl Fn(&PeerRow) -> bool, now: Instant) {
+    pub(super) fn observe(
+        &mut self,
+        rows: &[PeerRow],
+        counts_as_seed: impl Fn(&PeerRow) -> bool,
+        fitness: impl Fn(&PeerRow) -> ElectorFitness,
+        now: Instant,
+    ) {
         let mut running = BTreeMap::new();
         for row in rows.iter().filter(|row| row.state != PeerState::Dead && !row.leaving) {
             let Some(report) = &row.election else { continue };
@@ -66,6 +96,8 @@ impl ElectorPlanner {
 
             let peer = RunningPeer {
                 incarnation: row.incarnation,
+                region: row.region.clone(),
+                fitness: fitness(row),
                 memory: report.memory,
                 since,
                 knows_leader: report.leader.is_some(),
@@ -112,7 +144,7 @@ impl ElectorPlanner {
             return self.step_towards_three(own, target, now);
         }
         if electors.len() == 2 && target == electors {
-            return self.aim_at_third(electors, now);
+            return Some(ElectorStep::Aim(Some(self.choose_three(electors, now)?)));
         }
         if is_deadlocked {
             return without_votes.last().copied().map(remove);
@@ -147,28 +179,53 @@ impl ElectorPlanner {
 
     /// Returns the next step of the only elector; `None` until two other peers have run for long enough.
     fn step_towards_three(&self, own: &PeerId, target: &Electors, now: Instant) -> Option<ElectorStep> {
-        let mut tenured = self
-            .running
-            .iter()
-            .filter(|(id, peer)| self.is_ready(id, peer.tenure_min, now));
-        let (first, _) = tenured.next()?;
-        let (second, _) = tenured.next()?;
-
-        let three = Electors::new([own.clone(), first.clone(), second.clone()]).ok()?;
+        let three = self.choose_three(&Electors::alone(own.clone()), now)?;
         if *target == three {
-            Some(add(first))
+            target.others(own).next().map(add)
         } else {
             Some(ElectorStep::Aim(Some(three)))
         }
     }
 
-    /// Returns the next step of two founders; `None` until another peer has run for long enough.
-    fn aim_at_third(&self, founders: &Electors, now: Instant) -> Option<ElectorStep> {
-        let mut others = self.running.iter().filter(|(id, _)| !founders.contains(id));
-        let (third, _) = others.find(|(id, peer)| self.is_ready(id, peer.tenure_min, now))?;
+    /// Extends the electors to three; `None` until enough peers are ready, or while more regions are within reach.
+    fn choose_three(&self, electors: &Electors, now: Instant) -> Option<Electors> {
+        let mut ready = Vec::new();
+        let mut ready_soon = Vec::new();
+        for (id, peer) in &self.running {
+            if peer.fitness == ElectorFitness::Fit && self.is_ready(id, peer.tenure_min, now) {
+                ready.push(id);
+            }
+            if peer.fitness != ElectorFitness::Unfit && self.is_ready(id, peer.tenure_min, now + REGION_WAIT_MAX) {
+                ready_soon.push(id);
+            }
+        }
 
-        let three = Electors::new(founders.iter().chain([third]).cloned()).ok()?;
-        Some(ElectorStep::Aim(Some(three)))
+        let chosen = self.spread_over_regions(electors, &ready)?;
+        let chosen_soon = self.spread_over_regions(electors, &ready_soon)?;
+        if self.count_regions(&chosen_soon) > self.count_regions(&chosen) {
+            return None;
+        }
+        Some(chosen)
+    }
+
+    /// Adds candidates until there are three electors. Each is the first one in a new region, or else the first one.
+    fn spread_over_regions(&self, electors: &Electors, candidates: &[&PeerId]) -> Option<Electors> {
+        let mut chosen = electors.clone();
+        while chosen.len() < ELECTORS_MIN {
+            let remaining = candidates.iter().copied().filter(|id| !chosen.contains(id));
+            let extended: Vec<Electors> = remaining.filter_map(|id| chosen.with(id.clone()).ok()).collect();
+            chosen = extended
+                .into_iter()
+                .min_by_key(|list| Reverse(self.count_regions(list)))?;
+        }
+        Some(chosen)
+    }
+
+    /// Counts the regions of electors, one of which is this peer.
+    fn count_regions(&self, electors: &Electors) -> usize {
+        let others = electors.iter().filter_map(|id| self.running.get(id)?.region.as_ref());
+        let regions: BTreeSet<&RegionName> = others.chain([&self.own_region]).collect();
+        regions.len()
     }
 
     /// Returns whether a peer has run with this state of its ballot for at least `duration`.
@@ -208,6 +265,8 @@ mod tests {
         target: Option<Electors>,
         rows: Vec<PeerRow>,
         seeds: Vec<SocketAddr>,
+        /// Peers without an entry are fit.
+        fitness: BTreeMap<&'static str, ElectorFitness>,
         now: Instant,
     }
 
@@ -229,13 +288,13 @@ mod tests {
                 }
             };
             let rows = others.split(',').map(row).collect();
-            let (planner, target) = (ElectorPlanner::default(), target.map(electors));
             Self {
-                planner,
+                planner: ElectorPlanner::new("eu".parse().unwrap()),
                 electors: electors(ids),
-                target,
+                target: target.map(electors),
                 rows,
                 seeds: Vec::new(),
+                fitness: BTreeMap::new(),
                 now,
             }
         }
@@ -246,13 +305,28 @@ mod tests {
             (row.state, row.election) = (state, Some(ElectionReport { memory, leader }));
         }
 
+        fn set_regions(&mut self, regions: &str) {
+            for (row, region) in self.rows.iter_mut().zip(regions.split(',')) {
+                row.region = Some(region.parse().unwrap());
+            }
+        }
+
         /// Lets time pass, and returns the electors after each change.
         fn run(&mut self, seconds: u64) -> Vec<String> {
             let mut changes = Vec::new();
             for _ in 0..seconds {
                 self.now += Duration::from_secs(1);
-                self.planner
-                    .observe(&self.rows, |row| self.seeds.contains(&row.address), self.now);
+                self.planner.observe(
+                    &self.rows,
+                    |row| self.seeds.contains(&row.address),
+                    |row| {
+                        self.fitness
+                            .get(row.id.as_str())
+                            .copied()
+                            .unwrap_or(ElectorFitness::Fit)
+                    },
+                    self.now,
+                );
                 match self
                     .planner
                     .next_step(&"a".parse().unwrap(), &self.electors, self.target.as_ref(), self.now)
@@ -294,6 +368,49 @@ mod tests {
         assert_eq!(cluster.run(1_801), [""; 0]);
         assert_eq!(cluster.run(10), ["a,c", "a,c,d"]);
         assert_eq!((cluster.run(7_200), cluster.target), (vec![], None));
+    }
+
+    #[test]
+    fn new_electors_are_in_as_many_regions_as_possible() {
+        for (founders, regions, expected) in [
+            ("a", "eu,us,us,ap", "a,c,e"),
+            ("a", "eu,eu,eu,us", "a,b,e"),
+            ("a", "eu,eu,eu,eu", "a,b,c"),
+            ("a,b", "us,us,eu,ap", "a,b,e"),
+            ("a,b,c", "eu,eu,us,ap", "a,b,c"),
+        ] {
+            let mut cluster = Cluster::new(founders, Some(founders), "b,c,d,e");
+            cluster.set_regions(regions);
+            cluster.run(60);
+            // The tenure of the last peer ends a minute after that of the others.
+            cluster.rows[3].incarnation += 1;
+            cluster.run(3_610);
+            assert_eq!(cluster.electors.to_string(), expected, "{regions}");
+        }
+    }
+
+    #[test]
+    fn unfit_peers_never_become_electors_even_as_seeds() {
+        for founders in ["a", "a,b"] {
+            let mut cluster = Cluster::new(founders, Some(founders), "b,c,d");
+            cluster.seeds = vec![cluster.rows[0].address];
+            cluster.fitness = BTreeMap::from([("c", ElectorFitness::Unfit), ("d", ElectorFitness::Untested)]);
+            assert_eq!(cluster.run(7_200), [""; 0]);
+        }
+    }
+
+    #[test]
+    fn the_leader_waits_for_the_first_dial_of_a_peer_in_another_region() {
+        for (result, expected) in [(ElectorFitness::Fit, "a,b,d"), (ElectorFitness::Unfit, "a,b,c")] {
+            let mut cluster = Cluster::new("a", Some("a"), "b,c,d");
+            cluster.set_regions("us,us,ap");
+            cluster.seeds = vec![cluster.rows[0].address];
+            cluster.fitness.insert("d", ElectorFitness::Untested);
+            assert_eq!(cluster.run(5), [""; 0]);
+
+            cluster.fitness.insert("d", result);
+            assert_eq!(cluster.run(5), ["a,b", expected]);
+        }
     }
 
     #[test]

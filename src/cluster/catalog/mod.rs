@@ -33,7 +33,7 @@
 mod applied;
 mod difference;
 mod discovered;
-mod early_joiners;
+mod elector_candidates;
 mod elector_faults;
 mod elector_planner;
 mod file;
@@ -42,6 +42,7 @@ mod json;
 mod managed;
 mod outdated_peers;
 mod part;
+mod private_regions;
 mod read;
 #[cfg(test)]
 mod released;
@@ -56,8 +57,9 @@ mod write;
 pub use applied::{AppliedCatalog, CatalogSource, RejectedCatalog};
 pub use difference::{CatalogDiff, DiffOperation, KeyDiff, NodeOverride, ResourceDiff, compare_documents};
 pub use discovered::Discovered;
+pub use elector_candidates::elector_candidates;
 pub use elector_faults::{
-    describe_few_electors, describe_leader_elsewhere, electors_without_votes, reason_to_keep_elector,
+    advise_more_electors, describe_leader_elsewhere, electors_without_votes, reason_to_keep_elector,
 };
 pub use file::CatalogFile;
 pub use handle::CatalogHandle;

@@ -47,7 +47,8 @@ impl Readers {
     /// Rejects a change that adds a key or value which one of the peers would misread.
     pub(super) fn check(&self, before: &CatalogBody, after: &CatalogBody) -> Result<(), CatalogWriteError> {
         let are_all_up_to_date = self.peers_below(CatalogLevel::OWN).is_empty();
-        if are_all_up_to_date || before.desired == after.desired {
+        let has_same_regions = before.managed.private_regions == after.managed.private_regions;
+        if are_all_up_to_date || (has_same_regions && before.desired == after.desired) {
             return Ok(());
         }
 
@@ -164,6 +165,24 @@ mod tests {
             }
             assert_eq!(rejection(CatalogLevel::V0_2, &[], PLAIN, route), None);
         }
+    }
+
+    #[test]
+    fn a_region_that_join_makes_private_needs_version_0_3() {
+        let before = CatalogBody::default();
+        let mut after = before.clone();
+        after.managed.private_regions.insert("home".parse().unwrap());
+        let readers = Readers {
+            levels: Arc::default(),
+            unseen: vec!["old-1".parse().unwrap()],
+        };
+
+        let error = readers.check(&before, &after).unwrap_err().to_string();
+        assert!(
+            error.starts_with("region \"home\" private (set by `join`) needs version 0.3"),
+            "{error}"
+        );
+        assert_eq!(readers.check(&after, &before), Ok(()));
     }
 
     #[test]

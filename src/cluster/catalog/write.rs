@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use evenkeel_core::model::bounds::AUTHOR_BYTES_MAX;
-use evenkeel_core::model::{Electors, NodeId, PeerId, PlanId, ServerId};
+use evenkeel_core::model::{Electors, NodeId, PeerId, PlanId, RegionName, ServerId};
 use evenkeel_core::settings::DocumentError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -103,6 +103,9 @@ pub enum CatalogChange {
     TargetElectors(Option<Electors>),
     /// Forgets the move of a failed node, so that its old server no longer counts as down. Only the leader writes this.
     EndEvacuation(PlanId),
+    /// Makes a new region private until the desired state has `private = false`. Leaders before version 0.3 cannot
+    /// read this and respond with an error.
+    PrivateRegion(RegionName),
 }
 
 impl CatalogChange {
@@ -162,6 +165,7 @@ impl CatalogChange {
             | Self::EndEvacuation(_)
             | Self::TargetElectors(_)
             | Self::Alert(_)
+            | Self::PrivateRegion(_)
             | Self::Silence(_) => None,
         }
     }
@@ -206,6 +210,7 @@ impl CatalogChange {
             } => format!("remove elector \"{peer}\""),
             Self::Rollback { revision, .. } => format!("rollback to revision {revision}"),
             Self::Silence(silencing) => silencing.summary(),
+            Self::PrivateRegion(region) => format!("make region \"{region}\" private"),
         }
     }
 }
@@ -437,7 +442,7 @@ pub struct InvalidSetting {
 impl CatalogWriteError {
     /// Creates the error for a cluster without a leader.
     pub fn no_leader() -> Self {
-        let message = "there is no leader, so changes are unavailable; traffic is not affected. `evenkeel leader` \
+        let message = "there is no leader, so changes are unavailable; traffic needs no leader. `evenkeel leader` \
             shows the reason";
         Self::Unavailable {
             message: message.to_owned(),

@@ -1,5 +1,7 @@
 //! The inputs and outputs of the election state machine.
 
+use std::collections::BTreeSet;
+
 use evenkeel_core::model::bounds::ELECTORS_MAX;
 use evenkeel_core::model::{ClusterId, Electors, EntryHeader, PeerId, Revision, Term, ValueHash};
 
@@ -23,6 +25,9 @@ pub enum Event {
     Linked(PeerId),
     /// The link to this peer is down.
     Unlinked(PeerId),
+    /// The peers toward which this peer uses the timers of `wan` have changed. Electors keep their timers among
+    /// themselves.
+    WanPeers(BTreeSet<PeerId>),
     /// The time of [`super::Election::next_deadline`] has come. An early event does no harm, and a late one only costs
     /// time.
     DeadlineReached,

@@ -9,7 +9,14 @@ use crate::election::ballot::{Ballot, Vote};
 use crate::election::clock::ClockReading;
 use crate::election::event::Leadership;
 use crate::election::machine::{Election, ElectionRole};
+use crate::election::settings::ElectionTiming;
 use crate::wire::{BallotMemory, Message};
+
+/// Time from the end of the minimum timeout until a peer that cannot campaign forgets a silent leader, in minimum
+/// timeouts. Such a peer gets a heartbeat within three of them, and one may be lost.
+const FORGOTTEN_AFTER: u32 = 5;
+/// Interval at which a peer without a leader asks another one for its committed value.
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A follower, with or without a known leader.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
@@ -26,6 +33,8 @@ pub(super) struct KnownLeader {
     pub(super) heartbeat: Heartbeat,
     /// Time from the end of the election timeout until this peer campaigns.
     pub(super) turn: Duration,
+    /// True if the timers of `wan` applied toward the leader at any time since its last heartbeat.
+    pub(super) has_wan_timers: bool,
 }
 
 /// The content of a heartbeat.
@@ -151,12 +160,55 @@ impl Election {
             id: from.clone(),
             heartbeat,
             turn: delay,
+            has_wan_timers: self.wan_peers.contains(from),
         };
         self.pauses = 0;
         self.role = ElectionRole::Follower(FollowerState {
             leader: Some(leader),
             campaign_at,
         });
+    }
+
+    /// Returns the time at which a follower that cannot campaign forgets its silent leader.
+    pub(super) fn leader_forgotten_at(&self, follower: &FollowerState) -> Option<Instant> {
+        let leader = follower.leader.as_ref()?;
+        let own_timeout = self.ballots.latest.min_timeout.get();
+        let timeout = if leader.has_wan_timers {
+            own_timeout.max(ElectionTiming::wan().min_timeout.get())
+        } else {
+            own_timeout
+        };
+
+        let timeout_ends_at = self.held_until + (timeout - own_timeout);
+        Some(follower.campaign_at.max(timeout_ends_at + timeout * FORGOTTEN_AFTER))
+    }
+
+    /// Returns whether a follower has waited long enough for a heartbeat.
+    pub(super) fn has_timed_out(&self, follower: &FollowerState, now: Instant) -> bool {
+        let has_wan_timers = follower.leader.as_ref().is_some_and(|leader| leader.has_wan_timers);
+        if has_wan_timers && !self.may_campaign() {
+            return self.leader_forgotten_at(follower).is_some_and(|at| at <= now);
+        }
+        follower.campaign_at <= now
+    }
+
+    /// Returns the time of an extra step, whose delay would show a pause of this process. A punctual heartbeat comes
+    /// before it. Only a follower needs such steps: a leader notices a pause by its own heartbeats.
+    pub(super) fn next_pause_check(&self, now: Instant) -> Option<Instant> {
+        let ElectionRole::Follower(follower) = &self.role else {
+            return None;
+        };
+        let leader = follower.leader.as_ref()?;
+
+        let check_at = now + self.settings.timing.step_interval_max();
+        if self.may_campaign() {
+            Some(check_at)
+        } else if leader.has_wan_timers {
+            // Its patience outlasts short pauses, and a long pause delays the step at the deadline.
+            None
+        } else {
+            Some(check_at.max(follower.campaign_at))
+        }
     }
 
     /// Leaves a cluster without a value and joins one that has a value. Nothing was ever committed here, so nothing is
@@ -214,6 +266,17 @@ impl Election {
             self.ballots.latest.accepted = Some(entry.clone());
         }
         self.ballots.latest.committed = Some(entry);
+    }
+
+    /// Returns the interval for [`Election::catch_up`]; `None` while this peer knows a leader or has nobody to ask.
+    pub(super) fn catch_up_interval(&self) -> Option<Duration> {
+        if self.leadership() != Leadership::Nobody || self.linked.is_empty() {
+            None
+        } else if self.is_quiet() {
+            Some(ElectionTiming::wan().non_elector_heartbeat_interval())
+        } else {
+            Some(CATCH_UP_INTERVAL)
+        }
     }
 
     /// Asks any linked peer for its committed value if this peer knows no leader. Perhaps only the path between this

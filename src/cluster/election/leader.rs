@@ -1,7 +1,6 @@
 //! The leader: heartbeats, commits, and resignation if no majority responds.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::time::Instant;
 
 use evenkeel_core::model::bounds::PEERS_MAX;
 use evenkeel_core::model::{ClusterId, Electors, EntryHeader, EntryId, PeerId, Revision, Term, ValueHash};
@@ -9,10 +8,10 @@ use evenkeel_core::sys::Rng;
 
 use crate::election::clock::{BootTime, ClockReading};
 use crate::election::event::{Output, ProposalError};
+use crate::election::heartbeat_schedule::HeartbeatSchedule;
 use crate::election::machine::{Election, ElectionRole};
 use crate::election::quorum::{self, VoteOutcome};
 use crate::election::safety_rules::SafetyRule;
-use crate::election::settings::ANNOUNCED_EVERY;
 use crate::wire::{BallotMemory, Message};
 
 /// A leader, and its knowledge of the other peers.
@@ -27,11 +26,10 @@ pub(super) struct LeaderState {
     pub(super) undecided: Option<EntryHeader>,
     /// True if something was committed in this term. From then on, this leader may act and accept changes.
     pub(super) has_committed: bool,
-    /// Time of the election, or the end of an excused pause. No majority needs to have responded before.
+    /// Time of the election, the end of an excused pause, or the last contact with a majority before an elector was
+    /// added. No majority needs to have responded before.
     pub(super) since: BootTime,
-    pub(super) heartbeat_at: Instant,
-    /// Position of the newest committed value that was announced to peers that are not electors.
-    announced: Option<EntryId>,
+    pub(super) schedule: HeartbeatSchedule,
 }
 
 /// The response of a peer to a heartbeat, with the peer's term.
@@ -56,11 +54,6 @@ pub(super) struct FollowerProgress {
 const SENT_MAX: usize = 32;
 
 impl LeaderState {
-    /// Repeats the announcement of the committed value at the next heartbeat, because a new peer may not have it.
-    pub(super) fn repeat_announcement(&mut self) {
-        self.announced = None;
-    }
-
     /// Records the send time of a new heartbeat, and returns its number. The first heartbeat has number 1.
     fn record_heartbeat(&mut self, now: ClockReading) -> u64 {
         self.number += 1;
@@ -92,8 +85,7 @@ impl Election {
             undecided: None,
             has_committed: false,
             since: now.boot_time(),
-            heartbeat_at: now.at,
-            announced: None,
+            schedule: HeartbeatSchedule::new(now.at),
         };
 
         // The accepted value may be committed already, so it is proposed again in the new term before anything else.
@@ -130,23 +122,17 @@ impl Election {
     pub(super) fn send_heartbeat(&mut self, now: ClockReading) {
         let durable = self.ballots.durable();
         let term = self.ballots.latest.term;
-        let proposed = durable.accepted.clone().filter(|entry| entry.stamp == term);
         let committed = durable.committed.clone();
+        // A follower accepts a committed value by itself, so the same header need not be sent twice.
+        let is_undecided = |entry: &EntryHeader| entry.stamp == term && Some(entry) != committed.as_ref();
+        let proposed = durable.accepted.clone().filter(is_undecided);
         let timing = self.settings.timing;
         let ElectionRole::Leader(leader) = &mut self.role else {
             return;
         };
 
         let number = leader.record_heartbeat(now);
-        leader.heartbeat_at = now.at + timing.heartbeat;
-
-        // Peers that are not electors get the first of every `ANNOUNCED_EVERY` heartbeats, and each new commit.
         let newest_commit = committed.as_ref().map(EntryHeader::newness);
-        let has_new_commit = leader.announced != newest_commit;
-        let is_announcement_due = number % u64::from(ANNOUNCED_EVERY) == 1;
-        let is_for_all_peers = has_new_commit || is_announcement_due;
-        leader.announced = newest_commit;
-
         let content = Message::Heartbeat {
             run_id: self.run_id,
             number,
@@ -158,20 +144,16 @@ impl Election {
         // Like the followers, the leader grants no votes after its heartbeat.
         self.held_until = now.at + self.ballots.latest.min_timeout.get();
 
-        for to in self.heartbeat_recipients(is_for_all_peers) {
+        for to in self.advance_heartbeat_schedule(newest_commit, now.at) {
             self.send(to, content.clone());
         }
     }
 
-    /// Returns the other electors, followed by the remaining linked peers if `is_for_all_peers`.
-    fn heartbeat_recipients(&self, is_for_all_peers: bool) -> Vec<PeerId> {
-        let electors = self.other_electors();
-        if !is_for_all_peers {
-            return electors;
-        }
-
-        let non_electors = self.linked.iter().filter(|peer| !electors.contains(peer));
-        electors.iter().chain(non_electors).cloned().collect()
+    /// Returns whether this peer is the leader and there is no other elector. Such a leader needs no heartbeats to keep
+    /// its role and its lease.
+    pub(super) fn leads_as_sole_elector(&self) -> bool {
+        let is_alone = |electors: &Electors| electors.len() == 1 && electors.contains(&self.settings.own);
+        matches!(self.role, ElectionRole::Leader(_)) && self.ballots.latest.electors().is_some_and(is_alone)
     }
 
     /// Records which heartbeat a follower has received, and which value it has accepted.

@@ -32,9 +32,13 @@ impl Election {
             return None;
         }
 
-        let until = self
-            .acknowledged_heartbeat_sent_at(self.last_heartbeat_sent_at()?)?
-            .after(self.settings.timing.min_timeout.get().mul_f64(SHARE));
+        let confirmed_at = if self.leads_as_sole_elector() {
+            // This peer alone is the majority, and it grants no votes while it leads.
+            now.boot_time()
+        } else {
+            self.acknowledged_heartbeat_sent_at(self.last_heartbeat_sent_at()?)?
+        };
+        let until = confirmed_at.after(self.settings.timing.min_timeout.get().mul_f64(SHARE));
         let accepted = self.ballots.latest.accepted_entry_id().revision;
         (now.boot_time() < until).then_some(LeaderLease {
             term: self.term(),

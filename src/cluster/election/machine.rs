@@ -33,6 +33,8 @@ pub struct Election {
     /// The first electors according to the settings of this peer.
     pub(super) first_electors: Option<Electors>,
     pub(super) linked: BTreeSet<PeerId>,
+    /// The peers toward which this peer uses the timers of `wan`.
+    pub(super) wan_peers: BTreeSet<PeerId>,
     /// End of the time without votes after the start of this peer.
     pub(super) silent_until: Instant,
     /// End of the time without votes after a heartbeat.
@@ -72,9 +74,6 @@ pub(super) enum ElectionRole {
 const WRITE_AGAIN_AFTER: Duration = Duration::from_millis(500);
 /// Number of times that this delay is doubled for a value: up to 32 s.
 const DOUBLED_MAX: u32 = 6;
-/// Time from the end of the minimum timeout until a peer that cannot campaign forgets a silent leader, in minimum
-/// timeouts. Such a peer gets a heartbeat within three of them, and one may be lost.
-const FORGOTTEN_AFTER: u32 = 5;
 
 impl Election {
     /// Returns the state at the start of a peer. `ballot` is the one on disk, or [`Ballot::lost`] if there is none or
@@ -116,6 +115,7 @@ impl Election {
             recovery: Recovery::new(now.at),
             first_electors: None,
             linked: BTreeSet::new(),
+            wan_peers: BTreeSet::new(),
             silent_until: now.at + time_without_votes,
             held_until: now.at,
             fetching: None,
@@ -136,8 +136,9 @@ impl Election {
     pub fn handle(&mut self, event: Event, now: ClockReading, rng: &mut Rng) {
         match event {
             Event::Received { from, message } => self.receive(&from, message, now, rng),
-            Event::Linked(peer) => self.on_peer_linked(peer),
+            Event::Linked(peer) => self.on_peer_linked(peer, now),
             Event::Unlinked(peer) => self.on_peer_unlinked(&peer),
+            Event::WanPeers(peers) => self.set_wan_peers(peers, now),
             Event::DeadlineReached => self.on_deadline(now, rng),
             Event::Paused => self.excuse_pause(now),
             Event::Persisted(number) => {
@@ -186,12 +187,9 @@ impl Election {
     pub fn next_deadline(&self) -> Option<Instant> {
         let role = match &self.role {
             ElectionRole::Follower(follower) if self.may_campaign() => Some(follower.campaign_at),
-            ElectionRole::Follower(follower) => {
-                let forget_at = self.held_until + self.ballots.latest.min_timeout.get() * FORGOTTEN_AFTER;
-                follower.leader.as_ref().map(|_| follower.campaign_at.max(forget_at))
-            }
+            ElectionRole::Follower(follower) => self.leader_forgotten_at(follower),
             ElectionRole::Candidate(candidate) => Some(candidate.give_up_at),
-            ElectionRole::Leader(leader) => Some(leader.heartbeat_at),
+            ElectionRole::Leader(leader) => leader.schedule.next_deadline(),
         };
 
         let recovery = self.is_recovering().then_some(self.recovery.status_request_at);
@@ -316,14 +314,12 @@ impl Election {
         true
     }
 
-    fn on_peer_linked(&mut self, peer: PeerId) {
+    fn on_peer_linked(&mut self, peer: PeerId, now: ClockReading) {
         if peer == self.settings.own || self.linked.len() >= PEERS_MAX {
             return;
         }
         self.linked.insert(peer.clone());
-        if let ElectionRole::Leader(leader) = &mut self.role {
-            leader.repeat_announcement();
-        }
+        self.repeat_announcement(now.at);
         if self.is_recovering() {
             self.send(peer, Message::StatusRequest { run_id: self.run_id });
         }
@@ -345,6 +341,25 @@ impl Election {
         if self.recovery.statuses.len() > ELECTORS_MAX {
             self.recovery.statuses.remove(peer);
         }
+    }
+
+    fn set_wan_peers(&mut self, peers: BTreeSet<PeerId>, now: ClockReading) {
+        self.wan_peers = peers;
+
+        // A peer that returns to its own timers expects an announcement soon.
+        self.repeat_announcement(now.at);
+        if let ElectionRole::Follower(follower) = &mut self.role
+            && let Some(leader) = &mut follower.leader
+            && self.wan_peers.contains(&leader.id)
+        {
+            leader.has_wan_timers = true;
+        }
+    }
+
+    /// Returns whether this peer is no elector, and uses the timers of `wan` toward an elector.
+    pub(super) fn is_quiet(&self) -> bool {
+        let Some(electors) = self.electors() else { return false };
+        !electors.contains(&self.settings.own) && electors.iter().any(|id| self.wan_peers.contains(id))
     }
 
     /// Ends the fetch of this value. Returns false if the value is not being fetched.
@@ -406,9 +421,11 @@ impl Election {
         }
 
         match &self.role {
-            ElectionRole::Follower(follower) if follower.campaign_at <= now.at => self.start_pre_vote(now, rng),
+            ElectionRole::Follower(follower) if self.has_timed_out(follower, now.at) => self.start_pre_vote(now, rng),
             ElectionRole::Candidate(candidate) if candidate.give_up_at <= now.at => self.end_campaign(now, rng),
-            ElectionRole::Leader(leader) if leader.heartbeat_at <= now.at => self.send_heartbeat_or_step_down(now, rng),
+            ElectionRole::Leader(leader) if leader.schedule.is_due(now.at) => {
+                self.send_heartbeat_or_step_down(now, rng);
+            }
             _ => {}
         }
     }
@@ -537,7 +554,11 @@ impl Election {
     }
 
     pub(super) fn message(&self, content: Message) -> ElectionMessage {
-        let electors = self.electors().map(Electors::hash);
+        let electors = match content {
+            // No receiver reads the hash in these messages, which are all that an idle cluster sends.
+            Message::Heartbeat { .. } | Message::HeartbeatResponse { .. } => None,
+            _ => self.electors().map(Electors::hash),
+        };
         ElectionMessage {
             cluster: self.cluster(),
             electors,

@@ -12,9 +12,40 @@ use crate::wire::BallotMemory;
 
 impl Election {
     pub(super) fn change_electors(&mut self, change: ElectorsChange, now: ClockReading) {
+        let adds_elector = matches!(change, ElectorsChange::Add(_));
+        let adds_wan_peer = matches!(&change, ElectorsChange::Add(id) if self.wan_peers.contains(id));
+
         match self.entry_with_change(change, now) {
-            Ok(entry) => self.start_proposal(entry),
+            Ok(entry) => {
+                if adds_elector {
+                    self.prepare_for_new_elector(now);
+                }
+                self.start_proposal(entry);
+            }
+            Err(ProposalError::NotReady | ProposalError::NoMajorityAfter) if adds_wan_peer => {
+                // The last response of such a peer may be too old to show that it still runs. Ask for a new response;
+                // the caller retries after `NotReady`.
+                self.repeat_announcement(now.at);
+                self.push_output(Output::Declined(ProposalError::NotReady));
+            }
             Err(why) => self.push_output(Output::Declined(why)),
+        }
+    }
+
+    /// Gives a new elector time for its first response, before the leader steps down for lack of a majority. This
+    /// changes no lease.
+    fn prepare_for_new_elector(&mut self, now: ClockReading) {
+        let acknowledged_at = self.acknowledged_heartbeat_sent_at(now.boot_time());
+        if let ElectionRole::Leader(leader) = &mut self.role
+            && let Some(acknowledged_at) = acknowledged_at
+        {
+            leader.since = leader.since.max(acknowledged_at);
+        }
+
+        if self.leads_as_sole_elector() {
+            // From here on, the lease and the time without votes depend on heartbeats, so begin to send them.
+            self.held_until = now.at + self.ballots.latest.min_timeout.get();
+            self.repeat_announcement(now.at);
         }
     }
 

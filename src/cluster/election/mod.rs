@@ -28,7 +28,8 @@
 //! which peers are the first electors, and `quorum.rs` counts votes. `ballot.rs` is the state on disk, and
 //! `ballot_versions.rs` has the ballots on their way there and the messages that wait for them. Beside the machine are
 //! `write_queue.rs` with the writes that wait, `completed_writes.rs` with the results of earlier ones, `store.rs` with
-//! the files, and `status.rs` with the status for the rest of the peer.
+//! the files, and `status.rs` with the status for the rest of the peer. `heartbeat_schedule.rs` has the timers of the
+//! leader.
 //!
 //! The machine is tested in three ways:
 //!
@@ -48,6 +49,7 @@ mod founders;
 mod founding;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
+mod heartbeat_schedule;
 mod leader;
 mod lease;
 mod machine;
@@ -69,6 +71,8 @@ mod store;
 mod test_cluster;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod timer_tests;
 #[cfg(test)]
 mod transcripts;
 mod voter;

@@ -23,6 +23,7 @@ use crate::election::ballot::{Ballot, Vote};
 use crate::election::clock::ClockReading;
 use crate::election::machine::Election;
 use crate::election::safety_rules::SafetyRule;
+use crate::election::settings::ElectionTiming;
 use crate::wire::{BallotMemory, ElectorStatus, Message};
 
 /// The status messages that a peer without a ballot has received since its start.
@@ -110,7 +111,12 @@ impl Election {
     }
 
     pub(super) fn request_status(&mut self, now: ClockReading) {
-        self.recovery.status_request_at = now.at + self.settings.timing.min_timeout.get();
+        let mut interval = self.settings.timing.min_timeout;
+        if self.is_quiet() {
+            interval = interval.max(ElectionTiming::wan().min_timeout);
+        }
+        self.recovery.status_request_at = now.at + interval.get();
+
         // Repeat the request to peers that have responded, because an operator may have removed a lost elector there.
         // If no elector is known yet, send it to all peers.
         let receivers = self.known_other_electors().unwrap_or_else(|| self.linked.clone());

@@ -63,6 +63,11 @@ impl ElectionTiming {
         .expect("the presets are in range")
     }
 
+    /// Returns the values toward a peer with the timers of `wan`, whatever the preset of this peer is.
+    pub(super) fn wan() -> Self {
+        Self::from_preset(Preset::Wan)
+    }
+
     /// Creates custom values. `None` if the heartbeat interval is 0 or more than a third of the minimum timeout, or if
     /// the minimum timeout is longer than [`MinElectionTimeout::MAX`].
     pub fn new(heartbeat: Duration, min_timeout: Duration) -> Option<Self> {

@@ -26,6 +26,8 @@ pub(super) struct TestCluster {
     pub(super) faults: Faults,
     /// The log of events, one line each.
     pub(super) log: Vec<String>,
+    /// The number of messages that each peer has received, and the last of them.
+    pub(super) received: BTreeMap<PeerId, (usize, ElectionMessage)>,
     names: BTreeMap<ValueHash, String>,
     /// The leaders by term and first electors. Clusters that were founded separately have separate terms.
     leaders: BTreeMap<(u64, Option<Electors>), PeerId>,
@@ -111,6 +113,7 @@ impl TestCluster {
             rng: Rng::from_seed(seed),
             faults: Faults::NONE,
             log: Vec::new(),
+            received: BTreeMap::new(),
             names: BTreeMap::new(),
             leaders: BTreeMap::new(),
             committed: BTreeMap::new(),
@@ -313,6 +316,8 @@ impl TestCluster {
         match item {
             QueuedEvent::Message { from, to, bytes } => {
                 let message = ElectionMessage::decode(&bytes).unwrap();
+                let count = self.received.get(&to).map_or(0, |(count, _)| *count);
+                self.received.insert(to.clone(), (count + 1, message.clone()));
                 self.handle_event_at(&to, Event::Received { from, message });
             }
             QueuedEvent::Written {

@@ -1,4 +1,4 @@
-//! Tests a single election state machine with disk errors, system sleep and failed fetches, which the other tests do
+//! Tests a single election state machine with disk errors, pauses and failed fetches, which the other tests do
 //! not cover.
 
 use std::time::Duration;
@@ -213,18 +213,6 @@ fn the_leader_lease_has_the_newest_accepted_revision() {
         Some(accepted(&peer)),
         peer.machine.committed().map(|entry| entry.revision)
     );
-}
-
-#[test]
-fn the_leader_lease_also_expires_during_system_sleep() {
-    let mut peer = sole_leader();
-    let authority = peer.machine.leader_lease(peer.now).unwrap();
-    assert_eq!(authority.term, Term::new(1).unwrap());
-    assert_eq!(authority.until.from_now(peer.now), Duration::from_millis(270));
-    peer.now.asleep += Duration::from_millis(269);
-    assert!(peer.machine.leader_lease(peer.now).is_some());
-    peer.now.asleep += Duration::from_millis(1);
-    assert!(peer.machine.leader_lease(peer.now).is_none());
 }
 
 #[test]

@@ -90,7 +90,14 @@ impl Election {
 
     /// Returns the number of milliseconds for which this peer grants no votes, rounded up.
     pub(super) fn withholds_votes_for_ms(&self, now: ClockReading) -> Option<u32> {
-        let left = self.silent_until.max(self.held_until).saturating_duration_since(now.at);
+        let held_until = if self.leads_as_sole_elector() {
+            // Its lease needs no heartbeat, so its time without votes does not depend on one either.
+            now.at + self.ballots.latest.min_timeout.get()
+        } else {
+            self.held_until
+        };
+
+        let left = self.silent_until.max(held_until).saturating_duration_since(now.at);
         let ms = left.as_nanos().div_ceil(Duration::from_millis(1).as_nanos());
         (ms > 0).then(|| u32::try_from(ms).unwrap_or(u32::MAX))
     }

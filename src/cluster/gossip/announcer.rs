@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_core::model::{AdminState, NodeHealthReport, NodeKey, NodeSpeed, PeerSummary};
+use evenkeel_core::sys::next_tick;
 use evenkeel_core::view::{NodeView, PoolView, View, ViewCell};
 use rustc_hash::FxHashMap;
 
@@ -24,8 +25,8 @@ const LOAD_INTERVAL: Duration = Duration::from_millis(500);
 /// capacity.
 const DEMAND_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Number of times per gossip interval that the view is compared. A change waits for at most half an interval before it
-/// is published.
+/// Maximum number of times per gossip interval that new views are compared. A change waits for at most half an interval
+/// before it is published.
 const CHECKS_PER_INTERVAL: u32 = 2;
 
 /// A changed report about a node; `None`: this peer no longer observes it.
@@ -45,7 +46,8 @@ pub(super) struct Announcer {
     speeds: Arc<BTreeMap<NodeKey, NodeSpeed>>,
     containers: Arc<ContainerReport>,
     summary: Option<Arc<PeerSummary>>,
-    check_interval: Duration,
+    gossip_interval: Duration,
+    checked_at: Instant,
     check_at: Instant,
     previous_view: Option<Arc<View>>,
     /// Last published health report on each node; `None`: the report was withdrawn, because the node is disabled. At
@@ -64,7 +66,8 @@ impl Announcer {
             speeds: Arc::default(),
             containers: Arc::default(),
             summary: None,
-            check_interval: gossip_interval / CHECKS_PER_INTERVAL,
+            gossip_interval,
+            checked_at: now,
             check_at: now,
             previous_view: None,
             announced: FxHashMap::default(),
@@ -78,6 +81,12 @@ impl Announcer {
     /// Returns the time at which the view is compared next.
     pub(super) fn next_due(&self) -> Instant {
         self.check_at
+    }
+
+    /// Moves the next comparison forward, because there is a new view.
+    pub(super) fn record_new_view(&mut self) {
+        let earliest = next_tick(self.checked_at, self.gossip_interval / CHECKS_PER_INTERVAL);
+        self.check_at = self.check_at.min(earliest);
     }
 
     /// Passes changes to the publisher: those of this peer's own report on every call, and those of the view (node
@@ -96,7 +105,8 @@ impl Announcer {
                 is_node_set_changed: false,
             };
         }
-        self.check_at = now + self.check_interval;
+        self.checked_at = now;
+        self.check_at = next_tick(now, self.gossip_interval.min(LOAD_INTERVAL));
 
         let view = view.load();
         let (reports, is_node_set_changed) = self.changed_reports(&view, now);
@@ -105,18 +115,20 @@ impl Announcer {
             publisher.set_report(*node, report.as_ref());
         }
 
-        if view.own_checks_ran_at() != self.announced_checks_ran_at {
+        // A sweep only keeps the reports on nodes fresh.
+        let has_reports = !self.announced.is_empty();
+        if has_reports && view.own_checks_ran_at() != self.announced_checks_ran_at {
             self.announced_checks_ran_at = view.own_checks_ran_at();
             has_changes = true;
             publisher.record_checks_on_schedule();
         }
         if self.load_at <= now {
-            self.load_at = now + LOAD_INTERVAL;
+            self.load_at = next_tick(now, LOAD_INTERVAL);
             has_changes = true;
             publisher.set_load(active_requests(&view));
         }
         if self.demand_at <= now {
-            self.demand_at = now + DEMAND_INTERVAL;
+            self.demand_at = next_tick(now, DEMAND_INTERVAL);
             has_changes |= publisher.set_demand(view.demand());
         }
 
@@ -161,7 +173,7 @@ impl Announcer {
     fn changed_reports(&mut self, view: &Arc<View>, now: Instant) -> (Vec<ChangedReport>, bool) {
         let is_full_check_due = self.full_check_at <= now;
         if is_full_check_due {
-            self.full_check_at = now + FULL_CHECK_INTERVAL;
+            self.full_check_at = next_tick(now, FULL_CHECK_INTERVAL);
         }
 
         let mut reports = Vec::new();
@@ -263,6 +275,9 @@ mod tests {
     use evenkeel_core::view::{self, Event, ViewChanges};
 
     use super::*;
+    use crate::catalog::AppliedCatalog;
+    use crate::gossip::keys;
+    use crate::state::StateCell;
 
     fn catalog() -> Catalog {
         let pools = ["p", "q"].map(|name| {
@@ -281,6 +296,32 @@ mod tests {
             .iter()
             .filter_map(|(_, report)| Some(report.as_ref()?.vote))
             .collect()
+    }
+
+    #[test]
+    fn the_first_nodes_are_published_with_a_sweep_and_within_half_an_interval() {
+        let interval = Duration::from_millis(100);
+        let start = next_tick(sys::now(), interval);
+        let own = Member {
+            id: "me".parse().unwrap(),
+            region: RegionName::default(),
+        };
+        let state = StateCell::new(own, AppliedCatalog::default()).load();
+        let view_of = |catalog: &Catalog| view::first_view(catalog, Arc::clone(&state.members), start);
+        let has_sweep = |publisher: &Publisher| publisher.texts().any(|(key, _)| key == keys::SWEEP);
+
+        let view = ViewCell::new(view_of(&Catalog::default()));
+        let mut publisher = Publisher::default();
+        let mut announcer = Announcer::new(interval, start);
+        announcer.announce(&state, &view, &mut publisher, start);
+        assert!(!has_sweep(&publisher));
+        assert_eq!(announcer.next_due(), start + interval);
+
+        view.store(Arc::new(view_of(&catalog())));
+        announcer.record_new_view();
+        assert_eq!(announcer.next_due(), start + interval / 2);
+        announcer.announce(&state, &view, &mut publisher, start + interval / 2);
+        assert!(has_sweep(&publisher));
     }
 
     #[test]

@@ -28,6 +28,9 @@ pub(super) struct PeerDescription {
     /// True if the peer checks only the addresses in its `carry_to`.
     #[serde(default)]
     pub(super) guards_checks: bool,
+    /// True if peers of other regions use the timers of `wan` toward the peer.
+    #[serde(default)]
+    pub(super) is_quiet: bool,
 }
 
 impl PeerDescription {
@@ -38,6 +41,7 @@ impl PeerDescription {
             level: CatalogLevel::OWN,
             setup: Some(setup),
             guards_checks: false,
+            is_quiet: false,
         }
     }
 
@@ -72,6 +76,7 @@ impl PeerDescription {
             level: level.parse().ok()?,
             setup: setup_from_words(setup),
             guards_checks: false,
+            is_quiet: false,
         })
     }
 }

@@ -11,19 +11,23 @@
 //! | missing (phi) | up, and received data lately | suspect, and dead after twice the time |
 //! | missing (phi) | any other state | dead |
 //! | no increase since the loss | lost, and dialing it again failed | dead |
-//! | no increase since the close | closed by the peer | dead |
+//! | no increase later than the detection time after the close | closed by the peer | dead |
+//!
+//! Phi judges a silence only within bounds, because it depends on the usual interval of heartbeats. A small cluster
+//! leaves out exchanges while all is well, and a heartbeat that is forwarded late looks like a long interval.
 //!
 //! The inputs are sightings, link events and the time; the output is the list of peers. Nothing here depends on
 //! chitchat or sockets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use evenkeel_core::model::bounds::PEERS_MAX;
-use evenkeel_core::model::{PeerId, PeerState, RegionName};
+use evenkeel_core::model::{PeerId, PeerState, Preset, RegionName};
 
 use super::peer_info::ElectionReport;
+use super::settings::{GossipTiming, SMALL_CLUSTER_OTHERS_MAX};
 
 /// Time for which a dead peer stays in the list.
 const SHOWN_AFTER_DEATH: Duration = Duration::from_secs(600);
@@ -39,6 +43,9 @@ const SILENT_DETECTION: f64 = 0.6;
 const MISSING_HEARTBEATS_DETECTIONS: u32 = 2;
 /// Multiple of the detection time after which a peer that gossip no longer names counts as silent.
 const FORGOTTEN_DETECTIONS: u32 = 3;
+/// Time for which a peer keeps the detection time of `wan` after its timers have become faster. The peers that
+/// forward its heartbeats may learn of that later.
+const PACE_CHANGE_TIME: Duration = Duration::from_secs(3);
 
 /// The state of a peer according to gossip.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -99,6 +106,8 @@ pub(super) struct OtherPeerStates {
     /// Time that phi takes to detect a dead peer.
     detection: Duration,
     peers: BTreeMap<PeerId, KnownPeer>,
+    /// The peers that get the detection time of `wan`.
+    wan_peers: BTreeSet<PeerId>,
     /// End of the time in which missing heartbeats are probably the fault of this peer itself.
     stalled_until: Option<Instant>,
     /// Time after which the next timer of this peer is late.
@@ -116,6 +125,10 @@ pub(super) struct KnownPeer {
     pub(super) state: PeerState,
     /// Time of the last increase of its heartbeat, or of the first sighting.
     pub(super) last_heartbeat: Instant,
+    /// True if the silence since then has become too long, whatever phi says.
+    is_overdue: bool,
+    /// Time until which its heartbeats may come at the pace of `wan`.
+    slow_until: Option<Instant>,
     link: Option<LinkStatus>,
     link_changed: Instant,
     /// Number of datagrams received on the link, at its last increase.
@@ -141,6 +154,7 @@ impl OtherPeerStates {
             own,
             detection: detection_time,
             peers: BTreeMap::new(),
+            wan_peers: BTreeSet::new(),
             stalled_until: None,
             timer_late_after: None,
             refused_total: 0,
@@ -161,6 +175,20 @@ impl OtherPeerStates {
     /// Returns whether anything but heartbeats changed since the last call.
     pub(super) fn take_changed(&mut self) -> bool {
         std::mem::take(&mut self.changed)
+    }
+
+    /// Sets the peers that get the detection time of `wan`.
+    pub(super) fn set_wan_peers(&mut self, peers: &BTreeSet<PeerId>) {
+        let has_changed = self.wan_peers != *peers;
+        if has_changed {
+            self.wan_peers.clone_from(peers);
+            self.changed = true;
+        }
+    }
+
+    /// Returns true if a peer gets the detection time of `wan`.
+    pub(super) fn has_wan_timers(&self, peer: &PeerId) -> bool {
+        self.wan_peers.contains(peer)
     }
 
     /// Records that the timer of this peer was late. Messages that arrived meanwhile may not be read yet, so neither
@@ -245,6 +273,7 @@ impl OtherPeerStates {
         }
         if restarted || sighting.heartbeat > peer.sighting.heartbeat {
             peer.last_heartbeat = now;
+            peer.is_overdue = false;
         }
         self.changed |= !peer.sighting.differs_only_in_heartbeat(&sighting);
         peer.sighting = sighting;
@@ -265,6 +294,8 @@ impl OtherPeerStates {
         let peer = KnownPeer {
             state: PeerState::Alive,
             last_heartbeat: now,
+            is_overdue: false,
+            slow_until: None,
             link: None,
             link_changed: now,
             link_received: 0,
@@ -296,9 +327,20 @@ impl OtherPeerStates {
         let is_timer_late = self.timer_late_after.is_some_and(|deadline| now > deadline);
         let is_stalled = was_timer_late_recently || is_timer_late;
 
+        let is_in_rounds = |peer: &&KnownPeer| peer.state != PeerState::Dead && !self.has_wan_timers(&peer.sighting.id);
+        let is_small_cluster = self.peers().filter(is_in_rounds).count() <= SMALL_CLUSTER_OTHERS_MAX;
+        let wan_detection = GossipTiming::from_preset(Preset::Wan).detection_time();
+
         let mut changes = Vec::new();
         for (id, peer) in &mut self.peers {
-            let (state, why) = peer.evaluate_state(is_stalled, self.detection, now);
+            if self.wan_peers.contains(id) {
+                peer.expect_slow_heartbeats(now);
+            }
+            let is_slow = peer.is_slow(now);
+            let detection = if is_slow { wan_detection } else { self.detection };
+
+            peer.note_overdue_heartbeat(detection, is_small_cluster && !is_slow, now);
+            let (state, why) = peer.evaluate_state(is_stalled, detection, now);
             if state != peer.state {
                 peer.state = state;
                 peer.dead_since = (state == PeerState::Dead).then_some(now);
@@ -333,6 +375,29 @@ impl KnownPeer {
         self.dead_since.is_none_or(|since| now < since + shown_for)
     }
 
+    fn is_slow(&self, now: Instant) -> bool {
+        self.slow_until.is_some_and(|until| now < until)
+    }
+
+    fn expect_slow_heartbeats(&mut self, now: Instant) {
+        // A neighbor that dies loses its link, and must get no more time for that.
+        let is_link_broken = matches!(self.link, Some(LinkStatus::Lost | LinkStatus::Failed));
+        let may_have_died = is_link_broken && self.last_heartbeat <= self.link_changed;
+        if self.is_slow(now) || !may_have_died {
+            self.slow_until = Some(now + PACE_CHANGE_TIME);
+        }
+    }
+
+    /// Applies the upper bound for a silence. Only a new heartbeat undoes that.
+    fn note_overdue_heartbeat(&mut self, detection: Duration, is_heard_each_round: bool, now: Instant) {
+        let silence_max = if is_heard_each_round {
+            detection.mul_f64(SILENT_DETECTION)
+        } else {
+            detection * MISSING_HEARTBEATS_DETECTIONS
+        };
+        self.is_overdue |= now >= self.last_heartbeat + silence_max;
+    }
+
     /// Returns the state that follows from the heartbeats and the link of the peer, with a reason for the log.
     /// `detection` is the time that the failure detector takes to notice a dead peer.
     fn evaluate_state(
@@ -342,7 +407,9 @@ impl KnownPeer {
         now: Instant,
     ) -> (PeerState, &'static str) {
         let is_heard_since_link_change = self.last_heartbeat > self.link_changed;
-        if self.link == Some(LinkStatus::Closed) && !is_heard_since_link_change {
+        // Other peers still forward its last heartbeats for some rounds.
+        let has_outlived_close = self.last_heartbeat > self.link_changed + detection;
+        if self.link == Some(LinkStatus::Closed) && !has_outlived_close {
             return (PeerState::Dead, "it shut down");
         }
 
@@ -370,7 +437,7 @@ impl KnownPeer {
     /// Returns whether the failure detector reports the peer as dead. That verdict can be premature, so a recent
     /// heartbeat overrules it, unless the peer is already dead.
     fn have_heartbeats_stopped(&self, detection: Duration, now: Instant) -> bool {
-        if self.sighting.is_alive {
+        if self.sighting.is_alive && !self.is_overdue {
             return false;
         }
         let silence = now.saturating_duration_since(self.last_heartbeat);
@@ -639,5 +706,44 @@ mod tests {
                 .any(|peer| peer.sighting.id.as_str() == "late")
         );
         assert_eq!(fixture.membership.peers().count(), PEERS_MAX - 1);
+    }
+
+    #[test]
+    fn a_long_silence_is_a_death_whatever_phi_says() {
+        for (others, dead_after_ms) in [(2, 600), (9, 2_000)] {
+            let mut fixture = Fixture::new();
+            for (ms, expected) in [(0, ALIVE), (dead_after_ms - 1, ALIVE), (dead_after_ms, DEAD)] {
+                let sightings = (0..others).map(|number| Fixture::sighting(&format!("p{number}"), 1, 1, true));
+                let now = fixture.start + Duration::from_millis(ms);
+                fixture.membership.update_sightings(sightings.collect(), now);
+                assert_eq!(fixture.state(), expected, "{others} others after {ms} ms");
+            }
+        }
+    }
+
+    #[test]
+    fn a_quiet_peer_has_the_time_of_wan_until_shortly_after_it_speeds_up() {
+        let mut fixture = Fixture::new();
+        fixture.membership.set_wan_peers(&["a".parse().unwrap()].into());
+        fixture.receive_sighting(0, 1, true);
+        assert_eq!(fixture.receive_sighting(4_700, 1, false), ALIVE);
+        assert_eq!(fixture.receive_sighting(4_900, 1, false), DEAD);
+        assert_eq!(fixture.receive_sighting(5_000, 2, true), ALIVE);
+
+        fixture.membership.set_wan_peers(&BTreeSet::new());
+        assert_eq!(fixture.receive_sighting(6_000, 2, true), ALIVE);
+        assert_eq!(fixture.receive_sighting(8_000, 3, true), ALIVE);
+        assert_eq!(fixture.receive_sighting(8_600, 3, true), DEAD);
+    }
+
+    #[test]
+    fn a_forwarded_heartbeat_does_not_revive_a_peer_that_has_shut_down() {
+        let mut fixture = Fixture::new();
+        fixture.receive_sighting(0, 1, true);
+        fixture.update_link(10, LinkStatus::Closed);
+        assert_eq!(fixture.receive_sighting(300, 2, true), DEAD);
+        assert_eq!(fixture.receive_sighting(1_100, 2, true), DEAD);
+        // It has closed only this link.
+        assert_eq!(fixture.receive_sighting(1_200, 9, true), ALIVE);
     }
 }

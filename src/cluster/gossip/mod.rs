@@ -4,7 +4,8 @@
 //! A peer writes only its own keys. Its reports about nodes are on pages (`observation_pages.rs`), its load is one
 //! short value (`load.rs`). `reader.rs` turns the state of other peers into events, and `membership.rs` decides which
 //! peers are alive. `guard/` filters messages before chitchat reads them. Only `guard` and `transport` use the
-//! message types of chitchat, and only `part` has effects. `announcer.rs` selects what this peer publishes.
+//! message types of chitchat, and only `part` has effects. `announcer.rs` selects what this peer publishes,
+//! `partners.rs` with whom it exchanges that, and `quiet.rs` toward whom it uses slower timers.
 
 mod announcer;
 mod connection_counts;
@@ -19,12 +20,14 @@ mod membership;
 mod metrics;
 mod observation_pages;
 mod part;
+mod partners;
 mod peer_facts;
 mod peer_info;
 mod peer_levels;
 mod peer_read_state;
 mod public_addresses;
 mod publisher;
+mod quiet;
 mod reader;
 #[cfg(test)]
 mod released;

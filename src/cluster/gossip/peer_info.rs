@@ -46,6 +46,8 @@ pub struct PeerRow {
     pub heard: Instant,
     /// True if the peer has no data folder.
     pub is_transient: bool,
+    /// True if it and this peer use the timers of `wan` toward each other, because one of them is quiet.
+    pub has_wan_timers: bool,
     /// True if the peer is shutting down.
     pub leaving: bool,
     /// True if the peer restarts, or is about to.
@@ -109,6 +111,7 @@ impl PeerRow {
             incarnation: 1,
             heard,
             is_transient: false,
+            has_wan_timers: false,
             leaving: false,
             restarting: false,
             election: None,

@@ -20,6 +20,8 @@ use crate::state::OwnReport;
 #[derive(Debug, Default)]
 pub(super) struct Publisher {
     setup: PeerSetup,
+    /// True if this peer is quiet. [`Publisher::set_status`] publishes it.
+    pub(super) is_quiet: bool,
     /// The description that is in `texts`.
     description: Option<PeerDescription>,
     pages: ObservationPages,
@@ -98,6 +100,7 @@ impl Publisher {
     pub(super) fn set_status(&mut self, served: Option<Revision>, report: &OwnReport) -> bool {
         let mut description = PeerDescription::new(self.setup);
         description.guards_checks = report.carry_policy.guards_checks;
+        description.is_quiet = self.is_quiet;
 
         let mut has_changed = false;
         if self.description.as_ref() != Some(&description) {

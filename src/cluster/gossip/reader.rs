@@ -137,6 +137,18 @@ impl GossipReader {
             .unwrap_or_default()
     }
 
+    /// Returns true if a peer has published that it has no data folder.
+    pub(super) fn is_transient(&self, peer: &PeerId) -> bool {
+        let setup = self.peers.get(peer).and_then(|state| state.facts.description()?.setup);
+        setup.is_some_and(|setup| setup.is_transient)
+    }
+
+    /// Returns true if a peer has published that it is quiet.
+    pub(super) fn is_quiet(&self, peer: &PeerId) -> bool {
+        let description = self.peers.get(peer).and_then(|state| state.facts.description());
+        description.is_some_and(|description| description.is_quiet)
+    }
+
     /// Resets the reader for a new chitchat, which has no state. Returns events that invalidate everything that was
     /// read.
     pub(super) fn reset(&mut self) -> Vec<Event> {
@@ -401,6 +413,8 @@ mod tests {
             bytes_sent: 0,
             bytes_received: 0,
             datagrams_received: 0,
+            heard_at: None,
+            dial_refusal: None,
         };
         let mut reader = GossipReader::default();
         reader.set_cluster_id(OWN);

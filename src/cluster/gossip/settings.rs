@@ -8,6 +8,11 @@ use evenkeel_core::model::{ClusterName, PeerId, Preset, RegionName};
 
 use super::description::PeerSetup;
 
+/// Time between two rounds with the preset `wan`, and toward quiet peers.
+pub(super) const WAN_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of other peers in a small cluster, in which almost every pair has an exchange in each round.
+pub(super) const SMALL_CLUSTER_OTHERS_MAX: usize = 4;
+
 /// Gossip settings of a peer.
 #[derive(Clone, Debug)]
 pub struct GossipSettings {
@@ -61,7 +66,7 @@ impl GossipTiming {
         let (interval, phi) = match preset {
             Preset::Local => (Duration::from_millis(50), 8.0),
             Preset::Lan => (Duration::from_millis(100), 8.0),
-            Preset::Wan => (Duration::from_secs(1), 8.0),
+            Preset::Wan => (WAN_INTERVAL, 8.0),
         };
         Self {
             interval,
@@ -80,10 +85,9 @@ impl GossipTiming {
     }
 
     /// Returns the longest pause between two heartbeats that is a sample for phi. A longer pause is an outage, in which
-    /// the peer would have been declared dead. If another peer forwards one more heartbeat of a dead peer, a long
-    /// sample makes it appear alive for longer: a sample of 0.8 s for up to 1.7 s, and one of 1.6 s for 2.8 s.
+    /// the peer would have been declared dead. The pauses of quiet peers must count, or chitchat would forget them.
     pub fn phi_sample_max(&self) -> Duration {
-        self.detection_time()
+        self.detection_time().max(WAN_INTERVAL * 3 / 2)
     }
 
     /// Returns the maximum time for which gossip keeps a silent peer: the time until phi detects it if all samples have

@@ -27,8 +27,9 @@ use evenkeel_core::model::ClusterName;
 use evenkeel_core::sys;
 use tokio::sync::{OwnedMutexGuard, mpsc};
 
-use super::guard::MessageFilter;
+use super::guard::{MessageFilter, is_empty_ack, versions_of_request};
 use super::metrics::GossipCounters;
+use super::partners::{Paces, Partners, VersionsHash};
 use super::settings::GossipTiming;
 use crate::link::{Channel, Link, MessageTarget, ReceivedMessage};
 
@@ -44,6 +45,7 @@ pub(super) struct LinkTransport {
     pub(super) cluster: ClusterName,
     pub(super) timing: GossipTiming,
     pub(super) deserted: DesertedAddresses,
+    pub(super) paces: Arc<ArcSwap<Paces>>,
 }
 
 /// The socket. While it exists, nothing else can read the inbox.
@@ -54,9 +56,13 @@ struct LinkSocket {
     budget: Budget,
     guard: MessageFilter,
     rounds: RoundLimiter,
+    paces: Arc<ArcSwap<Paces>>,
+    partners: Partners,
     deserted: DesertedAddresses,
     /// Time without a new heartbeat after which a peer does not count as living.
     detection: Duration,
+    /// True once the loop of chitchat runs.
+    has_started: bool,
 }
 
 #[async_trait]
@@ -69,8 +75,11 @@ impl Transport for LinkTransport {
             counts: Arc::clone(&self.counts),
             budget: Budget::new(self.timing.bytes_per_second, now),
             rounds: RoundLimiter::new(now),
+            paces: Arc::clone(&self.paces),
+            partners: Partners::new(self.own.gossip_advertise_addr, self.timing, now),
             deserted: Arc::clone(&self.deserted),
             detection: self.timing.detection_time(),
+            has_started: false,
             guard: MessageFilter::new(self.cluster.as_str(), &self.own, self.timing.retention_max(), now)?,
         }))
     }
@@ -78,30 +87,29 @@ impl Transport for LinkTransport {
 
 #[async_trait]
 impl Socket for LinkSocket {
-    /// Queues a message on the link. A message that begins an exchange is dropped if the peer at `to` has left, or to
-    /// limit the traffic. Responses are always sent, because the waiting peer would otherwise begin again.
+    /// Queues a message on the link. One that begins an exchange may be dropped, or go to other peers. Responses with
+    /// any content are always sent, because the waiting peer would otherwise begin again.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
         let now = sys::now();
-        let begins_exchange = matches!(message, ChitchatMessage::Syn { .. });
-        let bytes = if begins_exchange {
-            let Some(bytes) = self.admit_new_exchange(to, &message, now) else {
-                return Ok(());
-            };
-            bytes
-        } else {
-            let mut bytes = Vec::new();
-            message.serialize(&mut bytes);
-            self.budget.spend(bytes.len(), now);
-            bytes
-        };
+        let bytes = Bytes::from(message.serialize_to_vec());
 
-        self.counts.count_sent(bytes.len());
-        self.link
-            .send(MessageTarget::Address(to), Channel::Gossip, Bytes::from(bytes));
+        if let Some(versions) = versions_of_request(&bytes) {
+            self.begin_exchanges(to, bytes, versions, now);
+        } else if !is_empty_ack(&bytes) {
+            self.budget.spend(bytes.len(), now);
+            self.enqueue(MessageTarget::Address(to), bytes);
+        }
         Ok(())
     }
 
     async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
+        if !self.has_started {
+            // chitchat has just started the timer of its rounds. On the same grid, heartbeats of the leader share its
+            // wake-ups and packets.
+            self.has_started = true;
+            sys::move_grid_to(sys::now());
+        }
+
         loop {
             let Some(received) = self.inbox.recv().await else {
                 // The link is closed, so this peer is about to stop.
@@ -110,6 +118,9 @@ impl Socket for LinkSocket {
             self.counts.count_received(received.bytes.len());
 
             if let Some(message) = self.filter_and_decode(&received) {
+                if let Some(versions) = versions_of_request(&received.bytes) {
+                    self.partners.record_request(received.address, versions, sys::now());
+                }
                 return Ok((received.address, message));
             }
         }
@@ -117,25 +128,38 @@ impl Socket for LinkSocket {
 }
 
 impl LinkSocket {
-    /// Serializes the first message of an exchange, and charges it to the budget. Returns `None` if the exchange is
-    /// to be skipped.
-    fn admit_new_exchange(&mut self, to: SocketAddr, message: &ChitchatMessage, now: Instant) -> Option<Vec<u8>> {
-        if self.deserted.load().contains(&to) {
-            return None;
-        }
-        let count_living = || self.guard.count_living(now, self.detection);
-        if !self.rounds.should_begin_exchange(now, count_living) {
-            return None;
+    /// Sends the first message of an exchange, which chitchat has meant for `proposed`, to the peers that need it.
+    fn begin_exchanges(&mut self, proposed: SocketAddr, request: Bytes, versions: VersionsHash, now: Instant) {
+        self.partners.set_paces(&self.paces.load(), now);
+        for address in self.partners.take_due_slow(versions, now) {
+            self.budget.spend(request.len(), now);
+            self.enqueue(MessageTarget::AddressDialedOnce(address), request.clone());
         }
 
-        let mut bytes = Vec::new();
-        message.serialize(&mut bytes);
-        let is_within_budget = self.budget.try_spend(bytes.len(), now);
-        if !is_within_budget {
-            self.counts.count_skipped_exchange();
-            return None;
+        if self.deserted.load().contains(&proposed) {
+            return;
         }
-        Some(bytes)
+        let count_living = || {
+            let living = self.guard.count_living(now, self.detection);
+            living.saturating_sub(self.partners.count_slow())
+        };
+        if !self.rounds.should_begin_exchange(now, count_living) {
+            return;
+        }
+        let Some(address) = self.partners.choose(proposed, versions, now) else {
+            return;
+        };
+
+        if self.budget.try_spend(request.len(), now) {
+            self.enqueue(MessageTarget::Address(address), request);
+        } else {
+            self.counts.count_skipped_exchange();
+        }
+    }
+
+    fn enqueue(&self, to: MessageTarget, message: Bytes) {
+        self.counts.count_sent(message.len());
+        self.link.send(to, Channel::Gossip, message);
     }
 
     /// Decodes the parts of a message that the guard admits. Returns `None` if the message is rejected or unreadable.

@@ -2,7 +2,8 @@
 //!
 //! The machine connects to the cluster port with an ALPN of its own and without a certificate. It checks that the peer
 //! has a certificate of the authority in the invitation, and only then sends the secret and its id on one stream. The
-//! response is an [`Admission`].
+//! response is an [`Admission`]. On further connections, a line with JSON after the id asks the peer to prepare
+//! something for the machine. The response to that is JSON without keys.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
@@ -15,6 +16,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use evenkeel_core::keys::ClusterKey;
 use evenkeel_core::model::PeerId;
+use evenkeel_core::sys::{self, NameError, NameResolver};
 use quinn::crypto::rustls::QuicClientConfig;
 use quinn::{Connection, ConnectionError, Endpoint};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -23,6 +25,7 @@ use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signat
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::timeout;
@@ -36,13 +39,17 @@ pub(super) const SECRET_BYTES: usize = 32;
 const HASH_BYTES: usize = 32;
 /// Maximum size of an [`Admission`].
 const ADMISSION_BYTES_MAX: usize = 128 * 1024;
-/// Time for the whole exchange.
-const EXCHANGE_LIMIT: Duration = Duration::from_secs(8);
+/// Time for the handshake at one address. It takes two round trips if the peer is busy.
+const CONNECT_LIMIT: Duration = Duration::from_secs(8);
+/// Time for a response, which may need a write to the catalog.
+const RESPONSE_LIMIT: Duration = Duration::from_secs(15);
+/// Maximum number of addresses of a host name that are tried.
+const ADDRESSES_MAX: usize = 4;
 
 /// An invitation to join a cluster. Whoever has it gets the cluster key.
 pub struct Invitation {
-    /// The address of the inviting peer.
-    pub address: SocketAddr,
+    /// The IP address or the host name of the inviting peer, with its port.
+    pub address: String,
     authority: [u8; HASH_BYTES],
     pub(super) secret: Zeroizing<[u8; SECRET_BYTES]>,
 }
@@ -63,6 +70,9 @@ pub enum InvitationError {
     /// The text is no invitation.
     #[error("this is not a whole invitation, which begins with {PREFIX}")]
     Malformed,
+    /// The host name in the invitation has no address.
+    #[error(transparent)]
+    Name(#[from] NameError),
     /// No packet has come back.
     #[error("no response from {} at UDP port {}", .0.ip(), .0.port())]
     Silent(SocketAddr),
@@ -85,7 +95,7 @@ impl Invitation {
         let mut roots = RootCertStore::empty();
         roots.add(derive_authority(key)?.der().clone())?;
         Ok(Self {
-            address,
+            address: address.to_string(),
             authority: sha256(&roots.roots[0].subject_public_key_info),
             secret,
         })
@@ -93,48 +103,96 @@ impl Invitation {
 
     /// Returns the text that users paste.
     pub fn to_text(&self) -> String {
-        let bytes = [
-            self.address.to_string().as_bytes(),
-            &self.authority,
-            self.secret.as_slice(),
-        ]
-        .concat();
+        let bytes = [self.address.as_bytes(), &self.authority, self.secret.as_slice()].concat();
         format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(Zeroizing::new(bytes)))
     }
 
-    /// Presents the invitation for the peer `id`. Returns the response, and the round-trip time.
-    pub async fn present(&self, id: &PeerId) -> Result<(Admission, Duration), InvitationError> {
-        let bind_ip: IpAddr = if self.address.is_ipv4() {
+    /// Returns true if an invitation can have this text as its host name.
+    pub fn is_host_name(text: &str) -> bool {
+        matches!(ServerName::try_from(text), Ok(ServerName::DnsName(_)))
+    }
+
+    /// Returns true if the invitation has a host name in place of an IP address.
+    pub fn has_host_name(&self) -> bool {
+        split_host_name(&self.address).is_some()
+    }
+
+    /// Presents the invitation for the peer `id`. Returns the response, the address from which it came, and the
+    /// round-trip time.
+    pub async fn present(&self, id: &PeerId) -> Result<(Admission, SocketAddr, Duration), InvitationError> {
+        let mut last_error = InvitationError::Malformed;
+        for address in self.resolve().await? {
+            match self.exchange(address, id.as_str()).await {
+                Ok((admission, round_trip)) => return Ok((admission, address, round_trip)),
+                // A refusal at one address says more than silence at the next.
+                Err(_) if matches!(last_error, InvitationError::Unknown(_)) => {}
+                Err(error) => last_error = error,
+            }
+        }
+        Err(last_error)
+    }
+
+    /// Sends a further request to the address that has admitted the peer `id`. A peer of version 0.2 rejects it.
+    pub async fn request<T: DeserializeOwned>(
+        &self,
+        address: SocketAddr,
+        id: &PeerId,
+        request: &Value,
+    ) -> Result<T, InvitationError> {
+        let exchanged = self.exchange(address, &format!("{id}\n{request}")).await;
+        exchanged.map(|(response, _)| response)
+    }
+
+    /// Returns the addresses of the inviting peer, first those to which this machine has a route.
+    async fn resolve(&self) -> Result<Vec<SocketAddr>, InvitationError> {
+        let Some((name, port)) = split_host_name(&self.address) else {
+            return Ok(vec![self.address.parse().map_err(|_| InvitationError::Malformed)?]);
+        };
+
+        let mut ips = NameResolver::from_system_files().resolve(name).await?.addresses;
+        ips.sort_unstable_by_key(|ip| (sys::source_address(*ip).is_none(), *ip));
+        ips.truncate(ADDRESSES_MAX);
+        Ok(ips.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
+    }
+
+    /// Sends the secret and `text` on a new connection. Returns the response, and the round-trip time.
+    async fn exchange<T: DeserializeOwned>(
+        &self,
+        address: SocketAddr,
+        text: &str,
+    ) -> Result<(T, Duration), InvitationError> {
+        let bind_ip: IpAddr = if address.is_ipv4() {
             Ipv4Addr::UNSPECIFIED.into()
         } else {
             Ipv6Addr::UNSPECIFIED.into()
         };
-
         let endpoint = Endpoint::client(SocketAddr::new(bind_ip, 0)).map_err(failed)?;
         let config = self.client_config().map_err(failed)?;
-        let connecting = endpoint.connect_with(config, self.address, "invite.evenkeel");
-        let exchange = async {
-            let connecting = connecting.map_err(failed)?;
-            let connection = connecting.await.map_err(|error| self.explain(error))?;
-            let response = self.send_secret(&connection, id).await;
-            let response = response.map_err(|error| match connection.close_reason() {
-                Some(reason) => self.explain(reason),
-                None => failed(error),
-            })?;
-            // Discard the parser's error, because it could quote the cluster key in the response.
-            let admission = serde_json::from_slice(&response).map_err(|_| failed("its response cannot be read"))?;
-            Ok((admission, connection.stats().path.min_rtt))
-        };
 
-        timeout(EXCHANGE_LIMIT, exchange)
-            .await
-            .unwrap_or(Err(InvitationError::Silent(self.address)))
+        let connecting = endpoint
+            .connect_with(config, address, "invite.evenkeel")
+            .map_err(failed)?;
+        let Ok(connected) = timeout(CONNECT_LIMIT, connecting).await else {
+            return Err(InvitationError::Silent(address));
+        };
+        let connection = connected.map_err(|error| explain(error, address))?;
+
+        let Ok(response) = timeout(RESPONSE_LIMIT, self.send_secret(&connection, text)).await else {
+            return Err(InvitationError::Silent(address));
+        };
+        let response = response.map_err(|error| match connection.close_reason() {
+            Some(reason) => explain(reason, address),
+            None => failed(error),
+        })?;
+
+        // Discard the parser's error, because it could quote the cluster key in the response.
+        let response = serde_json::from_slice(&response).map_err(|_| failed("its response cannot be read"))?;
+        Ok((response, connection.stats().path.min_rtt))
     }
 
-    /// Sends the secret and the id, and returns the response.
-    async fn send_secret(&self, connection: &Connection, id: &PeerId) -> io::Result<Zeroizing<Vec<u8>>> {
+    async fn send_secret(&self, connection: &Connection, text: &str) -> io::Result<Zeroizing<Vec<u8>>> {
         let (mut to, mut from) = connection.open_bi().await?;
-        let request = Zeroizing::new([self.secret.as_slice(), id.as_str().as_bytes()].concat());
+        let request = Zeroizing::new([self.secret.as_slice(), text.as_bytes()].concat());
         to.write_all(&request).await?;
         to.finish()?;
 
@@ -160,20 +218,30 @@ impl Invitation {
         let config = QuicClientConfig::try_from(config).map_err(io::Error::other)?;
         Ok(quinn::ClientConfig::new(Arc::new(config)))
     }
+}
 
-    fn explain(&self, error: ConnectionError) -> InvitationError {
-        let peer = self.address;
-        match error {
-            // This side has rejected the handshake.
-            ConnectionError::TransportError(_) => InvitationError::Impostor(peer),
-            // A peer without open invitations does not know the ALPN.
-            ConnectionError::ConnectionClosed(_) | ConnectionError::ApplicationClosed(_) => {
-                InvitationError::Unknown(peer)
-            }
-            ConnectionError::TimedOut => InvitationError::Silent(peer),
-            error => failed(error),
+fn explain(error: ConnectionError, peer: SocketAddr) -> InvitationError {
+    match error {
+        // This side has rejected the handshake.
+        ConnectionError::TransportError(_) => InvitationError::Impostor(peer),
+        // The peer has dropped the connection at its own time limit.
+        ConnectionError::ApplicationClosed(close) if close.error_code.into_inner() == 0 => {
+            failed("it did not respond in time")
         }
+        // A peer without open invitations does not know the ALPN.
+        ConnectionError::ConnectionClosed(_) | ConnectionError::ApplicationClosed(_) => InvitationError::Unknown(peer),
+        ConnectionError::TimedOut => InvitationError::Silent(peer),
+        error => failed(error),
     }
+}
+
+/// Splits `lb.example.com:7940` into the name and the port. Returns `None` for an IP address.
+fn split_host_name(address: &str) -> Option<(&str, u16)> {
+    let (name, port) = address.rsplit_once(':')?;
+    if !Invitation::is_host_name(name) {
+        return None;
+    }
+    Some((name, port.parse().ok()?))
 }
 
 fn failed(error: impl fmt::Display) -> InvitationError {
@@ -199,9 +267,12 @@ impl FromStr for Invitation {
 
             let (rest, secret) = bytes.split_last_chunk()?;
             let (address, authority) = rest.split_last_chunk()?;
-            let address = std::str::from_utf8(address).ok()?.parse().ok()?;
+            let address = std::str::from_utf8(address).ok()?;
+            if address.parse::<SocketAddr>().is_err() && split_host_name(address).is_none() {
+                return None;
+            }
             Some(Self {
-                address,
+                address: address.to_owned(),
                 authority: *authority,
                 secret: Zeroizing::new(*secret),
             })
@@ -239,4 +310,35 @@ impl ServerCertVerifier for KnownAuthority {
     }
 
     evenkeel_core::tls::signature_methods!();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reread(address: &str) -> Result<Invitation, InvitationError> {
+        let invitation = Invitation {
+            address: address.to_owned(),
+            authority: [1; HASH_BYTES],
+            secret: Zeroizing::new([2; SECRET_BYTES]),
+        };
+        format!("echo {} | sudo evenkeel join", invitation.to_text()).parse()
+    }
+
+    #[test]
+    fn an_invitation_has_an_address_of_either_family_or_a_host_name() {
+        for (address, is_name) in [
+            ("192.0.2.1:7940", false),
+            ("[2001:db8::1]:7940", false),
+            ("lb.example.com:7950", true),
+        ] {
+            let invitation = reread(address).unwrap();
+            assert_eq!(invitation.address, address);
+            assert_eq!(invitation.has_host_name(), is_name);
+        }
+
+        for address in ["", "lb.example.com", "lb.example.com:", "a b:7940", "2001:db8::1:7940"] {
+            assert!(matches!(reread(address), Err(InvitationError::Malformed)), "{address}");
+        }
+    }
 }

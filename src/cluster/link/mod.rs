@@ -12,6 +12,7 @@
 
 mod call;
 mod events;
+mod gate;
 mod invitation;
 mod machine;
 pub mod memory;
@@ -24,8 +25,10 @@ mod table;
 #[cfg(test)]
 mod test_suite;
 mod tie_break;
+mod timing;
 mod trust;
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -43,12 +46,14 @@ use crate::wire::{AdvertisedAddress, Hello, SoftwareVersion};
 
 pub use call::{CallError, Forwarded, PeerCall, Relayed};
 pub use events::{LinkEvent, LinkEvents};
+pub use gate::LinkGate;
 pub use invitation::{Admission, Invitation, InvitationError};
 pub use protocols::Protocols;
 pub use quic::{InviteError, LinkStartError, OnAdmission, QuicLink};
 pub use rejections::SeenRefusal;
-pub(crate) use silence::SilenceTimer;
 pub use table::{ChannelCounts, LinkCounts, LinkState, LinksSnapshot, PeerLink};
+pub use timing::LinkTiming;
+pub(crate) use timing::slow_line_allowance;
 pub(crate) use trust::PeerTlsConfig;
 pub use trust::{AuthorityFiles, TrustError, TrustSource};
 
@@ -65,6 +70,7 @@ pub trait Link: Send + Sync + Debug {
 
     /// Sends a request to a linked peer and returns its response, which may depend on other events there. Only a few
     /// such requests to one peer are active at a time; the next one waits, which counts towards its timeout `limit`.
+    /// On a slow line, the timeout grows with the round trip.
     fn ask(&self, to: PeerId, request: Bytes, limit: Duration) -> LinkFuture<'_, Result<Bytes, PeerRequestError>>;
 
     /// Sends a request that the other peer can respond to immediately. It never waits for requests of [`Link::ask`].
@@ -91,6 +97,16 @@ pub trait Link: Send + Sync + Debug {
     /// Sets the id of this cluster. Links to peers of a cluster with another id are closed, and such peers are rejected
     /// from now on.
     fn set_cluster_id(&self, cluster_id: ClusterId);
+
+    /// Sets which peers have to wait for a link.
+    fn set_gate(&self, gate: LinkGate);
+
+    /// Has an address dialed. If the previous dial has met another cluster there, returns the id of that cluster. No
+    /// messages are exchanged with it, and the attempt has a timeout.
+    fn other_cluster_at(&self, address: SocketAddr) -> LinkFuture<'_, Option<ClusterId>>;
+
+    /// Sets the peers whose links have `timing` instead of the timeouts of the preset.
+    fn set_wan_peers(&self, peers: BTreeSet<PeerId>, timing: LinkTiming);
 
     /// Closes the link to a peer that is permanently gone, and forgets the peer until it dials.
     fn forget(&self, peer: &PeerId);
@@ -178,6 +194,8 @@ impl Channel {
 pub enum MessageTarget {
     /// The peer at this address, which may be a seed or known from gossip.
     Address(SocketAddr),
+    /// The same, but without a link the address is dialed only once, because dials cost traffic.
+    AddressDialedOnce(SocketAddr),
     /// A peer that was linked before.
     Peer(PeerId),
 }
@@ -364,49 +382,6 @@ pub struct LinkSettings {
     pub timing: LinkTiming,
     /// Supported protocol versions.
     pub protocols: Protocols,
-}
-
-/// The timeouts after which a silent link is lost: after `idle` and up to one `keep_alive`. Lower values detect dead
-/// peers sooner, but may mistake a long pause for a failure. `idle` is at least three keep-alives, so that two may be
-/// lost.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct LinkTiming {
-    idle: Duration,
-    keep_alive: Duration,
-}
-
-impl LinkTiming {
-    /// Timeouts for peers on one machine.
-    pub const LOCAL: Self = Self {
-        idle: Duration::from_millis(500),
-        keep_alive: Duration::from_millis(150),
-    };
-    /// Timeouts for peers in one network.
-    pub const LAN: Self = Self {
-        idle: Duration::from_secs(1),
-        keep_alive: Duration::from_millis(300),
-    };
-    /// Timeouts for peers that are far from each other. DNS answers avoid a region soon after its peers have become
-    /// silent, long before their links are lost, so keep-alives are frequent.
-    pub const WAN: Self = Self {
-        idle: Duration::from_secs(5),
-        keep_alive: Duration::from_millis(500),
-    };
-    /// Timeouts for a trunk that carries traffic, whose requests wait meanwhile.
-    pub(crate) const TRUNK: Self = Self {
-        idle: Duration::from_millis(1_250),
-        keep_alive: Duration::from_millis(300),
-    };
-
-    /// Returns the time without received packets after which a link is lost.
-    pub fn idle(self) -> Duration {
-        self.idle
-    }
-
-    /// Returns the interval at which an idle link sends a packet.
-    pub fn keep_alive(self) -> Duration {
-        self.keep_alive
-    }
 }
 
 /// Maximum number of received catalogs in the inbox: they are large, and only the newest counts.

@@ -1,6 +1,6 @@
-//! Decides when a link is lost because nothing arrives on it. Pure.
+//! Decides when a link on which nothing arrives needs a keep-alive, and when it is lost. Pure.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use evenkeel_core::model::bounds::PAUSES_EXCUSED_MAX;
 
@@ -8,51 +8,66 @@ use super::LinkTiming;
 
 /// Watches the number of packets that one link has received.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct SilenceTimer {
+pub(super) struct SilenceTimer {
     timing: LinkTiming,
     packets: u64,
     /// Number of pauses of this peer since the last packet.
     pauses: u8,
-    lost_at: Instant,
+    silent_since: Instant,
+    kept_alive_at: Instant,
     looks_at: Instant,
 }
 
 impl SilenceTimer {
-    pub(crate) fn new(timing: LinkTiming, now: Instant) -> Self {
+    pub(super) fn new(timing: LinkTiming, now: Instant) -> Self {
         Self {
             timing,
             packets: 0,
             pauses: 0,
-            lost_at: now + timing.idle,
+            silent_since: now,
+            kept_alive_at: now,
             looks_at: now,
         }
+    }
+
+    /// Changes the time for which the link may be silent.
+    pub(super) fn set_idle_timeout(&mut self, idle: Duration) {
+        self.timing.idle = idle;
+    }
+
+    /// Returns true if a keep-alive is to be sent, because neither a packet nor the last one is younger than `pause`.
+    pub(super) fn take_keep_alive(&mut self, pause: Duration, now: Instant) -> bool {
+        let is_due = now >= self.silent_since.max(self.kept_alive_at) + pause;
+        if is_due {
+            self.kept_alive_at = now;
+        }
+        is_due
     }
 
     /// Takes in the number of packets so far. Returns the time for the next call; `None`: the link is lost.
     ///
     /// A late call shows that this peer was paused. If its host is busy, the other one may have been paused too, so it
     /// gets the whole idle timeout again.
-    pub(crate) fn look(&mut self, packets: u64, now: Instant) -> Option<Instant> {
+    pub(super) fn look(&mut self, packets: u64, now: Instant) -> Option<Instant> {
         let interval = self.timing.keep_alive / 2;
         let was_paused = now > self.looks_at + interval;
         if packets != self.packets {
             self.packets = packets;
-            self.lost_at = now + self.timing.idle;
+            self.silent_since = now;
             self.pauses = 0;
         } else if was_paused && self.pauses < PAUSES_EXCUSED_MAX {
-            self.lost_at = now + self.timing.idle;
+            self.silent_since = now;
             self.pauses += 1;
         }
 
-        self.looks_at = self.lost_at.min(now + interval);
-        (now < self.lost_at).then_some(self.looks_at)
+        let lost_at = self.silent_since + self.timing.idle;
+        self.looks_at = lost_at.min(now + interval);
+        (now < lost_at).then_some(self.looks_at)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
@@ -70,5 +85,20 @@ mod tests {
             }
             assert_eq!((now - start).as_millis(), lost_after_ms, "{pauses} pauses");
         }
+    }
+
+    #[test]
+    fn keep_alives_are_sent_only_while_nothing_arrives() {
+        let start = evenkeel_core::sys::now();
+        let mut timer = SilenceTimer::new(LinkTiming::LAN, start);
+        let mut sent_at = Vec::new();
+        for tenth in 0..18 {
+            let now = start + Duration::from_millis(100 * tenth);
+            timer.look(tenth.min(10), now);
+            if timer.take_keep_alive(Duration::from_millis(300), now) {
+                sent_at.push(tenth);
+            }
+        }
+        assert_eq!(sent_at, [13, 16]);
     }
 }

@@ -13,6 +13,8 @@ use crate::wire::RejectReason;
 pub struct LinksSnapshot {
     /// All peers that were linked and not forgotten, sorted by id.
     pub peers: Vec<PeerLink>,
+    /// Addresses that lead to a linked peer which advertises another one, such as those of seeds behind NAT.
+    pub aliases: Vec<(SocketAddr, PeerId)>,
     /// Recent rejections, by reason and address.
     pub refusals: Vec<SeenRefusal>,
     /// Counters of all links since this peer started.
@@ -52,6 +54,11 @@ pub struct PeerLink {
     pub bytes_received: u64,
     /// Datagrams received on the current connection. While the number increases, the link works, even without messages.
     pub datagrams_received: u64,
+    /// Time of the last authenticated packet, while the link is up. Keep-alives renew it at least every two seconds.
+    pub heard_at: Option<Instant>,
+    /// The reason for which this peer's own last dial of `address` was rejected, by either side. `None` if the link is
+    /// up, or if that dial got no response.
+    pub dial_refusal: Option<RejectReason>,
 }
 
 /// State of a link.

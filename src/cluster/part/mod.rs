@@ -35,6 +35,8 @@ pub use inbox::Inbox;
 pub trait Part: Sized + Send + 'static {
     /// Name in `evenkeel status`, metrics and the log.
     const NAME: &'static str;
+    /// True if the part takes no further step after [`State::forget_cluster`], and starts again.
+    const ENDS_WITH_CLUSTER: bool = false;
     /// Everything that the part needs beside the [`PeerContext`]. Each start gets a clone.
     type Setup: Clone + Send + Sync + 'static;
     /// A message from a queue, or the result of an effect.

@@ -15,7 +15,7 @@ use tokio::time::sleep_until;
 
 use super::{Effect, Inbox, Part, Step};
 use crate::context::PeerContext;
-use crate::state::{State, StateCell};
+use crate::state::State;
 use crate::supervise::{ChildMeter, ChildSpec};
 
 /// Time for which a part may handle events before the other parts and the timers get their turn.
@@ -38,8 +38,8 @@ impl ChildSpec {
             |(context, setup, inbox, ownership, meter)| async move {
                 // After a failure, the previous runner and its unfinished writes may still hold this lock.
                 let ownership = Arc::new(ownership.lock_owned().await);
-                let state = context.state.clone();
-                let part = P::start(context, setup).await?;
+                let clusters_left = context.state.load().clusters_left;
+                let part = P::start(context.clone(), setup.clone()).await?;
 
                 let runner = Runner {
                     part,
@@ -47,11 +47,12 @@ impl ChildSpec {
                     tasks: JoinSet::new(),
                     leader_tasks: JoinSet::new(),
                     term: None,
+                    clusters_left,
                     meter,
                     ownership,
                 };
                 let run_until_failure = async move {
-                    let Err(reason) = runner.run(state).await;
+                    let Err(reason) = runner.run(context, setup).await;
                     reason
                 };
                 Ok(run_until_failure)
@@ -67,6 +68,8 @@ struct Runner<P: Part> {
     /// The tasks of the leader of `term`.
     leader_tasks: JoinSet<Option<P::Event>>,
     term: Option<Term>,
+    /// The number in the state when the part started.
+    clusters_left: u64,
     meter: Arc<ChildMeter>,
     /// Held by this start of the part and by each of its writes. The next start waits for it.
     ownership: Arc<OwnedMutexGuard<()>>,
@@ -74,14 +77,25 @@ struct Runner<P: Part> {
 
 impl<P: Part> Runner<P> {
     /// Runs the part until it fails, and returns the reason.
-    async fn run(mut self, state: StateCell) -> Result<Infallible, String> {
-        let mut state_changes = state.subscribe();
+    async fn run(mut self, context: PeerContext, setup: P::Setup) -> Result<Infallible, String> {
+        let mut state_changes = context.state.subscribe();
         let mut waking_event = None;
         let mut busy_since_yield = Duration::ZERO;
 
         loop {
             let began = sys::now();
             let state = Arc::clone(&state_changes.borrow_and_update());
+            if P::ENDS_WITH_CLUSTER && state.clusters_left != self.clusters_left {
+                self.clusters_left = state.clusters_left;
+                self.tasks = JoinSet::new();
+                self.leader_tasks = JoinSet::new();
+                waking_event = None;
+                // The new part may wait for locks that this one holds.
+                drop(self.part);
+                self.part = P::start(context.clone(), setup.clone()).await?;
+                continue;
+            }
+
             let (deadline, event_count) = self.step(waking_event, state, began)?;
             self.meter.count_events(event_count);
 

@@ -1,10 +1,11 @@
 //! The exchange of entries between peers. A peer sends what it writes to all others at once. It also compares its
-//! entries with each peer that appears, and every second with the next one, for messages that were lost.
+//! entries with each peer that appears, and every second with the next one, for messages that were lost. It skips
+//! a peer with which it has compared lately, unless something has changed since.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use evenkeel_core::model::{PeerId, ValueHash};
+use evenkeel_core::model::{PeerId, PeerState, ValueHash};
 use evenkeel_core::sys;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
@@ -21,6 +22,8 @@ use crate::wire::Query;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval at which a peer compares its entries with those of the next peer.
 const EXCHANGE_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which comparisons are repeated although nothing has changed.
+const UNCHANGED_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of entries in one message, which stays below the limit of the link even if all have the largest size.
 const ENTRIES_PER_MESSAGE: usize = 24;
 
@@ -120,6 +123,16 @@ struct Receipt {
     disk_error: Option<String>,
 }
 
+/// The facts whose change calls for new comparisons. Another peer whose entries change begins one itself.
+#[derive(Debug, PartialEq)]
+struct ComparisonBasis {
+    summary: ValueHash,
+    keeps_secrets: bool,
+    /// The incarnation and the state of each peer. A restart or an interruption may have lost messages.
+    peers: Vec<(u64, PeerState)>,
+    expires_at: Instant,
+}
+
 impl SharedEntries {
     /// Makes changes, sends them to the living peers, and waits until this peer and those have saved them.
     pub async fn share(&self, changes: Vec<EntryChange>) -> Delivery {
@@ -184,11 +197,26 @@ impl SharedEntries {
 
     /// Exchanges entries forever: with each new peer at once, and with one peer per interval in round-robin order.
     pub(super) async fn keep_exchanging(self) {
+        if self.context.link.is_none() {
+            loop {
+                sys::sleep_until_tick(EXCHANGE_INTERVAL).await;
+                self.remove_expired_entries();
+            }
+        }
+
         let mut states = self.context.state.subscribe();
         let mut turn = 0;
-        let mut next_turn_at = sys::now() + EXCHANGE_INTERVAL;
+        let mut next_turn_at = sys::next_tick(sys::now(), EXCHANGE_INTERVAL);
+        let mut basis = self.comparison_basis();
+        let mut compared = BTreeSet::<PeerId>::new();
 
         loop {
+            let current_basis = self.comparison_basis();
+            if current_basis != basis {
+                basis = current_basis;
+                compared.clear();
+            }
+
             let peers = self.other_peers();
             // Forget peers that have left, so that they count as new when they return.
             self.met.send_modify(|met| met.retain(|peer, _| peers.contains(peer)));
@@ -197,16 +225,30 @@ impl SharedEntries {
             let mut due: Vec<PeerId> = peers.iter().filter(|peer| is_new(peer)).cloned().collect();
             if next_turn_at <= sys::now() {
                 turn += 1;
-                next_turn_at = sys::now() + EXCHANGE_INTERVAL;
+                next_turn_at = sys::next_tick(sys::now(), EXCHANGE_INTERVAL);
                 if !peers.is_empty() {
-                    due.push(peers[turn % peers.len()].clone());
+                    let peer = &peers[turn % peers.len()];
+                    if !compared.contains(peer) || self.kind_of(peer).is_none() {
+                        due.push(peer.clone());
+                    }
                 }
                 self.remove_expired_entries();
             }
 
-            self.exchange_with_each(due).await;
+            compared.extend(self.exchange_with_each(due).await);
             // Wait for the next turn, or for a state change, which may bring a new peer.
             let _ = timeout_at(next_turn_at.into(), next_change(&mut states)).await;
+        }
+    }
+
+    fn comparison_basis(&self) -> ComparisonBasis {
+        let state = self.context.state.load();
+        let own_kind = self.own_kind();
+        ComparisonBasis {
+            summary: self.table().summary(own_kind),
+            keeps_secrets: own_kind.keeps_secrets,
+            peers: state.peers.iter().map(|row| (row.incarnation, row.state)).collect(),
+            expires_at: sys::next_tick(sys::now(), UNCHANGED_INTERVAL),
         }
     }
 
@@ -225,13 +267,14 @@ impl SharedEntries {
             .collect()
     }
 
-    async fn exchange_with_each(&self, peers: Vec<PeerId>) {
+    /// Returns the peers with which the exchange has succeeded.
+    async fn exchange_with_each(&self, peers: Vec<PeerId>) -> Vec<PeerId> {
         let mut exchanges = JoinSet::new();
         for peer in peers {
             let shared_entries = self.clone();
-            exchanges.spawn(async move { shared_entries.exchange_with(&peer).await });
+            exchanges.spawn(async move { shared_entries.exchange_with(&peer).await.map(|_| peer) });
         }
-        exchanges.join_all().await;
+        exchanges.join_all().await.into_iter().flatten().collect()
     }
 
     /// Exchanges the entries that differ with a peer, and returns its kind; `None`: it did not respond.
@@ -386,6 +429,7 @@ fn differing_names(ranks: &BTreeMap<String, EntryRank>, other: &BTreeMap<String,
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
 
     use evenkeel_core::model::{Member, RegionName};
 
@@ -416,5 +460,32 @@ mod tests {
             shared_entries.handle_request(&other, request(keeps_secrets)).await;
             assert_eq!(shared_entries.is_kept_by(&other), Some(keeps_secrets));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn comparisons_count_until_the_listeners_change_or_they_expire() {
+        let own = Member {
+            id: "own".parse().unwrap(),
+            region: RegionName::default(),
+        };
+        let (context, _) = PeerContext::new(own, AppliedCatalog::default());
+        let listens = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&listens);
+        let entries = SharedEntries::new(
+            &context,
+            SavedEntries::default(),
+            Arc::new(move || flag.load(Ordering::Relaxed)),
+        );
+
+        let first = entries.comparison_basis();
+        tokio::time::advance(UNCHANGED_INTERVAL / 2).await;
+        assert_eq!(entries.comparison_basis(), first);
+
+        listens.store(true, Ordering::Relaxed);
+        let with_listeners = entries.comparison_basis();
+        assert_ne!(with_listeners, first);
+
+        tokio::time::advance(UNCHANGED_INTERVAL / 2).await;
+        assert_ne!(entries.comparison_basis(), with_listeners);
     }
 }

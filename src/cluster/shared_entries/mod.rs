@@ -134,6 +134,12 @@ impl SharedEntries {
         (self.has_listeners)()
     }
 
+    /// Drops all entries at this peer alone, so that they do not spread to its next cluster.
+    pub fn forget_cluster(&self) {
+        self.table.send_replace(Arc::default());
+        self.met.send_replace(BTreeMap::new());
+    }
+
     fn own_kind(&self) -> Reader {
         Reader {
             keeps_secrets: self.is_kept_here(),

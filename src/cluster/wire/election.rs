@@ -13,7 +13,7 @@ pub struct ElectionMessage {
     /// The sender's cluster, once it knows one. Peers ignore messages of other clusters.
     pub cluster: Option<ClusterId>,
     /// The hash of the sender's list of electors: the list of the last value that it accepted, or the initial one if
-    /// there is none.
+    /// there is none. Heartbeats and their responses need no hash.
     pub electors: Option<ElectorsHash>,
     /// The sender's term.
     pub term: Term,
@@ -66,7 +66,8 @@ pub enum Message {
         number: u64,
         /// The leader's minimum election timeout. Its lease is valid only while no elector votes within this time.
         min_timeout: MinElectionTimeout,
-        /// The value to accept, stamped with the leader's term; `None` while the leader proposes nothing.
+        /// The value to accept, stamped with the leader's term; `None` while the leader proposes nothing. The leader
+        /// may leave out a value that equals `committed`.
         proposed: Option<EntryHeader>,
         /// The last value that a majority has accepted.
         committed: Option<EntryHeader>,

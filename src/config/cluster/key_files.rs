@@ -6,7 +6,7 @@ use evenkeel_cluster::link::{AuthorityFiles, TrustError, TrustSource};
 use evenkeel_core::keys::{KeyFileError, KeyRing};
 use evenkeel_core::model::{ClusterName, PeerId};
 use evenkeel_core::settings::{FILE, SectionReader, SettingType, ValueError, section};
-use evenkeel_core::sys::NamedFile;
+use evenkeel_core::sys::{NamedFile, WatchedFile, file_stamp};
 use evenkeel_proxy::certificate_files::warn_of_expiry;
 
 /// Hint for a key file that has no key. `evenkeel keygen` does not overwrite files.
@@ -46,6 +46,37 @@ impl KeyFiles {
             ("certificate_key_file", &self.certificate_key_file),
         ]
         .map(|(key, path)| (key, path.as_deref().map(|path| NamedFile::new(key, path))))
+    }
+
+    /// Returns the files with their current versions. Returns none if one of them cannot be read twice, such as a pipe.
+    pub(super) fn to_watched(&self) -> Vec<WatchedFile> {
+        let paths = [
+            ("key_file", &self.key_file),
+            ("authority_file", &self.authority_file),
+            ("certificate_file", &self.certificate_file),
+            ("certificate_key_file", &self.certificate_key_file),
+            ("cookie_key_file", &self.cookie_key_file),
+        ];
+
+        let mut files = Vec::new();
+        for (key, path) in paths {
+            let Some(path) = path else { continue };
+            if !path.is_file() {
+                return Vec::new();
+            }
+            files.push(WatchedFile {
+                key,
+                // A program may change its working directory.
+                path: std::path::absolute(path).unwrap_or_else(|_| path.clone()),
+                stamp: file_stamp(path),
+            });
+        }
+        files
+    }
+
+    /// Returns true if files decide which peers are trusted.
+    pub(super) fn has_trust(&self) -> bool {
+        self.key_file.is_some() || self.authority_files().iter().any(|(_, file)| file.is_some())
     }
 
     /// Reads the cluster key or the certificates that authenticate peers. Returns `None` after reporting an error. With

@@ -11,19 +11,21 @@ use std::time::Duration;
 
 use evenkeel_cluster::election::Founders;
 use evenkeel_cluster::gossip::Seed;
-use evenkeel_cluster::link::Protocols;
+use evenkeel_cluster::link::{Protocols, TrustSource};
 use evenkeel_cluster::wire::AdvertisedAddress;
+use evenkeel_core::keys::KeyRing;
 use evenkeel_core::model::bounds::{ELECTORS_MAX, SEEDS_MAX};
 use evenkeel_core::model::{ClusterName, Electors, LISTEN_ADDRESS, PeerId, Preset};
-use evenkeel_core::settings::Bool;
+use evenkeel_core::settings::{Bool, DocumentReader, DocumentTable, ValueContent, ValueOrigin};
 use evenkeel_core::settings::{
     Choice, Custom, ListOf, SectionReader, SettingType, Text, ValueError, duration, inline, integer, quote, section,
     shorten,
 };
-use evenkeel_core::sys;
+use evenkeel_core::sys::{self, WatchedFile};
 
 use self::key_files::KeyFiles;
-use crate::peer::ClusterSettings;
+use super::loaded::describe_fault;
+use crate::peer::{ClusterSettings, PeerSettings};
 
 /// The keys that put a peer into a cluster, also if they come from the environment or a flag.
 pub(super) const JOINING_KEYS: [&str; 7] = [
@@ -83,16 +85,30 @@ section! {
     }
 }
 
+/// The values for `[cluster]` that only a program can give. They are in no document, so no message shows them.
+#[derive(Default)]
+pub(super) struct ClusterOverrides {
+    /// The cluster keys, in place of a key file.
+    pub(super) keys: Option<KeyRing>,
+    /// The address of the socket that is bound already, because `listen` has port 0.
+    pub(super) bound: Option<SocketAddr>,
+}
+
 /// Reads the section with its files, for the peer `id`. Returns `None` if it is invalid, which is reported. Without an
 /// id, the peer is in no cluster, and only the keys are checked.
-pub(super) fn read_cluster(s: &mut SectionReader<'_>, id: Option<&PeerId>) -> Option<ClusterSettings> {
+pub(super) fn read_cluster(
+    s: &mut SectionReader<'_>,
+    id: Option<&PeerId>,
+    overrides: &ClusterOverrides,
+) -> Option<(ClusterSettings, Vec<WatchedFile>)> {
     let keys = ClusterKeys::read(s)?;
     let id = id?;
 
     let listen = check_listen(s, &keys)?;
+    let bound = overrides.bound.unwrap_or(listen);
     let written_advertise = keys
         .advertise
-        .map(|(ip, port)| SocketAddr::new(ip, port.unwrap_or(listen.port())));
+        .map(|(ip, port)| SocketAddr::new(ip, port.unwrap_or(bound.port())));
     if let Some(address) = written_advertise
         && address.port() == 0
     {
@@ -103,15 +119,23 @@ pub(super) fn read_cluster(s: &mut SectionReader<'_>, id: Option<&PeerId>) -> Op
     let founders = choose_founders(s, keys.electors, keys.expect, keys.existing)?;
 
     let exposed_setting = key_beyond_loopback(listen, written_advertise);
-    let trust = keys.files.read_trust(s, &keys.name, exposed_setting)?;
+    let watched_files = keys.files.to_watched();
+    let trust = match &overrides.keys {
+        Some(_) if keys.files.has_trust() => {
+            let why = "a cluster key and a certificate authority cannot be combined";
+            return s.reject("authority_file", why, "remove its files, or do not call `key`");
+        }
+        Some(ring) => TrustSource::Keys(ring.clone()),
+        None => keys.files.read_trust(s, &keys.name, exposed_setting)?,
+    };
     keys.files.check_trust(s, &trust, &keys.name, id)?;
     let cookie_keys = keys.files.read_cookie_keys(s)?;
 
     let advertise = written_advertise
         .and_then(AdvertisedAddress::new)
-        .or_else(|| detect_advertise(s, listen, &keys.seeds));
+        .or_else(|| detect_advertise(s, bound, &keys.seeds));
 
-    Some(ClusterSettings {
+    let settings = ClusterSettings {
         name: keys.name,
         listen,
         advertise,
@@ -123,7 +147,34 @@ pub(super) fn read_cluster(s: &mut SectionReader<'_>, id: Option<&PeerId>) -> Op
         cookie_keys,
         protocols: Protocols::OWN,
         founders,
-    })
+    };
+    Some((settings, watched_files))
+}
+
+/// Returns the settings of the `cluster` of a peer with what its key files contain now, or the first error. Blocks.
+pub(crate) fn reread_key_files(peer: &PeerSettings, cluster: &ClusterSettings) -> Result<ClusterSettings, String> {
+    let mut section = DocumentTable::default();
+    for file in &peer.shared.key_files {
+        let path = file.path.display().to_string();
+        let origin = ValueOrigin::File {
+            path: path.as_str().into(),
+            line: 0,
+        };
+        section.set(file.key, ValueContent::Text(path).at(&origin));
+    }
+
+    let mut reader = DocumentReader::for_file(None, &[]);
+    let updated = reader.read(&section, ValueOrigin::Default, |s| {
+        let files = KeyFiles::read(s)?;
+        let mut updated = cluster.clone();
+        if files.has_trust() {
+            updated.trust = files.read_trust(s, &cluster.name, None)?;
+            files.check_trust(s, &updated.trust, &cluster.name, &peer.id)?;
+        }
+        updated.cookie_keys = files.read_cookie_keys(s)?;
+        Some(updated)
+    });
+    updated.ok_or_else(|| reader.faults.faults.first().map(describe_fault).unwrap_or_default())
 }
 
 /// Returns the address in `listen`. Reports it if it is missing, or if `traffic_port` has the same port.

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use evenkeel_core::model::bounds::{PATHS_PER_SITE_MAX, ROUTE_VALUES_MAX};
-use evenkeel_core::model::{HostPattern, PathPattern, SiteName, parse_typed_host};
+use evenkeel_core::model::{HostPattern, PathPattern, RegionName, SiteName, parse_typed_host};
 use evenkeel_core::settings::{
     Bool, Custom, Declaration, DocumentTable, DocumentValue, Field, OneOrMore, SectionReader, SettingType, Text,
     ValueContent, ValueError, ValueOrigin, inline, integer, list, parse_text, quote, section,
@@ -191,6 +191,8 @@ section! {
         /// Gives the HTTP checks of the site and its paths the headers `Host` and `X-Forwarded-Proto` of the site's
         /// requests. Keys in `health` win. With `false`, they are like the checks of a `[[pool]]`.
         health_like_requests: bool = Bool.default(true),
+        /// Region of the `nodes` of the site and its paths, unless they name their regions themselves.
+        region: Option<RegionName> = RegionName::SETTING.optional("none"),
         orders_certificate: bool = Field::fixed(has_acme && https == Some(true)),
         keys: PassedKeys = inline(PassedKeys::read),
         dashboard: Option<DocumentValue> = inline(read_dashboard),
@@ -209,6 +211,7 @@ impl Site {
 
     fn check(&self, s: &mut SectionReader<'_>) {
         self.check_destination(s);
+        self.check_region_has_nodes(s);
         self.check_login_has_https(s);
         if self.orders_certificate {
             self.check_certificate_names(s);
@@ -233,6 +236,14 @@ impl Site {
         } else if self.dashboard.is_none() && !serves {
             let hint = "add nodes = [\"10.0.1.10:8000\"], or one of pool, files and redirect";
             s.error("", "it does not say where its requests go", hint);
+        }
+    }
+
+    fn check_region_has_nodes(&self, s: &mut SectionReader<'_>) {
+        let mut all_keys = self.paths.iter().map(|path| &path.keys).chain([&self.keys]);
+        if self.region.is_some() && all_keys.all(|keys| keys.table.get("nodes").is_none()) {
+            let hint = "remove it; the nodes of a [[pool]] get their region there";
+            s.error("region", "the site has no `nodes`", hint);
         }
     }
 

@@ -136,6 +136,15 @@ impl<'s> Scope<'s> {
         TableBuilder::new(&self.keys.origin)
     }
 
+    /// Turns plain addresses into `{ REGION = [ADDRESSES] }` if the site has a region.
+    fn place_in_region(&self, nodes: DocumentValue) -> DocumentValue {
+        let has_only_addresses = nodes.elements().iter().all(|node| node.as_table().is_none());
+        match &self.site.region {
+            Some(region) if has_only_addresses => self.table().list(region.as_str(), nodes.elements().to_vec()).build(),
+            _ => nodes,
+        }
+    }
+
     /// Expands a value that is short for `{ key = value }`. A table stays as it is.
     fn expand_to_table(&self, key: &str, value: DocumentValue) -> DocumentValue {
         if value.as_table().is_some() {
@@ -304,7 +313,7 @@ impl LongForm {
             .text("name", &name)
             .text("site", scope.site.name())
             .values(scope.keys.used_for(KeyUse::Pool))
-            .value("nodes", nodes)
+            .value("nodes", scope.place_in_region(nodes))
             .build();
         if let ValueContent::Table(pool) = &mut pool.content {
             complete_checks(pool, scope.site, scope.keys);

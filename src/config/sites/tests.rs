@@ -438,3 +438,21 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn the_region_of_a_site_is_that_of_its_nodes_unless_they_name_one() {
+    let site = |keys: &str, api_nodes: &str| {
+        catalog(&format!(
+            "[[site]]\nhost = 'a.test'\n{keys}\n[[site.path]]\npath = '/api'\nnodes = {api_nodes}\n\
+             [[site.path]]\npath = '/eu'\nnodes = {{ eu = ['10.0.0.3:80'] }}\n"
+        ))
+    };
+    let short = site("region = 'home'\nnodes = ['10.0.0.1:80']", "'10.0.0.2:80'");
+    let long = site("nodes = { home = ['10.0.0.1:80'] }", "{ home = ['10.0.0.2:80'] }");
+    assert_eq!(short, long);
+
+    let Err(error) = load("[[site]]\nhost = 'a.test'\nregion = 'home'\nredirect = 'http://b.test/'\n") else {
+        panic!("a region without nodes is accepted")
+    };
+    assert!(error.to_string().contains("the site has no `nodes`"), "{error}");
+}

@@ -71,7 +71,7 @@ impl Part for Orders {
         let has_new_catalog = follow(&mut self.seen_catalog, &catalog);
         let has_new_secrets = follow(&mut self.seen_secrets, &table);
         if has_new_catalog || has_new_secrets || self.look_at <= step.now {
-            self.look_at = step.now + LOOK_INTERVAL;
+            self.look_at = sys::next_tick(step.now, LOOK_INTERVAL);
             self.start_tasks(acme, step);
         }
         Some(self.look_at)

@@ -116,17 +116,20 @@ impl DockerSource {
 
         let publish_changes = async {
             let mut chooser = AddressChooser::new(handle.listed_addresses(&source));
+            let mut own = handle.own.clone();
             loop {
                 tokio::select! {
                     _ = states.changed() => {}
                     () = chooser.wait_for_change() => {}
+                    () = handle.wait_for_other_machine_address(own.address) => {}
                 }
 
+                own.address = handle.machine_address();
                 let state = states.borrow_and_update().clone();
                 for result in state.results_since(&mut published) {
                     match result {
                         Ok(containers) => {
-                            let listing = self.build_listing(&source, containers, &handle.own, &mut chooser);
+                            let listing = self.build_listing(&source, containers, &own, &mut chooser);
                             handle.publish(&source, Ok(listing));
                         }
                         Err(error) => handle.publish(&source, Err(error)),

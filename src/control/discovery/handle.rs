@@ -12,14 +12,14 @@ use evenkeel_cluster::saved::SavedFile;
 use evenkeel_cluster::shared_entries::SharedEntries;
 use evenkeel_cluster::supervise::ChildSpec;
 use evenkeel_cluster::wire::Query;
-use evenkeel_core::model::{NodeId, NodeOrigin, PeerId, RegionName};
+use evenkeel_core::model::{AdminState, NodeId, NodeOrigin, PeerId, PoolName, RegionName, Verdict};
 use evenkeel_core::sys::command::Commands;
 use evenkeel_core::sys::{self, DataFolder};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 
 use super::instance::{Listing, OwnPeer, Reports, Source};
-use super::lease::{LeaseTable, TableFullError, read_ended};
+use super::lease::{LeaseTable, TableFullError, read_ended, report_interval};
 use super::merge::{InstanceStatus, list_instances, merge};
 use super::part::{DiscoveryPart, Event};
 use super::settings::SourceSettings;
@@ -45,10 +45,12 @@ pub enum DiscoveryRequest {
     Deregister(NodeId),
     /// Passes on the working instances of a dead peer, which the receiver may have missed or dropped.
     Orphans(PeerId, Vec<Listing>),
+    /// Asks whether other pools than these have a working instance in a region. A starting peer waits for them.
+    HasMorePools(RegionName, Vec<PoolName>),
 }
 
 impl PeerCall for DiscoveryRequest {
-    /// False if the registration did not exist.
+    /// False if the registration did not exist, or if there are no more pools.
     type Response = bool;
 
     fn query(&self) -> serde_json::Result<Query> {
@@ -131,6 +133,12 @@ impl DiscoveryHandle {
             .filter(|region| self.context.state.load().applied.catalog.is_private(region))
     }
 
+    /// Returns true if the line to a peer should be quiet.
+    pub(super) fn has_wan_timers(&self, peer: &PeerId) -> bool {
+        let state = self.context.state.load();
+        state.peers.iter().any(|row| row.id == *peer && row.has_wan_timers)
+    }
+
     /// Returns all instances that run, with the reason if one is no node at this peer.
     pub fn instances(&self) -> Vec<InstanceStatus> {
         let mut instances = list_instances(&self.own.peer, &self.lock_table().leases(sys::now()));
@@ -164,16 +172,46 @@ impl DiscoveryHandle {
         sys::lock(&self.failures).iter().map(describe).collect()
     }
 
-    /// Responds to a request of a peer. Returns false only if a registration that was to end did not exist.
+    /// Returns true if a pool that is not `known` has a working instance in `region`, and also a node elsewhere.
+    fn has_more_pools(&self, region: &RegionName, known: &[PoolName]) -> bool {
+        let view = self.context.view.load();
+        self.instances().iter().any(|instance| {
+            let Some((pool, node)) = view.node(&instance.id) else {
+                return false;
+            };
+            let is_in_region = node.settings().region.as_ref() == Some(region);
+            if !is_in_region || instance.is_local || known.contains(&pool.settings().name) {
+                return false;
+            }
+
+            let may_work = node.state.admin == AdminState::Enabled && node.state.verdict != Verdict::Down;
+            may_work
+                && pool
+                    .nodes
+                    .iter()
+                    .any(|other| other.settings().region.as_ref() != Some(region))
+        })
+    }
+
+    /// Responds to a request of a peer.
     pub fn handle_request(&self, from: PeerId, request: DiscoveryRequest) -> bool {
+        if let DiscoveryRequest::HasMorePools(region, known) = &request {
+            return self.has_more_pools(region, known);
+        }
+
         self.change_table(|table| match request {
-            DiscoveryRequest::Report(listings) => {
-                table.receive_report(from, listings, sys::now());
+            // It changes nothing, and has its response above.
+            DiscoveryRequest::HasMorePools(..) => false,
+            DiscoveryRequest::Report(mut listings) => {
+                self.add_peer_address(&from, &mut listings);
+                let interval = report_interval(&listings, self.has_wan_timers(&from));
+                let sender = from.clone();
+                table.receive_report(&from, listings, sys::now());
+                table.expect_report_after(&sender, interval);
                 true
             }
             DiscoveryRequest::Repeat => {
-                // Counting a change makes this peer send its report again.
-                table.own_changes += 1;
+                table.request_report(from);
                 true
             }
             DiscoveryRequest::Deregister(id) => table
@@ -188,6 +226,15 @@ impl DiscoveryHandle {
                 true
             }
         })
+    }
+
+    /// Adds the address of a peer to the listings of its services.
+    fn add_peer_address(&self, peer: &PeerId, listings: &mut [Listing]) {
+        let state = self.context.state.load();
+        let address = state.peers.iter().find(|row| row.id == *peer).map(|row| row.address);
+        for listing in listings.iter_mut().filter(|listing| listing.service().is_some()) {
+            listing.peer_address = address;
+        }
     }
 
     /// Replaces the listing of a source. If the source has failed, its last listing stays.
@@ -236,10 +283,23 @@ impl DiscoveryHandle {
     }
 
     pub(super) fn change_table<T>(&self, change: impl FnOnce(&mut LeaseTable) -> T) -> T {
-        let result = change(&mut self.lock_table());
-        // If the queue is full, the part wakes anyway.
-        let _ = self.wake.try_send(());
+        let mut table = self.lock_table();
+        let changes_before = table.changes;
+        let result = change(&mut table);
+
+        // Mere renewals, of which a large cluster has dozens in a second, wait for the next tick.
+        let has_work = table.changes != changes_before || !table.requesters.is_empty() || !table.revived.is_empty();
+        drop(table);
+        if has_work {
+            // If the queue is full, the part wakes anyway.
+            let _ = self.wake.try_send(());
+        }
         result
+    }
+
+    /// Drops what the sources of other peers have found, so that it does not spread to the next cluster.
+    pub fn forget_cluster(&self) {
+        self.change_table(LeaseTable::forget_cluster);
     }
 }
 

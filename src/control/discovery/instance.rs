@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
 use evenkeel_cluster::catalog::schema::{UnknownKeys, read_catalog};
@@ -69,6 +69,9 @@ pub struct Listing {
     /// The private region of the peer that has run a command. Commands of the same name elsewhere list other machines.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) private_region: Option<RegionName>,
+    /// The address of the peer of a service. The receiver adds it, so that it can dial that peer after a restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) peer_address: Option<SocketAddr>,
 }
 
 impl Listing {
@@ -80,6 +83,7 @@ impl Listing {
             instances,
             servers: Vec::new(),
             private_region: None,
+            peer_address: None,
         }
     }
 
@@ -112,6 +116,7 @@ impl Listing {
     pub(super) fn has_same_content(&self, other: &Self) -> bool {
         (self.rivalry(), self.ttl_ms, &self.instances, &self.servers)
             == (other.rivalry(), other.ttl_ms, &other.instances, &other.servers)
+            && self.peer_address == other.peer_address
     }
 }
 
@@ -133,6 +138,8 @@ pub(super) struct Place {
     /// The address of the instance; `None`: it does not run, and only keeps its claim.
     pub(super) address: Option<NodeAddress>,
     pub(super) weight: u16,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) labels: BTreeMap<String, String>,
     pub(super) region: Option<RegionName>,
     /// True if only the peer that reports the instance can reach it.
     pub(super) is_local: bool,
@@ -153,6 +160,9 @@ pub(super) struct ProgramService {
     pub(super) is_unready: bool,
     /// True if its region is private. A peer that has just started may not have the catalog, which says that too.
     pub(super) is_private: bool,
+    /// True if its drain has timed out, so that peers end the requests that are left. Peers of 0.2 ignore it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_drain_over: bool,
 }
 
 impl Place {
@@ -163,6 +173,7 @@ impl Place {
             site: None,
             address,
             weight: 1,
+            labels: BTreeMap::new(),
             region,
             is_local: false,
             is_draining: false,

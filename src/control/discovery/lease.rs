@@ -2,8 +2,10 @@
 //!
 //! The peer that has a source decides about its instances. If that peer falls silent, it may only be cut off, so an
 //! instance whose lease has ended stays for as long as the health checks of this peer succeed.
+//! The services of programs do not expire here: `hearing.rs` decides about them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use evenkeel_cluster::shared_entries::{DEREGISTERED_PREFIX, EntryChange, EntryScope, EntryTable, SharedEntry};
@@ -14,6 +16,8 @@ use super::instance::{Listing, Reports, Source};
 
 /// Interval at which a peer repeats its report.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+/// The same on a line that should be quiet, for listings that need no renewals. Changes are still sent at once.
+const QUIET_REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// Time without a report after which a peer counts as silent.
 const SILENCE_MAX: Duration = Duration::from_secs(7);
 /// Time for which the lists of a silent peer stay complete, so that its containers keep their hosts during a reboot.
@@ -37,11 +41,17 @@ pub(super) struct LeaseTable {
     pub(super) changes: u64,
     /// Number of the reasons to report the listings of this peer at once.
     pub(super) own_changes: u64,
+    /// The peers that have asked for a report, and have not been sent one since.
+    pub(super) requesters: BTreeSet<PeerId>,
 }
 
 #[derive(Debug)]
 struct PeerLeases {
     heard: Instant,
+    /// Arrival of the report before the last one.
+    heard_before: Option<Instant>,
+    /// Time after `heard` from which the peer counts as silent.
+    silence_max: Duration,
     /// Each listing, with the time at which this peer has learned of its last renewal.
     leases: BTreeMap<Source, (Listing, Instant)>,
 }
@@ -59,6 +69,27 @@ pub(super) struct Lease<'a> {
     pub(super) listing: &'a Listing,
     /// The end of the lease; `None`: the listing counts until its source replaces it.
     pub(super) until: Option<Instant>,
+}
+
+/// A service of the program of a peer.
+pub(super) struct ListedService<'a> {
+    pub(super) id: &'a NodeId,
+    pub(super) peer: &'a PeerId,
+    pub(super) peer_address: Option<SocketAddr>,
+    /// Arrival of the last report of that peer.
+    pub(super) reported_at: Instant,
+    /// Arrival of the report before it.
+    pub(super) reported_before_at: Option<Instant>,
+}
+
+/// Returns the interval at which these listings are repeated between two peers.
+pub(super) fn report_interval(listings: &[Listing], has_wan_timers: bool) -> Duration {
+    let needs_renewals = listings.iter().any(|listing| listing.ttl_ms.is_some());
+    if has_wan_timers && !needs_renewals {
+        QUIET_REPORT_INTERVAL
+    } else {
+        REPORT_INTERVAL
+    }
 }
 
 /// Returns the change of the shared table that voids the renewals of a registration up to `ended_ms`.
@@ -98,6 +129,7 @@ impl LeaseTable {
             revived: Vec::new(),
             changes: 0,
             own_changes: 0,
+            requesters: BTreeSet::new(),
         };
         for (peer, listings) in saved {
             table.set_report(peer, listings, now);
@@ -106,7 +138,7 @@ impl LeaseTable {
     }
 
     /// Takes the report of another peer. If that has restarted, it cannot know which of its leases have ended since.
-    pub(super) fn receive_report(&mut self, peer: PeerId, listings: Vec<Listing>, now: Instant) {
+    pub(super) fn receive_report(&mut self, peer: &PeerId, listings: Vec<Listing>, now: Instant) {
         for listing in &listings {
             if let Source::Registered(id) = &listing.source
                 && let Some(renewed_ms) = self.expired.remove(id)
@@ -117,7 +149,26 @@ impl LeaseTable {
                 self.revived.push((id.clone(), renewed_ms));
             }
         }
-        self.set_report(peer, listings, now);
+
+        let heard_before = self.peers.get(peer).map(|entry| entry.heard);
+        self.set_report(peer.clone(), listings, now);
+        if let Some(entry) = self.peers.get_mut(peer) {
+            entry.heard_before = heard_before;
+        }
+    }
+
+    /// Records that a peer has asked for the listings of this one.
+    pub(super) fn request_report(&mut self, requester: PeerId) {
+        if self.requesters.len() < PEERS_MAX {
+            self.requesters.insert(requester);
+        }
+    }
+
+    /// Records the interval after which a peer will repeat its last report.
+    pub(super) fn expect_report_after(&mut self, peer: &PeerId, interval: Duration) {
+        if let Some(entry) = self.peers.get_mut(peer) {
+            entry.silence_max = SILENCE_MAX + interval.saturating_sub(REPORT_INTERVAL);
+        }
     }
 
     /// Replaces all listings of a peer.
@@ -142,7 +193,15 @@ impl LeaseTable {
             };
             leases.insert(listing.source.clone(), (listing, renewed_at));
         }
-        self.peers.insert(peer, PeerLeases { heard: now, leases });
+        self.peers.insert(
+            peer,
+            PeerLeases {
+                heard: now,
+                heard_before: None,
+                silence_max: SILENCE_MAX,
+                leases,
+            },
+        );
     }
 
     /// Adds listings of the silent `peer` that a third peer has passed on. Listings that the table already has stay as
@@ -169,7 +228,7 @@ impl LeaseTable {
     /// Returns when a silent peer was last heard; `None` if it still reports.
     fn silent_since(&self, peer: &PeerId, now: Instant) -> Option<Instant> {
         match self.peers.get(peer) {
-            Some(entry) => (now >= entry.heard + SILENCE_MAX).then_some(entry.heard),
+            Some(entry) => entry.is_silent(now).then_some(entry.heard),
             // An unknown peer counts as having just become silent.
             None => now.checked_sub(SILENCE_MAX),
         }
@@ -207,6 +266,8 @@ impl LeaseTable {
     pub(super) fn put(&mut self, listing: Listing, now: Instant) -> Result<(), TableFullError> {
         let own = self.peers.entry(self.own.clone()).or_insert(PeerLeases {
             heard: now,
+            heard_before: None,
+            silence_max: SILENCE_MAX,
             leases: BTreeMap::new(),
         });
 
@@ -251,18 +312,50 @@ impl LeaseTable {
         !removed.is_empty()
     }
 
-    /// Removes the services of silent peers that meet a condition.
-    pub(super) fn remove_services(&mut self, is_gone: impl Fn(&PeerId, &NodeId) -> bool, now: Instant) {
+    /// Removes the listings of other peers, except for services, whose peers follow into the next cluster.
+    pub(super) fn forget_cluster(&mut self) {
         for (peer, entry) in &mut self.peers {
-            if *peer == self.own || now < entry.heard + SILENCE_MAX {
-                continue;
+            if *peer != self.own {
+                entry.leases.retain(|_, (listing, _)| listing.service().is_some());
             }
+        }
+        self.expired.clear();
+        self.count_change(false);
+    }
 
-            let before = entry.leases.len();
-            entry
-                .leases
-                .retain(|_, (listing, _)| !listing.service().is_some_and(|id| is_gone(peer, id)));
-            if entry.leases.len() < before {
+    /// Returns the services of all peers.
+    pub(super) fn services(&self) -> impl Iterator<Item = ListedService<'_>> {
+        self.peers.iter().flat_map(|(peer, entry)| {
+            entry.leases.values().filter_map(move |(listing, _)| {
+                Some(ListedService {
+                    id: listing.service()?,
+                    peer,
+                    peer_address: listing.peer_address,
+                    reported_at: entry.heard,
+                    reported_before_at: entry.heard_before,
+                })
+            })
+        })
+    }
+
+    /// Returns the services of the other peers that have stopped reporting.
+    pub(super) fn silent_services(&self, now: Instant) -> impl Iterator<Item = ListedService<'_>> {
+        self.services()
+            .filter(move |service| *service.peer != self.own && self.is_silent(service.peer, now))
+    }
+
+    /// Removes the services of silent peers that meet a condition.
+    pub(super) fn remove_services(&mut self, is_gone: impl Fn(&ListedService<'_>) -> bool, now: Instant) {
+        let mut gone = Vec::new();
+        for service in self.silent_services(now) {
+            if is_gone(&service) {
+                gone.push((service.peer.clone(), service.id.clone()));
+            }
+        }
+
+        for (peer, id) in gone {
+            if let Some(entry) = self.peers.get_mut(&peer) {
+                entry.leases.retain(|_, (listing, _)| listing.service() != Some(&id));
                 self.changes += 1;
             }
         }
@@ -276,7 +369,7 @@ impl LeaseTable {
                 let expiry = entry.expire(None, |_| false, now);
                 self.changes += expiry.changed_listings;
                 self.own_changes += expiry.changed_listings;
-            } else if now >= entry.heard + SILENCE_MAX {
+            } else if entry.is_silent(now) {
                 // Instances that still work outlive the silent peer that listed them.
                 let expiry = entry.expire(Some(entry.heard), &passes_checks, now);
                 self.changes += expiry.changed_listings;
@@ -304,9 +397,9 @@ impl LeaseTable {
     /// Returns the newest listing of each source.
     pub(super) fn leases(&self, now: Instant) -> Vec<Lease<'_>> {
         let mut newest: BTreeMap<_, Lease<'_>> = BTreeMap::new();
-        for (peer, PeerLeases { heard, leases }) in &self.peers {
-            let silent_since = Some(*heard).filter(|heard| *peer != self.own && now >= *heard + SILENCE_MAX);
-            for (listing, renewed) in leases.values() {
+        for (peer, entry) in &self.peers {
+            let silent_since = (*peer != self.own && entry.is_silent(now)).then_some(entry.heard);
+            for (listing, renewed) in entry.leases.values() {
                 let source = listing.rivalry();
                 let rival = newest.get(&source);
                 if rival.is_none_or(|rival| rival.listing.renewed_ms < listing.renewed_ms) {
@@ -330,9 +423,7 @@ impl LeaseTable {
 
     /// Returns true if another peer has listings here, and has stopped reporting them.
     pub(super) fn is_silent(&self, peer: &PeerId, now: Instant) -> bool {
-        self.peers
-            .get(peer)
-            .is_some_and(|entry| now >= entry.heard + SILENCE_MAX)
+        self.peers.get(peer).is_some_and(|entry| entry.is_silent(now))
     }
 
     /// Returns the listings of one peer.
@@ -373,6 +464,10 @@ struct Expiry {
 }
 
 impl PeerLeases {
+    fn is_silent(&self, now: Instant) -> bool {
+        now >= self.heard + self.silence_max
+    }
+
     /// Expires the listings whose leases have ended, and removes those that become empty.
     fn expire(
         &mut self,
@@ -384,7 +479,7 @@ impl PeerLeases {
         let mut emptied_sources = Vec::new();
         for (source, (listing, renewed)) in &mut self.leases {
             let has_ended = lease_end(listing, *renewed, silent_since).is_some_and(|end| end <= now);
-            if !has_ended {
+            if !has_ended || listing.service().is_some() {
                 continue;
             }
 
@@ -439,7 +534,7 @@ fn lease_end(listing: &Listing, renewed: Instant, silent_since: Option<Instant>)
 
 #[cfg(test)]
 mod tests {
-    use super::super::instance::{ListedInstance, Place};
+    use super::super::instance::{ListedInstance, Place, ProgramService};
     use super::*;
 
     fn registration(renewed_ms: u64) -> Listing {
@@ -451,6 +546,52 @@ mod tests {
         Listing {
             ttl_ms: Some(30_000),
             ..Listing::new(Source::Registered(id), vec![instance], renewed_ms)
+        }
+    }
+
+    #[test]
+    fn only_lists_without_leases_are_repeated_rarely_on_a_quiet_line() {
+        let start = evenkeel_core::sys::now();
+        let other: PeerId = "other".parse().unwrap();
+        for (ttl_ms, has_wan_timers, interval_s, silent_s) in
+            [(None, true, 30, 35), (None, false, 2, 7), (Some(30_000), true, 2, 7)]
+        {
+            let listings = vec![Listing {
+                ttl_ms,
+                ..registration(1)
+            }];
+            let interval = report_interval(&listings, has_wan_timers);
+            assert_eq!(interval, Duration::from_secs(interval_s));
+
+            let mut table = LeaseTable::new("own".parse().unwrap(), Reports::new(), start);
+            table.receive_report(&other, listings, start);
+            table.expect_report_after(&other, interval);
+            assert!(!table.is_silent(&other, start + Duration::from_secs(silent_s - 1)));
+            assert!(table.is_silent(&other, start + Duration::from_secs(silent_s)));
+        }
+    }
+
+    #[test]
+    fn a_service_outlasts_late_renewals_and_failed_checks() {
+        let start = evenkeel_core::sys::now();
+        let now = start + Duration::from_secs(90);
+        let mut listing = registration(1);
+        listing.instances[0].place.as_mut().unwrap().program = Some(ProgramService {
+            is_http2: false,
+            is_unready: false,
+            is_drain_over: false,
+            is_private: false,
+        });
+
+        for (peer, left) in [("own", 1), ("other", 0)] {
+            let reports = Reports::from([(peer.parse().unwrap(), vec![listing.clone()])]);
+            let mut table = LeaseTable::new("own".parse().unwrap(), reports, start);
+            table.remove_services(|_| true, start);
+            table.expire(|_| false, now);
+            assert_eq!(table.services().count(), 1, "{peer}");
+
+            table.remove_services(|_| true, now);
+            assert_eq!(table.services().count(), left, "{peer}");
         }
     }
 
@@ -475,10 +616,12 @@ mod tests {
         let (start, other) = (evenkeel_core::sys::now(), "other".parse::<PeerId>().unwrap());
         for (renewed_ms, leases, revived) in [(3, 0, vec![("web-1".parse().unwrap(), 5)]), (6, 1, Vec::new())] {
             let mut table = LeaseTable::new("own".parse().unwrap(), Reports::new(), start);
-            table.receive_report(other.clone(), vec![registration(5)], start);
+            table.receive_report(&other, vec![registration(5)], start);
             let now = start + Duration::from_secs(31);
             table.expire(|_| false, now);
-            (0..2).for_each(|_| table.receive_report(other.clone(), vec![registration(renewed_ms)], now));
+            for _ in 0..2 {
+                table.receive_report(&other, vec![registration(renewed_ms)], now);
+            }
             assert_eq!((table.leases(now).len(), &table.revived), (leases, &revived));
         }
     }

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -212,13 +213,21 @@ fn claim_hosts<'a>(id: &'a NodeId, place: &'a Place, owners: &mut Owners<'a>) ->
 }
 
 fn to_node(InstanceStatus { id, peer, is_local, .. }: &InstanceStatus, place: &Place) -> Option<Node> {
+    // A service gets its deadline only when that has passed: with a deadline ahead, a node still gets sessions by hash.
+    let is_drain_over = place.program.is_some_and(|program| program.is_drain_over);
     let draining = AdminState::Draining {
         begun: Revision::ZERO,
-        timeout: None,
+        timeout: is_drain_over.then_some(Duration::ZERO),
     };
+    let labels = place
+        .labels
+        .iter()
+        .map(|(key, value)| (Arc::from(key.as_str()), Arc::from(value.as_str())));
 
     Some(Node {
         weight: Weight::new(place.weight)?,
+        labels: Arc::new(labels.collect()),
+        is_service: place.program.is_some(),
         region: place.region.clone(),
         admin: match place.program {
             Some(program) if program.is_unready => AdminState::Disabled,

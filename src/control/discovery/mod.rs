@@ -11,17 +11,21 @@
 //! A source replaces its whole [`Listing`]. Each peer reports its listings to all others, so no leader is needed and no
 //! revision is made. `lease.rs` decides how long an instance counts, and `merge.rs` what becomes of it in the catalog.
 //! The end of a registration is an entry of the shared table, so that it outlives the peers that know of it.
+//! For services, `hearing.rs` decides how long they stay, and `readmission.rs` when they return after a refusal.
 
 #[cfg(feature = "docker")]
 mod docker;
 mod exec;
 mod handle;
+mod hearing;
 mod instance;
 mod lease;
+mod machine_address;
 mod merge;
 mod part;
 #[cfg(feature = "docker")]
 mod reachable;
+mod readmission;
 mod registered;
 #[cfg(test)]
 mod released;

@@ -6,13 +6,18 @@ use std::time::{Duration, Instant};
 
 use evenkeel_cluster::catalog::Discovered;
 use evenkeel_cluster::context::{PeerContext, living_peers};
+use evenkeel_cluster::gossip::PeerRow;
+use evenkeel_cluster::link::{Channel, MessageTarget};
 use evenkeel_cluster::part::{Part, Step, follow};
 use evenkeel_cluster::shared_entries::EntryTable;
+use evenkeel_cluster::wire::FailureHint;
 use evenkeel_core::model::{NodeId, PeerId, PeerState};
 
 use super::handle::{DiscoveryHandle, DiscoveryRequest};
-use super::lease::{LeaseTable, REPORT_INTERVAL, end_of, read_ended};
+use super::hearing::Hearing;
+use super::lease::{LeaseTable, REPORT_INTERVAL, end_of, read_ended, report_interval};
 use super::merge::merge;
+use super::readmission::Readmissions;
 
 /// Interval at which leases are checked.
 const TICK: Duration = Duration::from_millis(250);
@@ -25,6 +30,8 @@ pub(super) enum Event {
     Changed,
     /// A report was sent to a peer. `true`: it has arrived.
     Sent(PeerId, bool),
+    /// The peer of a service was asked for a report. `true`: it has responded.
+    Asked(NodeId, bool),
 }
 
 /// The part for discovered instances.
@@ -40,6 +47,10 @@ pub(super) struct DiscoveryPart {
     next_follow_up_at: Instant,
     /// The last report to each peer.
     sent: BTreeMap<PeerId, SentListings>,
+    hearing: Hearing,
+    readmissions: Readmissions,
+    /// Number of dials of the peers of silent services, which take turns.
+    dials: usize,
 }
 
 struct SentListings {
@@ -75,16 +86,23 @@ impl Part for DiscoveryPart {
             shared_entries: Arc::default(),
             next_follow_up_at: now,
             sent: BTreeMap::new(),
+            hearing: Hearing::default(),
+            readmissions: Readmissions::default(),
+            dials: 0,
         })
     }
 
     fn on_event(&mut self, event: Event, step: &mut Step<Event>) {
-        if let Event::Sent(peer, has_arrived) = event
-            && let Some(sent) = self.sent.get_mut(&peer)
-        {
-            sent.is_in_flight = false;
-            if !has_arrived {
-                sent.repeats_at.get_or_insert(step.now + REPORT_INTERVAL);
+        match event {
+            Event::Changed => {}
+            Event::Asked(id, has_responded) => self.readmissions.end_request(&id, has_responded.then_some(step.now)),
+            Event::Sent(peer, has_arrived) => {
+                let Some(sent) = self.sent.get_mut(&peer) else { return };
+                sent.is_in_flight = false;
+                if !has_arrived {
+                    let retry_at = step.now + REPORT_INTERVAL;
+                    sent.repeats_at = Some(sent.repeats_at.map_or(retry_at, |at| at.min(retry_at)));
+                }
             }
         }
     }
@@ -103,7 +121,7 @@ impl Part for DiscoveryPart {
 
         let is_tick = self.next_tick_at <= now;
         if is_tick {
-            table.remove_services(|peer, id| handle.has_service_died(peer, id), now);
+            self.review_services(&mut table, step);
             table.expire(|id| handle.passes_checks(id), now);
             self.next_tick_at = now + TICK;
         }
@@ -111,6 +129,9 @@ impl Part for DiscoveryPart {
         if self.next_follow_up_at <= now {
             self.next_follow_up_at = now + REPORT_INTERVAL;
             self.follow_up_silent_peers(&table, step);
+            if step.state.members.is_alone() {
+                self.dial_peer_of_silent_service(&table, now);
+            }
         }
 
         let next_merge_at = self.merged_at + MERGE_PAUSE;
@@ -121,12 +142,9 @@ impl Part for DiscoveryPart {
         let is_merged = self.merged_changes == Some(table.changes);
         let has_leases = !table.is_empty();
         let own_changes = table.own_changes;
+        let requesters = self.take_requesters(&mut table);
         drop(table);
-
-        // A peer that never had a listing sends nothing.
-        if own_changes > 0 {
-            self.send_reports(own_changes, step);
-        }
+        self.send_reports(own_changes, &requesters, step);
 
         if is_merged {
             self.next_needed_tick(has_leases)
@@ -137,6 +155,70 @@ impl Part for DiscoveryPart {
 }
 
 impl DiscoveryPart {
+    /// Removes the services that have died with their peers, and admits those that are back after a refusal.
+    fn review_services(&mut self, table: &mut LeaseTable, step: &mut Step<Event>) {
+        let context = &self.handle.context;
+        let view = context.view.load();
+        let now = step.now;
+
+        self.hearing.record_wakeup(self.next_tick_at, now);
+        let has_services = table.services().next().is_some();
+        if has_services && let Some(link) = &context.link {
+            self.hearing.set_links(link.known(), now);
+        }
+        table.remove_services(
+            |service| !self.hearing.keeps(service, &step.state.members, &view, now),
+            now,
+        );
+
+        for (id, peer) in self.readmissions.advance(&context.own.id, table, &view) {
+            let response = context.call(&peer, DiscoveryRequest::Repeat, REPORT_TIMEOUT);
+            step.spawn(async { Event::Asked(id, response.await.is_some()) });
+        }
+    }
+
+    /// Dials the peer of one silent service, to find out whether it is locked out. After a restart, gossip does not know
+    /// that peer. They take turns, because the link remembers only one rejected port for each machine.
+    fn dial_peer_of_silent_service(&mut self, table: &LeaseTable, now: Instant) {
+        let Some(link) = &self.handle.context.link else { return };
+        let services: Vec<_> = table.silent_services(now).collect();
+        let Some(turn) = self.dials.checked_rem(services.len()) else {
+            return;
+        };
+        self.dials = self.dials.wrapping_add(1);
+
+        // Any message causes a dial. This one only makes the receiver check its service.
+        let service = &services[turn];
+        if let Some(address) = service.peer_address
+            && let Some(hint) = FailureHint::new(vec![service.id.clone()])
+            && let Ok(bytes) = hint.encode()
+        {
+            link.send(MessageTarget::AddressDialedOnce(address), Channel::Hint, bytes.into());
+        }
+    }
+
+    /// Returns the peers that gossip or a link hears, each with its incarnation.
+    fn heard_peers<'a>(&'a self, rows: &'a [PeerRow], now: Instant) -> BTreeMap<&'a PeerId, u64> {
+        let mut peers = BTreeMap::new();
+        for link in self.hearing.heard_links(now) {
+            peers.insert(&link.id, link.incarnation);
+        }
+        for row in rows {
+            if matches!(row.state, PeerState::Alive | PeerState::Suspect) {
+                peers.insert(&row.id, row.incarnation);
+            }
+        }
+        peers
+    }
+
+    /// Takes the peers that have asked for a report, except those to which one is still in flight.
+    fn take_requesters(&self, table: &mut LeaseTable) -> BTreeSet<PeerId> {
+        let is_busy = |peer: &PeerId| self.sent.get(peer).is_some_and(|sent| sent.is_in_flight);
+        let (busy, free) = std::mem::take(&mut table.requesters).into_iter().partition(is_busy);
+        table.requesters = busy;
+        free
+    }
+
     /// Shares the ends of registrations that have expired here, and that their peers have reported again.
     fn end_revived_registrations(&self, table: &mut LeaseTable, step: &mut Step<Event>) {
         if table.revived.is_empty() {
@@ -159,7 +241,8 @@ impl DiscoveryPart {
         let now = step.now;
 
         // After a restart without its sources or its data folder, a peer does not know that it has reported.
-        for peer in living_peers(&state.peers).filter(|peer| table.is_silent(peer, now)) {
+        let heard_peers = self.heard_peers(&state.peers, now);
+        for peer in heard_peers.into_keys().filter(|peer| table.is_silent(peer, now)) {
             let response = context.call(peer, DiscoveryRequest::Repeat, REPORT_TIMEOUT);
             step.perform(async { _ = response.await });
         }
@@ -206,30 +289,41 @@ impl DiscoveryPart {
             .update_and_wake_if(|state| state.set_discovered(discovered));
     }
 
-    /// Sends the listings of this peer to the others, at an interval and when they have changed.
-    fn send_reports(&mut self, changes: u64, step: &mut Step<Event>) {
-        let rows = Arc::clone(&step.state.peers);
+    /// Sends the listings of this peer to the others: at an interval, when they have changed, and on request.
+    fn send_reports(&mut self, changes: u64, requesters: &BTreeSet<PeerId>, step: &mut Step<Event>) {
         let now = step.now;
-        let living = || {
-            rows.iter()
-                .filter(|row| matches!(row.state, PeerState::Alive | PeerState::Suspect))
-        };
-        self.sent
-            .retain(|peer, sent| sent.is_in_flight || living().any(|row| row.id == *peer));
+        let mut sent = std::mem::take(&mut self.sent);
 
-        for row in living() {
-            let version = (row.incarnation, changes);
-            let last_report = self.sent.get(&row.id);
-            if last_report.is_none_or(|sent| sent.is_next_report_due(version, now)) {
-                self.send_report(row.id.clone(), version, step);
+        // A peer that never had a listing sends nothing unasked.
+        let mut receivers = if changes > 0 {
+            self.heard_peers(&step.state.peers, now)
+        } else {
+            BTreeMap::new()
+        };
+        for peer in requesters {
+            receivers.entry(peer).or_default();
+        }
+        sent.retain(|peer, last| last.is_in_flight || receivers.contains_key(peer));
+
+        let mut due = Vec::new();
+        for (peer, incarnation) in receivers {
+            let version = (incarnation, changes);
+            if requesters.contains(peer) || sent.get(peer).is_none_or(|last| last.is_next_report_due(version, now)) {
+                due.push((peer.clone(), version));
             }
+        }
+
+        self.sent = sent;
+        for (peer, version) in due {
+            self.send_report(peer, version, step);
         }
     }
 
     /// Sends the listings of this peer to `peer`, and records the report as in flight.
     fn send_report(&mut self, peer: PeerId, version: (u64, u64), step: &mut Step<Event>) {
         let listings = self.handle.lock_table().report_of(&self.handle.own.peer);
-        let repeats_at = (!listings.is_empty()).then_some(step.now + REPORT_INTERVAL);
+        let interval = report_interval(&listings, self.handle.has_wan_timers(&peer));
+        let repeats_at = (!listings.is_empty()).then_some(step.now + interval);
         self.sent.insert(
             peer.clone(),
             SentListings {

@@ -184,6 +184,8 @@ mod tests {
             bytes_sent: 0,
             bytes_received: 0,
             datagrams_received,
+            heard_at: None,
+            dial_refusal: None,
         }
     }
 

@@ -152,6 +152,8 @@ impl RegionFacts {
 /// A peer that can carry out plans.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ExecutorFacts {
+    /// True if the peer is the leader itself.
+    pub is_leader: bool,
     /// Region of the peer that has the drivers.
     pub region: RegionName,
     /// The period up to its last report in which the peer has seen that region healthy without a break.

@@ -75,7 +75,7 @@ impl FailoverHandle {
         match self.catalog.call_leader(&operation, OPERATE_LIMIT, here).await {
             Ok(response) => response,
             Err(CallError::NoLeader) => unavailable(
-                "there is no leader, so failover and scaling are unavailable; traffic is not affected. `evenkeel \
+                "there is no leader, so failover and scaling are unavailable; traffic needs no leader. `evenkeel \
                     leader` shows the reason",
             ),
             Err(CallError::Request(_)) => unavailable("the request cannot be sent to the leader"),

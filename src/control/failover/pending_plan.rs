@@ -212,6 +212,9 @@ pub(super) fn select_executor(driver: &DriverName, request: &PlanRequest<'_>, fa
         let is_owner = owner.as_ref() == Some(*peer);
         let is_outside = executor.is_outside(request.region);
         let is_in_region = executor.region == *request.region;
+        // If the peers of the region have just failed, other peers with a report may have failed too. Only the leader
+        // is certainly alive.
+        let is_remote_substitute = is_outside && !executor.is_leader;
         // The smallest key wins, and `false` is less than `true`. A peer without a configured region never counts as
         // outside.
         (
@@ -219,6 +222,7 @@ pub(super) fn select_executor(driver: &DriverName, request: &PlanRequest<'_>, fa
             is_outside,
             !is_in_region,
             count_nodes_and_plans(peer, facts),
+            is_remote_substitute,
             (*peer).clone(),
         )
     });

@@ -157,7 +157,7 @@ pub(super) fn container_locations(
     locations
 }
 
-/// Returns the live peers with a recent failover report, and their working drivers.
+/// Returns the live peers with a recent failover report, and their working drivers. This peer must be the leader.
 pub(super) fn executor_facts(
     reports: &BTreeMap<PeerId, (Instant, PeerReport)>,
     members: &Members,
@@ -169,6 +169,7 @@ pub(super) fn executor_facts(
         };
         let healthy_since = report.region_healthy_for.and_then(|time| received_at.checked_sub(time));
         let mut facts = ExecutorFacts {
+            is_leader: member.id == members.own().id,
             region: member.region.clone(),
             region_healthy: healthy_since.map(|since| since..*received_at),
             ..ExecutorFacts::default()

@@ -32,7 +32,7 @@ pub fn dead_nodes_child(view: ViewCell) -> ChildSpec {
         let mut search = DeadNodeSearch::default();
         loop {
             search.search_pools(&view);
-            sleep(SEARCH_INTERVAL).await;
+            sys::sleep_until_tick(SEARCH_INTERVAL).await;
             search.forget_ended_watchers();
         }
     })
@@ -136,8 +136,8 @@ async fn watch(view: ViewCell, node: Arc<NodeView>) -> NodeKey {
 /// Returns true if the machine of a node responds to a connection, even if it refuses it.
 async fn responds(node: &NodeView) -> bool {
     if node.settings().is_carried {
-        // Another peer relays the connections to this node. Without a trunk to that peer they have failed already, so
-        // there is nothing to close, and the node counts as responding.
+        // Another peer relays the connections to this node. A missing or silent trunk says nothing about the node,
+        // and ends its connections by itself, so the node counts as responding.
         let Ok((_, mut stream)) = Carrier::open(node.live.best_trunk(), node.key, CONNECT_TIMEOUT) else {
             return true;
         };

@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use evenkeel_cluster::supervise::ChildSpec;
 use evenkeel_core::model::{Health, NodeKey};
-use evenkeel_core::sys::Rng;
+use evenkeel_core::sys::{self, Rng};
 use evenkeel_core::view::{NodeView, View, ViewCell};
 use tokio::task::JoinSet;
-use tokio::time::sleep;
 
 use super::check_addresses::CheckBackend;
 use super::manual::{ManualChecker, NodeFilter};
@@ -35,7 +34,7 @@ pub fn far_regions_child(view: ViewCell, backend: CheckBackend) -> ChildSpec {
 async fn test_far_regions(cell: ViewCell, checker: ManualChecker) {
     let mut previous_far_keys = HashSet::new();
     for round in (0..ROUNDS).cycle() {
-        sleep(RETRY_INTERVAL).await;
+        sys::sleep_until_tick(RETRY_INTERVAL).await;
         let view = cell.load();
         let groups = far_nodes(&view);
         let far_keys: HashSet<_> = groups.iter().flatten().map(|node| node.key).collect();

@@ -13,12 +13,13 @@ use evenkeel_core::sys;
 use evenkeel_core::view::{self, NodeView, PoolView, ViewCell};
 use rustc_hash::FxHashMap;
 use tokio::sync::mpsc;
-use tokio::time::sleep;
 
 use super::failing_regions::update_failing_regions;
 
 /// Interval at which the request counters of the nodes in each pool are compared.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Value of [`CHECK_INTERVAL`] while no pool has requests, or several nodes to compare.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Percentage of a pool's connections in use from which on the pool needs all of its nodes.
 const BUSY_PERCENT: u64 = 80;
@@ -65,12 +66,16 @@ async fn watch_for_outliers(view: ViewCell, view_events: mpsc::Sender<view::Even
         let current_view = view.load();
         hanging.retain(|node| current_view.node_by_key(*node).is_some());
 
+        let mut interval = IDLE_INTERVAL;
         for pool in current_view.pools() {
             let has_outliers = detectors
                 .get(&pool.settings().name)
                 .is_some_and(|detector| !detector.is_at_rest());
             let is_pool_quiet = record_and_check_quiet(pool, &mut traffic);
             let needs_update = !is_pool_quiet || has_outliers || pool.live.has_hanging_nodes();
+            if needs_update || pool.instances.iter().count() > 1 {
+                interval = CHECK_INTERVAL;
+            }
             if !needs_update {
                 continue;
             }
@@ -88,7 +93,7 @@ async fn watch_for_outliers(view: ViewCell, view_events: mpsc::Sender<view::Even
         }
 
         drop(current_view);
-        sleep(CHECK_INTERVAL).await;
+        sys::sleep_until_tick(interval).await;
     }
 }
 

@@ -88,6 +88,11 @@ impl Schedule {
         }
     }
 
+    /// Returns whether any item is in progress.
+    pub(super) fn is_any_in_progress(&self) -> bool {
+        self.in_progress > 0
+    }
+
     /// Returns whether an item is in progress.
     pub(super) fn is_in_progress(&self, index: usize) -> bool {
         self.slots[index].in_progress

@@ -16,7 +16,7 @@ use evenkeel_core::sys::{self, spawn_blocking};
 use evenkeel_core::telemetry::events::EventLog;
 use evenkeel_core::view::ViewCell;
 use tokio::sync::{Semaphore, oneshot, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep_until, timeout};
 
 use super::encoding;
 use super::metrics::HistoryCounters;
@@ -38,7 +38,7 @@ const END_LIMIT: Duration = Duration::from_secs(2);
 enum WriterMessage {
     Samples(Vec<NodeSample>),
     SpeedTest(Box<SpeedTestResult>),
-    /// Wakes the thread, so that it checks whether to end.
+    /// Wakes the thread, so that it looks for events and checks whether to end.
     Word,
 }
 
@@ -70,6 +70,8 @@ struct DiskHistory {
     questions: Arc<Semaphore>,
     records: SyncSender<WriterMessage>,
     inbox: Mutex<Receiver<WriterMessage>>,
+    /// True if the thread may sleep for longer than [`WRITE_EVERY`].
+    is_idle: AtomicBool,
     is_ending: AtomicBool,
     has_ended: watch::Sender<bool>,
     /// Number of threads that may still write to the folder.
@@ -90,6 +92,7 @@ impl History {
                 questions: Arc::new(Semaphore::new(HISTORY_QUESTIONS_MAX)),
                 records,
                 inbox: Mutex::new(inbox),
+                is_idle: AtomicBool::new(false),
                 is_ending: AtomicBool::new(false),
                 has_ended: watch::Sender::new(false),
                 writers: watch::Sender::new(0),
@@ -135,9 +138,10 @@ impl History {
         };
 
         // The thread runs only while this future holds `alive`.
-        let alive = Arc::new(());
+        let alive = Arc::new(WakeWriterOnDrop(Arc::clone(disk)));
+        let mut new_events = self.events.subscribe();
         // Nothing is sent: the receiver wakes when the thread ends or panics, because that drops the sender.
-        let (exit_sender, thread_exit) = oneshot::channel::<()>();
+        let (exit_sender, mut thread_exit) = oneshot::channel::<()>();
 
         let own = self.own.clone();
         let events = self.events.clone();
@@ -156,7 +160,13 @@ impl History {
             thread_disk.run_writer(writer, || weak_alive.strong_count() > 0);
         })?;
 
-        let _ = thread_exit.await;
+        loop {
+            tokio::select! {
+                biased;
+                _ = &mut thread_exit => break,
+                _ = new_events.next() => disk.wake_idle_writer(),
+            }
+        }
         drop(alive);
         if disk.is_ending.load(SeqCst) {
             // The thread ended on request, so this must not look like a failure.
@@ -194,17 +204,24 @@ impl History {
         let mut sampler = Sampler::new(interval_ms);
 
         loop {
-            // All peers sample at the same moments, so that their intervals match.
-            let pass_ms = u64::try_from(view.load().pass_interval().as_millis()).unwrap_or(u64::MAX);
-            let until_next = |step_ms: u64| step_ms - sys::wall_now_ms() % step_ms;
-            sleep(Duration::from_millis(until_next(pass_ms).min(until_next(interval_ms)))).await;
+            // Intervals end by the wall clock, so that those of all peers match.
+            let interval_left = Duration::from_millis(interval_ms - sys::wall_now_ms() % interval_ms);
+            let now = sys::now();
+            let tick = sys::next_tick(now, view.load().pass_interval());
+            sleep_until(tick.min(now + interval_left).into()).await;
 
             let view = view.load();
-            let sampled = spawn_blocking(move || {
+            let is_small = view.is_small();
+            let read_nodes = move || {
                 let samples = sampler.collect_finished_samples(&view, sys::wall_now_ms());
                 (sampler, samples)
-            });
-            let Ok((returned_sampler, samples)) = sampled.await else {
+            };
+            let sampled = if is_small {
+                Ok(read_nodes())
+            } else {
+                spawn_blocking(read_nodes).await
+            };
+            let Ok((returned_sampler, samples)) = sampled else {
                 // The task panicked. Returning makes the supervisor start it again.
                 return;
             };
@@ -254,7 +271,11 @@ impl History {
             }
         });
 
-        match read.await.ok()? {
+        let stored = read.await.ok()?;
+        // The writer reports the damage that a read has found.
+        disk.wake_idle_writer();
+
+        match stored {
             Ok(StoredPage::Events(page)) => Some(events_response(&self.merge_recent_events(&query, page))),
             Ok(StoredPage::Samples(page)) => Some(HistoryResponse::Samples(page)),
             Ok(StoredPage::Regions(page)) => Some(HistoryResponse::Regions(page)),
@@ -331,6 +352,13 @@ impl DiskHistory {
         }
     }
 
+    /// Ends a long sleep of the thread. That takes one place in the queue, however often it is called.
+    fn wake_idle_writer(&self) {
+        if self.is_idle.swap(false, SeqCst) {
+            let _ = self.records.try_send(WriterMessage::Word);
+        }
+    }
+
     /// Lets the thread write the remaining records and end.
     fn request_end(&self) {
         self.is_ending.store(true, SeqCst);
@@ -343,14 +371,26 @@ impl DiskHistory {
         let inbox = sys::lock(&self.inbox);
         self.has_ended.send_replace(false);
 
+        let mut pause = WRITE_EVERY;
         while is_wanted() && !self.is_ending.load(SeqCst) {
-            if let Ok(record) = inbox.recv_timeout(WRITE_EVERY) {
-                store_message(&mut writer, &record);
+            let message = inbox.recv_timeout(pause).ok();
+            if let Some(message) = &message {
+                store_message(&mut writer, message);
             }
+            // This comes before the writer takes the events, so that any later event wakes it.
+            self.is_idle.store(message.is_none(), SeqCst);
+
+            let written_before = self.counts.written.load(SeqCst);
             let now = sys::now();
             self.counts.set_write_began(Some(now));
             writer.tick(now, sys::wall_now_ms());
             self.counts.set_write_began(None);
+
+            let had_work = message.is_some() || self.counts.written.load(SeqCst) != written_before;
+            pause = match writer.idle_until() {
+                Some(until) if !had_work => until.saturating_duration_since(now),
+                Some(_) | None => WRITE_EVERY,
+            };
         }
 
         for record in inbox.try_iter() {
@@ -358,6 +398,15 @@ impl DiskHistory {
         }
         writer.close(sys::wall_now_ms());
         self.has_ended.send_replace(true);
+    }
+}
+
+/// Lets a sleeping thread notice that it is no longer wanted.
+struct WakeWriterOnDrop(Arc<DiskHistory>);
+
+impl Drop for WakeWriterOnDrop {
+    fn drop(&mut self) {
+        self.0.wake_idle_writer();
     }
 }
 
@@ -388,6 +437,8 @@ fn store_message(writer: &mut HistoryWriter, record: &WriterMessage) {
 #[cfg(test)]
 mod tests {
     use std::pin::pin;
+
+    use tokio::time::sleep;
 
     use super::super::encoding::tests::sample;
     use super::*;
@@ -432,5 +483,18 @@ mod tests {
         unlock.send(()).unwrap();
         released.await;
         earlier.join().unwrap();
+    }
+
+    #[test]
+    fn only_an_idle_writer_is_woken_and_only_once() {
+        let settings = Some((HistorySettings::default(), PathBuf::from("unused")));
+        let history = History::new("ams-1".parse().unwrap(), EventLog::default(), settings);
+        let disk = history.disk.unwrap();
+        for (is_idle, messages) in [(false, 0), (true, 1)] {
+            disk.is_idle.store(is_idle, SeqCst);
+            disk.wake_idle_writer();
+            disk.wake_idle_writer();
+            assert_eq!(sys::lock(&disk.inbox).try_iter().count(), messages);
+        }
     }
 }

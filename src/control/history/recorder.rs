@@ -7,7 +7,7 @@ use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::supervise::ChildSpec;
 use evenkeel_core::model::{Event, Revision};
 use evenkeel_core::sys;
-use tokio::time::timeout;
+use tokio::time::timeout_at;
 
 use super::cluster_events::ClusterEventDetector;
 use super::handle::History;
@@ -63,7 +63,9 @@ impl ClusterEventRecorder {
             self.record(|notices| notices.on_election_status(&state.election, sys::now(), now_ms));
             self.record(|notices| notices.on_peer_list(&state.peers, now_ms));
             self.record(|notices| notices.on_catalog(&state.applied));
-            let _ = timeout(LEADER_CHECK_INTERVAL, states.changed()).await;
+
+            let check_at = sys::next_tick(sys::now(), LEADER_CHECK_INTERVAL);
+            let _ = timeout_at(check_at.into(), states.changed()).await;
         }
     }
 

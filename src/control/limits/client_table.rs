@@ -118,6 +118,12 @@ fn clock_difference(from_ms: u64, to_ms: u64) -> i64 {
 }
 
 impl ClientTable {
+    /// Removes all bans, without a record that other peers would get.
+    pub(super) fn clear_bans(&mut self) {
+        self.bans.clear();
+        self.has_changed = true;
+    }
+
     /// Moves the ends of the bans with the wall clock if that has jumped, so that each keeps the time that it has left.
     pub(super) fn follow_clock(&mut self, now: Instant, now_ms: u64) {
         let Some((then, then_ms)) = self.clocks.replace((now, now_ms)) else {

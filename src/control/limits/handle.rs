@@ -132,6 +132,13 @@ fn now_with_suspends() -> Instant {
 }
 
 impl LimitsHandle {
+    /// Drops all bans at this peer alone, so that they do not spread to its next cluster. Lists stay, because routes
+    /// rely on them until their sources are read again.
+    pub fn forget_cluster(&self) {
+        self.lock_table().clear_bans();
+        self.publish(false);
+    }
+
     /// Creates the handle with the saved bans and lists. `wake` notifies the limits part of changes to them.
     pub(super) fn with_wake(
         context: &PeerContext,

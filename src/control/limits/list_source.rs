@@ -10,7 +10,7 @@ use evenkeel_core::model::{ListName, PeerId, TlsName};
 use evenkeel_core::settings::{FILE, SectionReader, SettingType, Text, duration, parse_text, section};
 use evenkeel_core::sys::{self, read_bounded, spawn_blocking};
 use evenkeel_core::tls::NodeTlsCell;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::client_table::{ClientList, ClientUpdate};
 use super::handle::LimitsHandle;
@@ -90,7 +90,7 @@ impl ListSource {
                 next_read_at = sys::now() + pause;
                 self.publish(&handle, result, reads_for_all(&shared_entries));
             }
-            sleep(TICK).await;
+            sys::sleep_until_tick(TICK).await;
         }
     }
 

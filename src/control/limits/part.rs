@@ -30,6 +30,9 @@ const RETRY_PAUSE_MIN: Duration = Duration::from_millis(500);
 /// Time between two comparisons of bans and lists with the same peer, for each living peer. So the traffic of a peer
 /// does not grow with its cluster.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for which an unchanged table is not compared with the same peer again. A peer whose table changes begins a
+/// comparison itself.
+const UNCHANGED_PAUSE: Duration = Duration::from_secs(30);
 /// Interval at which bans are compared with the addresses that are never banned, because these change too.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -196,6 +199,8 @@ struct SentUpdates {
     /// The pause before that time.
     pause: Duration,
     compares_at: Instant,
+    /// The digest of this peer's table at the last comparison, and its time; `None` after a failed request.
+    compared: Option<(u64, Instant)>,
 }
 
 impl SentUpdates {
@@ -207,6 +212,7 @@ impl SentUpdates {
             sends_at: Some(now),
             pause: Duration::ZERO,
             compares_at: now,
+            compared: None,
         }
     }
 
@@ -218,6 +224,18 @@ impl SentUpdates {
             Some(sends_at.max(self.compares_at))
         } else {
             Some(sends_at)
+        }
+    }
+
+    /// Postpones a due comparison by `interval` if it would repeat a recent one. `digest` is that of this peer's table.
+    fn skip_repeated_comparison(&mut self, digest: u64, interval: Duration, now: Instant) {
+        let is_repeated = self
+            .compared
+            .is_some_and(|(compared, at)| compared == digest && now < at + UNCHANGED_PAUSE);
+        if is_repeated {
+            self.compares_at = sys::next_tick(now, interval);
+        } else {
+            self.compared = Some((digest, now));
         }
     }
 
@@ -278,6 +296,9 @@ impl Part for LimitsPart {
         if let Event::Sent(peer, change) = event
             && let Some(sent) = self.sent.get_mut(&peer).filter(|sent| sent.sends_at.is_none())
         {
+            if change.is_none() {
+                sent.compared = None;
+            }
             sent.change = change.or(sent.change);
             let longer = (sent.pause * 2).min(compare_interval(&step.state)).max(RETRY_PAUSE_MIN);
             sent.pause = if change.is_some() { Duration::ZERO } else { longer };
@@ -359,6 +380,10 @@ impl LimitsPart {
                 .sent
                 .entry(row.id.clone())
                 .or_insert_with(|| SentUpdates::new(row.incarnation, now));
+            if sent.compares_at <= now && sent.sends_at.is_some_and(|at| at <= now) {
+                sent.skip_repeated_comparison(table.digest(), compare_interval(&state), now);
+            }
+
             match sent.next_due_at(table.own_changes) {
                 Some(due_at) if due_at <= now => sent.start_sending(self.handle.clone(), row.id.clone(), step),
                 Some(due_at) => deadlines.push(due_at),
@@ -383,4 +408,20 @@ fn forget_dead_and_restarted_peers(sent_by_peer: &mut BTreeMap<PeerId, SentUpdat
 fn living_rows(rows: &[PeerRow]) -> impl Iterator<Item = &PeerRow> {
     rows.iter()
         .filter(|&row| living_peers(std::slice::from_ref(row)).next().is_some())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_comparison_is_skipped_only_if_it_repeats_a_recent_one() {
+        let start = sys::now();
+        let mut sent = SentUpdates::new(1, start);
+        for (seconds, digest, is_due) in [(0, 7, true), (2, 7, false), (4, 8, true), (32, 8, false), (34, 8, true)] {
+            let now = start + Duration::from_secs(seconds);
+            sent.skip_repeated_comparison(digest, COMPARE_INTERVAL, now);
+            assert_eq!(sent.compares_at <= now, is_due, "after {seconds} s");
+        }
+    }
 }

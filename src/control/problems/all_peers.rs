@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 
 use evenkeel_cluster::state::State;
-use evenkeel_core::model::{PeerId, PeerState, Route, ServingSetup};
+use evenkeel_core::model::{PeerId, Route, ServingSetup};
 use evenkeel_core::settings::CatalogLevel;
 
 use super::causes::{cause_at_peer, describe_at_peers, describe_subject};
 use super::listeners::PeerSetups;
 use super::peer_summary::read_problem;
+use super::peers::is_running;
 use super::problem::{Problem, ProblemCode, Severity};
 
 /// The problems of all peers. One that several peers have is listed for each of them.
@@ -37,14 +38,13 @@ impl ClusterProblems {
             is_partial: state.report.summary.is_none(),
         };
         for row in state.peers.iter().filter(|row| !row.is_transient) {
-            let is_running = row.state != PeerState::Dead && !row.leaving;
             let Some(summary) = &row.summary else {
-                all.is_partial |= is_running && row.level >= Some(CatalogLevel::V0_3);
+                all.is_partial |= is_running(row) && row.level >= Some(CatalogLevel::V0_3);
                 continue;
             };
 
             let problems = summary.problems.iter().filter_map(|entry| read_problem(&row.id, entry));
-            if is_running {
+            if is_running(row) {
                 all.current.extend(problems);
             } else if !row.leaving || row.restarting {
                 all.of_absent_peers.extend(problems);
@@ -144,5 +144,74 @@ fn has_listener_for(setup: &ServingSetup, unserved: &str, cause: ProblemCode, ro
         Some(name) => setup.has_listener(name),
         None if cause == ProblemCode::CertificateMissing => setup.has_https(),
         None => setup.has_http(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use evenkeel_cluster::catalog::AppliedCatalog;
+    use evenkeel_cluster::election::Leadership;
+    use evenkeel_cluster::gossip::PeerRow;
+    use evenkeel_cluster::state::StateCell;
+    use evenkeel_core::model::{Member, PeerState, Term};
+    use evenkeel_core::sys;
+    use serde_json::json;
+
+    use super::*;
+    use crate::problems::summarize_peer;
+
+    /// Returns the state of a leader with one other peer. Both have an HTTP listener, and have published no problem.
+    fn state_with(mut other: PeerRow) -> Arc<State> {
+        let listener = json!({ "name": "web", "address": "0.0.0.0:80", "http": true, "https": false });
+        let setup = serde_json::from_value(json!({ "listeners": [listener], "addresses": [] })).unwrap();
+        let summary = Arc::new(summarize_peer(setup, &[]));
+        other.summary = Some(Arc::clone(&summary));
+
+        let own = Member {
+            id: "ams".parse().unwrap(),
+            region: "eu".parse().unwrap(),
+        };
+        let cell = StateCell::new(own, AppliedCatalog::default());
+        cell.update(|state| {
+            state.report.summary = Some(summary);
+            state.peers = Arc::new(vec![other]);
+            Arc::make_mut(&mut state.election).leadership = Leadership::Own {
+                term: Term::ZERO,
+                first: false,
+            };
+        });
+        cell.load()
+    }
+
+    #[test]
+    fn an_outage_is_critical_as_soon_as_the_last_serving_peer_announces_its_shutdown() {
+        for (state, leaving, restarting, expected) in [
+            (PeerState::Alive, false, false, Severity::Warning),
+            (PeerState::Alive, true, false, Severity::Critical),
+            (PeerState::Suspect, true, false, Severity::Critical),
+            (PeerState::Dead, true, false, Severity::Critical),
+            (PeerState::Dead, false, false, Severity::Critical),
+            (PeerState::Alive, true, true, Severity::Warning),
+            (PeerState::Dead, true, true, Severity::Warning),
+        ] {
+            let carrier = PeerRow {
+                state,
+                leaving,
+                restarting,
+                ..PeerRow::new("attic".parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), sys::now())
+            };
+            let outage = Problem {
+                unserved: vec!["nas.example".to_owned()],
+                ..Problem::new(ProblemCode::PathMissing, "", "")
+            };
+
+            let problems = ClusterProblems::new(vec![outage], &state_with(carrier));
+            assert_eq!(
+                problems.current[0].severity, expected,
+                "{state:?} {leaving} {restarting}"
+            );
+        }
     }
 }

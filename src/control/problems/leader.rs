@@ -2,10 +2,10 @@
 
 use evenkeel_cluster::catalog::{describe_leader_elsewhere, electors_without_votes};
 use evenkeel_cluster::election::ElectionStatus;
-use evenkeel_cluster::gossip::leader_known_elsewhere;
+use evenkeel_cluster::gossip::{PeerRow, leader_known_elsewhere};
 use evenkeel_cluster::state::State;
 use evenkeel_cluster::wire::BallotMemory;
-use evenkeel_core::model::{Electors, PeerId, PeerState};
+use evenkeel_core::model::{Electors, Members, PeerId, PeerState};
 use evenkeel_core::report::format_count;
 
 use super::now::Now;
@@ -23,9 +23,14 @@ pub fn no_leader(state: &State, now: Now) -> Problem {
         Some(_) => (Severity::Warning, "Changes go through other peers"),
         None => (Severity::Critical, "Failover, scaling and changes are unavailable"),
     };
+    let traffic = if is_cut_off_carrier(&state.members, &elector_ids(state), &state.peers) {
+        "visitors may not reach the nodes behind this peer"
+    } else {
+        "traffic is not affected"
+    };
     let reason = missing_leader_reason(state);
     let message = format!(
-        "No leader is known. {consequence}; traffic is not affected. Waiting: {}.",
+        "No leader is known. {consequence}; {traffic}. Waiting: {}.",
         reason.trim_end_matches('.')
     );
     let problem = Problem::new(
@@ -48,6 +53,9 @@ pub fn missing_leader_reason(state: &State) -> String {
     if let Some(reason) = describe_leader_elsewhere(rows) {
         return reason;
     }
+    if is_cut_off_carrier(&state.members, &elector_ids(state), rows) {
+        return "this peer reaches no elector. Check its line, and then whether the electors are running.".to_owned();
+    }
 
     let is_reachable = |id: &PeerId| {
         id == own
@@ -65,6 +73,28 @@ pub fn missing_leader_reason(state: &State) -> String {
 
     let without_votes = electors_without_votes(own, status, rows);
     explain_election(status, &electors, state.founding.clone(), &without_votes)
+}
+
+fn elector_ids(state: &State) -> Vec<PeerId> {
+    state
+        .election
+        .electors
+        .iter()
+        .flat_map(Electors::iter)
+        .cloned()
+        .collect()
+}
+
+/// Returns true if this peer only carries traffic, has no vote, and hears neither an elector nor another region.
+fn is_cut_off_carrier(members: &Members, electors: &[PeerId], rows: &[PeerRow]) -> bool {
+    let own = members.own();
+    let has_no_vote = !electors.is_empty() && !electors.contains(&own.id);
+    let has_contact = rows
+        .iter()
+        .filter(|row| row.state == PeerState::Alive)
+        .any(|row| electors.contains(&row.id) || row.region.as_ref() != Some(&own.region));
+
+    members.is_guarded(&own.id) && has_no_vote && !has_contact
 }
 
 /// Returns what the election is waiting for. `founding_reason`: what a new cluster is waiting for.
@@ -182,10 +212,33 @@ pub(super) fn join_ids(ids: &[PeerId]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use evenkeel_core::model::ClusterId;
+    use evenkeel_core::model::{ClusterId, Member};
     use evenkeel_core::sys;
 
     use super::*;
+
+    #[test]
+    fn only_a_carrier_without_a_vote_and_without_contact_suspects_its_line() {
+        for (guarded, elector, server_state, expected) in [
+            ("attic", "vps", PeerState::Dead, true),
+            ("attic", "vps", PeerState::Alive, false),
+            ("attic", "attic", PeerState::Dead, false),
+            ("cellar", "vps", PeerState::Dead, false),
+        ] {
+            let own = Member {
+                id: "attic".parse().unwrap(),
+                region: "home".parse().unwrap(),
+            };
+            let members = Members::alone(own).with_guarded([guarded.parse().unwrap()].into());
+            let mut server = PeerRow::new("vps".parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), sys::now());
+            server.state = server_state;
+
+            assert_eq!(
+                is_cut_off_carrier(&members, &[elector.parse().unwrap()], &[server]),
+                expected
+            );
+        }
+    }
 
     #[test]
     fn the_reason_for_a_missing_leader_says_what_to_do_about_a_lost_elector() {

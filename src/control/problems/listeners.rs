@@ -5,12 +5,11 @@ use std::net::IpAddr;
 
 use evenkeel_cluster::catalog::{Etag, JsonObject};
 use evenkeel_cluster::state::State;
-use evenkeel_core::model::{
-    Catalog, FinalAction, Member, PeerId, PeerState, Route, ServingSetup, SharedItem, SharedKind,
-};
+use evenkeel_core::model::{Catalog, FinalAction, Member, PeerId, Route, ServingSetup, SharedItem, SharedKind};
 use evenkeel_core::sys;
 
 use super::names::join_names;
+use super::peers::is_running;
 use super::problem::{Problem, ProblemCode, Severity};
 
 /// The listeners and folders of the running peers, by their summaries.
@@ -18,7 +17,7 @@ use super::problem::{Problem, ProblemCode, Severity};
 pub struct PeerSetups<'s> {
     /// The peers with listeners, except for transient ones.
     pub(super) known: Vec<(&'s PeerId, &'s ServingSetup)>,
-    /// The last setups of the peers that have stopped.
+    /// The last setups of the peers that have stopped or are shutting down.
     stopped: Vec<&'s ServingSetup>,
     /// True if further peers may have listeners.
     pub(super) is_partial: bool,
@@ -56,7 +55,7 @@ impl<'s> PeerSetups<'s> {
 
         let mut peers = vec![(&state.members.own().id, &state.report.summary)];
         for row in state.peers.iter() {
-            if row.state != PeerState::Dead {
+            if is_running(row) {
                 peers.push((&row.id, &row.summary));
             } else {
                 setups.is_partial |= row.restarting;

@@ -9,6 +9,7 @@
 
 pub mod address_name;
 mod all_peers;
+mod carrier;
 mod causes;
 mod failing_requests;
 mod leader;
@@ -20,6 +21,7 @@ mod peer_summary;
 mod peers;
 mod pools;
 mod preset;
+mod private_nodes;
 mod problem;
 mod regions;
 mod servers;
@@ -27,6 +29,7 @@ mod start_times;
 mod trunks;
 
 pub use all_peers::ClusterProblems;
+pub use carrier::has_nodes_left_to_others;
 pub use causes::{describe_at_peers, describe_subject, describe_unserved};
 pub use failing_requests::failing_requests;
 pub use leader::{missing_leader_reason, no_leader};
@@ -38,6 +41,8 @@ pub use peer_summary::summarize_peer;
 pub use peers::{disk_failing, peer_problems, peers_missing};
 pub use pools::{no_primary, pool_full, pool_outage, rival_primaries};
 pub use preset::{LAN_ROUND_TRIP_MAX, unsuitable_preset};
+pub use private_nodes::advise_private_region;
+pub(crate) use private_nodes::is_private_address;
 pub use problem::{HealthStatus, Problem, ProblemCode, RaisedAlert, Severity};
 pub use regions::{OtherRegionsStatus, region_problems};
 pub use servers::server_problems;

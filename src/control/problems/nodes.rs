@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use evenkeel_cluster::catalog::ManagedState;
+use evenkeel_cluster::catalog::{ManagedNode, ManagedState};
 use evenkeel_core::model::{AdminState, NodeScope, PeerId, RegionName, RunState, Verdict};
 use evenkeel_core::report::format_count;
 use evenkeel_core::view::observers::ObservedNode;
 use evenkeel_core::view::{NodeView, PoolView, View};
 
 use super::address_name::format_address_name;
+use super::carrier::is_left_to_others;
 use super::names::{advise_check, join_names, place};
 use super::now::Now;
+use super::private_nodes::advise_private_region;
 use super::problem::{Problem, ProblemCode};
 
 /// Time without a response after which a node is out of reach if connections of this peer to it fail. Until then, it
@@ -28,6 +30,13 @@ pub fn is_unexpectedly_down(node: &NodeView) -> bool {
     matches!(node.state.verdict, Verdict::Down | Verdict::Unknown) && is_enabled(node)
 }
 
+/// Returns true if the node is a service whose own program drains it. `undrain` has no effect on that.
+pub(super) fn drains_itself(node: &NodeView, managed: &ManagedState) -> bool {
+    let settings = node.settings();
+    let is_drained_by_operator = managed.nodes.get(&settings.id).is_some_and(ManagedNode::is_draining);
+    settings.is_service && matches!(settings.admin, AdminState::Draining { .. }) && !is_drained_by_operator
+}
+
 /// Returns true if a peer has as many connections to the node as it may have.
 pub fn is_full(view: &View, node: &NodeView) -> bool {
     let max = node.settings().max_connections.get();
@@ -42,9 +51,15 @@ pub fn is_full(view: &View, node: &NodeView) -> bool {
 }
 
 /// Returns the problems of the nodes of a pool. Nodes with the same trouble are reported together.
-pub fn node_problems(view: &View, pool: &PoolView, managed: &ManagedState, now: Now) -> Vec<Problem> {
+pub fn node_problems(
+    view: &View,
+    pool: &PoolView,
+    managed: &ManagedState,
+    has_listeners: bool,
+    now: Now,
+) -> Vec<Problem> {
     let nodes = || pool.nodes.iter().map(|node| &**node);
-    let mut problems = down_nodes_and_addresses(view, pool);
+    let mut problems = down_nodes_and_addresses(view, pool, has_listeners);
     problems.extend(unresponsive_instances(pool, now));
 
     // A node that does not respond at all has been reported above.
@@ -72,10 +87,11 @@ pub fn node_problems(view: &View, pool: &PoolView, managed: &ManagedState, now: 
 }
 
 /// Returns a problem for each region with nodes that are down, then for each region with addresses that are down.
-fn down_nodes_and_addresses(view: &View, pool: &PoolView) -> Vec<Problem> {
+fn down_nodes_and_addresses(view: &View, pool: &PoolView, has_listeners: bool) -> Vec<Problem> {
     let nodes = || pool.nodes.iter().map(|node| &**node);
     let mut problems = Vec::new();
-    for (region, down) in by_region(nodes().filter(|node| is_unexpectedly_down(node))) {
+    let relevant = nodes().filter(|node| has_listeners || !is_left_to_others(view, node));
+    for (region, down) in by_region(relevant.filter(|node| is_unexpectedly_down(node))) {
         let mut problem = nodes_down(pool, region, &down, |node| view.verdict_reason(pool, node));
         if let Some(peer) = down.iter().find_map(|node| refusing_peer(view, pool, node)) {
             problem.advice = format!(
@@ -83,6 +99,9 @@ fn down_nodes_and_addresses(view: &View, pool: &PoolView) -> Vec<Problem> {
                  ports of their checks. {}",
                 problem.advice
             );
+        }
+        if let Some(advice) = down.iter().find_map(|node| advise_private_region(view, node)) {
+            problem.advice = format!("{} {advice}", problem.advice);
         }
         problems.push(problem);
     }
@@ -266,7 +285,11 @@ fn draining_nodes(pool: &PoolView, managed: &ManagedState) -> Option<Problem> {
         }
     };
 
-    let problem = DRAINING.describe(pool, draining(), progress)?;
+    let mut problem = DRAINING.describe(pool, draining(), progress)?;
+    if draining().all(|node| drains_itself(node, managed)) {
+        problem.advice = "Wait: a service that drains itself leaves the pool when its requests end.".to_owned();
+    }
+
     let since_ms = draining()
         .filter_map(|node| managed.nodes.get(&node.settings().id))
         .map(|drain| drain.at_ms)

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use evenkeel_cluster::catalog::{AppliedCatalog, describe_few_electors, electors_without_votes};
+use evenkeel_cluster::catalog::{AppliedCatalog, advise_more_electors, electors_without_votes};
 use evenkeel_cluster::gossip::{ABSENCE_MAX, PeerRow};
 use evenkeel_cluster::state::State;
-use evenkeel_core::model::{PeerId, PeerState};
+use evenkeel_core::model::{PeerId, PeerState, RegionName};
 
 use super::leader::join_ids;
 use super::names::join_names;
@@ -24,6 +24,11 @@ pub fn peer_problems(state: &State, started: Instant, now: Now) -> Vec<Problem> 
         catalog_behind(&state.applied),
     ];
     problems.into_iter().flatten().chain(outdated_peers(state)).collect()
+}
+
+/// Returns false if a peer is dead or has announced its shutdown. Its death may be noticed seconds after the shutdown.
+pub(super) fn is_running(row: &PeerRow) -> bool {
+    row.state != PeerState::Dead && !row.leaving
 }
 
 /// Finds peers of an earlier version that have joined a cluster whose catalog they misread.
@@ -78,7 +83,8 @@ fn missing_peers(state: &State, started: Instant, now: Now) -> Option<Problem> {
     let is_after_restart = missing
         .iter()
         .all(|id| is_explained_by_restart(id, &state.peers, started, now.at));
-    let may_be_cut_off = missing.len() > 1 && state.peers.iter().all(|row| row.state != PeerState::Alive);
+    let is_private = |region: &RegionName| state.applied.catalog.is_private(region);
+    let may_be_cut_off = missing.len() > 1 && seems_cut_off(&state.members.own().region, &state.peers, is_private);
 
     let mut problem = peers_missing(missing.iter().map(PeerId::to_string).collect());
     if is_after_restart {
@@ -102,6 +108,16 @@ fn missing_peers(state: &State, started: Instant, now: Now) -> Option<Problem> {
         since_ms: silent_since.map(|since| now.ms_at(since)),
         ..problem
     })
+}
+
+/// Returns true if this peer hears no other one, and the lines of private regions are not the likelier cause.
+fn seems_cut_off(own_region: &RegionName, rows: &[PeerRow], is_private: impl Fn(&RegionName) -> bool) -> bool {
+    if rows.iter().any(|row| row.state == PeerState::Alive) {
+        return false;
+    }
+
+    let are_all_private = !rows.is_empty() && rows.iter().all(|row| row.region.as_ref().is_some_and(&is_private));
+    is_private(own_region) || !are_all_private
 }
 
 /// Returns the electors that are dead, including those that shut down cleanly.
@@ -165,7 +181,7 @@ fn lost_votes(state: &State) -> Option<Problem> {
 /// Finds that there are too few electors, although enough peers are running.
 fn few_electors(state: &State) -> Option<Problem> {
     state.election.committed?;
-    let message = describe_few_electors(&state.members.own().id, state.election.electors.as_ref()?, &state.peers)?;
+    let message = advise_more_electors(state)?;
     Some(Problem::new(
         ProblemCode::FewElectors,
         message,
@@ -210,6 +226,25 @@ mod tests {
     use evenkeel_core::model::Revision;
 
     use super::*;
+
+    #[test]
+    fn a_server_that_misses_only_home_machines_does_not_seem_cut_off() {
+        for (own, other, expected) in [("eu", "home", false), ("eu", "us", true), ("home", "eu", true)] {
+            let mut row = PeerRow::new(
+                "other".parse().unwrap(),
+                "192.0.2.1:7940".parse().unwrap(),
+                Now::read().at,
+            );
+            row.state = PeerState::Dead;
+            row.region = Some(other.parse().unwrap());
+
+            let own: RegionName = own.parse().unwrap();
+            assert_eq!(
+                seems_cut_off(&own, &[row], |region| region.as_str() == "home"),
+                expected
+            );
+        }
+    }
 
     #[test]
     fn a_restart_explains_a_missing_peer_only_for_a_while() {

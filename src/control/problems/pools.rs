@@ -6,7 +6,7 @@ use evenkeel_core::report::format_count;
 use evenkeel_core::view::{PoolView, View};
 
 use super::names::{advise_check, format_time, join_names};
-use super::nodes::is_enabled;
+use super::nodes::{drains_itself, is_enabled};
 use super::now::Now;
 use super::problem::{Problem, ProblemCode};
 
@@ -29,6 +29,7 @@ pub fn pool_outage(view: &View, pool: &PoolView, managed: &ManagedState) -> Prob
     if let Some(undrain) = advise_undrain(pool, managed) {
         advice.push(undrain);
     }
+    advice.extend(advise_service(pool, managed));
     if advice.is_empty() {
         if pool.settings().scaling.as_ref().is_some_and(|scaling| scaling.enabled) {
             advice.push("Scaling has not started one. To see why, run `evenkeel events`.".to_owned());
@@ -46,12 +47,30 @@ fn advise_undrain(pool: &PoolView, managed: &ManagedState) -> Option<String> {
     let drained = pool.nodes.iter().find(|node| {
         matches!(node.state.admin, AdminState::Draining { .. })
             && node.state.verdict != Verdict::Down
+            && !drains_itself(node, managed)
             && managed.plans.values().all(|plan| plan.node != node.settings().id)
     });
     let id = &drained?.settings().id;
     Some(format!(
         "Node {id} is drained. To use it again, run `evenkeel undrain {id}`."
     ))
+}
+
+/// Returns what to do about the first service that its own program keeps from getting requests.
+fn advise_service(pool: &PoolView, managed: &ManagedState) -> Option<String> {
+    for node in &pool.nodes {
+        let settings = node.settings();
+        let id = &settings.id;
+        if settings.is_service && settings.admin == AdminState::Disabled {
+            return Some(format!("Service {id} is not ready. Check `ready_when` in its program."));
+        }
+        if drains_itself(node, managed) {
+            return Some(format!(
+                "Service {id} drains itself. Start another instance of its program."
+            ));
+        }
+    }
+    None
 }
 
 /// Describes a pool in which requests wait for a free node; `None` if none waits.
@@ -96,5 +115,50 @@ pub fn rival_primaries(pool: &PoolName, rivals: Vec<String>) -> Problem {
     Problem {
         of: rivals,
         ..Problem::new(ProblemCode::WriterWithoutPrimary, message, advice).in_pool(pool)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use evenkeel_core::model::{Catalog, Member, Members, Node, Pool, Revision};
+    use evenkeel_core::sys;
+    use evenkeel_core::view::first_view;
+
+    use super::*;
+
+    #[test]
+    fn the_advice_for_a_service_points_to_its_program() {
+        let draining = AdminState::Draining {
+            begun: Revision::ZERO,
+            timeout: None,
+        };
+        for (admin, expected) in [
+            (
+                draining,
+                "Service mail-1 drains itself. Start another instance of its program.",
+            ),
+            (
+                AdminState::Disabled,
+                "Service mail-1 is not ready. Check `ready_when` in its program.",
+            ),
+        ] {
+            let mut pool = Pool::new("mail".parse().unwrap());
+            pool.nodes.push(Node {
+                is_service: true,
+                admin,
+                ..Node::new("mail-1".parse().unwrap(), "192.0.2.7:25".parse().unwrap())
+            });
+            let own = Member {
+                id: "own".parse().unwrap(),
+                region: "eu".parse().unwrap(),
+            };
+            let catalog = Catalog::new(vec![pool]).unwrap();
+            let view = first_view(&catalog, Arc::new(Members::alone(own)), sys::now());
+
+            let problem = pool_outage(&view, view.pools().next().unwrap(), &ManagedState::default());
+            assert_eq!(problem.advice, expected);
+        }
     }
 }

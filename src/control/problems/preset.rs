@@ -13,12 +13,16 @@ use super::problem::{Problem, ProblemCode};
 pub const LAN_ROUND_TRIP_MAX: Duration = Duration::from_millis(50);
 
 /// Returns a problem if the timing preset of this peer is too fast for the network, or differs from that of another
-/// peer. `farthest`: the peer with the longest round trip.
-pub fn unsuitable_preset(
+/// peer. Peers toward which the timers of `wan` apply anyway do not count.
+pub fn unsuitable_preset<'a>(
     local_preset: Preset,
     peers: &[PeerRow],
-    farthest: Option<(Duration, &PeerId)>,
+    round_trips: impl IntoIterator<Item = (Duration, &'a PeerId)>,
 ) -> Option<Problem> {
+    let uses_preset = |row: &&PeerRow| row.state != PeerState::Dead && !row.has_wan_timers;
+    let counts = |peer: &PeerId| peers.iter().filter(uses_preset).any(|row| row.id == *peer);
+    let farthest = round_trips.into_iter().filter(|(_, peer)| counts(peer)).max();
+
     let name = local_preset.name();
     if local_preset != Preset::Wan
         && let Some((round_trip, peer)) = farthest
@@ -33,7 +37,7 @@ pub fn unsuitable_preset(
     }
 
     let mut mismatches = Vec::new();
-    for row in peers.iter().filter(|row| row.state != PeerState::Dead) {
+    for row in peers.iter().filter(uses_preset) {
         if let Some(setup) = row.setup
             && setup.preset != local_preset
         {

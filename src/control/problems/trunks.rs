@@ -1,7 +1,9 @@
 //! Nodes to which nothing leads from this peer.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
+use evenkeel_cluster::link::PeerLink;
 use evenkeel_core::model::{Member, NodeScope, PeerId, RegionName, Verdict};
 use evenkeel_core::peer_trunk::{TrunkObstacle, TrunkStatus};
 use evenkeel_core::view::{NodeView, View};
@@ -10,11 +12,15 @@ use super::names::join_names;
 use super::nodes::is_enabled;
 use super::problem::{Problem, ProblemCode};
 
+/// Round-trip time from which a slow line explains a timeout better than a closed port does.
+const SLOW_ROUND_TRIP: Duration = Duration::from_secs(1);
+
 /// Finds the nodes that the clients of this peer cannot use, although they may work. `obstacle` returns why there is no
 /// trunk to a peer. A trunk is a connection to another peer that forwards traffic to the nodes behind that peer.
 pub fn trunk_problems(
     view: &View,
     trunks: &[TrunkStatus],
+    links: &[PeerLink],
     obstacle: impl Fn(&PeerId) -> Option<TrunkObstacle>,
 ) -> Vec<Problem> {
     let mut by_region_and_owner: BTreeMap<_, Vec<&NodeView>> = BTreeMap::new();
@@ -37,7 +43,9 @@ pub fn trunk_problems(
 
     by_region_and_owner
         .into_iter()
-        .filter_map(|((region, owner), nodes)| describe_missing_trunk(view, region, owner, &nodes, trunks, &obstacle))
+        .filter_map(|((region, owner), nodes)| {
+            describe_missing_trunk(view, region, owner, &nodes, trunks, links, &obstacle)
+        })
         .collect()
 }
 
@@ -49,12 +57,13 @@ fn describe_missing_trunk(
     owner: Option<&PeerId>,
     nodes: &[&NodeView],
     trunks: &[TrunkStatus],
+    links: &[PeerLink],
     obstacle: &impl Fn(&PeerId) -> Option<TrunkObstacle>,
 ) -> Option<Problem> {
     // The first node stands for the whole group.
     let first = *nodes.first()?;
     let (code, reason, advice) = if first.settings().is_carried {
-        let (reason, advice) = explain_unreachable_carried_node(view, first, owner, trunks, obstacle)?;
+        let (reason, advice) = explain_unreachable_carried_node(view, first, owner, trunks, links, obstacle)?;
         (ProblemCode::PathMissing, reason, advice)
     } else {
         let reason = "only the peers there get a connection".to_owned();
@@ -86,27 +95,63 @@ fn explain_unreachable_carried_node(
     node: &NodeView,
     owner: Option<&PeerId>,
     trunks: &[TrunkStatus],
+    links: &[PeerLink],
     obstacle: &impl Fn(&PeerId) -> Option<TrunkObstacle>,
 ) -> Option<(String, String)> {
     let members = view.members();
     let carrier = members.iter().find(|member| members.may_carry(member, node.settings()));
     let Some(Member { id, .. }) = carrier else {
         let reason = match owner {
-            Some(peer) => format!("peer {peer} is not alive"),
-            None => "no peer of this private region is alive".to_owned(),
+            Some(peer) => format!("peer {peer} is not alive, or its line is down"),
+            None => "no peer of this private region is alive, or its line is down".to_owned(),
         };
-        let advice = "Start a peer there, or correct `region` in [peer] of the one that runs there.";
+        let advice = "Check the line. Start a peer there, or correct `region` in [peer] of the one that runs there.";
         return Some((reason, advice.to_owned()));
     };
 
-    let has_trunk = trunks.iter().any(|trunk| trunk.is_outgoing && trunk.peer == *id);
-    let cause = match obstacle(id) {
-        Some(cause) => cause,
-        // The trunk is open, so the carrier does not offer the address of the node.
-        None if has_trunk => TrunkObstacle::NoOffer,
-        None => return None,
-    };
-    Some(describe_obstacle(id, cause, node))
+    let to_carrier = || trunks.iter().filter(|trunk| trunk.is_outgoing && trunk.peer == *id);
+    let is_silent = to_carrier().any(|trunk| trunk.silence.is_some());
+    let responds = to_carrier().any(|trunk| trunk.silence.is_none());
+    // If a trunk responds, the carrier does not offer the address of the node.
+    let cause = obstacle(id).or(responds.then_some(TrunkObstacle::NoOffer));
+
+    let round_trip = links.iter().find(|link| link.id == *id).and_then(|link| link.rtt);
+    if let Some(texts) = describe_bad_line(id, cause.as_ref(), is_silent, round_trip) {
+        return Some(texts);
+    }
+    Some(describe_obstacle(id, cause?, node))
+}
+
+/// Returns the reason and the advice if the line to a carrier is slow or has stalled. `is_silent` is about its trunk,
+/// and `round_trip` about its link.
+fn describe_bad_line(
+    peer: &PeerId,
+    cause: Option<&TrunkObstacle>,
+    is_silent: bool,
+    round_trip: Option<Duration>,
+) -> Option<(String, String)> {
+    let has_timed_out = matches!(cause, Some(TrunkObstacle::NoLink | TrunkObstacle::Blocked { .. }));
+    if has_timed_out
+        && let Some(time) = round_trip
+        && time >= SLOW_ROUND_TRIP
+    {
+        return Some((
+            format!(
+                "the line to peer {peer} is slow, with a round trip of {:.1} s",
+                time.as_secs_f64()
+            ),
+            "Look for an upload or download that fills the line. This peer keeps trying.".to_owned(),
+        ));
+    }
+
+    // With any other cause, the carrier has responded on the link, so the line works.
+    if is_silent && matches!(cause, None | Some(TrunkObstacle::NoLink)) {
+        return Some((
+            format!("the path to peer {peer} is silent"),
+            "Check that peer and its line. Open connections continue if it responds within a minute.".to_owned(),
+        ));
+    }
+    None
 }
 
 /// Returns the reason why a peer does not carry connections to a node, and the advice.
@@ -118,7 +163,7 @@ fn describe_obstacle(peer: &PeerId, obstacle: TrunkObstacle, node: &NodeView) ->
         ),
         TrunkObstacle::NoLink => (
             format!("there is no link to peer {peer}"),
-            "One of the two peers needs an address at which the other one reaches it.".to_owned(),
+            "Check the line. One of the two peers needs an address at which the other one reaches it.".to_owned(),
         ),
         TrunkObstacle::Blocked { here, there } => (
             format!("no packets for traffic pass between this peer and {peer}"),
@@ -128,5 +173,37 @@ fn describe_obstacle(peer: &PeerId, obstacle: TrunkObstacle, node: &NodeView) ->
             error,
             "Set another `traffic_port` in [cluster] of that peer.".to_owned(),
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_is_blamed_only_if_the_line_works() {
+        let peer: PeerId = "attic".parse().unwrap();
+        let blocked = TrunkObstacle::Blocked {
+            here: 7941,
+            there: 7941,
+        };
+        let silent = Some("the path to peer attic is silent");
+        let slow = Some("the line to peer attic is slow, with a round trip of 1.6 s");
+        for (cause, is_silent, round_trip_ms, expected) in [
+            (None, true, Some(30), silent),
+            (Some(TrunkObstacle::NoLink), true, None, silent),
+            (Some(blocked.clone()), false, Some(1_600), slow),
+            (Some(blocked), true, Some(30), None),
+            (Some(TrunkObstacle::NoOffer), false, Some(1_600), None),
+            (None, false, Some(1_600), None),
+        ] {
+            let texts = describe_bad_line(
+                &peer,
+                cause.as_ref(),
+                is_silent,
+                round_trip_ms.map(Duration::from_millis),
+            );
+            assert_eq!(texts.map(|(reason, _)| reason).as_deref(), expected, "{cause:?}");
+        }
     }
 }

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use evenkeel_cluster::gossip::PeerRow;
 use evenkeel_core::model::{
-    AdminState, Member, NodeId, NodeKey, PeerId, Pool, RegionName, SpeedTestPath, SpeedTestPeers, SpeedTestSize,
-    SpeedTestSubject, Strategy,
+    AdminState, Member, Members, NodeId, NodeKey, PeerId, Pool, RegionName, SpeedTestPath, SpeedTestPeers,
+    SpeedTestSize, SpeedTestSubject, Strategy,
 };
 use evenkeel_core::report::format_count;
 use evenkeel_core::view::observers::ObservedNode;
@@ -36,6 +37,14 @@ pub(super) fn list_regular_tests(view: &View, peers_every: Option<Duration>) -> 
         }
     }
     tests
+}
+
+/// Returns true for a test of the line to a quiet carrier, such as a machine at home. It runs only on request, because
+/// hourly tests from both ends send 48 MB a day.
+pub(super) fn may_be_metered(target: &TestTarget, members: &Members, peers: &[PeerRow]) -> bool {
+    let TestTarget::Peer(peer) = target else { return false };
+    let has_carrier = members.is_guarded(peer) || members.is_guarded(&members.own().id);
+    has_carrier && peers.iter().any(|row| row.id == *peer && row.has_wan_timers)
 }
 
 /// Returns the speed tests of nodes that this peer runs regularly.
@@ -217,5 +226,28 @@ mod tests {
         live.add_in_flight_without_slot(1);
         let busy = "node web-1 is busy with 71 of 100 connections; nodes are not tested above 70 %";
         assert_eq!(plan_test(), Err(busy.to_owned()));
+    }
+
+    #[test]
+    fn only_the_line_to_a_quiet_carrier_may_be_metered() {
+        let other: PeerId = "other".parse().unwrap();
+        let target = TestTarget::Peer(other.clone());
+        for (carrier, has_wan_timers, expected) in [
+            ("own", true, true),
+            ("other", true, true),
+            ("other", false, false),
+            ("third", true, false),
+        ] {
+            let own = Member {
+                id: "own".parse().unwrap(),
+                region: RegionName::default(),
+            };
+            let members = Members::alone(own).with_guarded(BTreeSet::from([carrier.parse().unwrap()]));
+            let row = PeerRow {
+                has_wan_timers,
+                ..PeerRow::new(other.clone(), ([192, 0, 2, 9], 7_940).into(), sys::now())
+            };
+            assert_eq!(may_be_metered(&target, &members, &[row]), expected, "{carrier}");
+        }
     }
 }

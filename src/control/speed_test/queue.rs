@@ -120,6 +120,11 @@ impl TestQueue {
         true
     }
 
+    /// Returns true if no test waits or runs.
+    pub(super) fn is_idle(&self) -> bool {
+        self.waiting.is_empty() && self.current.is_none()
+    }
+
     /// Returns true if the current test or a waiting test matches.
     fn has_test(&self, matches: impl Fn(&TestRequest) -> bool) -> bool {
         let current = self.current.iter().map(|(entry, _)| entry);

@@ -11,10 +11,9 @@ use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use arc_swap::ArcSwapOption;
-
 use super::cache_padded::CachePadded;
 use super::node_counts::{AtomicInstant, NodeCounts};
+use super::node_trunks::NodeTrunks;
 use super::silence::SilenceHistory;
 use crate::peer_trunk::PeerTrunk;
 use crate::sys;
@@ -43,7 +42,7 @@ pub struct NodeActivity {
     /// Number of open connections by server, if the node has a host name and the connections are not HTTP.
     connected_servers: Mutex<BTreeMap<SocketAddr, usize>>,
     /// The trunks to the peers that carry connections to the node, if this peer does not connect to it by itself.
-    trunks: ArcSwapOption<Vec<Arc<dyn PeerTrunk>>>,
+    pub trunks: NodeTrunks,
 }
 
 /// Counters of a node that pickers read.
@@ -77,6 +76,10 @@ struct PickCounters {
     is_gone: AtomicBool,
     /// True if the node is gone only because no driver has confirmed its address.
     is_unconfirmed: AtomicBool,
+    /// True if the program of an embedded peer has registered the node.
+    is_service: AtomicBool,
+    /// Number of connections that the service has refused since its peer last confirmed it.
+    refusals: AtomicU32,
     /// Moving average of the time to the response head, in µs; 0: not measured yet.
     response_us: AtomicU32,
     /// Number of long-lived connections that still have to close, so that their clients reconnect and are distributed
@@ -328,7 +331,10 @@ impl NodeActivity {
     /// responds to no request and has failed a check too, or if it hangs. Other nodes may not know these sessions, so a
     /// short pause is no reason to leave.
     pub fn must_move_sessions(&self) -> bool {
-        self.is_not_responding() || self.lacks_trunk() || self.is_suspect() && !self.picking.is_silent.load(Relaxed)
+        // During a stall, a request leaves its node only if it finds another way.
+        let is_cut_off = self.lacks_trunk() && !self.trunks.is_stalled();
+        let has_failed_connection = self.is_suspect() && !self.picking.is_silent.load(Relaxed);
+        self.is_not_responding() || is_cut_off || has_failed_connection || self.awaits_report()
     }
 
     /// Clears the suspicion after a successful health check. Returns true if the node was suspect; queued requests may
@@ -404,7 +410,7 @@ impl NodeActivity {
 
     /// Returns true if new requests go to the node only if no other node can take them.
     pub fn is_avoided(&self) -> bool {
-        self.is_suspect() || self.is_excluded() || self.is_hanging() || self.lacks_trunk()
+        self.is_suspect() || self.is_excluded() || self.is_hanging() || self.lacks_trunk() || self.awaits_report()
     }
 
     /// Returns true if nothing leads from this peer to the node, which says nothing about its health.
@@ -420,34 +426,59 @@ impl NodeActivity {
     }
 
     /// Replaces the trunks to the peers that carry connections to the node.
-    pub fn set_trunks(&self, trunks: Vec<Arc<dyn PeerTrunk>>) {
-        let is_lacking = trunks.is_empty();
-        self.trunks.store(Some(Arc::new(trunks)));
+    pub fn set_trunks(&self, trunks: Vec<Arc<dyn PeerTrunk>>, now: Instant) {
+        let is_lacking = trunks.iter().all(|trunk| trunk.silence().is_some());
+        self.trunks.replace(trunks, now);
         self.set_lacks_trunk(is_lacking);
     }
 
     /// Returns the trunk for the next connection to the node: of those that take any, the one with the fewest streams.
     pub fn best_trunk(&self) -> Option<Arc<dyn PeerTrunk>> {
-        let trunks = self.trunks.load();
-        trunks
-            .as_ref()?
-            .iter()
-            .filter(|trunk| !trunk.is_retired())
-            .min_by_key(|trunk| trunk.streams())
-            .cloned()
+        self.trunks.best()
     }
 
     /// Returns true if another process may respond at the address of the node. A connection that was opened meanwhile
     /// must not be used.
     pub fn is_address_stale(&self) -> bool {
-        self.picking.is_gone.load(Relaxed)
+        self.picking.is_gone.load(Relaxed) || self.awaits_report()
     }
 
     /// Records whether another process may respond at the address of the node.
     pub fn set_address_stale(&self, is_stale: bool) {
-        if self.is_address_stale() != is_stale {
+        if self.picking.is_gone.load(Relaxed) != is_stale {
             self.picking.is_gone.store(is_stale, Relaxed);
         }
+    }
+
+    /// Marks the node as the service of an embedded peer, so that [`Self::record_refusal`] applies to it.
+    pub fn mark_as_service(&self) {
+        self.picking.is_service.store(true, Relaxed);
+    }
+
+    /// Records that nothing has accepted a connection at the address of the node. It has an effect only on a service.
+    pub fn record_refusal(&self) {
+        if self.picking.is_service.load(Relaxed) {
+            self.picking.refusals.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// Returns the number of connections that a service has refused since its peer last confirmed it.
+    pub fn refusals(&self) -> u32 {
+        self.picking.refusals.load(Relaxed)
+    }
+
+    /// Returns true if a service has refused a connection, and its peer has not reported it since. It is not even a
+    /// last resort, because another program may have its port by now.
+    pub fn awaits_report(&self) -> bool {
+        self.refusals() > 0
+    }
+
+    /// Admits a service that its peer has reported after this many refusals. Returns false if another has followed.
+    pub fn clear_refusals(&self, refusals: u32) -> bool {
+        self.picking
+            .refusals
+            .compare_exchange(refusals, 0, Relaxed, Relaxed)
+            .is_ok()
     }
 
     /// Returns true if the address is stale only because no driver has confirmed it since a start or an outage.

@@ -236,6 +236,15 @@ pub enum EventKind {
         /// True if the other change has removed the user.
         is_removed: bool,
     },
+    /// A path for traffic has ended while it was still needed, and with it the connections that it carried.
+    PathEnded {
+        /// The peer at the other end.
+        member: PeerId,
+        /// `out` if that peer connected to the nodes, and `in` if the reporting peer did.
+        direction: String,
+        /// Explanation of the reason, for people.
+        why: String,
+    },
     /// A machine has used an invitation of this peer, and has got the cluster key.
     InvitationUsed {
         /// The id that the machine has given.
@@ -320,7 +329,7 @@ pub struct ShiftEvent {
 
 impl EventKind {
     /// The names of all kinds of events.
-    pub const KINDS: [&str; 27] = [
+    pub const KINDS: [&str; 28] = [
         "plan_begun",
         "plan_step",
         "plan_ended",
@@ -348,6 +357,7 @@ impl EventKind {
         "address_moved",
         "user_change_lost",
         "invitation_used",
+        "path_ended",
     ];
 
     /// Returns the name of this kind of event.
@@ -380,6 +390,7 @@ impl EventKind {
             Self::AddressMoved { .. } => "address_moved",
             Self::UserChangeLost { .. } => "user_change_lost",
             Self::InvitationUsed { .. } => "invitation_used",
+            Self::PathEnded { .. } => "path_ended",
         }
     }
 
@@ -395,7 +406,7 @@ impl EventKind {
             Self::VerdictChanged(judged) => judged.verdict == Verdict::Down,
             Self::LeaderChanged { leader, .. } => leader.is_none(),
             Self::AddressMoved { cause, .. } => cause == "failure",
-            Self::UserChangeLost { .. } => true,
+            Self::UserChangeLost { .. } | Self::PathEnded { .. } => true,
             Self::AlertRaised(_) | Self::PeerLost(_) | Self::HistoryDamaged { .. } | Self::HistoryFailing { .. } => {
                 true
             }
@@ -592,6 +603,10 @@ impl fmt::Display for EventKind {
             Self::HistoryBack { dropped } => write!(f, "the history can be written again; {dropped} records were lost"),
             Self::AddressMoved { address, holder, cause } => {
                 write!(f, "peer {holder} took floating address {address} ({cause})")
+            }
+            Self::PathEnded { member, direction, why } => {
+                let way = if direction == "out" { "through" } else { "for" };
+                write!(f, "the path for traffic {way} peer {member} ended: {why}")
             }
             Self::InvitationUsed { member, address } => {
                 write!(f, "{member} at {address} has got the cluster key by an invitation")

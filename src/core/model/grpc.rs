@@ -29,7 +29,8 @@ impl GrpcStatus {
     pub const COUNT: usize = 17;
     /// The client has canceled the call.
     pub const CANCELLED: Self = Self(1);
-    const UNKNOWN: Self = Self(2);
+    /// The call has failed for a reason that has no other status.
+    pub const UNKNOWN: Self = Self(2);
     /// The call has not ended before its deadline.
     pub const DEADLINE_EXCEEDED: Self = Self(4);
     const PERMISSION_DENIED: Self = Self(7);

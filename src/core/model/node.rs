@@ -205,6 +205,8 @@ section! {
         scope: NodeScope = Field::fixed(NodeScope::Cluster),
         /// True if this peer is not one of them, so that its connections to the node lead through another peer.
         is_carried: bool = Field::fixed(false),
+        /// True if the program of an embedded peer has registered the node.
+        is_service: bool = Field::fixed(false),
     }
     check: Self::check
 }

@@ -122,7 +122,8 @@ section! {
         /// Name of the region, as in `region` of peers and nodes.
         name: RegionName = RegionName::SETTING.required("eu-west").unique(),
         /// Only the peers of this region connect to its nodes and check them. Other peers send their connections
-        /// through these peers, encrypted, which need `carry_to` in `[peer]`.
+        /// through these peers, encrypted, which need `carry_to` in `[peer]`. A region that `evenkeel join` has made
+        /// private stays so until you write `false`.
         private: bool = Bool.default(false).since(CatalogLevel::V0_2),
         /// Regions that get the traffic that this region cannot take, the preferred ones first. They need neither a
         /// `[[region]]` nor nodes.

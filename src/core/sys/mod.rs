@@ -14,8 +14,10 @@ mod descriptors;
 mod dns;
 mod durable_file;
 mod file_replacement;
+mod file_watcher;
 mod incarnation;
 mod listening_socket;
+mod memory_limit;
 mod mutex;
 mod named_file;
 mod node_connection;
@@ -38,15 +40,17 @@ mod text_file;
 
 pub use adopted_processes::reap_adopted_processes;
 pub use blocking::{WRITE_AGAIN_AFTER, spawn_blocking, write_in_turn};
-pub use clock::{now, wall_now, wall_now_ms, wall_timestamp};
+pub use clock::{move_grid_to, next_tick, now, sleep_until_tick, wall_now, wall_now_ms, wall_timestamp};
 pub use closed_folder::closed_folder;
 pub use data_folder::{DataFolder, FolderError};
 pub use descriptors::raise_descriptor_limit;
 pub use dns::{NameError, NameResolver, ResolvedName, ServiceInstance};
 pub use durable_file::{DurableError, DurableFile};
 pub use file_replacement::{ReplaceOptions, replace_file};
+pub use file_watcher::{FileStamp, FileWatcher, WatchedFile, file_stamp};
 pub use incarnation::Incarnations;
 pub use listening_socket::{bind_socket, is_missing_address, receives_at};
+pub use memory_limit::memory_limit_bytes;
 pub use mutex::lock;
 pub use named_file::{NamedFile, read_bounded};
 pub use node_connection::{
@@ -57,7 +61,7 @@ pub use node_processes::{ProcessMonitor, is_local_address, is_own_listener};
 pub use obstacle::Obstacle;
 pub use own_process::ProcessUsage;
 pub use packet_filter::{PacketWord, keep_packets, pause_connections};
-pub use priority::{raise_priority, reset_priority, spawn_thread};
+pub use priority::{allow_raised_priority, raise_priority, reset_priority, spawn_thread};
 pub use process_messages::{
     FILES_PER_MESSAGE_MAX, ProcessMessage, create_message_channel, is_message_channel, receive_message, send_message,
 };

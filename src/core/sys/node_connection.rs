@@ -16,6 +16,7 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpSocket, TcpStream, UnixStream};
 use tokio::time::sleep;
 
+use super::simulation::{ClosedPorts, simulated};
 use crate::model::Host;
 
 /// Names of sockets that control containers, and so the whole machine.
@@ -55,6 +56,10 @@ pub fn exclude_api_socket(path: &Path) {
 
 /// Opens a connection to a node. `address` does not matter if the host is a Unix socket. Has no time limit of its own.
 pub async fn connect_to_node(host: &Host, address: SocketAddr) -> io::Result<TcpStream> {
+    if simulated::<ClosedPorts>().is_some() {
+        return Err(rustix::io::Errno::CONNREFUSED.into());
+    }
+
     let Some(path) = host.socket_path() else {
         return TcpStream::connect(address).await;
     };

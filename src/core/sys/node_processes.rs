@@ -14,7 +14,7 @@ use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -248,16 +248,22 @@ fn available_cpus(processes: &[u32]) -> f64 {
 /// Returns the CPU quotas of control groups and of all groups that contain them, as numbers of processors. `groups` has
 /// the format of `/proc/PID/cgroup`.
 fn cpu_quotas(groups: &str, root: &Path) -> Vec<f64> {
-    let mut quotas = Vec::new();
+    let folders = control_group_folders(groups, root);
+    folders.iter().filter_map(|folder| read_cpu_quota(folder)).collect()
+}
+
+/// Returns the folders of the control groups in the text of `/proc/PID/cgroup`, and of all groups that contain them.
+pub(super) fn control_group_folders(groups: &str, root: &Path) -> Vec<PathBuf> {
+    let mut folders = Vec::new();
     for line in groups.lines() {
         let Some((controllers, group)) = line.split_once(':').and_then(|(_id, rest)| rest.split_once(':')) else {
             continue;
         };
         let top = root.join(controllers);
         let group = Path::new(group.trim_start_matches('/'));
-        quotas.extend(group.ancestors().filter_map(|group| read_cpu_quota(&top.join(group))));
+        folders.extend(group.ancestors().map(|group| top.join(group)));
     }
-    quotas
+    folders
 }
 
 /// Reads the CPU quota in the folder of a control group, as a number of processors.

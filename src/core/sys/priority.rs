@@ -4,6 +4,7 @@
 
 use std::cell::Cell;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
 use rustix::process::{getpid, getpriority_process, setpriority_process};
@@ -11,18 +12,34 @@ use rustix::process::{getpid, getpriority_process, setpriority_process};
 /// The nice value of the cluster thread. On a busy core, it gets nine times the share of another thread.
 const NICE: i32 = -10;
 
+/// False in a program that embeds a peer, because that program decides on the priorities of its threads.
+static IS_ALLOWED: AtomicBool = AtomicBool::new(false);
+
 thread_local! {
     static IS_RAISED: Cell<bool> = const { Cell::new(false) };
 }
 
+/// Lets [`raise_priority`] and [`reset_priority`] take effect in this process.
+pub fn allow_raised_priority() {
+    IS_ALLOWED.store(true, Ordering::Relaxed);
+}
+
 /// Raises the priority of this thread, if the process may: as root, or with `LimitNICE=-10` under systemd.
 pub fn raise_priority() {
+    if !IS_ALLOWED.load(Ordering::Relaxed) {
+        return;
+    }
+
     let is_lower = getpriority_process(None).is_ok_and(|nice| nice > NICE);
     IS_RAISED.set(is_lower && setpriority_process(None, NICE).is_ok());
 }
 
 /// Gives this thread the priority of the main thread.
 pub fn reset_priority() {
+    if !IS_ALLOWED.load(Ordering::Relaxed) {
+        return;
+    }
+
     // A thread may always lower its priority. If it would have to raise it, it stays as it is.
     let _ = getpriority_process(Some(getpid())).and_then(|nice| setpriority_process(None, nice));
 }

@@ -22,6 +22,10 @@ pub trait SimulatedMachine: Send + Sync {
     fn take_sync_time(&self) -> Duration;
 }
 
+/// The fake that refuses every connection for traffic to a node, because a simulated peer has no sockets.
+#[derive(Clone, Copy, Debug)]
+pub struct ClosedPorts;
+
 #[cfg(feature = "simulation")]
 thread_local! {
     static FAKES: std::cell::RefCell<Option<Arc<http::Extensions>>> = const { std::cell::RefCell::new(None) };

@@ -144,6 +144,25 @@ pub struct SkippedError(pub u64);
 
 /// A subscription to the events of a peer. It is a [`Stream`] that ends with the peer. A subscriber that is behind by
 /// more than a thousand events misses the oldest ones.
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn example(peer: &evenkeel::Peer) {
+/// use evenkeel::model::{EventKind, Verdict};
+///
+/// let mut events = peer.events();
+/// while let Some(event) = events.recv().await {
+///     match event.map(|event| event.happened) {
+///         Ok(EventKind::VerdictChanged(change)) if change.verdict == Verdict::Down => {
+///             println!("Node {} of pool {} is down", change.node, change.pool);
+///         }
+///         Ok(other) => println!("{other}"),
+///         Err(skipped) => eprintln!("{skipped}"),
+///     }
+/// }
+/// # }
+/// ```
 pub struct EventSubscription {
     log: EventLog,
     /// The number of events before the next one.

@@ -9,6 +9,12 @@ use super::peer_reports::{NearbyObservers, ObserverSet};
 use super::verdict::{HOLD, HealthVote, LastVerdict, combine_votes};
 use crate::model::{Health, NodeHealthReport, Pool, PostgresRole, ReplicationState, ResourceUsage, Verdict};
 
+/// Time without votes in which a carried node gets its last verdict back if its trunk responds. A trunk outlasts a stall
+/// of a minute, and works again several seconds before gossip brings new votes.
+const STALL_HOLD: Duration = Duration::from_secs(90);
+/// Interval at which the trunk of such a node is looked at, because it changes without an event.
+const STALL_STEP: Duration = Duration::from_millis(250);
+
 /// Verdict and measurements of a node, combined from the observations of all peers.
 #[derive(PartialEq)]
 struct NodeAssessment {
@@ -50,6 +56,9 @@ impl NodeAssessment {
         node.usable_since = usable_since;
         node.silent_since = silent_since;
         node.was_judged |= verdict != Verdict::Unknown;
+        if silent_since.is_none() {
+            node.voted_verdict = verdict;
+        }
     }
 }
 
@@ -124,11 +133,21 @@ impl<'p> NodeAssessor<'p> {
     }
 
     /// Returns what this peer knows of the node's health without any check.
-    fn local_health(&self, node: &NodeView) -> Option<Health> {
+    fn local_health(&self, node: &NodeView, now: Instant) -> Option<Health> {
         if node.settings().is_carried {
-            None
+            if node.live.lacks_trunk() {
+                None
+            } else {
+                health_before_stall(node, now)
+            }
         } else if node.live.is_suspect() {
             Some(Health::Down)
+        } else if node.settings().is_service
+            && node.is_enabled_with_address()
+            && let Some(health) = last_good_health(node)
+        {
+            // A service is listed only while its peer is heard, so overloaded observers are no reason to give it up.
+            Some(health)
         } else {
             // A node without checks needs no result before it counts as up.
             (!self.pool.checks.are_periodic()).then_some(Health::Up)
@@ -167,7 +186,7 @@ impl<'p> NodeAssessor<'p> {
             verdict: node.state.verdict,
             silent: now.saturating_duration_since(since),
         });
-        let verdict = combine_votes(&self.votes, last_verdict, self.local_health(node));
+        let verdict = combine_votes(&self.votes, last_verdict, self.local_health(node, now));
         let usable = matches!(verdict, Verdict::Up | Verdict::Degraded);
         NodeAssessment {
             verdict,
@@ -211,10 +230,34 @@ impl<'p> NodeAssessor<'p> {
     }
 }
 
-/// Returns the next time after `now` at which a node has to be assessed even without an event: its drain times out, or
-/// its last verdict expires after [`HOLD`] without votes.
+/// Returns the last health of a carried node that was usable until its votes stopped, less than [`STALL_HOLD`] ago.
+fn health_before_stall(node: &NodeView, now: Instant) -> Option<Health> {
+    if !node.settings().is_carried || now >= node.silent_since? + STALL_HOLD {
+        return None;
+    }
+
+    last_good_health(node)
+}
+
+/// Returns the health of a node by its last votes; `None` if it was not usable.
+fn last_good_health(node: &NodeView) -> Option<Health> {
+    match node.voted_verdict {
+        Verdict::Up => Some(Health::Up),
+        Verdict::Degraded => Some(Health::Degraded),
+        Verdict::Down | Verdict::Unknown => None,
+    }
+}
+
+/// Returns the next time after `now` at which a node has to be assessed even without an event: its drain times out, its
+/// last verdict expires after [`HOLD`] without votes, or its trunk may have returned.
 fn next_deadline(node: &NodeView, now: Instant) -> Option<Instant> {
-    let verdict_expires_at = node.silent_since.map(|since| since + HOLD);
+    let follows_trunk = node.is_unobserved_for(HOLD, now) && health_before_stall(node, now).is_some();
+    let verdict_expires_at = if follows_trunk {
+        Some(now + STALL_STEP)
+    } else {
+        node.silent_since.map(|since| since + HOLD)
+    };
+
     let deadlines = [verdict_expires_at, node.drain_deadline()].into_iter().flatten();
     deadlines.filter(|&deadline| now < deadline).min()
 }

@@ -227,7 +227,7 @@ impl View {
         }
         if node.live.is_silent() || node.live.is_hanging() {
             reasons.push("not_responding");
-        } else if node.live.is_suspect() {
+        } else if node.live.is_suspect() || node.live.awaits_report() {
             reasons.push("connection_failed");
         }
         if node.live.is_excluded() {

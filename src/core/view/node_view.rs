@@ -64,6 +64,8 @@ pub struct NodeView {
     pub usable_since: Option<Instant>,
     /// Time since which no vote on the node has counted; `None` if at least one counts.
     pub(super) silent_since: Option<Instant>,
+    /// The last verdict that was based on votes.
+    pub(super) voted_verdict: Verdict,
     /// True if this peer has ever had a verdict on the node.
     pub(super) was_judged: bool,
     /// True if the node gets no requests before a health check has confirmed its id.

@@ -432,7 +432,7 @@ impl PoolView {
         let is_reachable = node.is_usable() && !node.is_out_of_reach();
         let is_acceptable = if strict {
             // The request has no alternative, so it also tries a node that is avoided after a failed connection.
-            is_reachable || self.settings().panic == PanicMode::Open
+            (is_reachable || self.settings().panic == PanicMode::Open) && !node.live.awaits_report()
         } else {
             is_reachable && !node.live.is_avoided()
         };
@@ -606,7 +606,8 @@ impl PoolView {
         };
         let is_untried_and_not_avoided =
             |key: u64, live: &NodeActivity| !live.is_avoided() && !attempted.contains(key) && is_in_regions(key);
-        let is_untried = |key: u64, _: &NodeActivity| !attempted.contains(key) && is_in_regions(key);
+        let is_untried =
+            |key: u64, live: &NodeActivity| !live.awaits_report() && !attempted.contains(key) && is_in_regions(key);
 
         let Tiers {
             usable,
@@ -657,7 +658,7 @@ impl PoolView {
         rng: &mut Rng,
     ) -> Result<PickedNode, UnavailableError> {
         let hash = self.strategy_hash(ask);
-        let is_untried = |key: u64, _: &NodeActivity| !attempted.contains(key);
+        let is_untried = |key: u64, live: &NodeActivity| !live.awaits_report() && !attempted.contains(key);
         let is_untried_and_not_avoided = |key: u64, live: &NodeActivity| !live.is_avoided() && !attempted.contains(key);
 
         let Tiers {

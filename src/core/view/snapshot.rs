@@ -70,7 +70,15 @@ const FIRST_CHECKS_TIMEOUT: Duration = Duration::from_secs(30);
 /// Number of nodes that a periodic pass over all nodes visits in a second, in a large catalog.
 const NODES_PER_S: usize = 2_500;
 
+/// Largest number of nodes, pools and peers together in a view that counts as small.
+const SMALL_VIEW_MAX: usize = 32;
+
 impl View {
+    /// Returns true if a pass over all nodes, pools and peers is too short to be worth waking another thread.
+    pub fn is_small(&self) -> bool {
+        self.index.nodes.len() + self.pools.len() + self.members().iter().count() <= SMALL_VIEW_MAX
+    }
+
     /// Returns the interval for work that visits every node: a second, or up to four with thousands of nodes.
     pub fn pass_interval(&self) -> Duration {
         Duration::from_secs((self.index.nodes.len() / NODES_PER_S).clamp(1, 4) as u64)

@@ -68,7 +68,9 @@ impl ViewWriter {
 
     /// Adds an event to the next view.
     pub fn add(&mut self, event: Event, now: Instant) {
-        let due = if self.view.affects_picks(&event) {
+        // An idle peer has no other event each second, and a small view is not worth another wake-up.
+        let is_small_sweep = matches!(event, Event::OwnSwept { .. }) && self.view.is_small();
+        let due = if is_small_sweep || self.view.affects_picks(&event) {
             now
         } else {
             now + self.detail_delay

@@ -36,10 +36,13 @@ use super::effect::{Driver, DriverAction, Effect, EffectError, EffectResult, Nod
 use super::location::ContainerLocation;
 use super::server_probe::{PROBE_TIMEOUT, ProbeGuard, ServerProber};
 
+/// Folder of the files that lock nodes, inside the data folder of a peer.
+pub const NODE_LOCKS_FOLDER: &str = "driver/exec";
+
 /// Maximum size of an effect as JSON, in bytes.
 const INPUT_BYTES_MAX: usize = 256 * 1024;
 /// Maximum timeout. Longer ones are reduced to this.
-const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3_600);
+pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3_600);
 /// Interval between attempts to lock a file.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -128,25 +131,16 @@ impl Exec {
     /// Waits until no other command uses the file of the node, and returns the locked file. Closing it releases the
     /// lock.
     async fn lock_node_file(&self, node: &NodeId) -> Result<File, String> {
-        let path = self.settings.folder.join(format!("command-{node}.json"));
-        let until = sys::now() + self.settings.program.timeout;
-        loop {
-            let tried = path.clone();
-            let locked = run_blocking(move || try_lock_file(&tried)).await;
-            if let Some(file) = locked.map_err(|error| format!("cannot lock {}: {error}", path.display()))? {
-                return Ok(file);
-            }
-
-            if sys::now() >= until {
-                return Err(format!(
-                    "an earlier command for this node, or a process that it started, still has {} open after {} s; \
-                     no other command is started until it exits; wait, or stop it",
-                    path.display(),
-                    self.settings.program.timeout.as_secs_f32()
-                ));
-            }
-            sleep(LOCK_RETRY_INTERVAL).await;
-        }
+        let path = node_file(&self.settings.folder, node);
+        let limit = self.settings.program.timeout;
+        lock_file(&path, limit).await?.ok_or_else(|| {
+            format!(
+                "an earlier command for this node, or a process that it started, still has {} open after {} s; \
+                 no other command is started until it exits; wait, or stop it",
+                path.display(),
+                limit.as_secs_f32()
+            )
+        })
     }
 }
 
@@ -196,6 +190,25 @@ impl Driver for Exec {
             std::future::pending::<()>().await;
         }
         self.locator.watch_nodes(&self.settings.program, publish).await;
+    }
+}
+
+/// Returns the path of the file that is locked during an action on a node.
+pub(crate) fn node_file(folder: &Path, node: &NodeId) -> PathBuf {
+    folder.join(format!("command-{node}.json"))
+}
+
+/// Waits for the lock of a file. Returns `None` if the file is still locked after `limit`.
+pub(crate) async fn lock_file(path: &Path, limit: Duration) -> Result<Option<File>, String> {
+    let until = sys::now() + limit;
+    loop {
+        let tried = path.to_owned();
+        let locked = run_blocking(move || try_lock_file(&tried)).await;
+        let file = locked.map_err(|error| format!("cannot lock {}: {error}", path.display()))?;
+        if file.is_some() || sys::now() >= until {
+            return Ok(file);
+        }
+        sleep(LOCK_RETRY_INTERVAL).await;
     }
 }
 

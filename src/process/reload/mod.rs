@@ -13,13 +13,12 @@ use std::sync::Arc;
 use std::{panic, thread};
 
 use evenkeel_cluster::catalog::{JsonObject, encode_canonical};
-use evenkeel_cluster::link::TrustSource;
 use evenkeel_control::addresses::check_permissions;
 use evenkeel_control::problems::{Problem, ProblemCode};
 use evenkeel_core::model::{ListenerName, PoolName, SharedKind};
+use evenkeel_core::sys::{FileStamp, FileWatcher};
 use evenkeel_proxy::{ListenerSettings, Listeners, ListenersError, OpenListener};
 
-use super::file_watcher::{FileStamp, FileWatcher};
 use super::restart_settings::{cluster_keys, keeps_old_value, sections_needing_restart};
 use super::shared_settings::{SelectionCause, SharedLayer};
 use crate::api::reload::ReloadResult;
@@ -125,7 +124,7 @@ impl SettingsReloader {
 
     /// Waits until the settings file, or a file that it names, has changed since it was last read.
     pub(crate) async fn files_changed(&mut self) {
-        self.watch.changed().await;
+        self.watch.next_change().await;
     }
 
     /// Reads the settings again, and applies those that need no restart.
@@ -146,7 +145,7 @@ impl SettingsReloader {
             Ok(loaded) => self.apply_loaded(loaded, cause, running),
             Err(refused) => {
                 log_settings_errors(&refused);
-                refused.faults.faults.first().map(describe_fault)
+                refused.faults.faults.first().map(config::describe_fault)
             }
         };
 
@@ -475,7 +474,6 @@ impl SettingsReloader {
 
         match running.peer().rekey(new) {
             Ok(()) => {
-                log_keys(&new.trust);
                 old.trust = new.trust.clone();
                 old.cookie_keys.clone_from(&new.cookie_keys);
             }
@@ -583,15 +581,6 @@ fn find_listener_without_pool(new_settings: &PeerSettings) -> Option<(ListenerNa
         .map(|listener| (listener.name.clone(), listener.pool.clone()))
 }
 
-/// Describes an error in the settings. The value is left out, because it may be a secret in the wrong place.
-fn describe_fault(fault: &DocumentFault) -> String {
-    let DocumentFault { origin, key, wrong, .. } = fault;
-    match key.as_str() {
-        "" => format!("{origin}: {wrong}"),
-        key => format!("{origin}: {key}: {wrong}"),
-    }
-}
-
 /// Describes a part of valid settings that was not applied although it needs no restart.
 fn describe_rejected_part(current: &PeerSettings, read: &PeerSettings) -> Option<String> {
     let clusters = current.cluster.as_ref().zip(read.cluster.as_ref());
@@ -655,21 +644,6 @@ fn log_listeners(bound: &[Arc<OpenListener>]) {
     tracing::info!(listeners = listeners.join(", "), "Settings reloaded: listeners updated");
 }
 
-/// Logs the fingerprints of the cluster keys in use, which are the same on every peer.
-fn log_keys(trust: &TrustSource) {
-    match trust {
-        TrustSource::Keys(ring) => {
-            let issuing = ring.issuing().fingerprint();
-            let trusted: Vec<String> = ring.trusted().map(|key| key.fingerprint().to_string()).collect();
-            let trusted = trusted.join(", ");
-            tracing::info!(%issuing, trusted, "Settings reloaded: cluster keys updated");
-        }
-        TrustSource::Authority(_) => {
-            tracing::info!("Settings reloaded: certificates of peers updated");
-        }
-    }
-}
-
 fn log_settings_errors(refused: &SettingsError) {
     let faults = &refused.faults;
     for fault in &faults.faults {
@@ -700,10 +674,10 @@ fn log_settings_errors(refused: &SettingsError) {
 mod tests {
     use std::time::Duration;
 
+    use evenkeel_core::sys::file_stamp;
     use tokio::time::timeout;
 
     use super::*;
-    use crate::process::file_watcher::file_stamp;
     use crate::process::restart_settings::tests::settings;
 
     #[tokio::test]

@@ -2,22 +2,27 @@
 
 use std::fmt::{self, Debug};
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
-use evenkeel_core::model::ConnectionInfo;
+use evenkeel_core::model::{ConnectionInfo, Pool};
 use evenkeel_core::peer_trunk::Carrier;
 use evenkeel_core::sys;
 use evenkeel_core::tls::{ClientHandshakeError, InnerProtocol};
 use evenkeel_core::view::{NodeView, PickedNode};
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
+use tower::BoxError;
 
 use super::{CallError, ProgramCaller};
-use crate::connect::{ConnectError, opening_timeout};
+use crate::connect::{ConnectError, timeout_opening};
+use crate::http::h2::UNCONFIRMED_MAX;
 use crate::listener_counters::increment;
+use crate::trunk_watch::{run_opening_step, wait_for_trunk};
 
 /// The bytes of a connection, with or without TLS or a peer in between.
 pub(super) trait Io: AsyncRead + AsyncWrite + Debug + Send + Unpin {}
@@ -39,9 +44,12 @@ struct RawConnection {
 impl ProgramCaller {
     /// Opens a connection within the `connect_timeout` of the pool. It begins with the PROXY header and with TLS, if
     /// the pool has them.
-    pub(super) async fn connect(&self, picked: &PickedNode, protocol: InnerProtocol) -> Result<Opened, ConnectError> {
-        let node = picked.node();
-        let pool = picked.pool().settings();
+    pub(super) async fn connect(
+        &self,
+        pool: &Pool,
+        node: &NodeView,
+        protocol: InnerProtocol,
+    ) -> Result<Opened, ConnectError> {
         let tls = self.tls.load().of(
             &pool.transport(node.settings()),
             protocol,
@@ -54,21 +62,25 @@ impl ProgramCaller {
                 mut io,
                 carrier,
                 addresses,
-            } = open(picked).await?;
+            } = open(node, pool.connect_timeout, protocol).await?;
             if let Some(version) = pool.proxy_protocol {
                 io.write_all(&version.header(addresses.as_ref()))
                     .await
                     .map_err(ConnectError::Failed)?;
             }
             if let Some((config, name)) = tls {
-                let secured = TlsConnector::from(config).connect(name.clone(), io).await;
+                let handshake = pin!(TlsConnector::from(config).connect(name.clone(), io));
+                let secured = run_opening_step(&node.live, carrier.as_deref(), handshake)
+                    .await
+                    .map_err(ConnectError::Trunk)?;
                 io = Box::new(secured.map_err(|error| ConnectError::Tls(ClientHandshakeError::new(error, name)))?);
             }
             Ok((io, carrier))
         };
 
         let within = pool.connect_timeout;
-        timeout(opening_timeout(node, within), opening)
+        let opening = pin!(opening);
+        timeout_opening(node, within, opening)
             .await
             .unwrap_or(Err(ConnectError::Timeout(within)))
     }
@@ -76,32 +88,44 @@ impl ProgramCaller {
     /// Counts a failed connection and suspects its node, unless the cause is elsewhere. Returns the error for the
     /// program.
     pub(super) fn report_connect_failure(&self, node: &NodeView, error: ConnectError) -> CallError {
-        if !matches!(
-            error,
-            ConnectError::Own(_) | ConnectError::Unready(_) | ConnectError::Trunk(_)
-        ) {
+        if is_fault_of_node(&error) {
             increment(&node.live.counts.connect_failures);
             self.report_failed_node(node);
         }
+
+        // A program can inspect an `io::Error`, but cannot name the other types.
+        let error: BoxError = match error {
+            ConnectError::Failed(error) => Box::new(error),
+            other => Box::new(other),
+        };
         CallError::Connect {
             node: node.settings().id.clone(),
-            error: Box::new(error),
+            error,
         }
     }
 }
 
-/// Connects through a peer, or to the first address of the node that accepts.
-async fn open(picked: &PickedNode) -> Result<RawConnection, ConnectError> {
-    let node = picked.node();
-    let connect_timeout = picked.pool().settings().connect_timeout;
+/// Returns false if this peer or a peer in between is the reason why a connection has failed.
+pub(super) fn is_fault_of_node(error: &ConnectError) -> bool {
+    !matches!(
+        error,
+        ConnectError::Own(_) | ConnectError::Unready(_) | ConnectError::Trunk(_)
+    )
+}
 
+/// Connects through a peer, or to the first address of the node that accepts.
+async fn open(
+    node: &NodeView,
+    connect_timeout: Duration,
+    protocol: InnerProtocol,
+) -> Result<RawConnection, ConnectError> {
     if node.settings().is_carried {
         let convert = |error| ConnectError::from_carrier(error, connect_timeout);
-        let (carrier, mut stream) =
-            Carrier::open(node.live.best_trunk(), node.key, connect_timeout).map_err(convert)?;
-        std::future::poll_fn(|cx| stream.poll_connected(cx))
-            .await
-            .map_err(convert)?;
+        let trunk = wait_for_trunk(&node.live).await;
+        let (carrier, mut stream) = Carrier::open(trunk, node.key, connect_timeout).map_err(convert)?;
+        let confirming = std::future::poll_fn(|cx| stream.poll_connected(cx));
+        let confirmed = run_opening_step(&node.live, Some(&*carrier), pin!(confirming)).await;
+        confirmed.map_err(ConnectError::Trunk)?.map_err(convert)?;
         return Ok(RawConnection {
             io: Box::new(stream),
             carrier: Some(carrier),
@@ -123,6 +147,11 @@ async fn open(picked: &PickedNode) -> Result<RawConnection, ConnectError> {
             Ok(_) if node.live.is_address_stale() => return Err(ConnectError::NoAddress),
             Ok(stream) => {
                 sys::tune_connection(&stream);
+                if matches!(protocol, InnerProtocol::Http2) {
+                    // Best effort: a Unix socket has no such option.
+                    let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(UNCONFIRMED_MAX));
+                }
+
                 let addresses = stream
                     .local_addr()
                     .ok()
@@ -133,13 +162,18 @@ async fn open(picked: &PickedNode) -> Result<RawConnection, ConnectError> {
                     addresses,
                 });
             }
-            Err(error) => last_error = ConnectError::from_socket(error, address),
+            Err(error) => {
+                if error.kind() == io::ErrorKind::ConnectionRefused {
+                    node.live.record_refusal();
+                }
+                last_error = ConnectError::from_socket(error, address);
+            }
         }
     }
     Err(last_error)
 }
 
-/// A connection to a node.
+/// A connection to a node, from [`Node::connect`](super::Node::connect). It counts for its node until it is dropped.
 pub struct NodeStream {
     pub(super) io: Box<dyn Io>,
     /// Makes the connection count for its node.

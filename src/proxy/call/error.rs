@@ -1,11 +1,31 @@
 //! The errors of calls.
 
+use std::error::Error;
 use std::fmt;
 
-use evenkeel_core::model::{NodeId, PoolName};
+use evenkeel_core::model::{NodeId, PeerId, PoolName};
 use tower::BoxError;
 
 /// The reason why a program got no node, no connection or no response. Each text includes its cause.
+///
+/// [`Error::source`] returns that cause, such as the [`std::io::Error`] of a refused connection.
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn example(peer: evenkeel::Peer) -> Result<(), Box<dyn std::error::Error>> {
+/// use evenkeel::CallError;
+///
+/// let order = http::Request::post("/orders").body(String::from("2 chairs"))?;
+/// match peer.pool("orders").http().send(order).await {
+///     Ok(response) => println!("{}", response.status()),
+///     Err(CallError::NoNode(_) | CallError::Busy(_)) => println!("Not sent; try again later"),
+///     Err(CallError::Timeout(node)) => println!("{node} may have taken the order"),
+///     Err(error) => return Err(error.into()),
+/// }
+/// # Ok(())
+/// # }
+/// ```
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
@@ -27,6 +47,7 @@ pub enum CallError {
         /// The node that was tried last.
         node: NodeId,
         /// The error of the connection.
+        #[source]
         error: BoxError,
     },
     /// The node has not responded in time. It may have processed the request.
@@ -40,14 +61,30 @@ pub enum CallError {
         /// The node that was tried last.
         node: NodeId,
         /// The error of the connection.
+        #[source]
         error: BoxError,
     },
     /// The body of the request has failed with this error.
     #[error("cannot read the body of the request: {0}")]
-    RequestBody(BoxError),
+    RequestBody(#[source] BoxError),
     /// The peer has stopped, or was dropped.
     #[error("the peer has stopped; keep it for as long as the program makes calls")]
     Stopped,
+    /// The pool has no node here, because its service has an address that only the service's own peer can reach.
+    #[error(
+        "a service of pool \"{pool}\" is registered, but only peer {peer} can reach its address; register it with an \
+         address that other machines can reach"
+    )]
+    #[non_exhaustive]
+    Unreachable {
+        /// The pool in which the service has registered.
+        pool: PoolName,
+        /// The peer of the service.
+        peer: PeerId,
+    },
+    /// The `grpc-timeout` of a call has passed. A gRPC client sees this as the status `Cancelled`.
+    #[error("the deadline of the call has passed")]
+    Deadline,
 }
 
 /// Writes the text for people, because `main` and `unwrap` print this form.
@@ -58,14 +95,48 @@ impl fmt::Debug for CallError {
 }
 
 impl CallError {
-    /// Creates the error for a response. The text of hyper names only the step that has failed, and not the cause.
-    pub(super) fn from_hyper(node: &NodeId, error: &hyper::Error) -> Self {
-        let cause = std::error::Error::source(error)
-            .map(|cause| format!(": {cause}"))
-            .unwrap_or_default();
+    pub(super) fn from_hyper(node: NodeId, error: hyper::Error) -> Self {
         Self::Response {
-            node: node.clone(),
-            error: format!("{error}{cause}").into(),
+            node,
+            error: Box::new(DetailedHyperError(error)),
         }
+    }
+
+    /// Describes the failure for a list of attempts, which names the node already.
+    pub(super) fn describe_attempt(&self) -> String {
+        match self {
+            Self::Connect { error, .. } | Self::Response { error, .. } => error.to_string(),
+            Self::Timeout(_) => "no response in time".to_owned(),
+            _ => self.to_string(),
+        }
+    }
+}
+
+/// Adds the cause to the text of hyper, which names only the step that has failed.
+#[derive(Debug)]
+struct DetailedHyperError(hyper::Error);
+
+impl fmt::Display for DetailedHyperError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0.source() {
+            Some(cause) => write!(f, "{}: {cause}", self.0),
+            None => write!(f, "{}", self.0),
+        }
+    }
+}
+
+impl Error for DetailedHyperError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        Some(&self.0)
+    }
+}
+
+/// Returns the first error of this type in the chain that begins with `error`.
+pub(super) fn find_cause<'e, E: Error + 'static>(mut error: &'e (dyn Error + 'static)) -> Option<&'e E> {
+    loop {
+        if let Some(found) = error.downcast_ref() {
+            return Some(found);
+        }
+        error = error.source()?;
     }
 }

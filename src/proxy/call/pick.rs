@@ -106,12 +106,54 @@ impl CallTarget {
 
     /// Fails if a call has `waited` for a usable node for the whole `queue_timeout` of its pool.
     fn check_queue_timeout(&self, pool_name: &PoolName, waited: Duration) -> Result<(), CallError> {
-        match self.caller.current_pool(pool_name) {
-            Some(pool) if waited >= pool.settings().queue_timeout => Err(CallError::NoNode(pool_name.clone())),
+        let queue_timeout = match self.caller.current_pool(pool_name) {
+            Some(pool) => pool.settings().queue_timeout,
             // A pool that does not exist yet has the default timeout.
-            None if waited >= Pool::new(pool_name.clone()).queue_timeout => Err(CallError::NoPool(pool_name.clone())),
-            _ => Ok(()),
+            None => Pool::new(pool_name.clone()).queue_timeout,
+        };
+        if waited >= queue_timeout {
+            return Err(self.explain_missing_node(pool_name));
         }
+        Ok(())
+    }
+
+    /// Returns the reason why a pool has no usable node.
+    fn explain_missing_node(&self, pool_name: &PoolName) -> CallError {
+        let pool = self.caller.current_pool(pool_name);
+        if pool.as_ref().is_none_or(|pool| pool.nodes.is_empty())
+            && let Some(find_unreachable) = self.caller.find_unreachable.upgrade()
+            && let Some(peer) = find_unreachable(pool_name)
+        {
+            return CallError::Unreachable {
+                pool: pool_name.clone(),
+                peer,
+            };
+        }
+
+        match pool {
+            Some(_) => CallError::NoNode(pool_name.clone()),
+            None => CallError::NoPool(pool_name.clone()),
+        }
+    }
+
+    /// Returns the error for a call whose deadline has passed before it got a node. As with tonic's `Channel`, absent
+    /// servers are unavailable, and slow ones miss the deadline.
+    pub(super) fn explain_deadline_in_pick(&self, request: &PickRequest<'_>) -> CallError {
+        let is_present = |node: &NodeView| !has_failed(node, &request.ask) || node.live.is_silent();
+        match self.caller.current_pool(request.pool) {
+            Some(pool) if pool.instances.iter().any(|node| is_present(node)) => CallError::Deadline,
+            _ => self.explain_missing_node(request.pool),
+        }
+    }
+
+    /// Picks the node for a further attempt, if one is free now.
+    pub(super) fn pick_next_at_once(
+        &self,
+        request: &PickRequest<'_>,
+        attempted: &AttemptedNodes,
+    ) -> Option<PickedNode> {
+        let picked = pick_next_now(&*self.caller, request, attempted).ok()?;
+        Some(self.move_to_session_node(picked, request, attempted))
     }
 
     /// Picks the node for a further attempt.
@@ -187,8 +229,44 @@ fn has_failed(node: &NodeView, ask: &PickContext) -> bool {
     !(node.is_usable() || ask.stays_at(node)) || node.is_out_of_reach() || node.live.must_move_sessions()
 }
 
+/// Returns the picked node for a task, which must not hold the permit of a call.
+pub(super) fn shared_node(picked: &PickedNode) -> Option<Arc<NodeView>> {
+    picked
+        .pool()
+        .instances
+        .iter()
+        .find(|node| node.key == picked.node().key)
+        .cloned()
+}
+
+/// Returns the address at which a program can connect to a node by itself.
+pub(super) fn direct_address(node: &NodeView) -> Option<SocketAddr> {
+    if node.settings().has_placeholder_address() {
+        return None;
+    }
+    node.addresses.first().copied()
+}
+
 /// A node that was picked. It counts as one connection of the node, for strategies and drains, until it and its
-/// streams are dropped.
+/// streams are dropped. Until then, it delays a drain of the node like an active request, so drop it after use.
+///
+/// `Pool::pick` returns it, for protocols other than HTTP. Report the outcome, so that picks avoid a failing node.
+///
+/// # Examples
+///
+/// ```no_run
+/// # async fn example(peer: evenkeel::Peer) -> Result<(), Box<dyn std::error::Error>> {
+/// use tokio::io::AsyncWriteExt;
+///
+/// let node = peer.pool("logs").pick().await?;
+/// let mut stream = node.connect().await?;
+/// match stream.write_all(b"started\n").await {
+///     Ok(()) => node.succeeded(),
+///     Err(_) => node.failed(),
+/// }
+/// # Ok(())
+/// # }
+/// ```
 pub struct Node {
     picked: Arc<PickedNode>,
     caller: Arc<ProgramCaller>,
@@ -215,17 +293,22 @@ impl Node {
     /// Returns the address for a client that connects by itself; `None`: the node is in another private region or on a
     /// Unix socket, so that only [`Self::connect`] reaches it.
     pub fn address(&self) -> Option<SocketAddr> {
-        let node = self.picked.node();
-        if node.settings().has_placeholder_address() {
-            return None;
-        }
-        node.addresses.first().copied()
+        direct_address(self.picked.node())
     }
 
     /// Opens a connection with the timeout and the TLS settings of the pool, through another peer if the node is in a
     /// private region. A failure is reported for the node.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`CallError::Connect`] if the connection is refused or times out, or if its TLS handshake fails.
     pub async fn connect(&self) -> Result<NodeStream, CallError> {
-        match self.caller.connect(&self.picked, InnerProtocol::Bytes).await {
+        let pool = self.picked.pool().settings();
+        match self
+            .caller
+            .connect(pool, self.picked.node(), InnerProtocol::Bytes)
+            .await
+        {
             Ok((io, _)) => Ok(NodeStream {
                 io,
                 permit: Arc::clone(&self.picked),
@@ -244,5 +327,63 @@ impl Node {
     pub fn failed(&self) {
         self.picked.count_exchange_failure();
         self.caller.report_failed_node(self.picked.node());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use evenkeel_core::model::{Catalog, Member, Members};
+    use evenkeel_core::telemetry::failed_requests::FailedRequests;
+    use evenkeel_core::tls::client_configs_with_system_roots;
+    use evenkeel_core::view::{ViewCell, first_view};
+    use tokio::sync::mpsc;
+
+    use super::*;
+    use crate::ConnectionPoolSettings;
+    use crate::call::UnreachableServiceFinder;
+
+    #[test]
+    fn the_error_for_an_unreachable_service_names_its_peer() {
+        let pools = ["declared", "empty"].map(|name| Pool::new(name.parse().unwrap()));
+        let catalog = Catalog::new(pools.to_vec()).unwrap();
+        let own = Member {
+            id: "own".parse().unwrap(),
+            region: RegionName::default(),
+        };
+        let view = ViewCell::new(first_view(&catalog, Arc::new(Members::alone(own)), sys::now()));
+        let finder: Arc<UnreachableServiceFinder> = Arc::new(|pool: &PoolName| {
+            pool.as_str()
+                .ends_with("declared")
+                .then(|| "billing-7".parse().unwrap())
+        });
+        let caller = Arc::new(ProgramCaller::new(
+            view,
+            client_configs_with_system_roots().unwrap().into(),
+            mpsc::channel(1).0,
+            Ipv4Addr::LOCALHOST.into(),
+            ConnectionPoolSettings::default(),
+            FailedRequests::new(&catalog),
+            Arc::downgrade(&finder),
+        ));
+
+        for (name, expected) in [
+            ("declared", "only peer billing-7 can reach"),
+            ("undeclared", "only peer billing-7 can reach"),
+            ("empty", "has no usable node"),
+            ("misspelled", "check its name"),
+        ] {
+            let pool: PoolName = name.parse().unwrap();
+            let target = CallTarget {
+                caller: Arc::clone(&caller),
+                pool: Ok(pool.clone()),
+                session: None,
+            };
+            assert!(target.check_queue_timeout(&pool, Duration::from_secs(4)).is_ok());
+
+            let error = target.check_queue_timeout(&pool, Duration::from_secs(5)).unwrap_err();
+            assert!(error.to_string().contains(expected), "{error}");
+        }
     }
 }

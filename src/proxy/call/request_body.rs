@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
 use evenkeel_core::model::bounds::REPLAY_BYTES_MAX;
@@ -11,6 +11,9 @@ use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, SizeHint};
 use tower::BoxError;
 
+use super::grpc::h2_reason;
+use super::http_connections::StreamPermit;
+
 /// The body of a request, as one attempt reads it. Without an upload, it is empty.
 pub(super) struct RequestBody {
     upload: Option<Arc<Mutex<Upload>>>,
@@ -18,7 +21,64 @@ pub(super) struct RequestBody {
     attempt: u32,
     /// The number of frames that the attempt has read.
     read: usize,
+    handle: UploadHandle,
+    _stream: Option<Arc<StreamPermit>>,
 }
+
+/// The access of a response to its upload, if there is one. It never waits for the program's body, nor keeps it alive.
+#[derive(Clone)]
+pub(super) struct UploadHandle(Option<Arc<Mutex<UploadActivity>>>);
+
+#[derive(Default)]
+struct UploadActivity {
+    frames: u64,
+    has_failed: bool,
+    is_canceled: bool,
+    /// The task that waits for the next frame.
+    sender: Option<Waker>,
+}
+
+impl UploadHandle {
+    /// Returns a number that grows while the upload goes on.
+    pub(super) fn frames(&self) -> u64 {
+        self.lock().map_or(0, |activity| activity.frames)
+    }
+
+    /// Returns true if the program's body has failed.
+    pub(super) fn has_failed(&self) -> bool {
+        self.lock().is_some_and(|activity| activity.has_failed)
+    }
+
+    /// Ends the upload with an error. An HTTP/2 stream would otherwise stay open without its response.
+    pub(super) fn cancel(&self) {
+        let Some(mut activity) = self.lock() else { return };
+        activity.is_canceled = true;
+        if let Some(sender) = activity.sender.take() {
+            sender.wake();
+        }
+    }
+
+    /// Records the result of reading the program's body. Returns that result, unless the upload is canceled.
+    fn record(&self, cx: &Context<'_>, next: Poll<NextFrame>) -> Poll<NextFrame> {
+        let Some(mut activity) = self.lock() else { return next };
+        if activity.is_canceled {
+            return Poll::Ready(Some(Err(h2::Error::from(h2::Reason::CANCEL).into())));
+        }
+
+        match &next {
+            Poll::Pending => activity.sender = Some(cx.waker().clone()),
+            Poll::Ready(Some(Err(_))) => activity.has_failed = true,
+            Poll::Ready(_) => activity.frames += 1,
+        }
+        next
+    }
+
+    fn lock(&self) -> Option<MutexGuard<'_, UploadActivity>> {
+        self.0.as_deref().map(sys::lock)
+    }
+}
+
+type NextFrame = Option<Result<Frame<Bytes>, BoxError>>;
 
 struct Upload {
     source: Pin<Box<dyn Body<Data = Bytes, Error = BoxError> + Send>>,
@@ -56,6 +116,8 @@ impl RequestBody {
         };
 
         Self {
+            handle: UploadHandle(upload.is_some().then(Arc::default)),
+            _stream: None,
             upload,
             attempt: 0,
             read: 0,
@@ -63,12 +125,23 @@ impl RequestBody {
     }
 
     /// Returns the body for the current attempt.
-    pub(super) fn for_attempt(&self) -> Self {
+    pub(super) fn for_attempt(&self, stream: Option<Arc<StreamPermit>>) -> Self {
         Self {
+            handle: self.handle(),
+            _stream: stream,
             upload: self.upload.clone(),
             attempt: self.lock().map_or(0, |upload| upload.attempt),
             read: 0,
         }
+    }
+
+    pub(super) fn handle(&self) -> UploadHandle {
+        self.handle.clone()
+    }
+
+    /// Returns true if the node has got all of the body so far, and more may follow.
+    pub(super) fn is_waiting_for_program(&self) -> bool {
+        self.lock().is_some_and(|upload| upload.is_waiting)
     }
 
     /// Lets the current attempt read nothing more.
@@ -103,7 +176,7 @@ impl RequestBody {
 impl Upload {
     /// Returns the frame at `index`: a copy if an earlier attempt has read it already, or else the next frame of the
     /// program's body.
-    fn poll_frame(&mut self, index: usize, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+    fn poll_frame(&mut self, index: usize, cx: &mut Context<'_>) -> Poll<NextFrame> {
         if let Some(frame) = self.kept.get(index) {
             return Poll::Ready(copy_frame(frame).map(Ok));
         }
@@ -122,10 +195,13 @@ impl Upload {
                 Poll::Ready(Some(Ok(frame)))
             }
             Some(Err(error)) => {
-                // The program gets its own error back, so the connection gets only the text.
-                let text = error.to_string();
+                // The program gets its own error back, so the connection gets only the code for the reset, or the text.
+                let copy: BoxError = match h2_reason(&*error) {
+                    Some(reason) => h2::Error::from(reason).into(),
+                    None => error.to_string().into(),
+                };
                 self.error = Some(error);
-                Poll::Ready(Some(Err(text.into())))
+                Poll::Ready(Some(Err(copy)))
             }
             None => {
                 self.has_ended = true;
@@ -158,14 +234,17 @@ impl Body for RequestBody {
     type Data = Bytes;
     type Error = BoxError;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
         let frame = ready!(match self.lock() {
             None => Poll::Ready(None),
             // An earlier attempt may have read on after the decision to repeat the request.
             Some(upload) if upload.attempt != self.attempt || (self.read == 0 && upload.bytes > REPLAY_BYTES_MAX) => {
                 Poll::Ready(Some(Err("another attempt has read the body".into())))
             }
-            Some(mut upload) => upload.poll_frame(self.read, cx),
+            Some(mut upload) => {
+                let next = upload.poll_frame(self.read, cx);
+                self.handle.record(cx, next)
+            }
         });
         self.read += 1;
         Poll::Ready(frame)

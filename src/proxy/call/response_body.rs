@@ -1,55 +1,92 @@
-//! The body of a response to a program. The request counts for its node until the body has ended.
+//! The body of a response to a program.
 
 use std::fmt;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use evenkeel_core::model::GrpcStatus;
 use evenkeel_core::sys;
-use evenkeel_core::view::PickedNode;
-use http::HeaderMap;
-use hyper::body::{Body, Frame, Incoming, SizeHint};
+use hyper::body::{Body, Frame, SizeHint};
 
-use super::http_connections::{CallConnection, Sender};
+use super::active_response::{ActiveResponse, ResponseContent};
+use super::grpc::{MessagePosition, to_status_fields};
+use super::response_watch::WatchedResponse;
 use super::{CallError, ProgramCaller};
-use crate::http::exchange::count_response;
 
-/// The body of a response from a node.
+/// The body of a response from a node. The call counts for its node until the body has ended or is dropped.
+///
+/// Reading fails with a [`CallError`] if the connection breaks, the node is frozen, or its drain times out. Except for
+/// gRPC, it also fails after five minutes without data, or after the pool's `response_timeout` if that is longer.
 pub struct PoolResponseBody {
-    pub(super) body: Incoming,
-    pub(super) caller: Arc<ProgramCaller>,
-    /// The node and the connection, until the body has ended.
-    pub(super) exchange: Option<(PickedNode, CallConnection)>,
-    /// The status that counts for the node.
-    pub(super) status: u16,
+    caller: Arc<ProgramCaller>,
+    /// `None`: the body has ended.
+    response: Option<Arc<Mutex<WatchedResponse>>>,
+    /// `None`: the call is not gRPC.
+    position: Option<MessagePosition>,
 }
 
 /// Leaves out the state of the peer, which is large and has secrets.
 impl fmt::Debug for PoolResponseBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("PoolResponseBody")
-            .field("status", &self.status)
+            .field("has_ended", &self.response.is_none())
             .finish_non_exhaustive()
     }
 }
 
-/// Returns the HTTP status for a gRPC call that has failed at its server, which responds with 200 all the same.
-pub(super) fn grpc_failure(fields: &HeaderMap) -> Option<u16> {
-    GrpcStatus::parse(fields.get("grpc-status")?.as_bytes()).server_error()
-}
-
 impl PoolResponseBody {
-    /// Counts the response, and releases its node and its connection. hyper closes one whose body was not read.
-    pub(super) fn finish(&mut self) {
-        let Some((picked, mut connection)) = self.exchange.take() else {
-            return;
+    pub(super) fn empty(caller: &Arc<ProgramCaller>) -> Self {
+        Self {
+            caller: Arc::clone(caller),
+            response: None,
+            position: None,
+        }
+    }
+
+    pub(super) fn new(caller: &Arc<ProgramCaller>, mut active: ActiveResponse) -> Self {
+        let mut body = Self::empty(caller);
+        if active.content == ResponseContent::Upgrade {
+            // The connection outlives the empty body.
+            active.picked.begin_relay();
+            caller.responses.add(active);
+        } else if active.body.is_end_stream() {
+            active.finish(caller);
+        } else {
+            body.position = (active.content == ResponseContent::GrpcMessages).then(MessagePosition::default);
+            body.response = Some(caller.responses.add(active));
+        }
+        body
+    }
+
+    fn poll_node(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, CallError>>> {
+        let Some(response) = &self.response else {
+            return Poll::Ready(None);
         };
-        count_response(self.status, &picked);
-        if matches!(connection.sender, Sender::Http1(_)) {
-            connection.used_at = Some(sys::now());
-            self.caller.connections.keep(&picked, connection);
+
+        let mut watched = sys::lock(response);
+        let next = if let Some(active) = &mut watched.active {
+            let next = ready!(active.poll_frame(&self.caller, cx));
+            if matches!(next, Some(Ok(_))) && !active.body.is_end_stream() {
+                return Poll::Ready(next);
+            }
+            next
+        } else {
+            watched.error.take().map(Err)
+        };
+        drop(watched);
+
+        self.finish();
+        Poll::Ready(next)
+    }
+
+    fn finish(&mut self) {
+        let Some(response) = self.response.take() else { return };
+        self.caller.responses.remove(&response);
+
+        let active = sys::lock(&response).active.take();
+        if let Some(active) = active {
+            active.finish(&self.caller);
         }
     }
 }
@@ -59,45 +96,36 @@ impl Body for PoolResponseBody {
     type Error = CallError;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, CallError>>> {
-        let this = &mut *self;
-        let Some((picked, connection)) = &this.exchange else {
-            return Poll::Ready(None);
+        let next = ready!(self.poll_node(cx));
+        let Some(position) = &mut self.position else {
+            return Poll::Ready(next);
         };
 
-        match ready!(Pin::new(&mut this.body).poll_frame(cx)) {
+        Poll::Ready(match next {
             Some(Ok(frame)) => {
-                if let Some(status) = frame.trailers_ref().and_then(grpc_failure) {
-                    this.status = status;
+                if let Some(data) = frame.data_ref() {
+                    position.advance(data);
                 }
-                if this.body.is_end_stream() {
-                    this.finish();
-                }
-                Poll::Ready(Some(Ok(frame)))
+                Some(Ok(frame))
             }
-            Some(Err(error)) => {
-                let carrier = connection.setup.carrier.as_ref();
-                let is_fault_of_node = carrier.is_none_or(|carrier| carrier.error().is_none());
-                if is_fault_of_node {
-                    picked.count_incomplete_response(this.status);
-                }
-
-                let error = CallError::from_hyper(&picked.node().settings().id, &error);
-                this.finish();
-                Poll::Ready(Some(Err(error)))
-            }
-            None => {
-                this.finish();
-                Poll::Ready(None)
-            }
-        }
+            Some(Err(error)) if position.is_between_messages() => Some(to_status_fields(error).map(Frame::trailers)),
+            other => other,
+        })
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        self.response.is_none()
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+        let Some(response) = &self.response else {
+            return SizeHint::with_exact(0);
+        };
+        let watched = sys::lock(response);
+        watched
+            .active
+            .as_ref()
+            .map_or_else(SizeHint::default, |active| active.body.size_hint())
     }
 }
 

@@ -10,7 +10,7 @@ use super::client_connection::ConnectionContext;
 use super::exchange::{Exchange, UpstreamRequest};
 use super::local_reply::LocalReply;
 use super::status_reply::StatusReply;
-use super::timeline::ms_between;
+use super::timeline::{Timeline, ms_between};
 use crate::listener_counters::increment;
 
 /// Maximum length of a path or a host that is kept.
@@ -29,23 +29,35 @@ pub(super) fn is_slow(context: &ConnectionContext<'_>, exchange: &Exchange, pick
 /// failed before.
 pub(super) fn record_response(context: &ConnectionContext<'_>, exchange: &mut Exchange, picked: &PickedNode) {
     let status = exchange.response.status;
-    // Retries at the same node do not count: they only mean that the node has closed an idle connection.
-    let has_other_node_failed = exchange
-        .timeline
-        .failed
-        .iter()
-        .any(|attempt| attempt.node.as_ref() != Some(&picked.node().settings().id));
-    let cause = match status {
-        500.. => "the node responded with an error",
-        _ if has_other_node_failed => "another node had to respond",
-        _ if is_slow(context, exchange, picked) => "the response was slow",
-        _ => return,
+    let is_slow = is_slow(context, exchange, picked);
+    let Some(cause) = cause_of_response(status, &exchange.timeline, picked, is_slow) else {
+        return;
     };
 
     if status >= 500 {
         count_error(exchange);
     }
     add_to_failed_requests(context, exchange, Some(status), cause, Some(picked));
+}
+
+/// Returns the reason to list a request to which this node has responded, if there is one.
+pub(crate) fn cause_of_response(
+    status: u16,
+    timeline: &Timeline,
+    picked: &PickedNode,
+    is_slow: bool,
+) -> Option<&'static str> {
+    // Retries at the same node do not count: they only mean that the node has closed an idle connection.
+    let has_other_node_failed = timeline
+        .failed
+        .iter()
+        .any(|attempt| attempt.node.as_ref() != Some(&picked.node().settings().id));
+    match status {
+        500.. => Some("the node responded with an error"),
+        _ if has_other_node_failed => Some("another node had to respond"),
+        _ if is_slow => Some("the response was slow"),
+        _ => None,
+    }
 }
 
 /// Lists a request whose response has failed after its head.
@@ -186,6 +198,11 @@ fn printable_request_part(exchange: &Exchange, bytes: &[u8]) -> String {
     if exchange.timeline.is_unreadable {
         return String::new();
     }
+    printable_line(bytes)
+}
+
+/// Returns the start of a text from a request as one line.
+pub(crate) fn printable_line(bytes: &[u8]) -> String {
     sanitize_line(&String::from_utf8_lossy(&bytes[..bytes.len().min(TEXT_BYTES_MAX)]))
 }
 

@@ -49,7 +49,7 @@ pub(super) fn begin_call(connection: &mut ClientConnection<'_>) {
 }
 
 /// Parses `grpc-timeout`, such as `250m` for 250 milliseconds.
-fn parse_timeout(text: &[u8]) -> Option<Duration> {
+pub(crate) fn parse_timeout(text: &[u8]) -> Option<Duration> {
     let (unit, digits) = text.split_last()?;
     if !(1..=TIMEOUT_DIGITS_MAX).contains(&digits.len()) || !digits.iter().all(u8::is_ascii_digit) {
         return None;
@@ -69,17 +69,26 @@ fn parse_timeout(text: &[u8]) -> Option<Duration> {
     })
 }
 
+/// Returns `grpc-timeout` for the time that is left, if that is less than `sent`. The deadline of the node stays a
+/// little later than this one, so that its passing is not taken for a failure of the node.
+pub(crate) fn remaining_timeout(sent: &[u8], deadline: Instant, now: Instant) -> Option<String> {
+    let left = deadline.saturating_duration_since(now) + Duration::from_millis(2);
+    if left >= parse_timeout(sent)? {
+        return None;
+    }
+
+    let text = format!("{}m", left.as_millis());
+    (text.len() <= TIMEOUT_DIGITS_MAX + 1).then_some(text)
+}
+
 impl GrpcCall {
-    /// Lowers `grpc-timeout` to the time that is left, if the call has waited here. The deadline of the node stays a
-    /// little later than this one, so that its passing is not taken for a failure of the node.
+    /// Lowers `grpc-timeout` to the time that is left, if the call has waited here.
     pub(super) fn lower_timeout(&self, request: &mut RequestHead, now: Instant) {
         let (Some(deadline), Some(sent)) = (self.deadline, request.fields.first_value(TIMEOUT)) else {
             return;
         };
 
-        let left = deadline.saturating_duration_since(now) + Duration::from_millis(2);
-        let text = format!("{}m", left.as_millis());
-        if parse_timeout(sent).is_some_and(|sent| left < sent) && text.len() <= TIMEOUT_DIGITS_MAX + 1 {
+        if let Some(text) = remaining_timeout(sent, deadline, now) {
             request.fields.drop_field(TIMEOUT);
             request.fields.push(TIMEOUT, text.as_bytes());
         }

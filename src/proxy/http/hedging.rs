@@ -171,6 +171,11 @@ impl<'r> AlternativeFinder<'r> {
         may_send_again && self.attempts.has_retry_left(silent.pool())
     }
 
+    /// Returns true if another trunk, another node or a fallback pool can take over from a silent trunk to `picked`.
+    pub(super) fn has_other_way(&self, worker: &Worker, picked: &PickedNode) -> bool {
+        self.attempts.has_other_way(worker, picked, self.pick_request)
+    }
+
     /// Picks a healthy node other than `silent`, and takes a permit from the retry budget. Call it only if
     /// [`Self::may_use_other_node`] returns true.
     pub(super) fn pick_other_node(&self, worker: &Worker, silent: &PickedNode) -> Option<(PickedNode, RetryPermit)> {

@@ -3,7 +3,9 @@
 
 use std::future::poll_fn;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::rc::Rc;
+use std::task::{Poll, ready};
 use std::time::Instant;
 
 use evenkeel_core::model::bounds::INTERIM_ANSWERS_MAX;
@@ -27,6 +29,8 @@ use super::upstream_connection::{UpstreamConnection, reject_response};
 use crate::attempts::Attempts;
 use crate::connect::{ConnectionNeeds, report_node_connect_failure, reuse_or_connect};
 use crate::listener_counters::increment;
+use crate::stream::AbortOnClose;
+use crate::trunk_watch::{TrunkWatch, avoid_carrier_if_unreachable};
 use crate::worker::Worker;
 
 /// A complete request that this peer itself sends to a node.
@@ -126,11 +130,18 @@ pub(super) async fn send(
 
     picked.count_request();
     let began = sys::now();
-    let exchanging = exchange(worker, picked, &mut connection, message, body_handling);
+    let exchanging = exchange_unless_silent(worker, picked, &mut connection, message, body_handling, alternatives);
     let response_or_timeout = timeout_at(until.into(), exchanging).await;
     let now = sys::now();
+    let carrier = connection.setup.carrier.as_ref();
+    let is_trunk_silent = carrier.is_some_and(|carrier| carrier.trunk.silence().is_some());
     let exchanged = match response_or_timeout {
         Ok(exchanged) => exchanged,
+        // The node is not to blame, so nothing is recorded.
+        Err(_timed_out) if is_trunk_silent => {
+            connection.stream.io.abort_on_close();
+            return Err(AttemptError::Timeout);
+        }
         Err(_timed_out) => {
             record_timeout(worker, picked, began, now, connection.has_received);
             Err(AttemptError::Timeout)
@@ -152,6 +163,10 @@ pub(super) async fn send(
         Err(AttemptError::Unprocessed) if fresh_only => AttemptError::Connect,
         Err(failure) => failure,
     };
+    if failure == AttemptError::Trunk {
+        // Otherwise the trunk would still deliver the request when the line returns.
+        connection.stream.io.abort_on_close();
+    }
     record_failure(worker, picked, &connection, message, failure);
     Err(failure)
 }
@@ -185,6 +200,37 @@ fn record_timeout(worker: &Worker, picked: &PickedNode, began: Instant, now: Ins
     if !has_responded && picked.pool().settings().avoid_silent_nodes {
         worker.report_silent_node(picked.node());
     }
+}
+
+/// Runs [`exchange`], and gives it up if its trunk is silent and there is another way. A subrequest without
+/// `alternatives` stays.
+async fn exchange_unless_silent(
+    worker: &Worker,
+    picked: &PickedNode,
+    connection: &mut UpstreamConnection,
+    message: &Subrequest,
+    body_handling: BodyHandling,
+    alternatives: Option<(&PickRequest<'_>, &Attempts)>,
+) -> Result<(SubrequestResponse, bool), AttemptError> {
+    let carrier = connection.setup.carrier.clone();
+    let mut exchanging = pin!(exchange(worker, picked, connection, message, body_handling));
+    let Some(carrier) = carrier else {
+        return exchanging.await;
+    };
+    let Some((pick_request, attempts)) = alternatives else {
+        return exchanging.await;
+    };
+
+    let mut watch = TrunkWatch::new(&carrier, sys::now());
+    poll_fn(|cx| {
+        if let Poll::Ready(exchanged) = exchanging.as_mut().poll(cx) {
+            avoid_carrier_if_unreachable(&picked.node().live, &carrier);
+            return Poll::Ready(exchanged);
+        }
+        ready!(watch.poll_leave(cx, |_| attempts.has_other_way(worker, picked, pick_request)));
+        Poll::Ready(Err(AttemptError::Trunk))
+    })
+    .await
 }
 
 /// Sends a subrequest over this connection. Returns the response, and true if both the request and the response were

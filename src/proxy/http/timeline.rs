@@ -16,7 +16,7 @@ pub(crate) struct Timeline {
     /// The times of the attempt that has not failed yet.
     current: Option<AttemptTimes>,
     /// The attempts that have failed.
-    pub(super) failed: Vec<NodeAttempt>,
+    pub(crate) failed: Vec<NodeAttempt>,
     /// The route whose limit or login has refused the request.
     pub(super) refused_by: Option<RouteName>,
     /// True if the head of the request could not be read.
@@ -28,30 +28,41 @@ pub(crate) struct Timeline {
 #[derive(Clone, Copy)]
 struct AttemptTimes {
     began: Instant,
+    /// The time at which the request was sent, while `later` is not known.
+    sent: Option<Instant>,
     /// The times at which the connection was ready, the request was sent, and the node responded or failed.
     later: Option<[Instant; 3]>,
 }
 
 impl Timeline {
     /// Notes that an attempt at a node begins.
-    pub(super) fn begin_attempt(&mut self) {
+    pub(crate) fn begin_attempt(&mut self) {
         self.current = Some(AttemptTimes {
             began: sys::now(),
+            sent: None,
             later: None,
         });
     }
 
+    /// Notes that the request is sent, for an attempt that may be canceled before [`Self::record_times`].
+    pub(crate) fn record_sending(&mut self, now: Instant) {
+        if let Some(attempt) = &mut self.current {
+            attempt.sent = Some(now);
+        }
+    }
+
     /// Notes the times at which the connection was ready, the request was sent, and the node responded or failed.
-    pub(super) fn record_times(&mut self, times: [Instant; 3]) {
+    pub(crate) fn record_times(&mut self, times: [Instant; 3]) {
         let attempt = self.current.get_or_insert(AttemptTimes {
             began: times[0],
+            sent: None,
             later: None,
         });
         attempt.later = Some(times);
     }
 
     /// Returns the time from `began` until the node responded, without the upload, whose speed is that of the client.
-    pub(super) fn response_time(&self, began: Instant) -> Duration {
+    pub(crate) fn response_time(&self, began: Instant) -> Duration {
         let Some([connected, sent, ended]) = self.current.and_then(|times| times.later) else {
             return Duration::ZERO;
         };
@@ -59,13 +70,15 @@ impl Timeline {
     }
 
     /// Describes the current attempt, which is at this node.
-    pub(super) fn describe_attempt(&self, picked: &PickedNode, result: String) -> NodeAttempt {
+    pub(crate) fn describe_attempt(&self, picked: &PickedNode, result: String) -> NodeAttempt {
         let now = sys::now();
-        let AttemptTimes { began, later } = self.current.unwrap_or(AttemptTimes {
+        let AttemptTimes { began, sent, later } = self.current.unwrap_or(AttemptTimes {
             began: now,
+            sent: None,
             later: None,
         });
-        let [connected, sent, ended] = later.unwrap_or([now; 3]);
+        let sent = sent.unwrap_or(now);
+        let [connected, sent, ended] = later.unwrap_or([sent, sent, now]);
 
         NodeAttempt {
             pool: picked.pool().settings().name.clone(),
@@ -78,13 +91,13 @@ impl Timeline {
     }
 
     /// Notes that the current attempt has failed at this node.
-    pub(super) fn record_failure(&mut self, picked: &PickedNode, result: impl Into<String>) {
+    pub(crate) fn record_failure(&mut self, picked: &PickedNode, result: impl Into<String>) {
         let attempt = self.describe_attempt(picked, result.into());
         self.add_failed(attempt);
     }
 
     /// Notes that a pool had no node for the request.
-    pub(super) fn record_no_node(&mut self, pool: &PoolName, result: &str) {
+    pub(crate) fn record_no_node(&mut self, pool: &PoolName, result: &str) {
         self.add_failed(NodeAttempt {
             pool: pool.clone(),
             node: None,

@@ -91,7 +91,7 @@ async fn send_cancel_request(
         let tls = tls?;
         increment(&node.live.counts.connections);
         let server = begin_connection(&node, connect_timeout, tls.as_ref(), proxy_header.as_deref(), &scratch).await?;
-        let mut server = confirm(server, connect_timeout).await?.stream;
+        let mut server = confirm(&node, server, connect_timeout).await?.stream;
         server.write_all(&request).await.map_err(ConnectError::Failed)?;
         server.flush().await.map_err(ConnectError::Failed)?;
 

@@ -3,7 +3,7 @@
 use std::pin::{Pin, pin};
 
 use evenkeel_core::model::{ConnectionInfo, PoolName};
-use evenkeel_core::peer_trunk::{CarriedStream, CarryError};
+use evenkeel_core::peer_trunk::{CarriedStream, Carrier, CarryError};
 use evenkeel_core::sys;
 use evenkeel_core::view::{PickRequest, PickedNode};
 
@@ -22,6 +22,7 @@ use crate::listen::OpenListener;
 use crate::listener_counters::increment;
 use crate::pick::pick_or_wait;
 use crate::stream::{BufferedStream, Stream};
+use crate::trunk_watch::{TrunkWatch, avoid_carrier_if_unreachable};
 use crate::upstream_pool::NodeConnection;
 use crate::upstream_target::UpstreamTarget;
 use crate::worker::Worker;
@@ -83,7 +84,8 @@ pub(super) async fn connect_with_fallback(
         role,
         ..target.pick_request(pick_context(&target.pool), region.as_ref())
     };
-    match connect_to_pool(worker, listener, &pick_request, info, mode, client).await {
+    let attempts = Attempts::for_relay().with_fallback(target.fallback.map(|fallback| fallback.pool.clone()));
+    match connect_to_pool(worker, listener, &pick_request, attempts, info, mode, client).await {
         Err(ExchangeEnd::NoNode) => {}
         reached => return reached,
     }
@@ -99,7 +101,16 @@ pub(super) async fn connect_with_fallback(
         client_region: region.as_ref(),
         ..PickRequest::one_of(&fallback.pool, pick_context(&fallback.pool))
     };
-    connect_to_pool(worker, listener, &pick_request, info, mode, client).await
+    connect_to_pool(
+        worker,
+        listener,
+        &pick_request,
+        Attempts::for_relay(),
+        info,
+        mode,
+        client,
+    )
+    .await
 }
 
 /// Opens a connection to a node of one pool, with as many attempts as the pool permits.
@@ -107,11 +118,11 @@ async fn connect_to_pool(
     worker: &Worker,
     listener: &OpenListener,
     pick_request: &PickRequest<'_>,
+    mut attempts: Attempts,
     info: &ConnectionInfo,
     mode: ConnectMode,
     client: &mut WaitingClient<'_>,
 ) -> Result<ReachedNode, ExchangeEnd> {
-    let mut attempts = Attempts::for_relay();
     let mut last_failure = None;
 
     loop {
@@ -134,10 +145,16 @@ async fn connect_to_pool(
         let error = match connected {
             Ok(mut connection) => {
                 // A direct connection is ready. A peer in between may still fail to reach the node.
+                let Some(carrier) = &connection.setup.carrier else {
+                    return Ok((picked, connection, 0));
+                };
+                // With TLS, the handshake has reached the node already.
                 let Stream::Carried(stream) = &mut connection.stream else {
                     return Ok((picked, connection, 0));
                 };
-                match wait_for_carrier(worker, listener, &picked, client, stream).await {
+
+                let has_other_way = || attempts.has_other_way(worker, &picked, pick_request);
+                match wait_for_carrier(worker, listener, &picked, client, stream, carrier, &has_other_way).await {
                     CarrierOutcome::Connected { bytes_sent } => return Ok((picked, connection, bytes_sent)),
                     CarrierOutcome::Ended(end) => return Err(end),
                     CarrierOutcome::NotConnected(error) => error,
@@ -147,9 +164,10 @@ async fn connect_to_pool(
         };
 
         // Losing a trunk (the connection to the peer in between) does not count as an attempt if another trunk leads to
-        // the node. Lost trunks are not used again, so this cannot repeat forever.
+        // the node. Lost and silent trunks get no new connections, so this does not repeat at once.
         let is_trunk_lost = matches!(error, ConnectError::Trunk(CarryError::Lost));
-        if is_trunk_lost && picked.node().live.best_trunk().is_some() {
+        let has_other_trunk = is_trunk_lost && picked.node().live.best_trunk().is_some();
+        if has_other_trunk || attempts.claim_other_carrier(worker, &picked, pick_request) {
             last_failure = None;
             continue;
         }
@@ -180,8 +198,18 @@ async fn wait_for_carrier(
     picked: &PickedNode,
     client: &mut WaitingClient<'_>,
     stream: &mut Box<dyn CarriedStream>,
+    carrier: &Carrier,
+    has_other_way: &dyn Fn() -> bool,
 ) -> CarrierOutcome {
-    let sending = send_until_connected(client.stream, stream, &worker.buffers, client.withholds);
+    let watch = TrunkWatch::new(carrier, sys::now());
+    let sending = send_until_connected(
+        client.stream,
+        stream,
+        &worker.buffers,
+        client.withholds,
+        watch,
+        has_other_way,
+    );
     let Some((confirmation, bytes_sent)) = sending.await else {
         return CarrierOutcome::Ended(ExchangeEnd::ClientGone);
     };
@@ -191,6 +219,7 @@ async fn wait_for_carrier(
         // The node may have received these bytes, so they must not be sent to another node.
         Err(CarryError::Lost) if bytes_sent > 0 => CarrierOutcome::Ended(ExchangeEnd::Broken),
         Err(carry_error) => {
+            avoid_carrier_if_unreachable(&picked.node().live, carrier);
             let error = ConnectError::from_carrier(carry_error, picked.pool().settings().connect_timeout);
             report_connect_failure(worker, listener, picked, &error);
             CarrierOutcome::NotConnected(error)
@@ -226,7 +255,7 @@ pub(crate) async fn connect_to_node(
             let limit = pool.connect_timeout;
             let connection = begin_connection(node, limit, tls.as_ref(), header.as_deref(), &worker.scratch).await?;
             if mode == ConnectMode::Confirmed {
-                confirm(connection, limit).await
+                confirm(node, connection, limit).await
             } else {
                 Ok(connection)
             }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -14,16 +15,21 @@ use axum::body::{Body, Bytes};
 use axum::http::{Request, StatusCode};
 use axum::routing::any;
 use cluster_tests::node::{Behavior, NodeProcess};
-use cluster_tests::ports;
-use evenkeel::{CallError, Peer, PoolService, sys};
+use cluster_tests::wait::WAIT_TIMEOUT;
+use cluster_tests::{api, ports};
+use evenkeel::{CallError, Peer, PoolService, RespondingNode, sys};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpListener;
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_stream::StreamExt;
 use tonic_health::ServingStatus;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
+use super::joining::call_api;
 use super::{get, offer, send, serve, wait_for_nodes, wait_until};
 
 /// Starts a peer with the pool `web`, whose requests go to `first` and only then to `backup`.
@@ -41,6 +47,7 @@ async fn with_backup(first: SocketAddr, backup: SocketAddr, lines: &str) -> Peer
         "
     );
     Peer::builder("client")
+        .api("127.0.0.1:0")
         .settings(pool)
         .start()
         .await
@@ -334,7 +341,7 @@ async fn a_picked_node_counts_until_its_stream_ends_and_a_loop_over_failed_nodes
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_avoid_a_frozen_service_and_those_that_may_be_repeated_leave_it() {
-    for (method, is_grpc) in [("GET", false), ("POST", true)] {
+    for (method, is_grpc) in [("GET", false), ("POST", false), ("POST", true)] {
         let seed = super::builder("seed", &[]).start().await.unwrap();
         // The system accepts its connections, and nobody reads them.
         let socket = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -357,13 +364,133 @@ async fn calls_avoid_a_frozen_service_and_those_that_may_be_repeated_leave_it() 
                 "working"
             );
         }
-        if method == "POST" {
+        // With HTTP/2, nothing is sent before the node has begun the protocol.
+        if method == "POST" && !is_grpc {
             assert!(waiting.iter().any(|call| !call.is_finished()));
             continue;
         }
         wait_until("the other responses", || waiting.iter().all(JoinHandle::is_finished)).await;
         for call in waiting {
-            assert_eq!(call.await.unwrap().unwrap().status(), 200);
+            let response = call.await.unwrap().unwrap();
+            assert_eq!(response.status(), 200);
+            assert_eq!(response.headers().get("grpc-status"), None);
         }
     }
+}
+
+/// Returns the calls that `evenkeel requests` lists for a path, each with its status and the nodes that it has tried.
+fn listed(peer: &Peer, path: &str) -> Vec<String> {
+    let response = call_api(peer, &api::Request::get("/api/v1/requests"));
+    let calls = response.json["items"].as_array().expect("a list");
+
+    let mut lines = Vec::new();
+    for call in calls.iter().filter(|call| call["path"] == path) {
+        let text = |key: &str| call[key].as_str().expect("a text").to_owned();
+        let attempts = call["attempts"].as_array().expect("a list");
+        let nodes: Vec<_> = attempts.iter().filter_map(|attempt| attempt["node"].as_str()).collect();
+        lines.push(format!(
+            "{} {} {} [{}]",
+            text("method"),
+            text("host"),
+            call["status"],
+            nodes.join(" ")
+        ));
+    }
+    lines
+}
+
+fn with_deadline(path: &str, time: &str) -> Request<Body> {
+    Request::post(path)
+        .header("grpc-timeout", time)
+        .body(Body::empty())
+        .expect("the request is valid")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_response_names_its_node_and_failed_calls_are_listed_with_their_attempts() {
+    let first = serve(Router::new().fallback(async || StatusCode::BAD_GATEWAY)).await;
+    let backup = serve(counting()).await;
+    let peer = with_backup(first, backup, "avoid_silent_nodes = false").await;
+    let service = peer.pool("web").http();
+
+    for (method, path, id, address, line) in [
+        ("POST", "/pay", "first", first, "POST web 502 [first]"),
+        ("GET", "/cart", "backup", backup, "GET web 200 [first backup]"),
+    ] {
+        let response = service
+            .send(request(method, &format!("{path}?token=1"), Body::empty()))
+            .await
+            .unwrap();
+        let node = response.extensions().get::<RespondingNode>().unwrap();
+        assert_eq!(node.id().as_str(), id);
+        assert_eq!(node.address(), Some(address));
+        assert_eq!(listed(&peer, path), [line]);
+    }
+
+    let response = peer
+        .pool("absent")
+        .grpc()
+        .send(with_deadline("/lost", "30m"))
+        .await
+        .unwrap();
+    assert_eq!(response.headers()["grpc-status"], "14");
+    assert_eq!(response.extensions().get::<RespondingNode>(), None);
+    assert_eq!(listed(&peer, "/lost"), ["POST absent 503 []"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_source_of_an_error_is_its_cause() {
+    let peer = with_backup(ports::free(), ports::free(), "").await;
+    let error = send(&peer.pool("web").http(), request("GET", "/", Body::empty()))
+        .await
+        .unwrap_err();
+    let cause = error.source().unwrap().downcast_ref::<io::Error>().unwrap();
+    assert_eq!(cause.kind(), io::ErrorKind::ConnectionRefused);
+}
+
+/// Serves HTTP/2 with three streams on each connection. No body ends, and `/hang` gets no response.
+async fn serve_three_streams() -> SocketAddr {
+    let endless = async || Body::from_stream(tokio_stream::pending::<io::Result<Bytes>>());
+    let app = Router::new()
+        .route("/hang", any(std::future::pending::<()>))
+        .fallback(endless);
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("its address");
+
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let mut server = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+            server.max_concurrent_streams(3_u32);
+            tokio::spawn(server.serve_connection(TokioIo::new(stream), TowerToHyperService::new(app.clone())));
+        }
+    });
+    address
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn streams_over_the_limit_of_a_node_get_further_connections_and_a_deadline_harms_none() {
+    let lines = "avoid_silent_nodes = false\nconnect_timeout = '1m'";
+    let peer = with_backup(serve_three_streams().await, ports::free(), lines).await;
+    let service = peer.pool("web").grpc();
+    let view = peer.handles().view.load();
+    let live = &view.node(&"first".parse().unwrap()).unwrap().1.live;
+    let open = async |count: usize| {
+        let calls: JoinSet<_> = (0..count)
+            .map(|_| service.send(request("POST", "/", Body::empty())))
+            .collect();
+        timeout(WAIT_TIMEOUT, calls.join_all()).await.unwrap()
+    };
+
+    let mut streams = open(10).await;
+    assert_eq!(live.counts.connections.load(SeqCst), 4);
+
+    let late = service.send(with_deadline("/hang", "150m")).await.unwrap();
+    assert_eq!(late.headers()["grpc-status"], "1");
+    streams.extend(open(2).await);
+    assert_eq!(live.counts.connections.load(SeqCst), 4);
+    assert_eq!(live.counts.finished_and_failed_requests(), (0, 0));
+    assert_eq!(live.in_flight(), 12);
+
+    drop(streams);
+    assert_eq!(live.in_flight(), 0);
 }

@@ -1,5 +1,10 @@
 //! The start of an embedded peer, and its part in the cluster.
 
+use std::error::Error;
+use std::io;
+use std::net::{TcpListener, UdpSocket};
+use std::time::Duration;
+
 use axum::Router;
 use cluster_tests::api::{Api, ApiResponse, Request};
 use cluster_tests::peer::evenkeel;
@@ -8,7 +13,9 @@ use cluster_tests::wait::WAIT_TIMEOUT;
 use evenkeel::model::{EventKind, Preset};
 use evenkeel::{CallError, JoinError, NoUsersError, Peer};
 use evenkeel_core::keys::ClusterKey;
+use rustix::process::{Pid, getpriority_process};
 use serde_json::json;
+use tokio::net::TcpStream;
 use tokio::task::block_in_place;
 use tokio::time::timeout;
 use tokio_stream::StreamExt;
@@ -260,4 +267,121 @@ async fn an_error_that_ends_main_is_printed_as_its_text() {
         format!("{error:?}").contains("peer.id") && format!("{error:?}") == error.to_string(),
         "{error:?}"
     );
+}
+
+#[tokio::test]
+async fn errors_of_the_start_lead_to_their_causes() {
+    let tcp = TcpListener::bind("127.0.0.1:0").unwrap();
+    let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
+    for settings in [
+        Peer::builder("late").api(tcp.local_addr().unwrap()),
+        Peer::builder("late").listen(udp.local_addr().unwrap()),
+    ] {
+        let error = settings.start().await.unwrap_err();
+        let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
+        let cause = causes.find_map(|cause| cause.downcast_ref::<io::Error>());
+        assert_eq!(cause.map(io::Error::kind), Some(io::ErrorKind::AddrInUse), "{error}");
+    }
+
+    let error = Peer::builder("Upper").start().await.unwrap_err();
+    assert!(
+        error
+            .source()
+            .unwrap()
+            .source()
+            .unwrap()
+            .is::<evenkeel::config::DocumentError>()
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_calls_stay_in_the_region() {
+    let start = |id: &str, region: &str, seeds: &[&Peer]| builder(id, seeds).region(region).preset(Preset::Wan).start();
+    let far = start("far", "jp", &[]).await.unwrap();
+    let _far_service = offer(&far, "prices", "far").await;
+    let near = start("near", "br", &[&far]).await.unwrap();
+    let _near_service = offer(&near, "prices", "near").await;
+    wait_for_nodes(&far.pool("prices"), 2, 0).await;
+
+    let client = start("client", "br", &[&far]).await.unwrap();
+    assert_eq!(get(&client.pool("prices").http(), "/").await, "near");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pool_that_differs_from_the_catalog_of_the_cluster_causes_a_warning() {
+    const SHARED: &str = "[[pool]]\nname = 'prices'";
+    let folder = tempfile::tempdir().unwrap();
+    let unused = |peer: &Peer| -> Vec<String> {
+        let warnings = peer
+            .warnings()
+            .iter()
+            .filter(|warning| warning.message.contains("uses the catalog of its cluster"));
+        warnings.map(|warning| warning.key.clone()).collect()
+    };
+    let seed = builder("seed", &[])
+        .settings(WAN)
+        .settings(SHARED)
+        .data_dir(folder.path())
+        .start()
+        .await
+        .unwrap();
+    wait_for_catalog(&seed).await;
+    assert!(unused(&seed).is_empty());
+
+    // It also restarts with the preset of the seed, on the port that it has advertised.
+    let replica = builder("replica", &[&seed])
+        .advertise("127.0.0.1")
+        .settings("[[pool]]\nname = 'carts'")
+        .start()
+        .await
+        .unwrap();
+    assert_eq!(unused(&replica), ["pool \"carts\""]);
+    let taken = UdpSocket::bind(address_of(&replica)).unwrap_err();
+    assert_eq!(taken.kind(), io::ErrorKind::AddrInUse);
+}
+
+#[tokio::test]
+async fn of_two_texts_that_contradict_each_other_the_last_one_counts() {
+    let peer = builder("alone", &[])
+        .settings("cluster.expect = 3")
+        .settings("cluster.existing = true")
+        .start()
+        .await
+        .unwrap();
+    let warnings = peer.warnings();
+    assert!(
+        warnings
+            .iter()
+            .any(|warning| warning.message.contains("only the last text")),
+        "{warnings:?}"
+    );
+}
+
+#[tokio::test]
+async fn an_embedded_peer_keeps_the_priority_of_its_program() {
+    let _peer = Peer::builder("alone").start().await.unwrap();
+    let usual = getpriority_process(None).unwrap();
+    for thread in std::fs::read_dir("/proc/self/task").unwrap().flatten() {
+        let id = Pid::from_raw(thread.file_name().to_string_lossy().parse().unwrap());
+        // The thread of another test may have ended.
+        assert!(getpriority_process(id).unwrap_or(usual) >= usual);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak: waits for the whole default drain"]
+async fn soak_a_peer_with_open_streams_stops_within_30_seconds() {
+    let listener = "catalog.follow_file = false\n\
+        listener = [{ name = 'feed', listen = '127.0.0.1:0', protocol = 'tcp', pool = 'feed' }]";
+    let peer = Peer::builder("alone").settings(listener).start().await.unwrap();
+    let _registration = offer(&peer, "feed", "feed").await;
+    wait_for_nodes(&peer.pool("feed"), 1, 0).await;
+    let _node = peer.pool("feed").pick().await.unwrap();
+    let address = peer.handles().listeners.now()[0].address;
+    let client = TcpStream::connect(address).await.unwrap();
+    client.writable().await.unwrap();
+    client.try_write(b"GET / HTTP/1.1\r\nHost: feed\r\n\r\n").unwrap();
+    client.readable().await.unwrap();
+
+    assert_eq!(timeout(Duration::from_secs(30), peer.stop()).await, Ok(false));
 }

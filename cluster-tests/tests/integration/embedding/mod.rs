@@ -2,9 +2,14 @@
 //! `calls.rs` the requests that they send.
 
 mod calls;
+mod cluster;
 mod debug_output;
+mod drivers;
 mod failing_regions;
 mod joining;
+mod keys;
+mod node_failures;
+mod rebuilt_cluster;
 mod services;
 
 use std::net::SocketAddr;

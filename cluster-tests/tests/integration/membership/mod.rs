@@ -1,5 +1,6 @@
 //! Tests of the ways into a cluster and out of it: `invite`, `join`, `leave`, and a list of seeds.
 
+mod carrier;
 mod local_accounts;
 mod machine;
 mod recovery;
@@ -86,7 +87,7 @@ nodes = ["{}"]
 
     let [second, third] = [2, 3].map(|number| Machine::install(number, ""));
     let joined = second.join(&invitation, &["--region", "eu"]).unwrap();
-    let expected = "Joined as lb-2. 2 peers; the leader is lb-1. With a third one, any machine may fail.";
+    let expected = "Joined as lb-2. 2 peers; the leader is lb-1. With a third one, any machine may fail, if all";
     assert!(
         joined.contains(expected) && joined.contains("only lb-1 has the listener \"web\" (http"),
         "{joined}"

@@ -12,9 +12,9 @@ use cluster_tests::wait::wait_until;
 use super::APPLIED;
 use super::machine::Machine;
 
-const ACCEPTING: &str = "[catalog]\nfollow_file = false\naccept_shared = true\n";
+pub(super) const ACCEPTING: &str = "[catalog]\nfollow_file = false\naccept_shared = true\n";
 
-fn saved_secrets(machine: &Machine) -> String {
+pub(super) fn saved_secrets(machine: &Machine) -> String {
     let files = fs::read_dir(machine.path("data/secrets"))
         .into_iter()
         .flatten()

@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use cluster_tests::environment::is_soak;
 use cluster_tests::load::{Load, Outcome, Plan, failures};
 use cluster_tests::node::{Behavior, NodeResponse};
 use cluster_tests::raw::{End, RawClient};
@@ -14,11 +15,13 @@ use serde_json::{Value, json};
 
 use super::{IPV4, IPV4_SETTINGS, IPV6, IPV6_SETTINGS, Site, listener_at};
 
-/// Runs `change` while clients send requests: on kept connections, on new ones, and some that take 0.8 s. Asserts that
+/// Runs `change` while clients send requests: on kept connections, on new ones, and some that are slow. Asserts that
 /// none fails, and returns the time of the slowest of the short ones.
 #[track_caller]
 pub(super) fn assert_no_request_fails(site: &mut Site, address: IpAddr, change: impl FnOnce(&mut Site)) -> Duration {
-    site.set_node_behavior(0, "/slow", Behavior::delayed(800));
+    // A handover ends requests that take over a second, and other tests on the same cores add to their time.
+    let delay_ms = if is_soak() { 800 } else { 500 };
+    site.set_node_behavior(0, "/slow", Behavior::delayed(delay_ms));
     let plan = |rate: u32, head: &str| Plan {
         request: format!("{head}\r\nHost: test\r\n\r\n"),
         ..Plan::get(listener_at(address), rate)

@@ -1,6 +1,6 @@
 //! Finds out why this peer has no node for the requests of a route or listener.
 
-use evenkeel_control::problems::{Problem, ProblemCode, is_enabled};
+use evenkeel_control::problems::{Problem, ProblemCode, advise_private_region, is_enabled};
 use evenkeel_core::model::{Fallback, Forward, ForwardTarget, PoolName, Verdict};
 use evenkeel_core::view::{NodeView, PoolView};
 
@@ -72,10 +72,11 @@ impl OutageSearch<'_> {
             Some(node) if node.live.is_not_responding() => {
                 return self.find_in_pool(ProblemCode::NodesNotResponding, name);
             }
-            Some(_) => Problem::new(
+            Some(node) => Problem::new(
                 ProblemCode::NodesOutOfReach,
                 format!("The nodes of pool {name} are up for other peers, but this peer cannot reach them."),
-                "Check the network between this peer and the nodes.",
+                advise_private_region(self.view, node)
+                    .unwrap_or_else(|| "Check the network between this peer and the nodes.".to_owned()),
             ),
             None if pool.nodes.iter().all(|node| is_allowed(node)) => return None,
             None => Problem::new(

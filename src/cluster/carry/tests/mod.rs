@@ -1,6 +1,9 @@
 //! Trunks between processes on loopback, with real nodes. `distance.rs` has those over long distances.
 
 mod distance;
+mod line;
+mod sharing;
+mod stalls;
 
 use std::future::poll_fn;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -230,7 +233,7 @@ async fn a_reset_is_no_normal_end_if_a_write_to_the_node_notices_it() {
 async fn only_a_refusal_says_that_nothing_was_sent() {
     let closed = tokio::net::TcpSocket::new_v4().unwrap();
     closed.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-    let (_entry, far, trunk) = connect(closed.local_addr().unwrap()).await;
+    let (entry, far, trunk) = connect(closed.local_addr().unwrap()).await;
     let unknown = NodeKey::of_name(&"other".parse().unwrap());
     for (node, expected) in [(key(), CarryError::Refused), (unknown, CarryError::NotCarried)] {
         let (carrier, mut stream) = open(&trunk, node);
@@ -241,9 +244,17 @@ async fn only_a_refusal_says_that_nothing_was_sent() {
     far.set_targets(targets(echo_node().await));
     let (carrier, mut stream) = open(&trunk, key());
     assert_echo(&mut stream).await;
-    far.close();
+    far.finish(sys::now()).await;
     assert!(timeout(LIMIT, stream.read_u8()).await.unwrap().is_err());
     assert_eq!(carrier.error(), Some(CarryError::Lost));
+
+    let mut list = entry.shared.list.subscribe();
+    timeout(LIMIT, list.wait_for(Vec::is_empty)).await.unwrap().unwrap();
+    let events = sys::lock(&entry.shared.events).all();
+    assert_eq!(
+        events[0].happened.to_string(),
+        "the path for traffic through peer ap ended: the other peer closed it"
+    );
 }
 
 #[tokio::test]

@@ -1,6 +1,5 @@
 //! Changes of the electors, the peers that vote in elections.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,8 +9,8 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::super::early_joiners::{EarlyJoiners, is_founding_period};
-use super::super::elector_faults::describe_few_electors;
+use super::super::elector_candidates::{DialedCandidates, ElectorFitness, elector_candidates, is_founding_period};
+use super::super::elector_faults::{ELECTORS_MIN, advise_more_electors};
 use super::super::elector_planner::{ElectorPlanner, ElectorStep};
 use super::super::write::{Author, CatalogChange, ChangeElectorsError};
 use super::{CatalogHandle, LEADER_WAIT, RETRY_DELAY};
@@ -19,7 +18,7 @@ use crate::election::SeedResolver;
 use crate::election::{ElectionRequest, ElectionRequestError, ProposalError};
 use crate::gossip::{PeerRow, Seed};
 use crate::state::State;
-use crate::supervise::ChildSpec;
+use crate::supervise::{ChildSpec, next_change};
 use crate::wire::ElectorsChange;
 
 /// Timeout of a change of electors at the leader.
@@ -30,12 +29,12 @@ const ELECTORS_READY_WAIT: Duration = Duration::from_secs(3);
 /// Timeout for the history entry of a change of electors.
 const NOTE_LIMIT: Duration = Duration::from_secs(1);
 
-/// Interval at which the leader checks the electors.
+/// Shortest time between two checks of the electors.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 type ChangeElectorsResult = Result<Electors, ChangeElectorsError>;
-/// Dials of early joiners. A dial that succeeds returns the peer and its address.
-type TrialDials = JoinSet<Option<(PeerId, SocketAddr)>>;
+/// Dials of candidates. Each returns its peer, and true if the peer has accepted it.
+type TrialDials = JoinSet<(PeerRow, bool)>;
 
 impl CatalogHandle {
     /// Adds or removes an elector through the leader, and records the change in the history with `by` as its author.
@@ -77,34 +76,54 @@ impl CatalogHandle {
     async fn maintain_electors(&self, seeds: &[Seed]) {
         let own = &self.context.own.id;
         let mut resolver = None;
-        let mut planner = ElectorPlanner::default();
-        let mut early_joiners = EarlyJoiners::default();
+        let mut planner = ElectorPlanner::new(self.context.own.region.clone());
+        let mut dialed = DialedCandidates::default();
         let mut dials = TrialDials::new();
         let mut last_warning = None;
+        let mut states = self.context.state.subscribe();
+        let mut has_timed_work = true;
 
         loop {
+            if !has_timed_work && dials.is_empty() {
+                next_change(&mut states).await;
+            }
             sleep(CHECK_INTERVAL).await;
-            let state = self.context.state.load();
+            let state = Arc::clone(&states.borrow_and_update());
             let now = sys::now();
 
-            let seed_addresses = if needs_seed_addresses(&state) {
+            let missing_count = count_electors_to_choose(&state);
+            let candidates = if missing_count > 0 {
+                elector_candidates(&state)
+            } else {
+                Vec::new()
+            };
+            let can_choose = missing_count > 0 && candidates.len() >= missing_count;
+            // Tenures end, dials become due, and new listeners of a peer wake nobody.
+            has_timed_work = missing_count > 0 && state.peers.len() > 1;
+
+            let seed_addresses = if can_choose {
                 let resolver = resolver.get_or_insert_with(SeedResolver::new);
                 resolver.resolve(seeds, now).await.concat()
             } else {
                 Vec::new()
             };
-            let has_started_dials = self.dial_early_joiners(&state, &mut early_joiners, &mut dials);
+            self.dial_candidates(&state, &candidates, &mut dialed, &mut dials);
 
-            let counts_as_seed = |row: &PeerRow| {
-                seed_addresses.contains(&row.address)
-                    || early_joiners.counts_as_seed(row, |region| state.applied.catalog.is_private(region))
+            let counts_as_seed = |row: &PeerRow| seed_addresses.contains(&row.address) || dialed.has_joined_early(row);
+            let fitness = |row: &PeerRow| {
+                if candidates.contains(&&row.id) {
+                    dialed.fitness(row)
+                } else {
+                    ElectorFitness::Unfit
+                }
             };
-            planner.observe(&state.peers, counts_as_seed, now);
+            planner.observe(&state.peers, counts_as_seed, fitness, now);
 
             let Some(term) = state.election.leads() else { continue };
             let Some(electors) = &state.election.electors else {
                 continue;
             };
+            has_timed_work |= planner.awaits_votes(electors);
 
             let target = state
                 .applied
@@ -112,14 +131,16 @@ impl CatalogHandle {
                 .and_then(|managed| managed.target_electors.as_ref());
             if let Some(step) = planner.next_step(own, electors, target, now) {
                 self.execute_elector_step(step, term).await;
+                // A step that fails does not change the state.
+                has_timed_work = true;
                 continue;
             }
 
             // The warning asks the user to add electors, which a dial may be about to make unnecessary.
-            if has_started_dials {
+            if !dials.is_empty() {
                 continue;
             }
-            let warning = describe_few_electors(own, electors, &state.peers);
+            let warning = advise_more_electors(&state);
             if warning != last_warning {
                 if let Some(warning) = &warning {
                     tracing::warn!("{warning}");
@@ -129,27 +150,41 @@ impl CatalogHandle {
         }
     }
 
-    /// Records the results of earlier dials, and starts the dials that are due. Returns true if it has started one.
-    fn dial_early_joiners(&self, state: &State, joiners: &mut EarlyJoiners, dials: &mut TrialDials) -> bool {
+    /// Records the results of earlier dials, and starts the dials that are due.
+    fn dial_candidates(
+        &self,
+        state: &State,
+        candidates: &[&PeerId],
+        dialed: &mut DialedCandidates,
+        dials: &mut TrialDials,
+    ) {
         while let Some(result) = dials.try_join_next() {
-            if let Ok(Some((peer, address))) = result {
-                joiners.record_reachable(&peer, address);
+            let Ok((row, is_accepted)) = result else { continue };
+            if !is_accepted && dialed.fitness(&row) == ElectorFitness::Untested {
+                tracing::info!(
+                    peer = %row.id,
+                    address = %row.address,
+                    "Cannot dial a peer, so it does not become an elector. If it should, open its UDP port."
+                );
+            }
+            dialed.record_dial(&row, is_accepted);
+        }
+        dialed.prune(&state.peers);
+
+        let Some(link) = &self.context.link else { return };
+        let founded_at_ms = state.applied.managed().and_then(|managed| managed.founded_at_ms);
+        let is_early = is_founding_period(founded_at_ms, sys::wall_now_ms());
+
+        for row in state.peers.iter().filter(|row| candidates.contains(&&row.id)) {
+            if dialed.start_dial(row, is_early, sys::now()) {
+                let link = Arc::clone(link);
+                let row = row.clone();
+                dials.spawn(async move {
+                    let is_accepted = link.can_dial(row.id.clone(), row.address).await;
+                    (row, is_accepted)
+                });
             }
         }
-
-        let Some(link) = &self.context.link else { return false };
-        if !accepts_early_joiners(state) {
-            return false;
-        }
-
-        let due = joiners.start_dials(&state.peers, sys::now());
-        for row in &due {
-            let link = Arc::clone(link);
-            let peer = row.id.clone();
-            let address = row.address;
-            dials.spawn(async move { link.can_dial(peer.clone(), address).await.then_some((peer, address)) });
-        }
-        !due.is_empty()
     }
 
     /// Executes a step that the leader `term` makes by itself.
@@ -311,21 +346,16 @@ impl CatalogHandle {
     }
 }
 
-/// Returns true if this peer leads a cluster in its founding period, and still has to choose electors.
-fn accepts_early_joiners(state: &State) -> bool {
-    let Some(managed) = state.applied.managed() else {
-        return false;
-    };
-    let chooses_electors = state.election.leads().is_some() && managed.target_electors.is_some();
-    chooses_electors && is_founding_period(managed.founded_at_ms, sys::wall_now_ms())
-}
-
-/// Returns true if this peer leads as the only elector, and has peers to choose a second and third from. Seeds matter
-/// only for that choice.
-fn needs_seed_addresses(state: &State) -> bool {
-    let electors = state.election.electors.as_ref();
-    let has_one_elector = electors.is_some_and(|electors| electors.len() == 1);
-    has_one_elector && state.election.leads().is_some() && state.peers.len() > 1
+/// Returns the number of electors that this peer still has to choose: none unless it leads, and no user has chosen.
+fn count_electors_to_choose(state: &State) -> usize {
+    let has_target = state
+        .applied
+        .managed()
+        .is_some_and(|managed| managed.target_electors.is_some());
+    match &state.election.electors {
+        Some(electors) if has_target && state.election.leads().is_some() => ELECTORS_MIN.saturating_sub(electors.len()),
+        _ => 0,
+    }
 }
 
 /// Returns the reason why `peer` could not be added or removed, with its name.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_core::model::bounds::WRITES_WAITING_MAX;
-use evenkeel_core::model::{PeerId, Revision, Term, ValueHash};
+use evenkeel_core::model::{PeerId, RegionName, Revision, Term, ValueHash};
 use evenkeel_core::sys::{self, Rng, spawn_blocking};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -17,12 +17,13 @@ use tokio::time::{sleep, timeout};
 use super::applied::{AppliedCatalog, CatalogSource};
 use super::json::{self, Etag, JsonObject};
 use super::part::{CatalogEvent, CatalogPart, CatalogSetup, WriteRequest};
+use super::private_regions::check_private_region;
 use super::replicated_value::CatalogHistoryEntry;
 use super::versions::DesiredRequest;
 use super::write::{Author, CatalogChange, CatalogWrite, CatalogWriteError, KeyedWrite, WriteOutcome, WriteReceipt};
 use crate::context::PeerContext;
 use crate::election::{ElectionRequest, IdempotencyId};
-use crate::link::{CallError, Forwarded, Link, LinkState, PeerCall, PeerRequestError};
+use crate::link::{CallError, Forwarded, Link, LinkState, PeerCall, PeerRequestError, slow_line_allowance};
 use crate::part::Inbox;
 use crate::supervise::ChildSpec;
 use crate::wire::{QueryResponse, WireError};
@@ -88,7 +89,7 @@ impl CatalogHandle {
     /// Sends a write to the leader and retries it if necessary. The write takes effect only once, however often it is
     /// sent under its idempotency ID.
     pub async fn write(&self, write: CatalogWrite) -> Result<WriteReceipt, CatalogWriteError> {
-        let deadline = sys::now() + WRITE_LIMIT;
+        let deadline = sys::now() + WRITE_LIMIT + self.slow_line_allowance();
         let mut may_be_committed = false;
         let mut last_error = CatalogWriteError::no_leader();
         // The write fails earlier if no leader is found for some time.
@@ -123,6 +124,26 @@ impl CatalogHandle {
         } else {
             Err(last_error)
         }
+    }
+
+    /// Makes the new region of the peer `joiner` private, until a catalog has `private = false` for it. Changes nothing
+    /// if the region is private, and fails with [`CatalogWriteError::Conflict`] if it exists and is public.
+    pub async fn make_region_private(
+        &self,
+        region: RegionName,
+        joiner: &PeerId,
+        by: Author,
+    ) -> Result<(), CatalogWriteError> {
+        let state = self.context.state.load();
+        // This needs no leader, and so works with one of any version.
+        if state.applied.catalog.is_private(&region) {
+            return Ok(());
+        }
+
+        check_private_region(&state, &region, joiner)?;
+        self.write(self.new_write(CatalogChange::PrivateRegion(region), by))
+            .await?;
+        Ok(())
     }
 
     /// Sends a write once. Its outcome is unknown if the deadline passes or the leader changes before the response.
@@ -266,9 +287,22 @@ impl CatalogHandle {
             .unwrap_or(Err(CatalogWriteError::OutcomeUnknown { id }))
     }
 
+    /// Returns the time that is added to timeouts if the line to the leader is slow.
+    fn slow_line_allowance(&self) -> Duration {
+        let Some(link) = &self.context.link else {
+            return Duration::ZERO;
+        };
+        let state = self.context.state.load();
+        let links = link.known().peers;
+        let to_leader = links.iter().find(|link| Some(&link.id) == state.leader());
+        slow_line_allowance(to_leader.and_then(|link| link.rtt).unwrap_or_default())
+    }
+
     /// Returns true if this peer applies this revision of the catalog or a later one within [`APPLY_WAIT`].
     async fn wait_applied_with_timeout(&self, revision: u64) -> bool {
-        timeout(APPLY_WAIT, self.wait_applied(revision)).await.is_ok()
+        timeout(APPLY_WAIT + self.slow_line_allowance(), self.wait_applied(revision))
+            .await
+            .is_ok()
     }
 
     /// Waits until this peer applies this revision of the catalog or a later one.
@@ -396,7 +430,9 @@ impl CatalogHandle {
             }
             None
         };
-        timeout(DESIRED_LIMIT, first_found).await.ok()?
+        timeout(DESIRED_LIMIT + self.slow_line_allowance(), first_found)
+            .await
+            .ok()?
     }
 
     /// Asks one peer for the desired state with this ETag. Returns `None` unless the peer sends exactly that state.

@@ -66,6 +66,9 @@ pub struct ManagedState {
     /// Regions whose traffic is shifted.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub shifts: BTreeMap<RegionName, ManagedShift>,
+    /// Regions that `evenkeel join` has made private. The key `private` in the desired state wins.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub private_regions: BTreeSet<RegionName>,
     /// Last drill of each region.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub drills: BTreeMap<RegionName, ManagedDrill>,

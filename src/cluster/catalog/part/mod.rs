@@ -125,6 +125,7 @@ pub(super) enum CatalogEvent {
 
 impl Part for CatalogPart {
     const NAME: &'static str = "catalog";
+    const ENDS_WITH_CLUSTER: bool = true;
     type Setup = CatalogSetup;
     type Event = CatalogEvent;
 

@@ -14,6 +14,7 @@ use serde_json::Value;
 use super::discovered::Discovered;
 use super::json::{self, Etag, JsonError, JsonObject};
 use super::managed::ManagedState;
+use super::private_regions::check_region_count;
 use super::resource::{self, ResourceName};
 use super::schema::{self, ParsedCatalog, UnknownKeys};
 use super::secret::reject_hidden_secrets;
@@ -176,6 +177,7 @@ impl CatalogBody {
     pub fn resolve(&self) -> Result<ResolvedCatalog, DocumentError> {
         let read = schema::read_catalog(&self.desired, UnknownKeys::Kept)?;
         let mut catalog = read.catalog;
+        self.managed.apply_private_regions(&self.desired, &mut catalog);
         self.managed.apply_to(&mut catalog);
         Ok(ResolvedCatalog {
             catalog,
@@ -204,9 +206,13 @@ impl CatalogBody {
 
         let (desired, mut managed) = self.apply_request(write, revision, discovered)?;
         let ParsedCatalog {
-            catalog, mut warnings, ..
+            mut catalog,
+            mut warnings,
+            ..
         } = self.check(&desired)?;
+        managed.apply_private_regions(&desired, &mut catalog);
         if write.change.is_of_desired() {
+            check_region_count(catalog.regions().len())?;
             self.check_names_of_new_nodes(&managed, &catalog)?;
         }
 
@@ -311,6 +317,7 @@ fn apply_managed_change(
         CatalogChange::Relocate(changes) => managed.update_container_addresses(changes, revision, catalog),
         CatalogChange::Containers(containers) => managed.record_containers(containers, catalog),
         CatalogChange::Silence(change) => managed.apply_silence_change(change, revision, write)?,
+        CatalogChange::PrivateRegion(region) => managed.add_private_region(region, catalog)?,
         _ => {}
     }
     Ok(())

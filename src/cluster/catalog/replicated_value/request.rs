@@ -72,9 +72,13 @@ impl CatalogBody {
             | CatalogChange::Relocate(_)
             | CatalogChange::Containers(_)
             | CatalogChange::Alert(_)
+            | CatalogChange::PrivateRegion(_)
             | CatalogChange::Silence(_) => {}
         }
 
+        if !matches!(write.change, CatalogChange::Rollback { .. }) {
+            managed.forget_public_regions(&self.desired, &desired);
+        }
         Ok((desired, managed))
     }
 

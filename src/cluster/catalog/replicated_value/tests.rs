@@ -459,3 +459,67 @@ fn a_change_of_a_nearly_full_catalog_returns_a_warning() {
     let is_expected = |text: &String| text.starts_with("the catalog: it has 93 % of its maximum size. When it is full");
     assert!(found.len() == 1 && is_expected(&found[0]), "{found:?}");
 }
+
+fn make_home_private() -> CatalogWrite {
+    write(CatalogChange::PrivateRegion("home".parse().unwrap()))
+}
+
+fn apply_document(body: &CatalogBody, text: &str) -> CatalogBody {
+    apply_write(body, &write(CatalogChange::Apply { desired: object(text) }))
+}
+
+fn is_home_private(body: &CatalogBody) -> bool {
+    body.resolve().unwrap().catalog.is_private(&"home".parse().unwrap())
+}
+
+#[test]
+fn the_region_of_a_joined_machine_is_private_until_a_catalog_says_otherwise() {
+    let mut body = apply_write(&sample_body(), &make_home_private());
+    assert!(is_home_private(&body));
+    assert_eq!(body.etag(), sample_body().etag(), "a followed file still matches");
+    assert_eq!(body.history[1].what, "make region \"home\" private");
+    assert!(matches!(
+        body.apply_write(&make_home_private(), 3),
+        Ok(WriteEffect::Same { .. })
+    ));
+
+    for (document, expected) in [
+        ("{}", true),
+        (r#"{"region":[{"name":"home","prefer":["eu"]}]}"#, true),
+        (r#"{"region":[{"name":"home","private":true}]}"#, true),
+        ("{}", true),
+        (r#"{"region":[{"name":"home","private":false}]}"#, false),
+        ("{}", false),
+    ] {
+        body = apply_document(&body, document);
+        assert_eq!(is_home_private(&body), expected, "{document}");
+    }
+    assert!(body.managed.private_regions.is_empty());
+}
+
+#[test]
+fn a_rollback_makes_the_region_of_a_joined_machine_private_again() {
+    let private = apply_write(&sample_body(), &make_home_private());
+    let public = apply_document(&private, r#"{"region":[{"name":"home","private":false}]}"#);
+    let rollback = write(CatalogChange::Rollback {
+        revision: 2,
+        desired: private.desired,
+    });
+    assert!(is_home_private(&apply_write(&public, &rollback)));
+}
+
+#[test]
+fn a_public_region_is_not_made_private() {
+    for document in [
+        r#"{"region":[{"name":"home"}]}"#,
+        r#"{"region":[{"name":"home","private":false}]}"#,
+        r#"{"pool":[{"name":"web","node":[{"id":"web-1","address":"10.0.0.1:80","region":"home"}]}]}"#,
+    ] {
+        let body = apply_document(&sample_body(), document);
+        let error = body.apply_write(&make_home_private(), 3).unwrap_err().to_string();
+        assert!(
+            error.starts_with("region \"home\" exists and is not private"),
+            "{error}"
+        );
+    }
+}

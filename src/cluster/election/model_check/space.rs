@@ -651,7 +651,10 @@ fn has_no_lasting_effect(message: &ElectionMessage) -> bool {
         Message::VoteResponse {
             result, campaign_term, ..
         } => *result == VoteResult::Forgotten || (*result == VoteResult::Refused && message.term <= *campaign_term),
-        Message::Heartbeat { proposed, .. } => proposed.is_none(),
+        // The leader has neither proposed nor committed anything in its term.
+        Message::Heartbeat {
+            proposed, committed, ..
+        } => proposed.iter().chain(committed).all(|entry| entry.stamp < message.term),
         // The sender has accepted nothing in this term, and knows no later one.
         Message::HeartbeatResponse { accepted, .. } => accepted.stamp == Term::ZERO || accepted.stamp < message.term,
         Message::StatusRequest { .. } | Message::Status(_) | Message::Resign => false,

@@ -12,7 +12,7 @@ mod values;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use evenkeel_core::model::{Electors, EntryHeader, PeerId, Term, ValueHash};
@@ -40,8 +40,6 @@ pub use request::{ElectionRequest, ElectionRequestError};
 
 /// Capacity of the queue for requests to the elector.
 const REQUESTS_MAX: usize = 64;
-/// Interval at which a peer without a leader asks another one for its committed value.
-const CATCH_UP_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Creates the elector of a peer: the queue for its requests, and its child. `messages` are those of other peers.
 pub fn election_child(
@@ -73,8 +71,8 @@ struct Elector {
     founders: Option<Electors>,
     is_first_step: bool,
     timing: ElectionTiming,
-    /// The deadline of the next step.
-    steps_at: Instant,
+    /// The deadline of the next step; `None` while there is no timer.
+    steps_at: Option<Instant>,
     /// The committed value that is being read.
     reading: Option<EntryHeader>,
     /// True if the last read failed.
@@ -101,7 +99,7 @@ struct Elector {
     damage: Arc<[String]>,
     /// Path of the previous ballot, which could not be read.
     put_aside: Option<PathBuf>,
-    catch_up_at: Instant,
+    catch_up_at: Option<Instant>,
     /// True while the data folder says that this peer has never had a link. It may then be emptied at the next start,
     /// so no other peer may learn of its values.
     is_unlinked: bool,
@@ -129,10 +127,34 @@ impl Elector {
             .as_ref()
             .is_some_and(|founders| founders.others(&self.context.own.id).all(has_no_pools))
     }
+
+    /// Sets the periodic timers, and returns the earliest time at which there is work.
+    fn plan_next_step(&mut self, now: Instant) -> Option<Instant> {
+        // On the grid of the process, heartbeats share their wake-ups and packets with gossip. The last heartbeat may
+        // be later than `now`, so read the clock again.
+        self.machine
+            .align_heartbeats(|interval| sys::next_tick(sys::now(), interval));
+
+        if let Some(interval) = self.machine.catch_up_interval() {
+            self.catch_up_at.get_or_insert_with(|| sys::next_tick(now, interval));
+        } else {
+            self.catch_up_at = None;
+        }
+
+        let deadlines = [
+            self.machine.next_deadline(),
+            self.machine.next_pause_check(now),
+            self.catch_up_at,
+            self.write_deadline(),
+        ];
+        let earliest = deadlines.into_iter().flatten().min()?;
+        Some(earliest.max(now))
+    }
 }
 
 impl Part for Elector {
     const NAME: &'static str = "election";
+    const ENDS_WITH_CLUSTER: bool = true;
     type Setup = (ElectionTiming, Arc<ElectionStore>);
     type Event = ElectorEvent;
 
@@ -171,7 +193,7 @@ impl Part for Elector {
             founders: None,
             is_first_step: true,
             timing,
-            steps_at: sys::now(),
+            steps_at: None,
             reading: None,
             is_unreadable: false,
             changing: None,
@@ -187,14 +209,14 @@ impl Part for Elector {
             last_rejected: None,
             damage: stored.damage.into(),
             put_aside: stored.put_aside,
-            catch_up_at: sys::now(),
+            catch_up_at: None,
             is_unlinked,
         })
     }
 
     fn on_wake(&mut self, step: &mut ElectorStep) {
         // A step that comes much later than planned shows that this process did not run in between.
-        let was_paused = step.now > self.steps_at + self.timing.pause_min();
+        let was_paused = self.steps_at.is_some_and(|at| step.now > at + self.timing.pause_min());
         if was_paused {
             self.handle_event(Event::Paused, step);
         }
@@ -212,6 +234,12 @@ impl Part for Elector {
             self.handle_event(Event::NoFounderHasPools, step);
         }
 
+        let wan_rows = step.state.peers.iter().filter(|row| row.has_wan_timers);
+        let wan_peers: BTreeSet<PeerId> = wan_rows.map(|row| row.id.clone()).collect();
+        if wan_peers != self.machine.wan_peers {
+            self.handle_event(Event::WanPeers(wan_peers), step);
+        }
+
         if is_first_step && let Some(link) = &self.context.link {
             step.spawn(link.events().into_next(ElectorEvent::Link));
             self.refresh_links(step);
@@ -227,7 +255,11 @@ impl Part for Elector {
             }
             ElectorEvent::Request(request) => self.on_request(request, step),
             ElectorEvent::Task(done) => self.on_task_result(done, step),
-            ElectorEvent::MarkedAsLinked => self.is_unlinked = false,
+            ElectorEvent::MarkedAsLinked => {
+                self.is_unlinked = false;
+                // The announcement for the first link was dropped.
+                self.machine.repeat_announcement(step.now);
+            }
         }
     }
 
@@ -238,8 +270,8 @@ impl Part for Elector {
         if machine_deadline.is_some_and(|deadline| deadline <= sys::now()) {
             self.handle_event(Event::DeadlineReached, step);
         }
-        if self.catch_up_at <= step.now {
-            self.catch_up_at = step.now + CATCH_UP_INTERVAL;
+        if self.catch_up_at.is_some_and(|at| at <= step.now) {
+            self.catch_up_at = None;
             self.handle_event(Event::CatchUp, step);
         }
 
@@ -254,14 +286,8 @@ impl Part for Elector {
             send_reply(reply, Ok(()));
         }
 
-        // `on_wake` detects a pause of this process by a step that comes late. So plan frequent steps, even if no
-        // timer is due.
-        let mut next_step = self.catch_up_at.min(step.now + self.timing.step_interval_max());
-        if let Some(deadline) = self.machine.next_deadline() {
-            next_step = next_step.min(deadline);
-        }
-        self.steps_at = next_step.max(step.now);
-        Some(self.steps_at)
+        self.steps_at = self.plan_next_step(step.now);
+        self.steps_at
     }
 }
 

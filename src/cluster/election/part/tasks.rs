@@ -129,6 +129,16 @@ impl Elector {
         }
     }
 
+    /// Returns the time at which the oldest active write counts as hanging.
+    pub(super) fn write_deadline(&self) -> Option<Instant> {
+        let began = self
+            .ballot_write_began
+            .into_iter()
+            .chain(self.value_write_began)
+            .min()?;
+        Some(began + WRITE_TIME_MAX)
+    }
+
     /// Resigns if a write does not end. A disk that hangs reports no error, and without it this leader can commit
     /// nothing.
     pub(super) fn resign_if_disk_hangs(&mut self, step: &mut ElectorStep) {

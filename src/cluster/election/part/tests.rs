@@ -1,3 +1,5 @@
+use std::time::Duration;
+
 use evenkeel_core::model::{Member, Preset, RegionName, Revision};
 use tempfile::TempDir;
 

@@ -20,6 +20,8 @@ use crate::wire::{Query, QueryResponse};
 /// Timeout for receiving a value from another peer. After it, the value is requested from the current leader at its
 /// next heartbeat. A lost link and a new leader end the request earlier.
 const FETCH_LIMIT: Duration = Duration::from_secs(30);
+/// The same timeout toward a peer with the timers of `wan`, where a round trip may take 2 s.
+const WAN_FETCH_LIMIT: Duration = Duration::from_secs(100);
 /// Time until a failed read of the committed value is repeated.
 const READ_AGAIN_AFTER: Duration = Duration::from_secs(2);
 
@@ -64,13 +66,18 @@ impl Elector {
         let number = self.fetch.number;
         let store = Arc::clone(&self.store);
         let link = self.context.link.clone();
+        let limit = if self.machine.wan_peers.contains(&from) {
+            WAN_FETCH_LIMIT
+        } else {
+            FETCH_LIMIT
+        };
 
         // Dropping the previous canceler ends the previous fetch.
         let (canceler, canceled) = oneshot::channel();
         self.fetch.canceler = Some(canceler);
 
         step.spawn(async move {
-            let fetch = fetch_and_store(link, store, value, from);
+            let fetch = fetch_and_store(link, store, value, from, limit);
             tokio::select! {
                 fetched = fetch => Some(ElectorEvent::Task(ElectionTaskResult::Fetched { number, value, fetched })),
                 _ = canceled => None,
@@ -176,12 +183,13 @@ async fn fetch_and_store(
     store: Arc<ElectionStore>,
     hash: ValueHash,
     from: PeerId,
+    limit: Duration,
 ) -> Result<ValuePin, ValueFetchError> {
     let failure = |reason: &str| ValueFetchError::Elsewhere(reason.to_owned());
 
     let link = link.ok_or_else(|| failure("this peer has no connections to other peers"))?;
     let bytes = link
-        .call(&from, &ValueRequest(hash), FETCH_LIMIT)
+        .call(&from, &ValueRequest(hash), limit)
         .await
         .map_err(|error| failure(&error.to_string()))?
         .ok_or_else(|| failure("it does not have this catalog"))?;
@@ -206,5 +214,6 @@ mod tests {
         // Per round trip, a link transfers 128 KiB of a message, and less at its beginning.
         let round_trips = u32::try_from(VALUE_BYTES_MAX.div_ceil(128 * 1024)).unwrap() + 6;
         assert!(round_trips * Duration::from_millis(600) < FETCH_LIMIT);
+        assert!(round_trips * Duration::from_secs(2) < WAN_FETCH_LIMIT);
     }
 }

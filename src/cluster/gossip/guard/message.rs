@@ -17,9 +17,11 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use evenkeel_core::model::bounds::GOSSIP_UNPACKED_BYTES_MAX;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 use zstd::bulk::Decompressor;
 
 use super::GossipMessageError;
+use crate::gossip::partners::VersionsHash;
 
 /// Length of magic, version and kind in bytes.
 pub(super) const HEAD_BYTES: usize = 4;
@@ -81,6 +83,28 @@ pub(super) enum OperationKind<'a> {
     Node(IncarnationId<'a>),
     Value { key: &'a str, value: &'a str },
     LastVersion,
+}
+
+/// Returns a hash of the ids and last versions in the first message of an exchange; `None` for other messages.
+pub(in crate::gossip) fn versions_of_request(message: &[u8]) -> Option<VersionsHash> {
+    let mut parser = MessageParser(message);
+    if parser.parse_kind() != Ok(Kind::Syn) {
+        return None;
+    }
+
+    let mut hash = 0;
+    for entry in parser.parse_digest().ok()? {
+        let last_version = entry.bytes.last_chunk::<VERSION_BYTES>()?;
+        hash = xxh3_64_with_seed(entry.id.bytes, hash);
+        hash = xxh3_64_with_seed(last_version, hash);
+    }
+    Some(VersionsHash(hash))
+}
+
+/// Returns true for the last message of an exchange if it has no values. No peer waits for it.
+pub(in crate::gossip) fn is_empty_ack(message: &[u8]) -> bool {
+    let mut parser = MessageParser(message);
+    parser.parse_kind() == Ok(Kind::Ack) && parser.0 == [BLOCKS_END]
 }
 
 impl<'a> MessageParser<'a> {

@@ -39,6 +39,8 @@ use self::message::{
 };
 use crate::wire::AdvertisedAddress;
 
+pub(super) use self::message::{is_empty_ack, versions_of_request};
+
 /// Maximum number of ids that are accepted from any sender. The rest of the limit is reserved for peers that announce
 /// themselves, so that a sender of invented ids cannot keep other peers out.
 const INDIRECT_IDS_MAX: usize = GOSSIP_IDS_MAX - PEERS_MAX;

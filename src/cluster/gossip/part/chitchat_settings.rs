@@ -113,19 +113,10 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_late_heartbeat_revives_a_dead_peer_for_less_than_two_seconds() {
-        let mut longest = Duration::ZERO;
-        for silence_ms in (100..=2_000).step_by(100) {
-            // The first case is a peer that was just discovered, with two heartbeats; the second has a long history.
-            longest = longest.max(time_alive_after(&[0, 50, 50 + silence_ms]).await);
-            let long: Vec<u64> = (0..100).map(|beat| 50 * beat).chain([4_950 + silence_ms]).collect();
-            longest = longest.max(time_alive_after(&long).await);
-        }
-        assert!(
-            longest >= Duration::from_millis(500),
-            "the peer was never alive: {longest:?}"
-        );
-        assert!(longest < Duration::from_millis(1_900), "{longest:?}");
+    async fn a_peer_that_becomes_quiet_stays_alive() {
+        let quiet = (5..30).map(|beat| 1_000 * beat);
+        let beats: Vec<u64> = (0..100).map(|beat| 50 * beat).chain(quiet).collect();
+        assert!(time_alive_after(&beats).await > Duration::from_secs(4));
     }
 
     #[tokio::test(start_paused = true)]

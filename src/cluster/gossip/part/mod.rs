@@ -4,23 +4,27 @@
 //! new generation, which publishes everything again. The known peers outlive both in [`GossipMemory`].
 
 mod chitchat_settings;
+mod pacing;
 mod state_sync;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use arc_swap::ArcSwap;
 use chitchat::{ChitchatHandle, ChitchatId, ListenerHandle, spawn_chitchat};
-use evenkeel_core::model::PeerState;
+use evenkeel_core::model::{PeerId, PeerState};
 use evenkeel_core::sys::{self, Incarnations, NameError, NameResolver, ResolvedName};
 use evenkeel_core::view::{self, Distances};
-use tokio::sync::{Mutex, Notify, OwnedMutexGuard, mpsc};
+use tokio::sync::{Mutex, Notify, OwnedMutexGuard, mpsc, watch};
 
 use self::chitchat_settings::chitchat_config;
 use super::announcer::Announcer;
 use super::description::PeerDescription;
 use super::membership::{LinkStatus, OtherPeerStates, PeerStateChange};
 use super::metrics::GossipCounters;
+use super::partners::Paces;
 use super::peer_info::PeerRow;
 use super::publisher::Publisher;
 use super::reader::GossipReader;
@@ -28,7 +32,7 @@ use super::seeds::HostNameSeeds;
 use super::settings::GossipSettings;
 use super::transport::DesertedAddresses;
 use super::transport::LinkTransport;
-use super::{keys, public_addresses};
+use super::{keys, public_addresses, quiet};
 use crate::context::PeerContext;
 use crate::link::{Link, LinkEvent, LinkEvents, LinkState, PeerLink, ReceivedMessage};
 use crate::part::{Inbox, Part, Step};
@@ -63,6 +67,7 @@ pub struct GossipSetup {
 pub fn gossip_child(context: &PeerContext, setup: GossipSetup) -> ChildSpec {
     let membership = OtherPeerStates::new(context.own.id.clone(), setup.settings.timing.detection_time());
     let memory = GossipMemory {
+        clusters_left: 0,
         membership,
         reader: GossipReader::default(),
         distances: Distances::new(),
@@ -75,6 +80,8 @@ pub fn gossip_child(context: &PeerContext, setup: GossipSetup) -> ChildSpec {
 
 /// The knowledge about other peers with which a restarted part continues.
 struct GossipMemory {
+    /// The number in the state when this knowledge began.
+    clusters_left: u64,
     membership: OtherPeerStates,
     reader: GossipReader,
     /// The distances to other regions that the view has got.
@@ -100,6 +107,13 @@ struct Gossip {
     _listener: ListenerHandle,
     seeds: HostNameSeeds,
     deserted: DesertedAddresses,
+    paces: Arc<ArcSwap<Paces>>,
+    /// The peers whose links were up at the last tick.
+    linked: BTreeSet<PeerId>,
+    /// Further addresses of these peers.
+    aliases: Vec<(SocketAddr, PeerId)>,
+    /// The peers whose links have slower timers than the preset; `None` until the link was told.
+    slow_links: Option<BTreeSet<PeerId>>,
     names: NameResolver,
     started_at: Instant,
     tick_at: Instant,
@@ -113,12 +127,14 @@ struct Gossip {
 enum Event {
     Link(LinkEvent, LinkEvents),
     Changed,
+    NewView(watch::Receiver<()>),
     Resolved((String, u16), Result<ResolvedName, NameError>),
     Ended(anyhow::Result<()>),
 }
 
 impl Part for Gossip {
     const NAME: &'static str = "gossip";
+    const ENDS_WITH_CLUSTER: bool = true;
     type Setup = (Arc<GossipSetup>, Arc<Mutex<GossipMemory>>);
     type Event = Event;
 
@@ -134,6 +150,7 @@ impl Part for Gossip {
             cluster: settings.cluster.clone(),
             timing: settings.timing,
             deserted: DesertedAddresses::default(),
+            paces: Arc::default(),
         };
 
         // Put the status into the very first message. Without its "restarting" flag, other peers would conclude that
@@ -151,6 +168,11 @@ impl Part for Gossip {
         // The new chitchat starts empty, so the values of other peers are forgotten and read again.
         let mut memory = memory.lock_owned().await;
         forget_values_of_other_peers(&mut memory, &context);
+        if memory.clusters_left != state.clusters_left {
+            memory.clusters_left = state.clusters_left;
+            memory.membership.remove_peers(|_| true);
+            memory.reader = GossipReader::default();
+        }
 
         Ok(Self {
             announcer: Announcer::new(settings.timing.interval, now),
@@ -158,6 +180,10 @@ impl Part for Gossip {
             link_events: Some(setup.link.events()),
             seeds: HostNameSeeds::new(&settings.seeds, now),
             deserted: transport.deserted,
+            paces: transport.paces,
+            linked: BTreeSet::new(),
+            aliases: Vec::new(),
+            slow_links: None,
             names: NameResolver::from_system_files(),
             context,
             setup,
@@ -178,6 +204,7 @@ impl Part for Gossip {
     fn on_wake(&mut self, step: &mut Step<Event>) {
         if let Some(events) = self.link_events.take() {
             step.spawn(events.into_next(Event::Link));
+            step.spawn(wait_for_new_view(self.context.view.changes()));
             let ended = self.chitchat.termination_watcher();
             step.spawn(async { Event::Ended(ended.await) });
         }
@@ -192,6 +219,10 @@ impl Part for Gossip {
             Event::Changed => {
                 self.must_sync = true;
                 self.is_waiting_for_change = false;
+            }
+            Event::NewView(views) => {
+                self.announcer.record_new_view();
+                step.spawn(wait_for_new_view(views));
             }
             Event::Resolved(name, answer) => self.seeds.record_lookup(&name, &answer, step.now),
             Event::Ended(Ok(())) => step.fail("the loop of gossip ended".to_owned()),
@@ -220,6 +251,12 @@ impl Part for Gossip {
         self.wake_on_next_change(step);
         Some(next_timer)
     }
+}
+
+async fn wait_for_new_view(mut views: watch::Receiver<()>) -> Event {
+    // This cannot fail, because the context of the part has the sender.
+    let _ = views.changed().await;
+    Event::NewView(views)
 }
 
 /// Notifies `changed` whenever a key of any peer changes, until the returned handle is dropped.
@@ -257,6 +294,7 @@ impl Gossip {
 
     /// Passes the changes of this peer to the publisher, for the next synchronization.
     fn collect_own_changes(&mut self, step: &Step<Event>) {
+        self.publisher.is_quiet = quiet::is_quiet(&step.state, self.setup.settings.setup.preset);
         let announced = self
             .announcer
             .announce(&step.state, &self.context.view, &mut self.publisher, step.now);
@@ -312,7 +350,7 @@ impl Gossip {
             self.memory.membership.record_late_timer(now);
         }
 
-        self.tick_at = now + interval;
+        self.tick_at = sys::next_tick(now, interval);
         self.memory
             .membership
             .expect_timer_by(self.tick_at + interval * LATE_INTERVALS);
@@ -327,6 +365,7 @@ impl Gossip {
             reader,
             distances,
             unsent,
+            ..
         } = &mut *self.memory;
 
         let measured = measure_distances(&links.peers, distances);
@@ -341,14 +380,21 @@ impl Gossip {
             reader.set_cluster_id(cluster);
         }
 
+        self.aliases = links.aliases;
+        self.linked.clear();
         for link in links.peers {
             membership.update_received_datagrams(&link.id, link.datagrams_received, now);
             let is_up = link.state == LinkState::Up;
             // Such a link exists if neither peer knew its cluster when they connected.
             let is_of_other_cluster = is_up && reader.is_foreign_link(&link);
-            let is_gone_for_good = !is_up && reader.has_departed(&link.id);
+            // A transient peer that was killed says no goodbye, and leaves the list some time after its death.
+            let is_unlisted = || membership.peers().all(|peer| peer.sighting.id != link.id);
+            let has_expired = || reader.is_transient(&link.id) && is_unlisted();
+            let is_gone_for_good = !is_up && (reader.has_departed(&link.id) || has_expired());
             if is_of_other_cluster || is_gone_for_good {
                 self.setup.link.forget(&link.id);
+            } else if is_up {
+                self.linked.insert(link.id);
             }
         }
     }
@@ -377,7 +423,8 @@ impl Gossip {
 
         let links = self.setup.link.known().peers;
         for row in state.peers.iter().filter(|row| row.state != PeerState::Dead) {
-            if state.report.is_leaving || links.iter().all(|link| link.id != row.id) {
+            let was_linked = links.binary_search_by(|link| link.id.cmp(&row.id)).is_ok();
+            if state.report.is_leaving || !was_linked {
                 let _ = self.chitchat.gossip(row.address);
             }
         }
@@ -500,6 +547,8 @@ mod tests {
             bytes_sent: 0,
             bytes_received: 0,
             datagrams_received: 0,
+            heard_at: None,
+            dial_refusal: None,
         };
         let distances = |list: &[(&str, u64)]| -> Distances {
             list.iter()

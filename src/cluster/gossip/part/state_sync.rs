@@ -64,7 +64,12 @@ impl Gossip {
             .counts
             .set_ignored_totals(reader.unreadable_values_total(), membership.ignored_peers_total());
 
-        self.deserted.store(Arc::new(self.find_deserted_addresses()));
+        self.update_paces();
+        let deserted = self.find_deserted_addresses();
+        if **self.deserted.load() != deserted {
+            self.deserted.store(Arc::new(deserted));
+        }
+
         self.publish_speeds_and_containers(&update.events, update.speeds, update.containers);
         self.memory.unsent.extend(update.events);
 
@@ -186,6 +191,7 @@ impl Gossip {
                     incarnation: peer.sighting.incarnation,
                     heard: peer.last_heartbeat,
                     is_transient: peer.sighting.is_transient,
+                    has_wan_timers: self.memory.membership.has_wan_timers(&peer.sighting.id),
                     leaving: peer.is_leaving(),
                     restarting: peer.sighting.restarting,
                     election: peer.sighting.election.clone(),

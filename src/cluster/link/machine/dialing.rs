@@ -33,6 +33,8 @@ pub(super) struct DialTarget {
     /// Start of the last dial.
     pub(super) dialed_at: Instant,
     pub(super) failures: u32,
+    /// The reason for which the last finished dial was rejected, if it was.
+    pub(super) refusal: Option<RejectReason>,
     pub(super) not_before: Instant,
     pub(super) wanted_until: Instant,
     /// True if the next dial is the first one after a loss, so that its failure is reported.
@@ -52,6 +54,7 @@ impl DialTarget {
             dialing: None,
             dialed_at: now,
             failures: 0,
+            refusal: None,
             not_before: now,
             wanted_until: now,
             reports_failure: false,
@@ -77,6 +80,7 @@ impl LinkMachine {
             return;
         };
         target.dialing = None;
+        target.refusal = refused.as_ref().map(|refused| refused.reason);
         target.failures = target.failures.saturating_add(1);
         target.not_before = now + pause;
         let reports_failure = std::mem::take(&mut target.reports_failure);
@@ -213,6 +217,20 @@ impl LinkMachine {
         let id = self.targets.get(&address)?.peer.as_ref()?;
         let peer = self.peers.get(id)?;
         (peer.link.is_some() || peer.hello.advertised.get() == address).then(|| id.clone())
+    }
+
+    /// Returns the addresses that lead to a linked peer which advertises another one.
+    pub(super) fn aliases(&self) -> Vec<(SocketAddr, PeerId)> {
+        let mut aliases = Vec::new();
+        for (&address, target) in &self.targets {
+            if let Some(peer) = target.peer.as_ref().and_then(|id| self.peers.get(id))
+                && peer.link.is_some()
+                && peer.hello.advertised.get() != address
+            {
+                aliases.push((address, peer.hello.id.clone()));
+            }
+        }
+        aliases
     }
 
     /// Returns the entry of an address, and creates it if necessary. In a full table, the new entry replaces an idle

@@ -13,7 +13,7 @@
 //! passes the hello of the other peer; [`Output::Accept`] or [`Output::Reject`] is the decision;
 //! [`LinkMachine::on_connection_closed`] reports the end, whatever its cause.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -23,13 +23,15 @@ use evenkeel_core::model::{ClusterId, PeerId};
 use evenkeel_core::sys::Rng;
 
 use self::dialing::{BACKOFF_FIRST, DialTarget};
+use super::gate::{LinkGate, TRY_AGAIN};
 use super::outbox::Outbox;
 use super::rejections::Refusals;
 use super::tie_break::{ConnectionChoice, ConnectionInfo, ConnectionSide, choose_connection};
-use super::{Channel, LinkCounts, LinkEvent, LinkState, LinksSnapshot, MessageTarget, PeerLink};
+use super::{Channel, LinkCounts, LinkEvent, LinkState, LinkTiming, LinksSnapshot, MessageTarget, PeerLink};
 use crate::wire::{Hello, RejectReason};
 
 mod dialing;
+mod other_clusters;
 
 /// Time for which an address is dialed after a message to it.
 const DIAL_TIME_AFTER_MESSAGE: Duration = Duration::from_secs(30);
@@ -118,6 +120,9 @@ pub(super) struct LinkMachine {
     accepted: BTreeMap<ConnectionToken, PeerId>,
     /// New connections that wait for the ping result of an older one.
     waiting: BTreeMap<ConnectionToken, NewConnection>,
+    /// The peers whose links have other timeouts than those of the preset.
+    wan_peers: BTreeMap<PeerId, LinkTiming>,
+    gate: LinkGate,
     refusals: Refusals,
     counts: LinkCounts,
     outputs: VecDeque<Output>,
@@ -131,6 +136,7 @@ struct LinkedPeer {
     hello: Hello,
     link: Option<(ConnectionToken, ConnectionSide)>,
     since: Instant,
+    heard_at: Instant,
     outbox: Outbox,
     dropped: u64,
 }
@@ -144,6 +150,8 @@ impl LinkMachine {
             targets: BTreeMap::new(),
             accepted: BTreeMap::new(),
             waiting: BTreeMap::new(),
+            wan_peers: BTreeMap::new(),
+            gate: LinkGate::Open,
             refusals: Refusals::default(),
             counts: LinkCounts::default(),
             outputs: VecDeque::new(),
@@ -174,7 +182,7 @@ impl LinkMachine {
             counts.oversized += 1;
             return None;
         }
-        if self.is_closed || !Channel::ONE_WAY.contains(&channel) {
+        if self.is_closed || self.gate == LinkGate::Closed || !Channel::ONE_WAY.contains(&channel) {
             counts.dropped += 1;
             return None;
         }
@@ -187,11 +195,18 @@ impl LinkMachine {
                 };
                 (Some(id.clone()), peer.hello.advertised.get())
             }
-            MessageTarget::Address(address) => (self.peer_at(*address), *address),
+            MessageTarget::Address(address) | MessageTarget::AddressDialedOnce(address) => {
+                (self.peer_at(*address), *address)
+            }
+        };
+
+        let dial_time = match to {
+            MessageTarget::AddressDialedOnce(_) => BACKOFF_FIRST,
+            MessageTarget::Address(_) | MessageTarget::Peer(_) => DIAL_TIME_AFTER_MESSAGE,
         };
 
         let Some(peer) = peer_id.and_then(|id| self.peers.get_mut(&id)) else {
-            self.send_to_unknown_peer(address, channel, bytes, now);
+            self.send_to_unknown_peer(address, channel, bytes, dial_time, now);
             return None;
         };
 
@@ -204,14 +219,21 @@ impl LinkMachine {
             return Some(token);
         }
 
-        self.keep_dialing(address, DIAL_TIME_AFTER_MESSAGE, now);
+        self.keep_dialing(address, dial_time, now);
         self.start_due_dials(now);
         None
     }
 
     /// Queues a message in the outbox of an address at which no peer is known, and dials the address. Ignores a
     /// message to this peer itself.
-    fn send_to_unknown_peer(&mut self, address: SocketAddr, channel: Channel, bytes: Bytes, now: Instant) {
+    fn send_to_unknown_peer(
+        &mut self,
+        address: SocketAddr,
+        channel: Channel,
+        bytes: Bytes,
+        dial_time: Duration,
+        now: Instant,
+    ) {
         let has_dropped_message = match self.get_or_insert_target(address, now) {
             Some(target) if target.is_own(now) => return,
             Some(target) => target.outbox.push_evicting_oldest(channel, bytes),
@@ -222,7 +244,7 @@ impl LinkMachine {
             self.counts.channels[channel as usize].dropped += 1;
         }
 
-        self.keep_dialing(address, DIAL_TIME_AFTER_MESSAGE, now);
+        self.keep_dialing(address, dial_time, now);
         self.start_due_dials(now);
     }
 
@@ -404,6 +426,13 @@ impl LinkMachine {
         self.start_due_dials(now);
     }
 
+    /// Records that an authenticated packet has arrived on a connection.
+    pub(super) fn record_heard(&mut self, token: ConnectionToken, now: Instant) {
+        if let Some(peer) = self.accepted.get(&token).and_then(|id| self.peers.get_mut(id)) {
+            peer.heard_at = now;
+        }
+    }
+
     /// Dials all addresses that are due.
     pub(super) fn on_deadline(&mut self, now: Instant) {
         self.start_due_dials(now);
@@ -440,7 +469,18 @@ impl LinkMachine {
         }
     }
 
+    /// Sets the peers whose links have `timing`.
+    pub(super) fn set_wan_peers(&mut self, peers: BTreeSet<PeerId>, timing: LinkTiming) {
+        self.wan_peers = peers.into_iter().map(|peer| (peer, timing)).collect();
+    }
+
     // Queries of the shell.
+
+    /// Returns the timeouts of a connection, at a peer whose preset has the timeouts `preset`.
+    pub(super) fn timing_of(&self, token: ConnectionToken, preset: LinkTiming) -> LinkTiming {
+        let own_timing = self.accepted.get(&token).and_then(|peer| self.wan_peers.get(peer));
+        own_timing.copied().unwrap_or(preset)
+    }
 
     /// Returns the next output.
     pub(super) fn poll_output(&mut self) -> Option<Output> {
@@ -513,15 +553,21 @@ impl LinkMachine {
                 bytes_sent: 0,
                 bytes_received: 0,
                 datagrams_received: 0,
+                heard_at: None,
+                dial_refusal: None,
             };
             if let Some((token, _)) = peer.link {
+                link.heard_at = Some(peer.heard_at);
                 measure(token, &mut link);
+            } else {
+                link.dial_refusal = self.targets.get(&address).and_then(|target| target.refusal);
             }
             link
         };
 
         LinksSnapshot {
             peers: self.peers.iter().map(describe).collect(),
+            aliases: self.aliases(),
             refusals: self.refusals.recent(now).collect(),
             counts: LinkCounts {
                 refusals: self.refusals.totals(),
@@ -552,6 +598,9 @@ impl LinkMachine {
             });
         }
 
+        if !self.gate.admits(hello, newcomer.remote) {
+            return Err(TRY_AGAIN);
+        }
         match (hello.cluster_id, self.own.cluster_id) {
             (Some(peer_cluster), Some(own_cluster)) if peer_cluster != own_cluster => Err(RejectReason::OtherCluster),
             _ => Ok(()),
@@ -571,10 +620,12 @@ impl LinkMachine {
             hello: hello.clone(),
             link: None,
             since: now,
+            heard_at: now,
             outbox: Outbox::default(),
             dropped: 0,
         });
         peer.hello = hello;
+        peer.heard_at = now;
         peer.link = Some((token, side));
         self.accepted.insert(token, id.clone());
         self.outputs.push_back(Output::Accept { token });
@@ -631,6 +682,7 @@ impl LinkMachine {
                 target.reports_failure = false;
                 target.not_before = now;
                 target.own_until = None;
+                target.refusal = None;
             }
             self.assign_address_and_messages(address, id);
         }

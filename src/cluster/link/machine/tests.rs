@@ -612,3 +612,57 @@ fn a_late_rejection_is_reported_and_redialed_after_a_pause() {
     );
     assert_eq!(test.next_deadline(), Some(BACKOFF_FIRST));
 }
+
+#[test]
+fn the_snapshot_has_the_last_packet_and_the_refusal_of_the_last_dial() {
+    let mut test = TestMachine::new("ams");
+    let shown = |test: &TestMachine| {
+        let link = test.machine.snapshot(test.now, |_, _| ()).peers.remove(0);
+        (link.heard_at, link.dial_refusal)
+    };
+    let token = test.accept("fra", 1);
+    test.pass(Duration::from_secs(3));
+    assert_eq!(shown(&test), (Some(test.start), None));
+    test.machine.record_heard(token, test.now);
+    assert_eq!(shown(&test), (Some(test.now), None));
+
+    test.machine.on_connection_closed(token, CloseCause::Lost, test.now);
+    let Some(Output::Dial { token, .. }) = test.outputs().pop() else {
+        panic!("a lost peer is dialed")
+    };
+    let refusal = DialRefusal {
+        reason: RejectReason::WrongKey,
+        by_other: true,
+        peer: None,
+    };
+    test.machine.on_connect_failed(token, Some(refusal), test.now);
+    assert_eq!(shown(&test), (None, Some(RejectReason::WrongKey)));
+}
+
+#[test]
+fn the_gate_keeps_out_possible_founders_or_all_peers() {
+    let mut test = TestMachine::new("ams");
+    let is_linked = |test: &TestMachine, id: &str| test.machine.connection_to(&id.parse().unwrap()).is_some();
+    let gate = LinkGate::NeedsClusterId {
+        peers: ["fra".parse().unwrap()].into(),
+        addresses: [address("waw")].into(),
+    };
+    test.machine.set_gate(gate, test.now);
+    for (id, is_admitted) in [("fra", false), ("waw", false), ("replica", true)] {
+        test.accept(id, 1);
+        assert_eq!(is_linked(&test, id), is_admitted, "{id}");
+    }
+
+    let token = test.machine.new_token();
+    let with_cluster = Hello {
+        cluster_id: Some(ClusterId([4; 16])),
+        ..hello("fra", 1)
+    };
+    test.receive_hello(token, ConnectionSide::Accepted, with_cluster);
+    assert!(is_linked(&test, "fra"));
+
+    test.machine.set_gate(LinkGate::Closed, test.now);
+    test.accept("replica", 2);
+    let links = test.machine.snapshot(test.now, |_, _| ());
+    assert!(links.peers.is_empty() && links.refusals.is_empty(), "{links:?}");
+}

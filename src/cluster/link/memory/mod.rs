@@ -11,6 +11,7 @@
 
 mod network_state;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -26,7 +27,7 @@ use tokio::time::timeout;
 use self::network_state::NetworkState;
 use super::events::LinkSubscribers;
 use super::{
-    Channel, Inboxes, Link, LinkEvents, LinkFuture, LinkTiming, LinksSnapshot, MessageTarget, PeerIdentity,
+    Channel, Inboxes, Link, LinkEvents, LinkFuture, LinkGate, LinkTiming, LinksSnapshot, MessageTarget, PeerIdentity,
     PeerRequestError,
 };
 use crate::wire::AdvertisedAddress;
@@ -258,6 +259,19 @@ impl Link for MemoryLink {
 
     fn set_cluster_id(&self, cluster_id: ClusterId) {
         self.if_running(|state| state.set_cluster_id(self.address, cluster_id, sys::now()));
+    }
+
+    fn set_gate(&self, gate: LinkGate) {
+        self.if_running(|state| state.set_gate(self.address, gate, sys::now()));
+    }
+
+    fn other_cluster_at(&self, address: SocketAddr) -> LinkFuture<'_, Option<ClusterId>> {
+        let cluster = self.if_running(|state| state.other_cluster_at(self.address, address, sys::now()));
+        Box::pin(std::future::ready(cluster.flatten()))
+    }
+
+    fn set_wan_peers(&self, peers: BTreeSet<PeerId>, timing: LinkTiming) {
+        self.if_running(|state| state.set_wan_peers(self.address, peers, timing));
     }
 
     fn forget(&self, peer: &PeerId) {

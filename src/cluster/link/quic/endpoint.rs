@@ -10,6 +10,7 @@ use evenkeel_core::keys::ResetSecret;
 use evenkeel_core::model::bounds::{HANDSHAKES_MAX, PAUSES_EXCUSED_MAX, QUESTIONS_PER_PEER_MAX, STREAMS_PER_PEER_MAX};
 use evenkeel_core::sys;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
+use quinn::crypto::{CryptoError, HmacKey};
 use quinn::{ClientConfig, Endpoint, EndpointConfig, IdleTimeout, ServerConfig, TokioRuntime, TransportConfig, VarInt};
 use quinn_proto::HashedConnectionIdGenerator;
 use socket2::Type;
@@ -36,6 +37,23 @@ const INITIAL_RTT_PARTS: u32 = 20;
 /// Maximum number of buffered bytes for all connections that are not accepted yet.
 const INCOMING_BYTES_MAX: u64 = 4 * 1024 * 1024;
 
+/// Signs stateless resets. quinn accepts a plain key of AWS-LC only if no crate of the program turns on its `ring`.
+struct ResetKey(hmac::Key);
+
+impl HmacKey for ResetKey {
+    fn sign(&self, data: &[u8], signature: &mut [u8]) {
+        signature.copy_from_slice(hmac::sign(&self.0, data).as_ref());
+    }
+
+    fn signature_len(&self) -> usize {
+        aws_lc_rs::digest::SHA256_OUTPUT_LEN
+    }
+
+    fn verify(&self, data: &[u8], signature: &[u8]) -> Result<(), CryptoError> {
+        hmac::verify(&self.0, data, signature).map_err(|_| CryptoError)
+    }
+}
+
 /// Binds the socket. Its buffers are as large as the system allows, which may be less than requested.
 pub(super) fn bind(listen: SocketAddr) -> io::Result<UdpSocket> {
     let socket = sys::bind_socket(listen, Type::DGRAM, |socket| {
@@ -49,7 +67,8 @@ pub(super) fn bind(listen: SocketAddr) -> io::Result<UdpSocket> {
 
 /// Opens the endpoint on a bound socket. It must be called in a runtime.
 pub(super) fn open(socket: UdpSocket, secret: &ResetSecret, server: ServerConfig) -> io::Result<Endpoint> {
-    let mut config = EndpointConfig::new(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, secret.reset.as_slice())));
+    let reset_key = ResetKey(hmac::Key::new(hmac::HMAC_SHA256, secret.reset.as_slice()));
+    let mut config = EndpointConfig::new(Arc::new(reset_key));
     // With keys that outlive the process, a restarted peer recognizes its old connection ids and resets them at once.
     let connection_id = secret.connection_id;
     config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(connection_id)));
@@ -82,14 +101,14 @@ pub(super) fn quic_configs(
 
 fn transport_config(timing: LinkTiming) -> Result<TransportConfig, TrustError> {
     // A link ends by its `SilenceTimer`. The timeout of QUIC knows no pauses, so it leaves room for them.
-    let idle = IdleTimeout::try_from(timing.idle * (u32::from(PAUSES_EXCUSED_MAX) + 1))
+    let longest_idle = timing.idle.max(LinkTiming::WAN.idle);
+    let idle = IdleTimeout::try_from(longest_idle * (u32::from(PAUSES_EXCUSED_MAX) + 1))
         .map_err(|_| TrustError::Setup(format!("an idle time of {:?} is too long", timing.idle)))?;
     let requests = VarInt::from_u32(u32::try_from(QUESTIONS_PER_PEER_MAX + STREAMS_OF_THE_LINK).unwrap_or(u32::MAX));
 
     let mut transport = TransportConfig::default();
     transport
         .max_idle_timeout(Some(idle))
-        .keep_alive_interval(Some(timing.keep_alive))
         .initial_rtt(timing.idle / INITIAL_RTT_PARTS)
         .max_concurrent_uni_streams(VarInt::from_u32(STREAMS_PER_PEER_MAX))
         .max_concurrent_bidi_streams(requests)

@@ -8,22 +8,25 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_core::model::PeerId;
 use evenkeel_core::model::bounds::{HANDSHAKES_MAX, HELLO_BYTES_MAX};
+use evenkeel_core::model::{ClusterId, PeerId};
 use evenkeel_core::sys;
-use quinn::{Connection, ConnectionError, Endpoint, Incoming, RecvStream, SendStream};
+use quinn::{Connecting, Connection, ConnectionError, Endpoint, Incoming, RecvStream, SendStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 
 use super::super::machine::{ConnectionToken, DialRefusal, NewConnection};
 use super::super::tie_break::ConnectionSide;
+use super::super::timing::{ROUND_TRIP_MAX, slow_line_allowance};
+use super::round_trips::MEASURING_TIME;
 use super::state::{ConnectionVerdict, QuicState};
 use super::{close, guests, transfer};
 use crate::wire::{Hello, HelloResponse, RejectReason};
 
-/// Minimum timeout for a dial, including the hello and its response. The timeout is three times the idle timeout if
-/// that is longer.
+/// Minimum timeout for the hello and its response. The timeout is three times the idle timeout if that is longer.
 const GREETING_LIMIT: Duration = Duration::from_secs(2);
+/// Time for the request of an invited machine, which may include a write to the catalog.
+const GUEST_LIMIT: Duration = Duration::from_secs(10);
 /// Number of active handshakes above which a new peer must first prove its address.
 const HANDSHAKES_UNPROVEN_MAX: usize = 32;
 /// Time for a rejected peer to read the reason.
@@ -34,6 +37,16 @@ const MESSAGE_BYTES_MAX: usize = HELLO_BYTES_MAX + 3;
 impl QuicState {
     fn handshake_timeout(&self) -> Duration {
         GREETING_LIMIT.max(3 * self.timing.idle)
+    }
+
+    /// Runs the exchange of hellos on a connection, with a timeout that grows with its round trip.
+    async fn limit_greeting<T>(
+        &self,
+        connection: &Connection,
+        greeting: impl Future<Output = Result<T, GreetingError>>,
+    ) -> Result<T, GreetingError> {
+        let limit = self.handshake_timeout() + slow_line_allowance(connection.rtt());
+        timeout(limit, greeting).await.unwrap_or(Err(GreetingError::Silent))
     }
 
     /// Passes a hello to the link machine and returns its decision; `None` if the link is closed.
@@ -82,10 +95,25 @@ impl From<ConnectionError> for GreetingError {
     }
 }
 
+/// The reason for a dial.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum DialPurpose {
+    Link,
+    /// Only a welcome names the cluster of the other peer, and only a hello without a cluster id gets one.
+    ReadClusterId,
+}
+
+/// Returns the cluster id of the peer at `address`. The connection never becomes a link of this peer.
+pub(super) async fn read_cluster_id(shared: &Arc<QuicState>, address: SocketAddr) -> Option<ClusterId> {
+    let (connection, hello) = connect(shared, address, DialPurpose::ReadClusterId).await.ok()?;
+    let is_named = shared.certificate_matches(&connection, &hello);
+    connection.close(close::GOODBYE, b"");
+    if is_named { hello.cluster_id } else { None }
+}
+
 /// Dials a peer, and transfers messages if the connection is accepted.
 pub(super) async fn dial_and_transfer_messages(shared: Arc<QuicState>, token: ConnectionToken, address: SocketAddr) {
-    let greeting = timeout(shared.handshake_timeout(), connect(&shared, address)).await;
-    let (connection, hello) = match greeting.unwrap_or(Err(GreetingError::Silent)) {
+    let (connection, hello) = match connect(&shared, address, DialPurpose::Link).await {
         Ok(greeted) => greeted,
         Err(failed) => {
             let refused = match failed {
@@ -118,19 +146,54 @@ pub(super) async fn dial_and_transfer_messages(shared: Arc<QuicState>, token: Co
 }
 
 /// Connects to the peer at `address` and returns the connection with the peer's hello.
-async fn connect(shared: &QuicState, address: SocketAddr) -> Result<(Connection, Hello), GreetingError> {
+async fn connect(
+    shared: &Arc<QuicState>,
+    address: SocketAddr,
+    purpose: DialPurpose,
+) -> Result<(Connection, Hello), GreetingError> {
     let client = shared.client.load_full();
-    let own_hello = shared.lock().machine.own_hello().encode();
-    let own_hello = own_hello.expect("the bounds of ids and software leave room: model::limits asserts it");
-
-    let connecting = shared
+    let mut connecting = shared
         .endpoint
         .connect_with(client.config.clone(), address, &client.trust.cluster_name.to_str())
         .map_err(|_| GreetingError::Silent)?;
-    let Ok(connected) = timeout(shared.timing.idle, connecting).await else {
+
+    let round_trip = shared.lock().round_trips.get(address, sys::now());
+    let Ok(connected) = timeout(shared.timing.idle + 3 * round_trip, &mut connecting).await else {
+        if shared.lock().round_trips.begin_measuring(address, sys::now()) {
+            sys::spawn(measure_round_trip(Arc::clone(shared), address, connecting));
+        }
         return Err(GreetingError::Silent);
     };
     let connection = connected?;
+
+    let greeting = greet(shared, connection.clone(), purpose);
+    shared.limit_greeting(&connection, greeting).await
+}
+
+/// Lets an overdue handshake go on, and records its round trip for the next dial.
+async fn measure_round_trip(shared: Arc<QuicState>, address: SocketAddr, connecting: Connecting) {
+    let round_trip = match timeout(MEASURING_TIME, connecting).await {
+        Ok(Ok(connection)) => connection.rtt().min(ROUND_TRIP_MAX),
+        // The next dial has to wait for this refusal, to report it.
+        Ok(Err(error)) if close::refusal_from_error(&error).is_some() => ROUND_TRIP_MAX,
+        Ok(Err(_)) | Err(_) => return,
+    };
+    shared.lock().round_trips.record(address, round_trip, sys::now());
+}
+
+/// Exchanges the hellos on a connection that this peer has dialed.
+async fn greet(
+    shared: &QuicState,
+    connection: Connection,
+    purpose: DialPurpose,
+) -> Result<(Connection, Hello), GreetingError> {
+    let mut own_hello = shared.lock().machine.own_hello().clone();
+    if purpose == DialPurpose::ReadClusterId {
+        own_hello.cluster_id = None;
+    }
+    let own_hello = own_hello
+        .encode()
+        .expect("the bounds of ids and software leave room: model::limits asserts it");
 
     match exchange_hello(&connection, &own_hello).await {
         Ok(HelloResponse::Welcome(hello)) => Ok((connection, hello)),
@@ -218,10 +281,10 @@ pub(super) async fn accept_connections(shared: Arc<QuicState>) {
 /// Performs the handshake of an incoming connection, and then serves the connection until it ends.
 async fn serve_incoming(shared: Arc<QuicState>, incoming: Incoming, handshake_permit: OwnedSemaphorePermit) {
     let remote = canonical(incoming.remote_address());
-    let accepted = timeout(shared.handshake_timeout(), accept_and_read_hello(&shared, incoming)).await;
+    let accepted = accept_and_read_hello(&shared, incoming).await;
     drop(handshake_permit);
 
-    match accepted.unwrap_or(Err(GreetingError::Silent)) {
+    match accepted {
         Ok((connection, response_stream, hello)) => {
             respond_and_transfer_messages(&shared, connection, response_stream, hello).await;
         }
@@ -239,12 +302,22 @@ async fn accept_and_read_hello(
     shared: &QuicState,
     incoming: Incoming,
 ) -> Result<(Connection, SendStream, Hello), GreetingError> {
-    let connection = incoming.accept()?.await?;
+    let Ok(connected) = timeout(shared.handshake_timeout().max(ROUND_TRIP_MAX), incoming.accept()?).await else {
+        return Err(GreetingError::Silent);
+    };
+    let connection = connected?;
+
     if guests::is_guest(&connection) {
-        guests::serve_guest(&connection, |request, from| shared.lock_guests().admit(request, from)).await;
+        let serving = guests::serve_guest(&connection, |request, from| shared.lock_guests().admit(request, from));
+        let _ = timeout(GUEST_LIMIT + slow_line_allowance(connection.rtt()), serving).await;
         return Err(GreetingError::Silent);
     }
 
+    let greeting = read_hello(connection.clone());
+    shared.limit_greeting(&connection, greeting).await
+}
+
+async fn read_hello(connection: Connection) -> Result<(Connection, SendStream, Hello), GreetingError> {
     // While an invitation is open, TLS lets clients without a certificate come this far.
     if connection.peer_identity().is_none() {
         connection.close(close::close_code(RejectReason::WrongKey), b"certificate");
@@ -303,7 +376,7 @@ async fn respond_and_transfer_messages(
                     connection.closed().await;
                 }
             };
-            let _ = timeout(REFUSAL_LIMIT, rejection).await;
+            let _ = timeout(REFUSAL_LIMIT + slow_line_allowance(connection.rtt()), rejection).await;
             connection.close(close::close_code(reason), reason.name().as_bytes());
         }
         None => connection.close(close::GOODBYE, b""),

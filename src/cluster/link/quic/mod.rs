@@ -7,14 +7,17 @@ mod close;
 mod endpoint;
 mod guests;
 mod handshake;
+mod keep_alive;
 #[cfg(test)]
 mod released;
+mod round_trips;
 mod state;
 #[cfg(test)]
 mod tests;
 mod transfer;
 
-use std::net::SocketAddr;
+use std::collections::BTreeSet;
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fmt, io};
@@ -23,19 +26,21 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use evenkeel_core::model::{ClusterId, PeerId};
 use evenkeel_core::sys;
+use serde_json::Value;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tokio::time::{sleep_until, timeout};
 
-use self::guests::GuestList;
+use self::guests::{GuestList, GuestRequestHandler};
 use self::state::{DialConfig, QuicCore, QuicState, run_timers};
 use self::transfer::ResponseTiming;
 use super::invitation::Invitation;
+use super::timing::slow_line_allowance;
 use super::trust::PeerTlsConfig;
 use super::{
-    Channel, InboxSenders, Inboxes, Link, LinkEvents, LinkFuture, LinkSettings, LinksSnapshot, MessageTarget,
-    PeerRequestError, TrustError, TrustSource,
+    Channel, InboxSenders, Inboxes, Link, LinkEvents, LinkFuture, LinkGate, LinkSettings, LinkTiming, LinksSnapshot,
+    MessageTarget, PeerRequestError, TrustError, TrustSource,
 };
 use crate::wire::{AdvertisedAddress, Hello};
 
@@ -53,6 +58,7 @@ pub enum LinkStartError {
         /// The requested address.
         address: SocketAddr,
         /// The error of the system.
+        #[source]
         error: io::Error,
     },
     /// Other peers cannot dial the advertised address.
@@ -74,6 +80,16 @@ pub struct QuicLink {
 impl QuicLink {
     /// Binds the port and accepts peers from now on. It must be called in a runtime, on which all tasks then run.
     pub fn start(settings: &LinkSettings) -> Result<(Self, Inboxes), LinkStartError> {
+        Self::start_on(settings, Self::bind(settings.listen)?)
+    }
+
+    /// Binds a socket for [`QuicLink::start_on`].
+    pub fn bind(address: SocketAddr) -> Result<UdpSocket, LinkStartError> {
+        endpoint::bind(address).map_err(|error| LinkStartError::Bind { address, error })
+    }
+
+    /// Starts like [`QuicLink::start`], on a socket that is bound already.
+    pub fn start_on(settings: &LinkSettings, socket: UdpSocket) -> Result<(Self, Inboxes), LinkStartError> {
         let LinkSettings {
             own,
             listen,
@@ -89,7 +105,6 @@ impl QuicLink {
             address: *listen,
             error,
         };
-        let socket = endpoint::bind(*listen).map_err(bind_error)?;
         let endpoint = endpoint::open(socket, &source.derive_reset_secret(&own.id), server).map_err(bind_error)?;
         let address = endpoint.local_addr().map_err(bind_error)?;
 
@@ -148,16 +163,25 @@ impl QuicLink {
     }
 
     /// Opens an invitation, with which any number of machines get the cluster key for this time.
-    pub fn invite(&self, valid_for: Duration, on_admission: OnAdmission) -> Result<Invitation, InviteError> {
+    /// `on_request` responds to their further requests.
+    pub fn invite(
+        &self,
+        valid_for: Duration,
+        on_admission: OnAdmission,
+        on_request: impl Fn(PeerId, Value) -> LinkFuture<'static, Value> + Send + Sync + 'static,
+    ) -> Result<Invitation, InviteError> {
+        let on_request: Arc<GuestRequestHandler> = Arc::new(on_request);
         let address = self.advertised();
         let until = sys::now() + valid_for;
         let mut guests = self.shared.lock_guests();
-        let invitation = guests.invite(address, until, on_admission)?;
+        let invitation = guests.invite(address, until, on_admission, Arc::downgrade(&on_request))?;
         self.shared.configure_tls(&guests.trust, true)?;
 
         let shared = Arc::downgrade(&self.shared);
         self.shared.runtime.spawn(async move {
             sleep_until(until.into()).await;
+            // This task owns the handler, so it ends with the runtime at the latest.
+            drop(on_request);
             if let Some(shared) = shared.upgrade() {
                 shared.close_invitations(|guests| guests.remove_expired(until));
             }
@@ -213,6 +237,7 @@ impl QuicLink {
         };
         let peer_connection = peer_connection.ok_or(PeerRequestError::NotLinked)?;
 
+        let limit = limit + slow_line_allowance(peer_connection.connection.rtt());
         let response = peer_connection.send_request(&self.shared, request, timing);
         timeout(limit, response)
             .await
@@ -275,6 +300,27 @@ impl Link for QuicLink {
     fn set_cluster_id(&self, cluster_id: ClusterId) {
         self.shared
             .update(|core| core.machine.set_cluster_id(cluster_id, sys::now()));
+    }
+
+    fn set_gate(&self, gate: LinkGate) {
+        self.shared.update(|core| core.machine.set_gate(gate, sys::now()));
+    }
+
+    fn other_cluster_at(&self, address: SocketAddr) -> LinkFuture<'_, Option<ClusterId>> {
+        Box::pin(async move {
+            // A peer of this cluster would take the end of the connection for a shutdown.
+            let is_other = self
+                .shared
+                .update(|core| core.machine.look_for_other_cluster(address, sys::now()));
+            if !is_other {
+                return None;
+            }
+            handshake::read_cluster_id(&self.shared, address).await
+        })
+    }
+
+    fn set_wan_peers(&self, peers: BTreeSet<PeerId>, timing: LinkTiming) {
+        self.shared.lock().machine.set_wan_peers(peers, timing);
     }
 
     fn forget(&self, peer: &PeerId) {

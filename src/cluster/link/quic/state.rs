@@ -26,6 +26,7 @@ use super::super::protocols::Protocols;
 use super::super::trust::PeerTlsConfig;
 use super::super::{InboxSenders, LinkEvent, LinkTiming};
 use super::guests::GuestList;
+use super::round_trips::RoundTrips;
 use super::transfer::QuicConnection;
 use super::{close, handshake};
 use crate::wire::{Hello, RejectReason};
@@ -62,6 +63,7 @@ pub(super) struct QuicCore {
     /// Connections that wait for the decision of the link machine.
     pub(super) verdicts: BTreeMap<ConnectionToken, oneshot::Sender<ConnectionVerdict>>,
     pub(super) subscribers: LinkSubscribers,
+    pub(super) round_trips: RoundTrips,
     log_limiter: LogLimiter,
 }
 
@@ -164,6 +166,7 @@ impl QuicCore {
             connections: BTreeMap::new(),
             verdicts: BTreeMap::new(),
             subscribers: LinkSubscribers::default(),
+            round_trips: RoundTrips::default(),
             log_limiter: LogLimiter::default(),
         }
     }

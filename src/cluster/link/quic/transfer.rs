@@ -13,13 +13,14 @@ use evenkeel_core::sys;
 use quinn::{Connection, ReadError, ReadExactError, ReadToEndError, RecvStream, SendStream, WriteError};
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::super::machine::{ConnectionRetiredError, ConnectionToken};
-use super::super::silence::SilenceTimer;
-use super::super::{Channel, LinkTiming, PeerRequestError, ReceivedMessage};
+use super::super::timing::slow_line_allowance;
+use super::super::{Channel, PeerRequestError, ReceivedMessage};
 use super::close;
 use super::endpoint::priority;
+use super::keep_alive::keep_alive_until_silent;
 use super::state::QuicState;
 
 /// The first byte of a stream for a ping, and also its response.
@@ -163,7 +164,7 @@ pub(super) async fn transfer_messages(
             connection.close(close::RETIRED, b"retired");
             connection.closed().await
         }
-        () = wait_for_silence(connection, shared.timing) => {
+        () = keep_alive_until_silent(shared, token, connection) => {
             connection.close(close::DROPPED, b"silent");
             connection.closed().await
         }
@@ -171,14 +172,6 @@ pub(super) async fn transfer_messages(
 
     let cause = close::close_cause(&why);
     shared.update(|core| core.machine.on_connection_closed(token, cause, sys::now()));
-}
-
-/// Waits until nothing has arrived for the idle timeout.
-async fn wait_for_silence(connection: &Connection, timing: LinkTiming) {
-    let mut timer = SilenceTimer::new(timing, sys::now());
-    while let Some(next) = timer.look(connection.stats().udp_rx.datagrams, sys::now()) {
-        sleep_until(next.into()).await;
-    }
 }
 
 /// Waits until the connection is retired, and then for data that is still in transit.
@@ -230,7 +223,7 @@ async fn write_on_new_stream(
         let mut stream = MessageStream::new(stream);
         stream.write_message(channel, priority_drop, bytes).await
     };
-    let written = timeout(channel.timeout(), write).await;
+    let written = timeout(channel.timeout() + slow_line_allowance(connection.rtt()), write).await;
 
     shared.update_counts(channel, |counts| match written {
         Ok(Ok(())) => {
@@ -292,19 +285,31 @@ async fn read_messages(shared: Arc<QuicState>, token: ConnectionToken, peer_conn
     let large = Arc::new(Semaphore::new(1));
     while let Ok(stream) = peer_connection.connection.accept_uni().await {
         while reading.try_join_next().is_some() {}
-        reading.spawn(read_message(Arc::clone(&shared), token, stream, Arc::clone(&large)));
+        let allowance = slow_line_allowance(peer_connection.connection.rtt());
+        reading.spawn(read_message(
+            Arc::clone(&shared),
+            token,
+            stream,
+            Arc::clone(&large),
+            allowance,
+        ));
     }
 }
 
-/// Reads the one-way message on a stream, and delivers it to the inbox of its channel.
+/// Reads the one-way message on a stream, and delivers it to the inbox of its channel. `allowance` is added to its
+/// timeouts.
 async fn read_message(
     shared: Arc<QuicState>,
     token: ConnectionToken,
     mut stream: RecvStream,
     large_read_permits: Arc<Semaphore>,
+    allowance: Duration,
 ) {
-    let Some(channel) = read_channel_number(&mut stream).await.and_then(Channel::from_number) else {
-        // The channel is of a later version.
+    let Some(channel) = read_channel_number(&mut stream, allowance)
+        .await
+        .and_then(Channel::from_number)
+    else {
+        // This is a keep-alive, or the channel is of a later version.
         let _ = stream.stop(close::DROPPED);
         return;
     };
@@ -315,7 +320,15 @@ async fn read_message(
 
     // Large messages of a peer are read one at a time, to limit memory.
     let permits = (channel.bytes_max() > LARGE_BYTES).then_some(&*large_read_permits);
-    match read_body(&shared, &mut stream, channel, 2 * channel.timeout(), permits).await {
+    match read_body(
+        &shared,
+        &mut stream,
+        channel,
+        2 * (channel.timeout() + allowance),
+        permits,
+    )
+    .await
+    {
         Ok(bytes) => deliver_message(&shared, token, channel, bytes),
         Err(ReadBodyError::TooLong | ReadBodyError::TimedOut) => {
             let _ = stream.stop(close::DROPPED);
@@ -385,10 +398,10 @@ fn deliver_message(shared: &QuicState, token: ConnectionToken, channel: Channel,
     counts.untaken += u64::from(!is_delivered);
 }
 
-async fn read_channel_number(stream: &mut RecvStream) -> Option<u8> {
+async fn read_channel_number(stream: &mut RecvStream, allowance: Duration) -> Option<u8> {
     let mut number = [0];
     let read: Result<Result<(), ReadExactError>, _> =
-        timeout(Channel::Gossip.timeout(), stream.read_exact(&mut number)).await;
+        timeout(Channel::Gossip.timeout() + allowance, stream.read_exact(&mut number)).await;
     matches!(read, Ok(Ok(()))).then_some(number[0])
 }
 
@@ -398,7 +411,15 @@ async fn read_requests(shared: Arc<QuicState>, token: ConnectionToken, peer_conn
     let large = Arc::new(Semaphore::new(1));
     while let Ok((to, from)) = peer_connection.connection.accept_bi().await {
         while reading.try_join_next().is_some() {}
-        reading.spawn(read_request(Arc::clone(&shared), token, to, from, Arc::clone(&large)));
+        let allowance = slow_line_allowance(peer_connection.connection.rtt());
+        reading.spawn(read_request(
+            Arc::clone(&shared),
+            token,
+            to,
+            from,
+            Arc::clone(&large),
+            allowance,
+        ));
     }
 }
 
@@ -409,8 +430,9 @@ async fn read_request(
     mut response_stream: SendStream,
     mut request_stream: RecvStream,
     large_read_permits: Arc<Semaphore>,
+    allowance: Duration,
 ) {
-    match read_channel_number(&mut request_stream).await {
+    match read_channel_number(&mut request_stream, allowance).await {
         Some(PING) => {
             // If this write fails, the ping times out at its sender.
             let _ = response_stream.write_all(&[PING]).await;
@@ -420,7 +442,7 @@ async fn read_request(
         _ => return refuse_request(&mut response_stream, &mut request_stream),
     }
 
-    let time_limit = Channel::Query.timeout();
+    let time_limit = Channel::Query.timeout() + allowance;
     let permits = Some(&*large_read_permits);
     let bytes = match read_body(&shared, &mut request_stream, Channel::Query, time_limit, permits).await {
         Ok(bytes) => bytes,

@@ -206,9 +206,17 @@ fn time_until_alert(problem: &Problem, subject: &AlertSubject, inputs: &AlertInp
         // Failover has already waited for the server, and this alert tells of the move.
         ProblemCode::ServerDown => Duration::ZERO,
         ProblemCode::AddressNotHeld => lasts_for.min(OUTAGE_LASTS_MAX),
+        // A path falls silent seconds before its carrier is declared dead. Until then, the carrier seems to serve the
+        // sites, so an earlier warning would be followed by a critical alert.
+        ProblemCode::PathMissing if problem.is_outage() && !is_any_critical(problem.code, inputs) => OUTAGE_LASTS_MAX,
         _ if problem.is_outage() => lasts_for.min(OUTAGE_LASTS_MAX),
         _ => lasts_for,
     }
+}
+
+fn is_any_critical(code: ProblemCode, inputs: &AlertInputs<'_>) -> bool {
+    let mut problems = inputs.problems.current.iter();
+    problems.any(|problem| problem.code == code && problem.severity == Severity::Critical)
 }
 
 /// Returns the names under which an alert lists a problem: its sites, or else its subject, nodes or peers.
@@ -296,6 +304,7 @@ pub(super) fn has_known_outage(pool: &PoolName, inputs: &AlertInputs<'_>) -> boo
 #[cfg(test)]
 mod tests {
     use evenkeel_cluster::catalog::ManagedState;
+    use evenkeel_cluster::catalog::schema::{UnknownKeys, read_catalog};
     use evenkeel_core::model::Catalog;
     use evenkeel_core::sys;
     use serde_json::json;
@@ -308,16 +317,23 @@ mod tests {
 
     /// Returns each condition with the seconds until its alert, or with `None` if it only keeps an alert active.
     fn conditions(current: Vec<Problem>, managed: &ManagedState) -> Vec<(&'static str, Option<u64>)> {
+        conditions_with(&Catalog::default(), current, managed)
+    }
+
+    fn conditions_with(
+        catalog: &Catalog,
+        current: Vec<Problem>,
+        managed: &ManagedState,
+    ) -> Vec<(&'static str, Option<u64>)> {
         let now = sys::now();
-        let catalog = Catalog::default();
         let problems = &ClusterProblems {
             current,
             ..ClusterProblems::default()
         };
 
         let observed = with_inputs(
-            &first_view_of(&catalog, now),
-            &catalog,
+            &first_view_of(catalog, now),
+            catalog,
             &ClusterReport::default(),
             now,
             |inputs| {
@@ -382,6 +398,26 @@ mod tests {
             conditions(problems, &ManagedState::default()),
             [("folder_missing", Some(15)), ("reload_rejected", Some(60))]
         );
+    }
+
+    #[test]
+    fn a_warning_about_a_path_waits_until_a_dead_carrier_would_be_noticed() {
+        for (lasts_for, severity, seconds) in [
+            ("5s", Severity::Warning, 15),
+            ("5s", Severity::Critical, 5),
+            ("1m", Severity::Warning, 15),
+            ("1m", Severity::Critical, 15),
+        ] {
+            let desired = json!({ "alerts": { "lasts_for": lasts_for } });
+            let parsed = read_catalog(desired.as_object().unwrap(), UnknownKeys::Refused).unwrap();
+            let problem = Problem {
+                severity,
+                ..outage(ProblemCode::PathMissing, "a.example")
+            };
+
+            let found = conditions_with(&parsed.catalog, vec![problem], &ManagedState::default());
+            assert_eq!(found, [("path_missing", Some(seconds))], "{lasts_for} {severity:?}");
+        }
     }
 
     #[test]

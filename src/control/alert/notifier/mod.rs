@@ -43,6 +43,8 @@ const TIMER_INTERVAL: Duration = Duration::from_secs(2);
 const PAUSE_TIMES: u32 = 25;
 /// The longest of these pauses.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// Longest delay of a round with which it still counts as having begun at its planned time.
+const TIMER_JITTER_MAX: Duration = Duration::from_millis(20);
 
 pub(super) struct AlertRunner {
     context: PeerContext,
@@ -192,6 +194,12 @@ impl Part for AlertRunner {
             if self.leader_tasks.as_ref().is_none_or(|leader| !leader.is_writing) {
                 self.evaluated_at = step.now;
             }
+
+            // Otherwise a wait of whole seconds would often miss its round by a millisecond, and take a second longer.
+            if step.now <= self.evaluate_at + TIMER_JITTER_MAX {
+                step.now = self.evaluate_at;
+            }
+
             self.update_no_leader_alert(&step.state, step.now);
             self.request_status_reports(step);
             self.request_leader_alerts(step);
@@ -229,9 +237,8 @@ impl AlertRunner {
     /// Sends the notifications that are due, and plans the next evaluation.
     fn finish_round(&mut self, step: &mut AlertStep) {
         self.send_due_notifications(step);
-        self.evaluate_at = self
-            .pause_end(step.now)
-            .max(self.evaluated_at + self.context.view.load().pass_interval());
+        let tick = sys::next_tick(self.evaluated_at, self.context.view.load().pass_interval());
+        self.evaluate_at = self.pause_end(step.now).max(tick);
     }
 
     /// Requests the current values of active alerts if another peer leads, because only the leader knows the traffic of
@@ -318,8 +325,8 @@ impl AlertRunner {
         let term = self.term();
         let own_problems = self.handle.found_problems.load_full();
 
-        self.is_evaluating = true;
-        step.compute(move || {
+        let is_small = view.is_small();
+        let evaluation = move || {
             let inputs = AlertInputs {
                 view: &view,
                 catalog: &state.applied.catalog,
@@ -342,7 +349,14 @@ impl AlertRunner {
                 body,
                 term,
             }))
-        });
+        };
+
+        self.is_evaluating = true;
+        if is_small {
+            step.spawn(async move { evaluation() });
+        } else {
+            step.compute(evaluation);
+        }
     }
 
     /// Returns the time since this peer became the leader, or since its start if it does not lead.

@@ -19,7 +19,6 @@ use evenkeel_core::model::{NodeId, NodeKey, PeerId};
 use evenkeel_core::sys;
 use evenkeel_driver::{AddressProblem, ContainerLocations, Executor, LocatedContainers, RestartWatch};
 use tokio::sync::watch;
-use tokio::time::sleep;
 
 use self::evaluation::{AddressFindings, KnownContainers, merge_reports};
 
@@ -178,7 +177,7 @@ async fn watch_address_problems(
             () = next_change(&mut catalogs_in_view) => {}
             () = next_change(&mut states) => {}
             () = connections.wait_for_possible_restart() => {}
-            () = sleep(CHECK_INTERVAL) => {}
+            () = sys::sleep_until_tick(CHECK_INTERVAL) => {}
         }
     }
 }

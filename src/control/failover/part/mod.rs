@@ -20,7 +20,6 @@ use evenkeel_core::sys;
 use evenkeel_core::view::{PoolView, View};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
 
 use self::peer_reports::{FailoverReports, ReportResponse};
 use super::effect_runner::EffectRunner;
@@ -36,6 +35,8 @@ use super::report::{container_locations, executor_facts, node_facts, region_fact
 const EVALUATION_INTERVAL: Duration = Duration::from_millis(250);
 /// Interval at which the other peers evaluate it, to keep their timers up to date.
 const FOLLOWER_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval of the steps while failover has nothing to watch.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which the leader requests the failover report of every peer.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// Value of [`REPORT_INTERVAL`] while nothing can be moved or scaled, and no peer is known to have containers.
@@ -140,6 +141,12 @@ impl Part for Failover {
             step.spawn(async { FailoverEvent::Reported(request.await) });
         }
 
+        if !self.has_work() {
+            self.run_waiting_operations(&state, step);
+            self.reports.request_no_later_than(sys::next_tick(now, REPORT_SELDOM));
+            return Some(sys::next_tick(now, IDLE_INTERVAL));
+        }
+
         let Some(leading) = &mut self.leading else {
             self.update_timers(&state, now);
             return Some(self.follow_at);
@@ -151,7 +158,7 @@ impl Part for Failover {
 
         self.run_waiting_operations(&state, step);
         // An evaluation needs an up-to-date catalog.
-        if is_evaluation_due && self.has_work() && !state.lags() {
+        if is_evaluation_due && !state.lags() {
             self.run_machine(None, step);
         }
         self.leading.as_ref().map(|leading| leading.evaluate_at)
@@ -270,9 +277,6 @@ impl Failover {
             return;
         }
         self.follow_at = now + FOLLOWER_INTERVAL;
-        if !self.has_work() {
-            return;
-        }
 
         if state
             .election
@@ -408,7 +412,7 @@ pub fn wake_child(handle: &FailoverHandle) -> ChildSpec {
             if asleep.is_empty() {
                 next_change(&mut catalogs).await;
             } else {
-                sleep(WAKE_INTERVAL).await;
+                sys::sleep_until_tick(WAKE_INTERVAL).await;
             }
         }
     })

@@ -9,6 +9,7 @@ use evenkeel_core::tls::ClientConfigs;
 use evenkeel_driver::{Driver, Effect, EffectError, EffectResult, Executor, NodeUsage};
 use serde_json::json;
 use tokio::sync::mpsc;
+use tokio::time::sleep;
 
 use super::*;
 use crate::failover::{FailoverHandle, OperationAction, failover_child};

@@ -191,6 +191,11 @@ impl HealthMonitor {
         self.punctuality.record_wakeup(scheduled, now)
     }
 
+    /// Returns whether any check is in progress.
+    pub(super) fn is_checking(&self) -> bool {
+        self.schedule.is_any_in_progress()
+    }
+
     /// Returns the time at which something is due; `None`: only an event can change that.
     pub(super) fn next_due(&self) -> Option<Instant> {
         let next_check = self.schedule.next_due().map(|next| next.max(self.begin));
@@ -321,6 +326,13 @@ impl HealthMonitor {
             targets,
             check,
         }
+    }
+
+    /// Returns the node of a check, if that is the check which connects to its port for requests.
+    pub(super) fn node_of_main_check(&self, number: usize) -> Option<NodeKey> {
+        let checked = self.checks.get(number).filter(|checked| !checked.is_gone)?;
+        let node = &self.nodes[checked.node];
+        (node.checks.first() == Some(&number)).then_some(node.key)
     }
 
     /// Ends a check, and applies its result unless that is outdated. Returns the node if its suspicion changes.

@@ -29,7 +29,7 @@ use super::vote::{CheckFailure, Finding, SuspicionCause, SuspicionChange};
 
 /// Capacity of the queue that carries signs of failed nodes from the workers.
 const SUSPECTS_MAX: usize = 1_024;
-/// Longest pause between two steps. Each step checks whether this peer runs late.
+/// Longest pause between two steps while a check is in progress. Each step checks whether this peer runs late.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// Shortest pause if nothing is due. Checks that become due within it begin together: with thousands of
 /// nodes, a wakeup for each check would cost more than the check.
@@ -181,7 +181,12 @@ impl Part for HealthChecks {
                     }
                 }
             }
-            Event::Checked(index, Ok(result)) => {
+            Event::Checked(index, Ok(mut result)) => {
+                if let Some(key) = monitor.node_of_main_check(index) {
+                    self.context
+                        .view
+                        .read(|view| apply_refusals(view, key, &mut result.finding));
+                }
                 if let Some((node, suspicion)) = monitor.on_check_result(index, result, now) {
                     self.apply_suspicion(node, suspicion, now);
                 }
@@ -214,7 +219,7 @@ impl Part for HealthChecks {
         self.note_lateness(now);
         let is_young = now.saturating_duration_since(self.started) < YOUNG;
         let sweep_interval = if is_young { SWEEP_EVERY_YOUNG } else { SWEEP_EVERY };
-        if now.saturating_duration_since(self.swept) >= sweep_interval {
+        if sys::next_tick(self.swept, sweep_interval) <= now {
             self.swept = now;
             self.run_periodic_tasks(now);
         }
@@ -243,9 +248,29 @@ impl Part for HealthChecks {
         } else {
             self.monitor.next_due()
         };
-        let pause = next.map_or(PAUSE_MAX, |next| next.saturating_duration_since(now));
-        self.scheduled = now + pause.clamp(PAUSE_MIN, PAUSE_MAX);
+
+        // A stall of this peer can spoil only the checks that are in progress.
+        let period = if self.monitor.is_checking() {
+            PAUSE_MAX
+        } else {
+            sweep_interval
+        };
+        let tick = sys::next_tick(now, period);
+        self.scheduled = next.map_or(tick, |next| next.max(now + PAUSE_MIN).min(tick));
         Some(self.scheduled)
+    }
+}
+
+/// Records that a service has refused a check, and fails its later checks until its peer reports it again. The vote
+/// then also protects the peers that did not try to connect while the port was closed.
+fn apply_refusals(view: &View, key: NodeKey, finding: &mut Finding) {
+    let Some((_, node)) = view.node_by_key(key) else { return };
+
+    if finding.result == Err(CheckFailure::Hard) {
+        node.live.record_refusal();
+    } else if finding.result.is_ok() && node.live.awaits_report() {
+        let text = "the port accepts connections again, but the peer of the service has not confirmed it";
+        *finding = Finding::new(Err(CheckFailure::Hard), text.to_owned());
     }
 }
 

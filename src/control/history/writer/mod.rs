@@ -140,6 +140,14 @@ impl HistoryWriter {
         }
     }
 
+    /// Returns the time until which there is no work unless a record arrives; `None`: it has to try a write first.
+    pub(super) fn idle_until(&self) -> Option<Instant> {
+        if self.failing.is_some() {
+            return None;
+        }
+        self.tidy_at
+    }
+
     fn do_due_work(&mut self, now: Instant, now_ms: u64) -> Result<(), DbError> {
         self.tidy_if_due(now, now_ms)?;
         self.enqueue_events(now_ms);

@@ -18,7 +18,7 @@ use evenkeel_core::view::View;
 use tokio::sync::oneshot;
 
 use self::running_test::{RunningTest, running_test_time_left};
-use super::assignment::list_regular_tests;
+use super::assignment::{list_regular_tests, may_be_metered};
 use super::handle::{ANSWER_LIMIT, SpeedHandle, SpeedPartRequest};
 use super::messages::{SpeedTestRequest, SpeedTestResponse};
 use super::queue::{QueueAction, TestQueue, TestRequest, TestStatus};
@@ -127,6 +127,14 @@ impl Part for SpeedTests {
         self.enqueue_due_tests(step);
         self.request_missing_reports(step);
         self.run_queue(step);
+
+        let awaits_reports = self
+            .slots
+            .as_mut()
+            .is_some_and(|slots| slots.unreported_peers(step.now).next().is_some());
+        if self.queue.is_idle() && !awaits_reports {
+            return Some(self.schedule_at);
+        }
         Some(self.schedule_at.min(step.now + QUEUE_INTERVAL))
     }
 }
@@ -136,11 +144,15 @@ impl SpeedTests {
     fn enqueue_due_tests(&mut self, step: &SpeedStep) {
         let now = step.now;
         if self.schedule_at <= now {
-            self.schedule_at = now + SCHEDULE_INTERVAL;
+            self.schedule_at = sys::next_tick(now, SCHEDULE_INTERVAL);
             self.update_schedule(&step.state, now);
             report_latencies_through(&self.context, &step.state);
             report_download_speeds(&self.context, &step.state, sys::wall_now_ms());
             for subject in self.schedule.take_due_tests(now, &mut self.rng) {
+                if may_be_metered(&subject, &step.state.members, &step.state.peers) {
+                    continue;
+                }
+
                 let request = TestRequest {
                     id: self.next_test_id(),
                     subject: subject.clone(),

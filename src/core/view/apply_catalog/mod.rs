@@ -87,7 +87,8 @@ impl<'v> ViewDraft<'v> {
     /// Creates the node for the new catalog, with its previous state if its id, address and `is_carried` are unchanged.
     fn node_with_previous_state(&self, pool: &Pool, node: &Node, now: Instant) -> Arc<NodeView> {
         let previous_node = self.previous.index.nodes.get(&node.id).map(|&place| self.node(place));
-        let Some(previous) = previous_node.filter(|previous| previous.settings().is_at_same_place(node)) else {
+        let is_same = |previous: &Node| previous.is_at_same_place(node) && previous.is_service == node.is_service;
+        let Some(previous) = previous_node.filter(|previous| is_same(previous.settings())) else {
             let new = NodeView {
                 is_from_start: self.previous.pools.is_empty(),
                 // Failed checks cause a move within seconds, often before anybody has read their counter.
@@ -97,7 +98,8 @@ impl<'v> ViewDraft<'v> {
             };
             // An address is stale if the node's container is no longer there. The new address inherits that mark until
             // the component that follows containers reports whether the container is at the new address.
-            let was_address_stale = previous_node.is_some_and(|previous| previous.live.is_address_stale());
+            let was_address_stale = previous_node
+                .is_some_and(|previous| !previous.settings().is_service && previous.live.is_address_stale());
             new.live.set_address_stale(was_address_stale);
             return Arc::new(new);
         };
@@ -127,6 +129,9 @@ pub(super) fn new_node(node: &Node, pool: &Pool, now: Instant) -> NodeView {
     let has_total_limit = node.max_connections_total.is_some();
     live.set_places(u32::from(has_total_limit));
     live.set_lacks_trunk(node.is_carried);
+    if node.is_service {
+        live.mark_as_service();
+    }
 
     NodeView {
         node: node.clone(),
@@ -156,6 +161,7 @@ pub(super) fn new_node(node: &Node, pool: &Pool, now: Instant) -> NodeView {
         replication: None,
         usable_since: None,
         silent_since: Some(now),
+        voted_verdict: Verdict::Unknown,
         was_judged: false,
         needs_confirmed_id: pool.checks.identify_nodes(),
         is_from_start: false,

@@ -179,7 +179,7 @@ impl View {
             return Err(UnavailableError::NoNode);
         }
 
-        if !node.is_enabled_with_address() || node.live.is_suspect() {
+        if !node.is_enabled_with_address() || node.live.is_suspect() || node.live.awaits_report() {
             return Err(UnavailableError::NoPrimary);
         }
         let max_connections = node.settings().max_connections.get();

@@ -6,6 +6,7 @@ mod fastest;
 mod health_score;
 mod preferred_node;
 mod retries;
+mod services;
 mod strategies;
 mod unavailable;
 mod usable_nodes;

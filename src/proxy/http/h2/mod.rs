@@ -23,6 +23,6 @@ mod transport;
 pub(super) mod websocket;
 
 pub(crate) use connection::{PREFACE_HEAD, serve};
-pub(crate) use node::SharedConnection;
+pub(crate) use node::{SharedConnection, UNCONFIRMED_MAX};
 pub(crate) use session::StreamError;
 pub(crate) use stream::H2Stream;

@@ -22,7 +22,7 @@ use crate::worker::Worker;
 
 /// Maximum time until the machine of a node confirms sent data. A connection that a firewall has forgotten would
 /// otherwise take new requests for a quarter of an hour.
-const UNCONFIRMED_MAX: Duration = Duration::from_secs(20);
+pub(crate) const UNCONFIRMED_MAX: Duration = Duration::from_secs(20);
 
 /// A connection on which requests open streams. Once this is dropped, it ends with its last stream.
 #[derive(Debug)]

@@ -1,7 +1,8 @@
 //! Sends a request to a node and waits for the head of the response. `node_statistics.rs` records the result for the
-//! node.
+//! node, and `through_peer.rs` handles delays of a peer in between.
 
 mod node_statistics;
+mod through_peer;
 
 use std::future::poll_fn;
 use std::task::{Context, Poll};
@@ -9,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use evenkeel_core::balance::RetryPermit;
 use evenkeel_core::model::bounds::{INTERIM_ANSWERS_MAX, REPLAY_BYTES_MAX};
-use evenkeel_core::peer_trunk::TRUNK_SILENCE_MAX;
 use evenkeel_core::sys;
 use evenkeel_core::view::PickedNode;
 
@@ -28,13 +28,12 @@ use crate::copy::{PumpError, PumpSide};
 use crate::drains::count_closed_by_drain;
 use crate::listener_counters::increment;
 use crate::request_limits::is_near_capacity;
+use crate::trunk_watch::TrunkWatch;
 
 /// Time that a node has for 100 (Continue). Some never send it, so the peer does after this time.
 const CONTINUE_WAIT: Duration = Duration::from_secs(1);
 /// The same time while a check finds out whether the node is frozen. The request can leave it only before its body.
 const CONTINUE_WAIT_AT_SILENT_NODE: Duration = Duration::from_secs(3);
-/// Interval at which a request that has reached a timeout looks for a sign of life of the peer in between.
-const TRUNK_LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The result of sending a request.
 pub(crate) enum SendResult {
@@ -73,13 +72,15 @@ pub(super) async fn send_request(
     let response_timeout = upstream.picked.pool().settings().response_timeout;
     let expects_continue = connection.exchange.request.expects_continue;
     let continue_by = expects_continue.then(|| started + CONTINUE_WAIT);
+    let carrier = upstream.connection.setup.carrier.as_deref();
     let mut sending = RequestSender {
         started,
         response_timeout,
         clock: BodyDeadlines::new(started, continue_by),
         upload: UploadState::Running,
         silence: None,
-        trunk_seen: None,
+        trunk_watch: carrier.map(|carrier| Box::new(TrunkWatch::new(carrier, started))),
+        postponed_until: started,
         elsewhere,
         hedged,
         winning_hedge: None,
@@ -119,8 +120,10 @@ enum SilenceCheck {
 
 struct RequestSender<'s, 'a> {
     silence: Option<SilenceMonitor>,
-    /// The number of packets that the trunk through another peer had received at the last look, and its time.
-    trunk_seen: Option<(u64, Instant)>,
+    /// `None`: the connection is direct.
+    trunk_watch: Option<Box<TrunkWatch>>,
+    /// The upload is not checked before this time, because its trunk may be the cause of a delay.
+    postponed_until: Instant,
     elsewhere: &'s AlternativeFinder<'s>,
     hedged: &'s mut HedgedRequests,
     /// The request at a silent node that has responded before this one.
@@ -169,6 +172,9 @@ impl RequestSender<'_, '_> {
                 }
             }
 
+            if let Some(sent) = self.poll_silent_trunk(cx) {
+                return Poll::Ready(sent);
+            }
             if self.connection.timer.poll(cx).is_pending() {
                 return Poll::Pending;
             }
@@ -259,7 +265,8 @@ impl RequestSender<'_, '_> {
                 monitors_silence.then(|| SilenceMonitor::for_response(now, &self.upstream.picked.node().live));
         }
 
-        timer.set_deadline(self.clock.next_check(context.settings, upload, self.silence.as_ref()));
+        let next_check = self.clock.next_check(context.settings, upload, self.silence.as_ref());
+        timer.set_deadline(next_check.max(self.postponed_until));
     }
 
     /// Reads response heads from the node, and passes interim (1xx) responses to the client. Returns `None` until the
@@ -376,33 +383,6 @@ impl RequestSender<'_, '_> {
         }
     }
 
-    /// Returns the time until which a wait that began at `since` may be due to the trunk through another peer, and not
-    /// to the node; `None`: it is over, or the connection is direct.
-    fn trunk_doubted_until(&self, since: Instant, now: Instant) -> Option<Instant> {
-        let is_carried = self.upstream.connection.setup.carrier.is_some();
-        let until = since + TRUNK_SILENCE_MAX;
-        (is_carried && now < until).then_some(until)
-    }
-
-    /// Postpones a timeout until the peer in between shows that it lives, or its trunk is lost. Returns true if it
-    /// does.
-    fn postpone_timeout_for_trunk(&mut self) -> bool {
-        let Some(carrier) = &self.upstream.connection.setup.carrier else {
-            return false;
-        };
-
-        let packets = carrier.trunk.packets_received();
-        let now = sys::now();
-        let before = self.trunk_seen.replace((packets, now));
-        let is_alive =
-            before.is_some_and(|(count, seen_at)| count != packets && now < seen_at + 4 * TRUNK_LOOK_INTERVAL);
-        let waits = !is_alive && !carrier.trunk.is_lost();
-        if waits {
-            self.connection.timer.set_deadline(now + TRUNK_LOOK_INTERVAL);
-        }
-        waits
-    }
-
     /// Returns true if the client has disconnected while the node reads nothing of the request body.
     fn has_client_left(&self, now: Instant) -> bool {
         match self.connection.client.last_known_presence() {
@@ -429,6 +409,9 @@ impl RequestSender<'_, '_> {
         }
 
         // If the connection leads through another peer, that peer may have caused the timeout.
+        if let Some(sent) = self.leave_carrier_without_node() {
+            return Some(sent);
+        }
         let is_postponed = self.postpone_timeout_for_trunk();
         if is_postponed {
             return None;

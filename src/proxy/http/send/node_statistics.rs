@@ -39,6 +39,7 @@ impl RequestSender<'_, '_> {
         if let Some(error) = self.upstream.connection.tolerated_error() {
             log_tolerated_response(&self.upstream.picked, error);
         }
+        self.discount_stall(now);
         self.update_node_statistics(sent, now);
     }
 

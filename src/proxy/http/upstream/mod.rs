@@ -43,6 +43,7 @@ use super::upstream_connection::UpstreamConnection;
 use crate::client_disconnect::run_until_disconnect;
 use crate::connect::{ConnectError, ConnectionNeeds, reuse_or_connect};
 use crate::pick::NoNodeError;
+use crate::trunk_watch::avoid_carrier_if_unreachable;
 use crate::upstream_target::UpstreamTarget;
 use crate::worker::Worker;
 
@@ -209,6 +210,9 @@ async fn decide_after_failed_send(
     reply: StatusReply,
 ) -> NextAttempt {
     connection.exchange.stop_upload(&mut connection.client);
+    if let Some(carrier) = &upstream.connection.setup.carrier {
+        avoid_carrier_if_unreachable(&upstream.picked.node().live, carrier);
+    }
     let carry_error = upstream.connection.setup.carry_error();
     let description = failure_record::describe_failed_send(&upstream, reply);
     drop(upstream.connection);

@@ -56,11 +56,15 @@ impl<'w> PendingRequest<'w> {
     /// Creates a request to the pool of `target` that no node has received yet.
     pub(super) fn new(target: &'w UpstreamTarget<'w>, inputs: &'w PickInputs) -> Self {
         let pick_request = inputs.pick_request(target);
+        let fallback = target
+            .fallback
+            .filter(|fallback| fallback.is_for(StatusReply::NO_NODE.status))
+            .map(|fallback| fallback.pool.clone());
         Self {
             target,
             inputs,
             pick_request,
-            attempts: Attempts::default(),
+            attempts: Attempts::default().with_fallback(fallback),
             fresh_only: false,
             refusals: 0,
             lost_trunks: 0,
@@ -213,6 +217,11 @@ impl<'w> PendingRequest<'w> {
             if self.may_use_other_trunk(&picked) {
                 return Continue(picked);
             }
+        }
+
+        let worker = connection.context.worker;
+        if self.attempts.claim_other_carrier(worker, &picked, &self.pick_request) {
+            return Continue(picked);
         }
 
         let reply = match error {

@@ -24,7 +24,7 @@ use self::packet::{CloseReason, SimulatedPacket};
 use super::super::events::LinkSubscribers;
 use super::super::machine::{ConnectionToken, LinkMachine};
 use super::super::{
-    Channel, InboxSenders, Inboxes, LinkEvents, LinkTiming, LinksSnapshot, MessageTarget, PeerRequestError,
+    Channel, InboxSenders, Inboxes, LinkEvents, LinkGate, LinkTiming, LinksSnapshot, MessageTarget, PeerRequestError,
 };
 use super::{NetworkPath, default_address};
 use crate::wire::Hello;
@@ -291,6 +291,27 @@ impl NetworkState {
         self.execute_outputs(address, now);
     }
 
+    pub(super) fn set_gate(&mut self, address: SocketAddr, gate: LinkGate, now: Instant) {
+        self.with_machine(address, |machine| machine.set_gate(gate, now));
+        self.execute_outputs(address, now);
+    }
+
+    pub(super) fn other_cluster_at(&mut self, from: SocketAddr, to: SocketAddr, now: Instant) -> Option<ClusterId> {
+        let is_other = self.with_machine(from, |machine| machine.look_for_other_cluster(to, now))?;
+        self.execute_outputs(from, now);
+
+        let hello = self.peers.get(&to)?.machine.own_hello();
+        if is_other && self.can_dial(from, &hello.id, to) {
+            hello.cluster_id
+        } else {
+            None
+        }
+    }
+
+    pub(super) fn set_wan_peers(&mut self, address: SocketAddr, peers: BTreeSet<PeerId>, timing: LinkTiming) {
+        self.with_machine(address, |machine| machine.set_wan_peers(peers, timing));
+    }
+
     pub(super) fn forget(&mut self, address: SocketAddr, peer: &PeerId, now: Instant) {
         self.with_machine(address, |machine| machine.forget(peer));
         self.execute_outputs(address, now);
@@ -419,11 +440,16 @@ impl NetworkState {
     }
 
     fn check_idle_timeout(&mut self, end: SimulatedEnd, now: Instant) {
-        let Some(idle) = self.running_peer_at(end).map(|process| process.timing.idle) else {
+        let Some(token) = self.end_state(end).map(|state| state.token) else {
             return;
         };
+        let Some(process) = self.running_peer_at(end) else {
+            return;
+        };
+        let idle = process.machine.timing_of(token, process.timing).idle;
         let Some(state) = self.end_state_mut(end) else { return };
 
+        state.silence.set_idle_timeout(idle);
         match state.silence.look(state.packets, now) {
             Some(next) => self.schedule(next, NetworkEvent::Idle { end }),
             // The start of a connection has its own timeout.

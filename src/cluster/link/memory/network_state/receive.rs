@@ -46,6 +46,7 @@ impl NetworkState {
         state.packets += 1;
         let token = state.token;
         let is_accepted = state.is_accepted;
+        self.with_machine(address, |machine| machine.record_heard(token, now));
 
         match packet {
             SimulatedPacket::Hello(_) | SimulatedPacket::KeepAlive => {}

@@ -16,6 +16,8 @@ use crate::view::{
 };
 
 mod load;
+mod measurements;
+mod updates;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -540,224 +542,6 @@ fn a_live_observer_replaces_a_dead_one_when_the_table_is_full() {
 }
 
 #[test]
-fn the_latency_of_a_node_is_the_median_over_observers() {
-    let mut stage = Stage::new(&["U", "U", "U", "U"]);
-    let ms = |ms| Some(Duration::from_millis(ms));
-    let own = Observation {
-        latency: ms(40),
-        ..observation('U')
-    };
-    let mut events = vec![Event::Observed {
-        node: key_of(0),
-        observation: own,
-    }];
-    for (name, latency) in [("b", ms(10)), ("c", ms(900)), ("d", None)] {
-        let nodes = vec![(stage.key(0), NodeHealthReport { latency, ..report('U') })];
-        events.push(Event::Heard {
-            observer: peer(name),
-            page: 0,
-            nodes,
-        });
-    }
-    stage.tell(events);
-    assert_eq!(stage.view.pools[0].nodes[0].latency, ms(40));
-    stage.tell([Event::Members(members(&["c", "d"].map(peer)))]);
-    assert_eq!(
-        stage.view.pools[0].nodes[0].latency,
-        ms(40),
-        "the lower of two latencies is used"
-    );
-    stage.pass(40 * SECOND, &[]);
-    assert_eq!(
-        stage.view.pools[0].nodes[0].latency,
-        ms(40),
-        "without new reports, the last value is kept"
-    );
-}
-
-#[test]
-fn the_region_with_the_lowest_latency_is_measured_from_this_peer() {
-    let member = |id: &str, region: &str| Member {
-        id: peer(id),
-        region: region.parse().unwrap(),
-    };
-    let mut pool = pool(2);
-    pool.region_strategy = RegionStrategy::LeastLatency;
-    pool.nodes[0].region = Some("eu".parse().unwrap());
-    pool.nodes[1].region = Some("us".parse().unwrap());
-    let mut stage = Stage::of(pool, vec![peer("b")], &["-U", "U-"]);
-    let ms = |ms| Some(Duration::from_millis(ms));
-    let observed = |number, latency| {
-        let observation = Observation {
-            latency,
-            ..observation('U')
-        };
-        Event::Observed {
-            node: key_of(number),
-            observation,
-        }
-    };
-    let nodes = vec![(
-        key_of(0),
-        NodeHealthReport {
-            latency: ms(1),
-            ..report('U')
-        },
-    )];
-    stage.tell([
-        Event::Members(Arc::new(Members::new(member("own", "us"), [member("b", "eu")]))),
-        Event::Heard {
-            observer: peer("b"),
-            page: 0,
-            nodes,
-        },
-        observed(1, ms(5)),
-    ]);
-    let picked = |stage: &Stage| {
-        let (pool, context) = (
-            "p".parse().unwrap(),
-            PickContext::of(IpAddr::V4(Ipv4Addr::LOCALHOST), stage.now),
-        );
-        let request = PickRequest::one_of(&pool, context);
-        let picked = stage
-            .view
-            .pick_node(&request, &AttemptedNodes::default(), &mut Rng::from_seed(1))
-            .unwrap();
-        picked.node().settings().id.clone()
-    };
-    assert_eq!(
-        picked(&stage),
-        id(1),
-        "the latency within the other region does not matter"
-    );
-    stage.tell([observed(0, ms(2))]);
-    assert_eq!(picked(&stage), id(0));
-}
-
-#[test]
-fn the_resource_usage_of_a_node_is_the_median_over_observers() {
-    let mut stage = Stage::new(&["U", "U", "U"]);
-    let usage_report = |cpu: f64, letter| NodeHealthReport {
-        usage: ResourceUsage {
-            cpu_percent: Some(cpu),
-            memory_mb: None,
-        },
-        ..report(letter)
-    };
-    let events = [("b", 90.0), ("c", 30.0)].map(|(name, cpu)| {
-        let nodes = vec![(stage.key(0), usage_report(cpu, 'U'))];
-        Event::Heard {
-            observer: peer(name),
-            page: 0,
-            nodes,
-        }
-    });
-    stage.tell(events);
-    assert_eq!(
-        stage.view.pools[0].nodes[0].usage,
-        ResourceUsage {
-            cpu_percent: Some(30.0),
-            memory_mb: None
-        }
-    );
-}
-
-#[test]
-fn the_newest_timeline_determines_the_postgres_role() {
-    let (primary, replica) = (PostgresRole::Primary, |lag_ms| PostgresRole::Replica { lag_ms });
-    let role_after = |reported: &[(PostgresRole, u32)]| {
-        let mut stage = Stage::new(&["U", "U", "U", "U"]);
-        let events: Vec<Event> = reported
-            .iter()
-            .zip(["b", "c", "d"])
-            .map(|(&(role, timeline), name)| {
-                let report = NodeHealthReport {
-                    replication: Some(ReplicationState { role, timeline }),
-                    ..report('U')
-                };
-                Event::Heard {
-                    observer: peer(name),
-                    page: 0,
-                    nodes: vec![(stage.key(0), report)],
-                }
-            })
-            .collect();
-        stage.tell(events);
-        stage.view.pools[0].nodes[0]
-            .replication
-            .map(|reported| (reported.role, reported.timeline))
-    };
-    assert_eq!(role_after(&[]), None);
-    let behind = replica(Some(900));
-    // Only one observer has seen the promotion so far.
-    assert_eq!(
-        role_after(&[(behind, 3), (primary, 4), (behind, 3)]),
-        Some((primary, 4))
-    );
-    assert_eq!(role_after(&[(primary, 4), (behind, 4)]), Some((behind, 4)));
-    assert_eq!(
-        role_after(&[(primary, 4), (behind, 4), (primary, 4)]),
-        Some((primary, 4))
-    );
-    assert_eq!(
-        role_after(&[(replica(None), 4), (replica(Some(7)), 4), (behind, 4)]),
-        Some((replica(Some(7)), 4))
-    );
-}
-
-#[test]
-fn a_report_copies_only_the_changed_node() {
-    let other_pool = Pool {
-        name: "q".parse().unwrap(),
-        nodes: vec![Node::new("z".parse().unwrap(), "192.0.2.2:80".parse().unwrap())],
-        ..pool(0)
-    };
-    let now = sys::now();
-    let peers = vec![peer("b"), peer("c")];
-    let view = first_view(
-        &Catalog::new(vec![pool(100), other_pool]).unwrap(),
-        members(&peers),
-        now,
-    );
-    let mut stage = Stage { view, now, peers };
-    let all = "U".repeat(100);
-    stage.votes(&[&all, &all, &all]);
-    let before = stage.view.clone();
-    let nodes: Vec<_> = (0..100)
-        .map(|number| (stage.key(number), report(if number == 7 { 'D' } else { 'U' })))
-        .collect();
-    stage.tell([Event::Heard {
-        observer: peer("b"),
-        page: 0,
-        nodes: nodes.clone(),
-    }]);
-    let changed_nodes = |stage: &Stage| -> Vec<usize> {
-        let pairs = before.pools[0].nodes.iter().zip(&stage.view.pools[0].nodes).enumerate();
-        pairs
-            .filter(|(_, (old, new))| !Arc::ptr_eq(old, new))
-            .map(|(at, _)| at)
-            .collect()
-    };
-    assert_eq!(changed_nodes(&stage), [7]);
-    assert!(Arc::ptr_eq(&before.pools[1], &stage.view.pools[1]));
-    assert!(
-        stage.view.pools[0].picks_like(&before.pools[0]),
-        "the verdict has not changed"
-    );
-    let pool = Arc::clone(&stage.view.pools[0]);
-    stage.tell([Event::Heard {
-        observer: peer("b"),
-        page: 0,
-        nodes,
-    }]);
-    stage.pass(SECOND, &["own", "b", "c"]);
-    assert!(
-        Arc::ptr_eq(&pool, &stage.view.pools[0]),
-        "repeated reports and sweeps do not copy the pool"
-    );
-}
-
-#[test]
 fn nodes_count_as_checked_after_reports_of_other_peers() {
     let mut checked = Stage::new(&["---", "---", "---", "---", "---", "---", "---"]);
     checked.pass(FRESH_MIN, &["own"]);
@@ -842,112 +626,6 @@ fn only_peers_in_the_region_of_a_node_vote_on_it() {
     }
 }
 
-/// Applies random events, and compares each verdict and the tally with values that are computed from all current votes.
-#[test]
-fn incremental_updates_equal_a_full_computation() {
-    let mut rng = Rng::from_seed(0x5eed);
-    let peers = ["b", "c", "d", "e", "f"].map(peer);
-    let mut stage = Stage::new(&["UUUUUU"; 6]);
-    let (mut unanimous, mut doubtful_peers) = (0, 0);
-    for _ in 0..3_000 {
-        let number = rng.below(6);
-        let letter = ['U', 'U', 'U', 'G', 'D', 'D', '-'][rng.below(7)];
-        let observer = peers[rng.below(5)].clone();
-        let event = match rng.below(8) {
-            0 | 1 => Event::Observed {
-                node: key_of(number),
-                observation: observation(letter),
-            },
-            2..=4 => {
-                let page = u16::try_from(number).unwrap();
-                Event::Heard {
-                    observer,
-                    page,
-                    nodes: vec![(stage.key(number), report(letter))],
-                }
-            }
-            5 => Event::Swept {
-                observer,
-                at: stage.now,
-            },
-            6 => Event::OwnSwept { at: stage.now },
-            _ if rng.below(4) == 0 => Event::Forgotten { observer },
-            _ => Event::Members(members(&peers[..3 + rng.below(3)])),
-        };
-        stage.now += Duration::from_millis(50 * rng.below(4) as u64);
-        stage.tell([event]);
-        let pool = &stage.view.pools[0];
-        for node in &pool.nodes {
-            let opinions = stage.view.opinions(&node.settings().id).unwrap();
-            let counting = opinions.iter().filter(|of| of.fresh && !of.doubtful).map(|of| of.heard);
-            let votes: Vec<HealthVote> = counting
-                .filter_map(|report| {
-                    Some(HealthVote {
-                        health: report.vote?,
-                        reached_before: report.reached_before,
-                    })
-                })
-                .collect();
-            if votes.is_empty() {
-                assert!(node.silent_since.is_some());
-            } else {
-                assert_eq!(node.state.verdict, combine_votes(&votes, None, None), "{opinions:?}");
-                unanimous += usize::from(votes.windows(2).all(|two| two[0].health == two[1].health));
-            }
-        }
-        assert_eq!(
-            *pool.tally,
-            crate::view::builder::tally_contradictions(&pool.nodes, pool.observers.fresh)
-        );
-        doubtful_peers += stage.view.doubtful().len();
-    }
-    assert!(
-        unanimous < 15_000 && doubtful_peers > 10,
-        "the events cover too few cases: {unanimous} {doubtful_peers}"
-    );
-}
-
-/// Prints the duration of an update. The design allows 2 ms.
-#[test]
-fn doubtful_peers_are_found_among_20_peers_and_1000_nodes() {
-    let mut many = pool(1_000);
-    many.observe = ObserverPolicy::Everywhere;
-    let peers: Vec<PeerId> = (0..19).map(|number| peer(&format!("p{number}"))).collect();
-    let all = "U".repeat(1_000);
-    let none = "D".repeat(1_000);
-    let mut lines = vec![all.as_str(); 20];
-    lines[7] = &none;
-    let mut stage = Stage::of(many, peers, &lines);
-    assert_eq!(stage.doubtful(), ["p6"]);
-    let mut times: Vec<Duration> = (0..20)
-        .map(|round| {
-            let nodes = vec![(stage.key(round), report('D'))];
-            let event = Event::Heard {
-                observer: peer("p3"),
-                page: 1,
-                nodes,
-            };
-            let began = sys::now();
-            stage.tell([event]);
-            sys::now() - began
-        })
-        .collect();
-    times.sort_unstable();
-    println!(
-        "next view of 1,000 nodes with 20 observers each, doubt included: {} us",
-        times[10].as_micros()
-    );
-    let began = sys::now();
-    let votes: Vec<(usize, Health)> = (0..20).map(|peer| (peer, Health::Up)).collect();
-    let mut tally = super::super::verdict::VoteTally::default();
-    (0..1_000).for_each(|_| tally.add_votes(&votes));
-    assert!(tally.doubtful().is_empty());
-    println!(
-        "doubt alone, 20 peers and 1,000 nodes: {} us",
-        (sys::now() - began).as_micros()
-    );
-}
-
 #[test]
 fn the_reason_for_a_verdict_is_a_result_that_supports_it() {
     for (votes, reason) in [
@@ -967,4 +645,31 @@ fn the_reason_for_a_verdict_is_a_result_that_supports_it() {
         let (pool, node) = stage.view.node(&id(0)).unwrap();
         assert_eq!(stage.view.verdict_reason(pool, node), reason, "{votes:?}");
     }
+}
+
+#[test]
+fn a_carried_node_is_usable_as_soon_as_its_trunk_returns_from_a_stall() {
+    let mut carried = pool(3);
+    for node in &mut carried.nodes {
+        node.scope = NodeScope::Peer(peer("b"));
+        node.is_carried = true;
+    }
+    let mut stage = Stage::of(carried, vec![peer("b")], &["---", "UGD"]);
+    stage.tell([Event::Members(members(&[]))]);
+    stage.pass(29 * SECOND, &["own"]);
+    assert_eq!(stage.verdicts(), "UGD");
+    stage.pass(SECOND, &["own"]);
+    assert_eq!(stage.verdicts(), "???");
+
+    // The trunk responds, while its peer is still dead for gossip.
+    for node in &stage.view.pools[0].nodes {
+        node.live.set_lacks_trunk(false);
+    }
+    assert_eq!(stage.view.due(), Some(stage.now + SECOND / 4));
+    stage.pass(SECOND / 4, &[]);
+    assert_eq!(stage.verdicts(), "UG?");
+
+    stage.pass(60 * SECOND, &["own"]);
+    assert_eq!(stage.verdicts(), "???");
+    assert_eq!(stage.view.due(), None);
 }

@@ -4,10 +4,13 @@
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::Duration;
 
-use evenkeel_core::sys::spawn_blocking;
 use tokio::time::{self, Interval, MissedTickBehavior};
+
+use super::blocking::spawn_blocking;
+use super::clock::sleep_until_tick;
 
 /// Time between two looks at the files. A change is complete if the next look finds no other one, so that a program can
 /// write several files.
@@ -17,17 +20,29 @@ const LOOKS_MAX: u32 = 5;
 
 /// Attributes that identify a version of a file: device, inode, size, modification time, and the time of the last
 /// change of its content, owner or mode; `None` if there is no file.
-pub(crate) type FileStamp = Option<(u64, u64, u64, [i64; 2], [i64; 2])>;
+pub type FileStamp = Option<(u64, u64, u64, [i64; 2], [i64; 2])>;
 
-pub(crate) fn file_stamp(path: &Path) -> FileStamp {
+/// Returns the current version of a file. Follows symbolic links.
+pub fn file_stamp(path: &Path) -> FileStamp {
     let file = std::fs::metadata(path).ok()?;
     let modified = [file.mtime(), file.mtime_nsec()];
     let changed = [file.ctime(), file.ctime_nsec()];
     Some((file.dev(), file.ino(), file.size(), modified, changed))
 }
 
+/// A file that a setting names, with the version that was read.
+#[derive(Clone, Debug)]
+pub struct WatchedFile {
+    /// Name of the setting in its section.
+    pub key: &'static str,
+    /// Absolute path of the file.
+    pub path: PathBuf,
+    /// Version of the file just before it was read.
+    pub stamp: FileStamp,
+}
+
 /// Watches a set of files for changes.
-pub(crate) struct FileWatcher {
+pub struct FileWatcher {
     files: BTreeMap<PathBuf, FileStamp>,
     interval: Interval,
     /// Versions of the files at the last look.
@@ -36,8 +51,15 @@ pub(crate) struct FileWatcher {
     looks_at_change: u32,
 }
 
+impl Default for FileWatcher {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl FileWatcher {
-    pub(crate) fn new() -> Self {
+    /// Creates a watcher without files. It must be called in a runtime.
+    pub fn new() -> Self {
         let mut interval = time::interval(LOOK_INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         Self {
@@ -50,7 +72,7 @@ impl FileWatcher {
 
     /// Replaces the watched files. A file that was already watched counts as changed if it differs from its version at
     /// the last [`FileWatcher::store_stamps`].
-    pub(crate) fn watch_files<'p>(&mut self, files: impl Iterator<Item = &'p Path>) {
+    pub fn watch_files<'p>(&mut self, files: impl Iterator<Item = &'p Path>) {
         let before = std::mem::take(&mut self.files);
         for file in files {
             let stamp = before.get(file).copied().unwrap_or_else(|| file_stamp(file));
@@ -59,19 +81,56 @@ impl FileWatcher {
     }
 
     /// Stores the version of a file that is to be watched. Only later changes count.
-    pub(crate) fn store_stamp(&mut self, file: &Path, stamp: FileStamp) {
+    pub fn store_stamp(&mut self, file: &Path, stamp: FileStamp) {
         self.files.insert(file.to_owned(), stamp);
     }
 
     /// Stores the current versions of the watched files. Only later changes count.
-    pub(crate) fn store_stamps(&mut self) {
+    pub fn store_stamps(&mut self) {
         for (file, stored) in &mut self.files {
             *stored = file_stamp(file);
         }
     }
 
-    /// Waits until a watched file differs from its stored version. If this is canceled, the next call continues.
-    pub(crate) async fn changed(&mut self) {
+    /// Waits until a watched file differs from its stored version, and the change is complete. If this is canceled, the
+    /// next call continues.
+    pub async fn next_change(&mut self) {
+        if self.looks_at_change == 0 {
+            self.wait_for_difference().await;
+            self.last_look.clear();
+        }
+        self.changed().await;
+    }
+
+    /// Waits like [`FileWatcher::next_change`], but needs no other thread until a file changes. In return, a file
+    /// server that does not respond blocks the caller's thread.
+    pub async fn next_change_without_thread(&mut self) {
+        if self.looks_at_change == 0 {
+            while are_unchanged(&self.files) {
+                sleep_until_tick(LOOK_INTERVAL).await;
+            }
+            self.last_look.clear();
+        }
+        self.changed().await;
+    }
+
+    /// Waits for the first sign of a change. The pauses are on the blocking thread too, so a look wakes no other one.
+    async fn wait_for_difference(&self) {
+        let files = self.files.clone();
+        // Nothing is sent: dropping this future ends the pause.
+        let (_waiting, canceled) = sync_channel::<()>(0);
+        let looking = spawn_blocking(move || {
+            while are_unchanged(&files) {
+                if canceled.recv_timeout(LOOK_INTERVAL) != Err(RecvTimeoutError::Timeout) {
+                    return;
+                }
+            }
+        });
+        let _ = looking.await;
+    }
+
+    /// Looks at the files until they have changed, and the change is complete.
+    async fn changed(&mut self) {
         loop {
             self.interval.tick().await;
 
@@ -96,6 +155,10 @@ impl FileWatcher {
             self.looks_at_change += 1;
         }
     }
+}
+
+fn are_unchanged(files: &BTreeMap<PathBuf, FileStamp>) -> bool {
+    files.iter().all(|(file, stamp)| file_stamp(file) == *stamp)
 }
 
 #[cfg(test)]
@@ -188,14 +251,14 @@ mod tests {
             std::fs::write(&file, "x").unwrap();
             let mut watch = FileWatcher::new();
             watch.watch_files([file.as_path()].into_iter());
-            let start = evenkeel_core::sys::now();
+            let start = crate::sys::now();
             tokio::select! {
                 biased;
                 () = write(&file, writes) => {}
                 () = watch.changed() => {}
             }
             assert_eq!(
-                (evenkeel_core::sys::now() - start).as_secs(),
+                (crate::sys::now() - start).as_secs(),
                 (looks * LOOK_INTERVAL).as_secs(),
                 "{writes} writes"
             );
@@ -269,6 +332,20 @@ mod tests {
         expect_change(&mut watch, || {}).await;
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_wait_without_a_thread_detects_a_change() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("cluster.key");
+        let mut watch = FileWatcher::new();
+        watch.watch_files([file.as_path()].into_iter());
+        // Virtual time passes only when no blocking thread works.
+        let limit = 10 * LOOK_INTERVAL;
+        assert!(timeout(limit, watch.next_change_without_thread()).await.is_err());
+
+        std::fs::write(&file, "1").unwrap();
+        assert!(timeout(limit, watch.next_change_without_thread()).await.is_ok());
+    }
+
     #[test]
     fn a_file_server_that_hangs_delays_only_the_watcher() {
         let folder = tempfile::tempdir().unwrap();
@@ -283,7 +360,7 @@ mod tests {
             .build()
             .unwrap();
         runtime.block_on(async {
-            let (server, response) = std::sync::mpsc::sync_channel::<()>(0);
+            let (server, response) = sync_channel::<()>(0);
             drop(spawn_blocking(move || response.recv()));
             let mut watch = FileWatcher::new();
             watch.watch_files([file.as_path()].into_iter());
@@ -308,5 +385,25 @@ mod tests {
         std::fs::write(folder.path().join("other"), "2").unwrap();
         std::fs::read(&file).unwrap();
         expect_silence(&mut watch).await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_canceled_wait_frees_its_thread_and_misses_no_change() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("evenkeel.toml");
+        let mut watch = FileWatcher::new();
+        watch.watch_files([file.as_path()].into_iter());
+        tokio::select! {
+            biased;
+            () = watch.next_change() => panic!("nothing has changed"),
+            () = std::future::ready(()) => {}
+        }
+        // Virtual time passes only when no blocking thread works.
+        time::sleep(LOOK_INTERVAL).await;
+
+        std::fs::write(&file, "1").unwrap();
+        let start = crate::sys::now();
+        watch.next_change().await;
+        assert_eq!(crate::sys::now() - start, LOOK_INTERVAL);
     }
 }
