@@ -15,6 +15,7 @@ use cluster_tests::settings::{Pool, Settings};
 use cluster_tests::turns::run_beside_others;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for, wait_until};
 use cluster_tests::{assert_in_time, need, report};
+use evenkeel::sys;
 use serde_json::{Value, json};
 
 /// Time limit of a request that runs a speed test, which may transfer 10 MB each way.
@@ -88,6 +89,23 @@ fn a_speed_test_measures_the_rate_within_10_percent_and_latency_within_2_ms() {
     });
 }
 
+/// Returns the median time in which a plain client opens a tunnel through a proxy.
+fn measure_tunnel(proxy: SocketAddr) -> Duration {
+    let mut times = Vec::new();
+    for _ in 0..5 {
+        let began = sys::now();
+        let mut stream = TcpStream::connect(proxy).expect("the proxy listens");
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a valid timeout");
+        let request = b"CONNECT 192.0.2.1:443 HTTP/1.1\r\nHost: 192.0.2.1:443\r\n\r\n";
+        stream.write_all(request).expect("the proxy reads");
+        stream.read_exact(&mut [0]).expect("the proxy responds");
+        times.push(began.elapsed());
+    }
+
+    times.sort();
+    times[times.len() / 2]
+}
+
 #[test]
 #[ignore = "system: measures time"]
 fn the_latency_through_a_proxy_includes_the_whole_path() {
@@ -115,7 +133,10 @@ fn the_latency_through_a_proxy_includes_the_whole_path() {
             format!("{latency_ms} ms"),
         );
         assert!(latency_ms >= DELAY_MS as f64 - 2.0, "{result}");
-        assert_in_time!(latency_ms <= DELAY_MS as f64 + 2.0, "{result}");
+        // The timer of the proxy rounds its delay up twice, each time by up to a millisecond.
+        let reference_ms = measure_tunnel(proxy.address()).as_secs_f64() * 1_000.0;
+        report::figure("the same for a plain client", format!("{reference_ms:.3} ms"));
+        assert_in_time!(latency_ms <= reference_ms + 2.0, "{reference_ms} ms: {result}");
         assert_eq!(result["reaches_endpoints"], true);
         // It becomes the latency of the node, which is otherwise the time to connect to the proxy.
         let node = || peer.json("/api/v1/nodes/exits-1");
