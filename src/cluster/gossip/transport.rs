@@ -91,7 +91,9 @@ impl Socket for LinkSocket {
     /// any content are always sent, because the waiting peer would otherwise begin again.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
         let now = sys::now();
-        let bytes = Bytes::from(message.serialize_to_vec());
+        let mut bytes = message.serialize_to_vec();
+        self.guard.clear_unconfirmed_heartbeats(&mut bytes);
+        let bytes = Bytes::from(bytes);
 
         if let Some(versions) = versions_of_request(&bytes) {
             self.begin_exchanges(to, bytes, versions, now);

@@ -101,6 +101,24 @@ pub(in crate::gossip) fn versions_of_request(message: &[u8]) -> Option<VersionsH
     Some(VersionsHash(hash))
 }
 
+/// Returns the positions of the heartbeats of some ids in a message. `is_wanted` gets each serialized id of the digest.
+pub(super) fn find_heartbeats(message: &[u8], is_wanted: impl Fn(&[u8]) -> bool) -> Vec<usize> {
+    let mut parser = MessageParser(message);
+    if !matches!(parser.parse_kind(), Ok(Kind::Syn | Kind::SynAck)) {
+        return Vec::new();
+    }
+
+    let mut positions = Vec::new();
+    let mut entry_start = HEAD_BYTES + size_of::<u16>();
+    for entry in parser.parse_digest().unwrap_or_default() {
+        if is_wanted(entry.id.bytes) {
+            positions.push(entry_start + entry.id.bytes.len());
+        }
+        entry_start += entry.bytes.len();
+    }
+    positions
+}
+
 /// Returns true for the last message of an exchange if it has no values. No peer waits for it.
 pub(in crate::gossip) fn is_empty_ack(message: &[u8]) -> bool {
     let mut parser = MessageParser(message);

@@ -11,6 +11,8 @@
 //! - Content that only exceeds the limits of this peer (ids, keys, bytes) is removed from a message, and the rest is
 //!   accepted.
 //! - Content about this peer itself is accepted from no other peer.
+//! - A new id is accepted only from a peer that has seen it alive. chitchat dates a death from the time at which it
+//!   learns the id, so each new peer would pass all dead ids on to the next one, until no room is left for living ones.
 //!
 //! Content that a peer sends about a third one is not verified: chitchat signs nothing.
 //!
@@ -35,7 +37,7 @@ use zstd::bulk::Decompressor;
 
 use self::message::{
     BLOCK_BYTES_MAX, BLOCK_PLAIN, BLOCKS_END, DeltaOperation, DigestEntry, HEAD_BYTES, IncarnationId, Kind,
-    MessageParser, OperationKind,
+    MessageParser, OperationKind, find_heartbeats,
 };
 use crate::wire::AdvertisedAddress;
 
@@ -48,6 +50,8 @@ const INDIRECT_IDS_MAX: usize = GOSSIP_IDS_MAX - PEERS_MAX;
 const STARTS_MAX: usize = 4;
 /// Interval at which ids that have been silent for long are removed.
 const FORGET_EVERY: Duration = Duration::from_secs(1);
+/// The heartbeat in a digest of an id that the sender has never seen alive. Real heartbeats begin at 1.
+const NO_HEARTBEAT: u64 = 0;
 
 /// The reason why a message is rejected.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
@@ -112,6 +116,12 @@ struct Sender<'a> {
     address: SocketAddr,
 }
 
+impl Sender<'_> {
+    fn has_id(&self, id: &IncarnationId<'_>) -> bool {
+        id.name == self.id.as_str() && id.address == self.address
+    }
+}
+
 /// The filter, with a record of the accepted content: at least as much as chitchat keeps.
 pub(super) struct MessageFilter {
     cluster: String,
@@ -133,6 +143,8 @@ struct AcceptedId {
     heartbeat: u64,
     /// Time of the last increase of the heartbeat.
     last_heartbeat_at: Instant,
+    /// True if the id has announced itself, or its heartbeat has increased.
+    was_seen_alive: bool,
     /// The keys, with the length of the longest accepted value of each in bytes.
     keys: BTreeMap<Box<str>, usize>,
 }
@@ -173,6 +185,19 @@ impl MessageFilter {
         unpacked.shrink_to(2 * BLOCK_BYTES_MAX);
         self.unpacked = unpacked;
         admitted
+    }
+
+    /// Clears the heartbeats of ids that this peer has never seen alive, in a message that it is about to send. Their
+    /// entries stay, or the receiver would send all of their values again.
+    pub(super) fn clear_unconfirmed_heartbeats(&self, message: &mut [u8]) {
+        if self.ids.values().all(|accepted| accepted.was_seen_alive) {
+            return;
+        }
+
+        let is_unconfirmed = |id: &[u8]| self.ids.get(id).is_some_and(|accepted| !accepted.was_seen_alive);
+        for position in find_heartbeats(message, is_unconfirmed) {
+            message[position..][..size_of::<u64>()].copy_from_slice(&NO_HEARTBEAT.to_le_bytes());
+        }
     }
 
     /// Returns the number of ids whose heartbeat increased within this time.
@@ -289,8 +314,8 @@ impl MessageFilter {
         Ok(())
     }
 
-    /// Records the ids of a digest and appends the digest to `admitted`, without the new ids for which there is no
-    /// room.
+    /// Records the ids of a digest and appends the digest to `admitted`, without the new ids that have no heartbeat
+    /// or for which there is no room.
     fn admit_digest(
         &mut self,
         sender: Sender<'_>,
@@ -305,6 +330,10 @@ impl MessageFilter {
         let mut count: u16 = 0;
         for entry in digest {
             let is_this_peer = entry.id.bytes == self.own;
+            if entry.heartbeat == NO_HEARTBEAT && !is_this_peer && !self.ids.contains_key(entry.id.bytes) {
+                continue;
+            }
+
             let is_admitted = is_this_peer || self.record_id_if_room(sender, entry, now);
             if is_admitted {
                 admitted.bytes.extend_from_slice(entry.bytes);
@@ -324,6 +353,7 @@ impl MessageFilter {
             if heartbeat > accepted.heartbeat {
                 accepted.heartbeat = heartbeat;
                 accepted.last_heartbeat_at = now;
+                accepted.was_seen_alive = true;
             }
             return true;
         }
@@ -336,6 +366,7 @@ impl MessageFilter {
             name: Box::from(id.name),
             heartbeat,
             last_heartbeat_at: now,
+            was_seen_alive: sender.has_id(&id),
             keys: BTreeMap::new(),
         };
         self.ids.insert(Box::from(id.bytes), accepted);
@@ -349,9 +380,8 @@ impl MessageFilter {
         }
 
         // The remaining room is reserved for peers that announce themselves, so that invented ids cannot keep them out.
-        let is_sender = id.name == sender.id.as_str() && id.address == sender.address;
         let incarnations = self.ids.values().filter(|accepted| *accepted.name == *id.name);
-        is_sender && self.ids.len() < GOSSIP_IDS_MAX && incarnations.count() < STARTS_MAX
+        sender.has_id(id) && self.ids.len() < GOSSIP_IDS_MAX && incarnations.count() < STARTS_MAX
     }
 
     /// Appends a delta to `admitted`, without operations about unknown peers and values for which there is no room.

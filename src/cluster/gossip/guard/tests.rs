@@ -353,6 +353,27 @@ fn invented_ids_are_limited_and_do_not_displace_real_peers() {
 }
 
 #[test]
+fn a_new_peer_passes_on_only_the_ids_that_it_has_seen_alive() {
+    let seed = ChitchatId::new("p1", 1, address(1));
+    let [dead, living] = ["dead", "living"].map(peer);
+    let digest = |of_dead, of_living| TestMessage::syn([(&seed, 5), (&dead, of_dead), (&living, of_living)]);
+
+    let mut first = TestFilter::new();
+    first.filter(&digest(70, 8)).unwrap();
+    first.filter(&digest(70, 9)).unwrap();
+    let mut sent = digest(70, 9);
+    first.guard.clear_unconfirmed_heartbeats(&mut sent.0);
+    assert_eq!(sent.0, digest(0, 9).0);
+
+    let at_next = TestFilter::new().filter(&sent).unwrap();
+    assert_eq!(at_next.bytes, TestMessage::syn([(&seed, 5), (&living, 9)]).0);
+    assert_eq!(at_next.left_out, 0);
+
+    // A peer that knows the dead id learns which of its values the sender has.
+    assert_eq!(first.filter(&sent).unwrap().bytes, sent.0);
+}
+
+#[test]
 fn keys_and_bytes_of_peers_are_limited_and_the_rest_is_accepted() {
     let mut filter = TestFilter::new();
     let (p1, p2) = (peer("p1"), peer("p2"));
