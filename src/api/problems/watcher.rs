@@ -115,12 +115,15 @@ fn summarize(handles: &Handles, problems: &[Problem], shared_version: Option<Str
         return summarize_peer(ServingSetup::default(), problems);
     };
 
-    // Transient peers come and go, so neither their problems nor their listeners concern the others.
+    // Transient peers come and go, so their listeners and most of their problems do not concern the others. But one
+    // with a broken key file would miss a rotation, and it rarely has an API that could say so.
     let settings = &status.settings;
     if settings.is_transient() {
+        let mut lasting = problems.to_vec();
+        lasting.retain(|problem| matches!(problem.code, ProblemCode::ReloadRejected | ProblemCode::ChildGivenUp));
         return PeerSummary {
             setup: settings.proxy.listeners.is_empty().then(ServingSetup::default),
-            problems: Vec::new(),
+            ..summarize_peer(ServingSetup::default(), &lasting)
         };
     }
     summarize_peer(describe_setup(handles, settings, shared_version), problems)

@@ -37,9 +37,9 @@ impl ClusterProblems {
             of_absent_peers: Vec::new(),
             is_partial: state.report.summary.is_none(),
         };
-        for row in state.peers.iter().filter(|row| !row.is_transient) {
+        for row in state.peers.iter().filter(|row| !row.is_transient || is_running(row)) {
             let Some(summary) = &row.summary else {
-                all.is_partial |= is_running(row) && row.level >= Some(CatalogLevel::V0_3);
+                all.is_partial |= !row.is_transient && is_running(row) && row.level >= Some(CatalogLevel::V0_3);
                 continue;
             };
 

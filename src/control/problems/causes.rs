@@ -33,7 +33,7 @@ pub(super) fn cause_at_peer(code: ProblemCode) -> Option<&'static str> {
         Code::ListenerWithoutAddress => "the machine lacks the address of a listener",
         Code::DiscoveryFailing => "a source of nodes gives no list",
         Code::ListFailing => "a list of clients cannot be read",
-        Code::ReloadRejected => "the changed settings file was rejected, so the next start may fail",
+        Code::ReloadRejected => "a changed settings file or key file was rejected, so the next start may fail",
         Code::RestartDue => "changed settings need a restart",
         Code::SharedSettingUnused => "a shared setting cannot be used",
         Code::SharedSettingsIgnored => "the settings file does not accept shared settings",

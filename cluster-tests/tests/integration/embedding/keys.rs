@@ -108,3 +108,26 @@ async fn a_mounted_key_file_is_followed_and_a_broken_one_is_reported() {
         assert_accepts_only(&built, &new, &old)
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn other_peers_report_the_broken_key_file_of_a_transient_peer_until_it_ends() {
+    let key = new_key();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("key");
+    fs::write(&file, &key).unwrap();
+
+    let seed = with_key("seed", &[], &key).data_dir(folder.path().join("data"));
+    let seed = seed.api("127.0.0.1:0").start().await.unwrap();
+    let service = builder("orders-1", &[&seed]).preset(Preset::Wan).key_file(&file);
+    let service = service.start().await.unwrap();
+    let is_reported = || {
+        let problems = call_api(&seed, &Request::get("/api/v1/problems")).json.to_string();
+        problems.contains("At peer orders-1, a changed settings file or key file was rejected")
+    };
+
+    fs::remove_file(&file).unwrap();
+    wait_until("the problem at the seed", is_reported).await;
+
+    service.stop().await;
+    wait_until("the end of the problem", || !is_reported()).await;
+}
