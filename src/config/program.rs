@@ -94,7 +94,11 @@ impl ProgramDocument {
             ..Default::default()
         };
 
-        let cluster = ClusterOverrides { keys: self.keys, bound };
+        let cluster = ClusterOverrides {
+            is_from_builder: true,
+            keys: self.keys,
+            bound,
+        };
         let input = ProgramInput { cluster, drivers };
         read_document(
             FileKind::Settings,

@@ -12,9 +12,6 @@ use evenkeel_proxy::certificate_files::warn_of_expiry;
 /// Hint for a key file that has no key. `evenkeel keygen` does not overwrite files.
 const COPY: &str = "copy the key file of another peer; for a new cluster, delete this file and create it with \
     `evenkeel keygen FILE`";
-/// Hint for a cluster key that is missing.
-const CREATE: &str = "create it with `evenkeel keygen /etc/evenkeel/cluster.key`, copy it to every peer, and write \
-    key_file = \"/etc/evenkeel/cluster.key\"";
 
 section! {
     /// The keys of `[cluster]` that name files.
@@ -80,24 +77,11 @@ impl KeyFiles {
     }
 
     /// Reads the cluster key or the certificates that authenticate peers. Returns `None` after reporting an error. With
-    /// neither, all processes on this machine are trusted. That is an error if there is an `exposed_setting`: the name
-    /// of a setting whose address other machines can reach.
-    pub(super) fn read_trust(
-        &self,
-        s: &mut SectionReader<'_>,
-        cluster: &ClusterName,
-        exposed_setting: Option<&str>,
-    ) -> Option<TrustSource> {
+    /// neither, all processes on this machine are trusted, so the caller must have refused addresses beyond loopback.
+    pub(super) fn read_trust(&self, s: &mut SectionReader<'_>, cluster: &ClusterName) -> Option<TrustSource> {
         let authority_files = self.authority_files().map(|(_, file)| file);
         match (&self.key_file, authority_files) {
-            (None, [None, None, None]) => match exposed_setting {
-                None => Some(TrustSource::Keys(KeyRing::of_loopback(cluster))),
-                Some(setting) => s.reject(
-                    setting,
-                    "connections to peers on other machines need a cluster key",
-                    CREATE,
-                ),
-            },
+            (None, [None, None, None]) => Some(TrustSource::Keys(KeyRing::of_loopback(cluster))),
             (Some(path), [None, None, None]) => read_key_ring(s, "key_file", path).map(TrustSource::Keys),
             (Some(_), _) => {
                 let hint = "remove key_file, or authority_file, certificate_file and certificate_key_file";

@@ -88,6 +88,8 @@ section! {
 /// The values for `[cluster]` that only a program can give. They are in no document, so no message shows them.
 #[derive(Default)]
 pub(super) struct ClusterOverrides {
+    /// True if hints should name the methods of the builder.
+    pub(super) is_from_builder: bool,
     /// The cluster keys, in place of a key file.
     pub(super) keys: Option<KeyRing>,
     /// The address of the socket that is bound already, because `listen` has port 0.
@@ -104,7 +106,7 @@ pub(super) fn read_cluster(
     let keys = ClusterKeys::read(s)?;
     let id = id?;
 
-    let listen = check_listen(s, &keys)?;
+    let listen = check_listen(s, &keys, overrides)?;
     let bound = overrides.bound.unwrap_or(listen);
     let written_advertise = keys
         .advertise
@@ -118,7 +120,22 @@ pub(super) fn read_cluster(
 
     let founders = choose_founders(s, keys.electors, keys.expect, keys.existing)?;
 
-    let exposed_setting = key_beyond_loopback(listen, written_advertise);
+    if let Some(setting) = key_beyond_loopback(listen, written_advertise)
+        && overrides.keys.is_none()
+        && !keys.files.has_trust()
+    {
+        let hint = if overrides.is_from_builder {
+            GIVE_KEY
+        } else {
+            CREATE_KEY
+        };
+        return s.reject(
+            setting,
+            "connections to peers on other machines need a cluster key",
+            hint,
+        );
+    }
+
     let watched_files = keys.files.to_watched();
     let trust = match &overrides.keys {
         Some(_) if keys.files.has_trust() => {
@@ -126,7 +143,7 @@ pub(super) fn read_cluster(
             return s.reject("authority_file", why, "remove its files, or do not call `key`");
         }
         Some(ring) => TrustSource::Keys(ring.clone()),
-        None => keys.files.read_trust(s, &keys.name, exposed_setting)?,
+        None => keys.files.read_trust(s, &keys.name)?,
     };
     keys.files.check_trust(s, &trust, &keys.name, id)?;
     let cookie_keys = keys.files.read_cookie_keys(s)?;
@@ -168,7 +185,7 @@ pub(crate) fn reread_key_files(peer: &PeerSettings, cluster: &ClusterSettings) -
         let files = KeyFiles::read(s)?;
         let mut updated = cluster.clone();
         if files.has_trust() {
-            updated.trust = files.read_trust(s, &cluster.name, None)?;
+            updated.trust = files.read_trust(s, &cluster.name)?;
             files.check_trust(s, &updated.trust, &cluster.name, &peer.id)?;
         }
         updated.cookie_keys = files.read_cookie_keys(s)?;
@@ -178,9 +195,13 @@ pub(crate) fn reread_key_files(peer: &PeerSettings, cluster: &ClusterSettings) -
 }
 
 /// Returns the address in `listen`. Reports it if it is missing, or if `traffic_port` has the same port.
-fn check_listen(s: &mut SectionReader<'_>, keys: &ClusterKeys) -> Option<SocketAddr> {
+fn check_listen(s: &mut SectionReader<'_>, keys: &ClusterKeys, overrides: &ClusterOverrides) -> Option<SocketAddr> {
     let Some(listen) = keys.listen else {
-        let hint = format!("write listen = \"10.0.0.1:{PORT}\" in section [cluster], with the address of this machine");
+        let hint = if overrides.is_from_builder {
+            format!("call `.listen(\"0.0.0.0:{PORT}\")` on the builder")
+        } else {
+            format!("write listen = \"10.0.0.1:{PORT}\" in section [cluster], with the address of this machine")
+        };
         return s.reject("listen", "it is missing", &hint);
     };
     if keys.traffic_port == Some(listen.port()) {
@@ -247,6 +268,13 @@ fn detect_advertise(s: &mut SectionReader<'_>, listen: SocketAddr, seeds: &[Seed
 
     advertise
 }
+
+/// Hint for a cluster key that is missing.
+const CREATE_KEY: &str = "create it with `evenkeel keygen /etc/evenkeel/cluster.key`, copy it to every peer, and write \
+    key_file = \"/etc/evenkeel/cluster.key\"";
+/// The same hint for a program.
+const GIVE_KEY: &str = "call `.key_file(path)` or `.key(text)` on the builder, with the key of the other peers; \
+    `evenkeel keygen FILE` creates one for a new cluster";
 
 /// Default port for connections between peers.
 pub(crate) const PORT: u16 = 7_940;

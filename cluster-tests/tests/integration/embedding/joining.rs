@@ -121,8 +121,8 @@ async fn errors_of_the_start_say_what_to_do() {
             "give both the same key file",
         ),
         (builder("seed", &[&seed]), "give each its own `peer.id`"),
-        (Peer::builder("other").listen("0.0.0.0:0"), "need a cluster key"),
-        (Peer::builder("other").seeds([address_of(&seed)]), "cluster.listen"),
+        (Peer::builder("other").listen("0.0.0.0:0"), "`.key_file(path)`"),
+        (Peer::builder("other").seeds([address_of(&seed)]), "`.listen("),
         (builder("other", &[]).seeds(["10.0.0.1"]), "has no port"),
         (Peer::builder("Not an id"), "Peer::builder: peer.id"),
         (
