@@ -340,8 +340,9 @@ pub const VALUE_BODY_BYTES_MAX: usize = 4 * 1024 * 1024;
 pub const VALUE_BYTES_MAX: usize = VALUE_BODY_BYTES_MAX + OUTCOMES_MAX * (IDEMPOTENCY_ID_BYTES_MAX + 24) + 64;
 /// Maximum length of the idempotency id of a write, in bytes.
 pub const IDEMPOTENCY_ID_BYTES_MAX: usize = 128;
-/// Maximum number of queries of the same kind from other peers that are handled at the same time.
-pub const QUESTIONS_OF_A_KIND_MAX: usize = 64;
+/// Maximum number of queries of the same kind from other peers that are handled at the same time. After a pause of this
+/// peer, a report of every other one may be waiting.
+pub const QUESTIONS_OF_A_KIND_MAX: usize = PEERS_MAX;
 /// Maximum length of the name of a write's author, in bytes.
 pub const AUTHOR_BYTES_MAX: usize = 64;
 /// Maximum number of catalog revisions whose change and desired state are kept.
