@@ -218,8 +218,12 @@ impl NetworkState {
     // Functions for links.
 
     pub(super) fn send(&mut self, from: SocketAddr, to: &MessageTarget, channel: Channel, bytes: Bytes, now: Instant) {
-        self.with_machine(from, |machine| machine.send(to, channel, bytes, now));
-        self.execute_outputs(from, now);
+        let token = self.with_machine(from, |machine| machine.send(to, channel, bytes, now));
+        match token.flatten() {
+            // A look at all connections for each message would slow down large simulations.
+            Some(token) => self.send_queued_on(from, token, now),
+            None => self.execute_outputs(from, now),
+        }
     }
 
     pub(super) fn send_request(

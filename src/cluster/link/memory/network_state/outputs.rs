@@ -152,23 +152,30 @@ impl NetworkState {
         let Some(process) = self.peers.get_mut(&address) else {
             return;
         };
-        let ends: Vec<(ConnectionToken, SimulatedEnd)> =
-            process.ends.iter().map(|(token, end)| (*token, *end)).collect();
+        let tokens: Vec<ConnectionToken> = process.ends.keys().copied().collect();
+        for token in tokens {
+            self.send_queued_on(address, token, now);
+        }
+    }
 
-        for (token, end) in ends {
-            if !self.end_state(end).is_some_and(|state| state.is_accepted) {
-                continue;
-            }
+    /// Sends the queued messages of one connection, if it is accepted and its peer is not paused.
+    pub(super) fn send_queued_on(&mut self, address: SocketAddr, token: ConnectionToken, now: Instant) {
+        let running = self.peers.get(&address).filter(|process| process.paused.is_none());
+        let Some(&end) = running.and_then(|process| process.ends.get(&token)) else {
+            return;
+        };
+        if !self.end_state(end).is_some_and(|state| state.is_accepted) {
+            return;
+        }
 
-            for channel in Channel::ONE_WAY {
-                while let Some(bytes) = self.take_queued_message(address, token, channel) {
-                    let length = bytes.len() as u64;
-                    self.update_counts(address, channel, |counts| {
-                        counts.sent += 1;
-                        counts.bytes_sent += length;
-                    });
-                    self.send_packet(end, SimulatedPacket::Message(channel, bytes), now);
-                }
+        for channel in Channel::ONE_WAY {
+            while let Some(bytes) = self.take_queued_message(address, token, channel) {
+                let length = bytes.len() as u64;
+                self.update_counts(address, channel, |counts| {
+                    counts.sent += 1;
+                    counts.bytes_sent += length;
+                });
+                self.send_packet(end, SimulatedPacket::Message(channel, bytes), now);
             }
         }
     }
