@@ -258,6 +258,25 @@ async fn scaling_starts_a_node_with_a_driver() {
 }
 
 #[tokio::test]
+async fn scaling_stops_an_idle_node_with_a_driver() {
+    let folder = tempfile::tempdir().unwrap();
+    let driver = ScriptedDriver::default();
+    let settings = "[[pool]]\nname = 'mail'\n\
+        scaling = { driver = 'own', regions = ['north'], min_nodes = 0, down_for = '3s', cooldown_in = '0s' }";
+    let peer = builder_with(&driver, &folder).settings(settings).start().await.unwrap();
+    assert_eq!(
+        get(&peer.pool("mail").http(), "/").await,
+        "started",
+        "a call wakes the pool"
+    );
+
+    wait_until("the stop", || driver.call_names() == ["start", "stop"]).await;
+    wait_for_nodes(&peer.pool("mail"), 0, 0).await;
+    let calls = lock(&driver.calls);
+    assert_eq!(calls[1].1.node, calls[0].1.node);
+}
+
+#[tokio::test]
 async fn a_driver_needs_a_data_folder_and_a_name_of_its_own() {
     let folder = tempfile::tempdir().unwrap();
     let driver = ScriptedDriver::default();
