@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::{Mutex, PoisonError};
+
+use socket2::{Domain, Socket, Type};
 
 /// The range is below the ports that the kernel uses for outgoing connections, so that a port stays free while its
 /// server is down.
@@ -25,14 +27,19 @@ pub fn free() -> SocketAddr {
         if !is_new {
             continue;
         }
-        match TcpListener::bind(address)
-            .map(drop)
-            .and_then(|()| UdpSocket::bind(address))
-        {
+        match probe_tcp(address).and_then(|()| UdpSocket::bind(address)) {
             Ok(_) => return address,
             Err(error) => assert_eq!(error.kind(), io::ErrorKind::AddrInUse, "cannot bind {address}: {error}"),
         }
     }
+}
+
+/// Fails if a server listens at the address. The probe does not listen, because a child process of another test may
+/// hold a copy of its socket until `exec`.
+fn probe_tcp(address: SocketAddr) -> io::Result<()> {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&address.into())
 }
 
 /// Returns a random seed.

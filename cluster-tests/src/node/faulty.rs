@@ -1,6 +1,6 @@
 //! A server for HTTP/1.1 and HTTP/2 that fails on command, as a process does, but on the runtime of the test.
 
-use std::net::SocketAddr;
+use std::net::{Shutdown, SocketAddr};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -32,6 +32,15 @@ enum ConnectionFault {
     Reset,
 }
 
+/// Stops listening when dropped, even if a starting child process has a copy of the socket.
+struct ClosingListener(TcpListener);
+
+impl Drop for ClosingListener {
+    fn drop(&mut self) {
+        let _ = SockRef::from(&self.0).shutdown(Shutdown::Both);
+    }
+}
+
 impl FaultyServer {
     /// Serves `app` on loopback, at a port that no other test gets after the server has died.
     pub async fn start(app: Router) -> Self {
@@ -40,12 +49,12 @@ impl FaultyServer {
 
     /// Serves `app` at this address.
     pub async fn start_at(address: SocketAddr, app: Router) -> Self {
-        let listener = TcpListener::bind(address).await.expect("the address is free");
+        let listener = ClosingListener(TcpListener::bind(address).await.expect("the address is free"));
         let (fault, faults) = watch::channel(None);
 
         let mut acceptor = JoinSet::new();
         acceptor.spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
+            while let Ok((stream, _)) = listener.0.accept().await {
                 let mut faults = faults.clone();
                 if *faults.borrow() == Some(ConnectionFault::StopAccepting) {
                     // Further connections stay in the queue of the port.

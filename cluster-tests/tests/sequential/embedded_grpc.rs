@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use cluster_tests::node::{FaultyServer, ResponseGate};
-use cluster_tests::turns::run_beside_others;
+use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{WAIT_TIMEOUT, pause_async, wait_until_async};
 use cluster_tests::{assert_in_time, ports, report};
 use evenkeel::{Peer, PoolService, sys};
@@ -248,7 +248,7 @@ fn are_codes_right(fault: GrpcFault, channel: Option<Code>, pool: Option<Code>) 
 #[test]
 #[ignore = "system: measures time"]
 fn a_tonic_client_gets_the_same_status_at_the_same_time_as_over_a_channel() {
-    run_beside_others(|| {
+    run_alone(|| {
         let runtime = &Runtime::new().unwrap();
         let open_gate = ResponseGate::default();
         open_gate.open();

@@ -144,13 +144,17 @@ fn a_node_that_fails_all_requests_is_ejected_unless_all_nodes_fail() {
         wait_for("the node to be ejected", WAIT_TIMEOUT, || {
             is_ejected(&peer, "web-1").then_some(())
         });
+        let ejected_at = sys::now();
         let failed = load.inspect(|outcomes| outcomes.iter().filter(|outcome| !outcome.is_good()).count());
         assert!(failed <= 60, "{failed} requests failed before the node was ejected");
         let before = load.count();
         wait_until("two seconds of traffic", || load.count() > before + 200);
         let outcomes = load.stop();
         assert!(
-            outcomes[before + 10..].iter().all(Outcome::is_good),
+            outcomes[before + 10..]
+                .iter()
+                .filter(|outcome| outcome.sent > ejected_at)
+                .all(Outcome::is_good),
             "the other nodes must serve all requests"
         );
 
@@ -168,7 +172,7 @@ fn a_node_that_fails_all_requests_is_ejected_unless_all_nodes_fail() {
 #[test]
 #[ignore = "system: measures time"]
 fn a_node_that_hangs_but_passes_its_health_check_gets_no_new_requests() {
-    run_beside_others(|| {
+    run_alone(|| {
         for requests_per_second in [20, 500] {
             expect_hanging_node_is_avoided(requests_per_second);
         }

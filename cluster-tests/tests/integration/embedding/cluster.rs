@@ -73,7 +73,10 @@ async fn all_peers_name_the_same_members_and_leader() {
     assert_eq!(wait_for_snapshot(replica.cluster_changes(), is_complete).await, joined);
 
     replica.stop().await;
-    let left = wait_for_snapshot(&mut changes, |cluster| cluster.members.len() == 1).await;
+    let left = wait_for_snapshot(&mut changes, |cluster| {
+        cluster.members.len() == 1 && cluster.leader.is_some()
+    })
+    .await;
     assert_eq!(left, founded);
     assert_eq!(elector.cluster(), founded);
 }
