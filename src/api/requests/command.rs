@@ -79,13 +79,15 @@ async fn print_new_requests(args: &RequestArgs, list_latest: &ListRequests) -> R
         print_each_once(args, request_items(&reply), &mut keys_to_skip)?;
 
         sleep(POLL_INTERVAL).await;
-        let warning = match args.api.call(&list_all).await {
+        let warning = match args.api.try_call(&list_all).await {
             Ok(next) => {
                 reply = next;
                 let missing = join_values(reply.read()?.missing_peers);
                 (!missing.is_empty()).then(|| format!("no response from {missing}"))
             }
-            Err(error) => Some(format!("{error}; trying again")),
+            // A revoked or expired token does not become valid again.
+            Err(error) if error.is_unauthenticated() => return Err(error.into_cli_error(&args.api, "")),
+            Err(error) => Some(format!("{}; trying again", error.into_cli_error(&args.api, ""))),
         };
 
         if warning != last_warning
