@@ -16,10 +16,13 @@ use super::dashboard_setup::{self, DashboardCluster};
 /// Text that would be markup or code if a page did not escape it.
 const MARKUP: &str = "\"><script>window.hacked=1</script><img src=x onerror=window.hacked=1>";
 
-pub(super) const PAGES: [&str; 21] = [
+pub(super) const PAGES: [&str; 24] = [
     "/ui/",
     "/ui/requests",
+    "/ui/sites",
     "/ui/sites/shop.example",
+    "/ui/site-form",
+    "/ui/users",
     "/ui/routes",
     "/ui/listeners",
     "/ui/certificates",
@@ -48,6 +51,7 @@ fn troubled_cluster() -> DashboardCluster {
         [[site]]
         host = 'shop.example'
         pool = 'web'
+        rate_limit.rate = '1000/s'
         ",
         &labels,
     );
@@ -97,7 +101,7 @@ pub(super) fn page_findings(tab: &Tab<'_>, axe: &str) -> Vec<String> {
     let page = tab.address();
     let mut findings = Vec::new();
     for (width, is_dark) in [
-        (390, false),
+        (360, false),
         (390, true),
         (1_024, false),
         (1_024, true),
@@ -194,6 +198,13 @@ fn lists_are_filtered_and_sorted_in_the_address() {
         tab.go_to(&cluster.page(0, "/ui/nodes?state=down"));
         tab.wait_for_text("1 node\n");
         assert!(tab.text().contains("web-2"));
+
+        tab.go_to(&cluster.page(0, "/ui/sites"));
+        tab.wait_for_text("1 site\n");
+        tab.click("input[name=q]");
+        tab.type_text("wiki");
+        tab.wait_for_text("0 sites\n");
+
         // The browser of the tests is in this zone.
         let expected = "new Intl.DateTimeFormat('en-US', {
             dateStyle: 'medium', timeStyle: 'medium', timeZone: 'Europe/Berlin',

@@ -1,14 +1,19 @@
-//! Says in a few lines what each revision of the catalog has changed. They name no values, so all roles may read them.
+//! Says in a few lines what each revision of the catalog has changed. Summaries name no values, so all roles may read
+//! them. Excerpts of the text may have passwords, and are for admins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use evenkeel_cluster::catalog::{CatalogDiff, DiffOperation, KeyDiff, ManagedState, compare_documents, hide_secrets};
 
+use super::text::GetText;
+use crate::api::dashboard::PageContext;
 use crate::api::operation::join_values;
 use crate::peer::Handles;
 
 const LINES_MAX: usize = 6;
+const EXCERPT_LINES_MAX: usize = 12;
+const EXCERPT_LINE_CHARS_MAX: usize = 200;
 
 /// The lines of each revision, by its number.
 pub(super) type RevisionSummaries = BTreeMap<u64, Vec<String>>;
@@ -29,6 +34,44 @@ pub(super) async fn summarize_revisions(handles: Handles, known: Option<Arc<Revi
         }
     }
     summaries
+}
+
+/// Returns an excerpt for each revision that has changed the text. It reads only the revisions that `known` lacks.
+pub(super) async fn collect_excerpts(page: PageContext, known: Option<Arc<RevisionSummaries>>) -> RevisionSummaries {
+    let history = page.dashboard.handles.catalog.history();
+    let mut excerpts = RevisionSummaries::new();
+    for pair in history.windows(2) {
+        if pair[1].text.is_none() || pair[0].text == pair[1].text {
+            continue;
+        }
+
+        let number = pair[1].change_number();
+        let get_text = GetText { revision: Some(number) };
+        if let Some(lines) = known.as_ref().and_then(|known| known.get(&number)) {
+            excerpts.insert(number, lines.clone());
+        } else if let Ok(text) = page.dashboard.call(&page.visitor, get_text, None).await {
+            excerpts.insert(number, excerpt(&text.lines.unwrap_or_default()));
+        }
+    }
+    excerpts
+}
+
+/// Returns the first lines of a unified diff, and says how many changed lines follow.
+fn excerpt(unified_diff: &str) -> Vec<String> {
+    let mut remaining = unified_diff.lines().skip_while(|line| line.starts_with("@@"));
+    let mut lines = Vec::new();
+    for line in remaining.by_ref().take(EXCERPT_LINES_MAX) {
+        lines.push(match line.char_indices().nth(EXCERPT_LINE_CHARS_MAX) {
+            Some((end, _)) => format!("{}\u{2026}", &line[..end]),
+            None => line.to_owned(),
+        });
+    }
+
+    let more = remaining.filter(|line| line.starts_with(['+', '-'])).count();
+    if more > 0 {
+        lines.push(format!("\u{2026} and {more} more"));
+    }
+    lines
 }
 
 /// Returns one line for each changed resource, shared item or section, at most [`LINES_MAX`] in total.
@@ -70,6 +113,16 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+
+    #[test]
+    fn an_excerpt_has_few_and_short_lines() {
+        assert_eq!(excerpt("@@ -1,2 +1,2 @@\n a\n-b\n+c\n"), [" a", "-b", "+c"]);
+
+        let long_line = format!("+{}\n", "\u{e4}".repeat(300));
+        let lines = excerpt(&format!("{} unchanged\n", long_line.repeat(15)));
+        assert_eq!(lines[0].chars().count(), 201);
+        assert_eq!(lines[12..], ["\u{2026} and 3 more"]);
+    }
 
     #[test]
     fn a_summary_names_what_has_changed_without_values() {

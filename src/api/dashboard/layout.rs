@@ -18,10 +18,13 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; style-src 'self'; scr
 /// Interval at which an open page updates itself.
 const REFRESH_MS: u32 = 2_000;
 
+const SITES: &str = "/ui/sites";
+const USERS: &str = "/ui/users";
 const REQUESTS: &str = "/ui/requests";
 /// Pages in the navigation.
-const NAVIGATION: [(&str, &str); 12] = [
+const NAVIGATION: [(&str, &str); 14] = [
     ("/ui/", "Overview"),
+    (SITES, "Sites"),
     (REQUESTS, "Requests"),
     ("/ui/nodes", "Nodes"),
     ("/ui/failover", "Failover"),
@@ -29,6 +32,7 @@ const NAVIGATION: [(&str, &str); 12] = [
     ("/ui/routes", "Routes"),
     ("/ui/listeners", "Listeners"),
     ("/ui/certificates", "Certificates"),
+    (USERS, "Users"),
     ("/ui/peers", "Peers"),
     ("/ui/events", "Events"),
     ("/ui/changes", "Changes"),
@@ -47,6 +51,7 @@ pub(crate) struct PageFrame {
     pub(crate) page_token: String,
     /// True if the user may see failed requests.
     pub(crate) sees_requests: bool,
+    pub(crate) is_admin: bool,
     /// Health of the cluster; `None`: it has no nodes yet.
     pub(crate) health: Option<ShownHealth>,
     /// The other peers with the addresses of this page there.
@@ -55,6 +60,27 @@ pub(crate) struct PageFrame {
     pub(crate) now_ms: u64,
     /// True if the page updates itself.
     pub(crate) is_live: bool,
+}
+
+impl PageFrame {
+    fn shows_tab(&self, path: &str) -> bool {
+        match path {
+            REQUESTS => self.sees_requests,
+            USERS => self.is_admin,
+            _ => true,
+        }
+    }
+
+    /// Returns `aria-current` of a tab. The pages and forms of single sites belong to the tab of all sites.
+    fn aria_current(&self, path: &str) -> Option<&'static str> {
+        if path == self.path {
+            Some("page")
+        } else if path == SITES && self.path.starts_with("/ui/site") {
+            Some("true")
+        } else {
+            None
+        }
+    }
 }
 
 /// Says that data of the other peers has not arrived yet. The script then updates the page sooner.
@@ -94,9 +120,7 @@ pub(crate) fn wrap_in_frame(frame: &PageFrame, title: &str, content: &Markup) ->
     let (class, symbol, word) = frame
         .health
         .map_or(("empty", "i", "No servers yet"), ShownHealth::class_symbol_word);
-    let pages = NAVIGATION
-        .into_iter()
-        .filter(|(path, _)| frame.sees_requests || *path != REQUESTS);
+    let pages = NAVIGATION.into_iter().filter(|(path, _)| frame.shows_tab(path));
     let place = frame.cluster.as_deref().unwrap_or(&frame.peer);
 
     document(
@@ -126,7 +150,7 @@ pub(crate) fn wrap_in_frame(frame: &PageFrame, title: &str, content: &Markup) ->
                 nav aria-label="Pages" {
                     ul {
                         @for (path, name) in pages {
-                            li { a href=(path) aria-current=[(path == frame.path).then_some("page")] { (name) } }
+                            li { a href=(path) aria-current=[frame.aria_current(path)] { (name) } }
                         }
                     }
                 }

@@ -21,8 +21,7 @@ use super::history::page::traffic_plots;
 use super::peers::all_peers;
 use super::peers::page::{PeerList, peer_table};
 use super::problems::page::{ProblemCard, problem_cards, problem_list};
-use super::sites::all_sites;
-use super::sites::page::site_table;
+use super::sites::list_page::{SiteFilter, load_sites, overview_section};
 
 /// Number of events on the overview.
 const EVENTS_SHOWN: usize = 8;
@@ -51,16 +50,16 @@ pub(crate) async fn show(page: PageContext) -> Response {
         return page.respond_with_live_page("Overview", &content);
     }
 
-    let (live_traffic, plots, events, node_traffic) = tokio::join!(
+    let (live_traffic, plots, events, node_traffic, sites) = tokio::join!(
         dashboard.live_traffic_if_loaded(),
         dashboard.traffic_if_loaded(HistoryFilter::default(), TimeRange::default()),
         dashboard.events_if_loaded(HistoryFilter::default(), TimeRange::default()),
         dashboard.node_traffic_if_loaded(None),
+        load_sites(dashboard, SiteFilter::default()),
     );
     let node_traffic = node_traffic.unwrap_or_default();
 
     let cards = problem_cards(&problems);
-    let sites = all_sites(&dashboard.api.problems);
     let regions = region_rows(&view, &problems, &node_traffic);
     let peers = PeerList {
         peers: &peers,
@@ -72,7 +71,7 @@ pub(crate) async fn show(page: PageContext) -> Response {
         (banner(ShownHealth::from_problems(&problems), &cards))
         div { (problem_list(&cards, *now_ms)) }
         (cluster_map(&peers, &regions, live_traffic.as_deref()))
-        @if !sites.is_empty() { (site_table(sites, live_traffic.as_deref())) }
+        (overview_section(&page, &sites, live_traffic.as_deref()))
         section aria-labelledby="traffic" {
             h2 #traffic { "Traffic of the last hour" }
             (traffic_plots(plots.as_deref(), &TimeRange::default().bounds(*now_ms)))

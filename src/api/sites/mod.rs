@@ -2,9 +2,15 @@
 
 #[cfg(feature = "cli")]
 pub(crate) mod command;
+#[cfg(feature = "dashboard")]
+pub(crate) mod form;
+#[cfg(feature = "dashboard")]
+pub(crate) mod list_page;
 mod outages;
 #[cfg(feature = "dashboard")]
 pub(crate) mod page;
+#[cfg(feature = "dashboard")]
+mod state_sections;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,7 +62,7 @@ pub(crate) struct SiteResponse {
 
 impl SiteResponse {
     /// Describes a site by its routes, without certificate and maintenance.
-    fn from_routes(name: &HostPattern, routes: &[&Route], view: &View, shared: &[SharedItem]) -> Self {
+    fn from_routes(name: &HostPattern, routes: &[&Route], view: &View, roots: &BTreeMap<&str, &str>) -> Self {
         let serves = routes.iter().copied().filter_map(Self::destination_kind);
 
         let pools = routes.iter().filter_map(|route| match &route.then.end {
@@ -75,7 +81,9 @@ impl SiteResponse {
 
         let mut folders = BTreeSet::new();
         for route in routes {
-            if let Some(root) = find_shared_root(route, shared) {
+            if let Some(FinalAction::Files(files)) = &route.then.end
+                && let Some(&root) = roots.get(files.folder.as_str())
+            {
                 folders.insert(root.to_owned());
             }
         }
@@ -128,13 +136,17 @@ impl SiteResponse {
     }
 }
 
-/// Returns the path of the folder that a route serves, if the catalog has it.
-fn find_shared_root<'s>(route: &Route, shared: &'s [SharedItem]) -> Option<&'s str> {
-    let Some(FinalAction::Files(files)) = &route.then.end else {
-        return None;
-    };
-    let is_folder = |item: &&SharedItem| item.kind == SharedKind::Files && item.name == files.folder.as_str();
-    shared.iter().find(is_folder)?.text("root")
+/// Returns the path of each shared folder, by its name.
+fn shared_roots(shared: &[SharedItem]) -> BTreeMap<&str, &str> {
+    let mut roots = BTreeMap::new();
+    for item in shared {
+        if item.kind == SharedKind::Files
+            && let Some(root) = item.text("root")
+        {
+            roots.insert(item.name.as_str(), root);
+        }
+    }
+    roots
 }
 
 /// Returns all sites, sorted by name.
@@ -153,9 +165,10 @@ pub(crate) fn all_sites(problems: &Problems) -> Vec<SiteResponse> {
     }
 
     let certificates_by_name = index_by_name(&certificates);
+    let roots = shared_roots(applied.catalog.shared());
     let mut sites = Vec::with_capacity(routes_by_site.len());
     for (name, routes) in routes_by_site {
-        let site = SiteResponse::from_routes(name, &routes, &view, applied.catalog.shared());
+        let site = SiteResponse::from_routes(name, &routes, &view, &roots);
         let period = maintenance_periods.iter().find(|period| period.is_for_any(&site.hosts));
         sites.push(SiteResponse {
             certificate: find_certificate(&certificates_by_name, name.as_str()).cloned(),
