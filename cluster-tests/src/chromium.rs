@@ -54,6 +54,7 @@ pub struct Chromium {
 pub struct Tab<'b> {
     browser: &'b Chromium,
     session: String,
+    clicks: Cell<usize>,
 }
 
 /// A key on the keyboard.
@@ -144,7 +145,11 @@ impl Chromium {
             .as_str()
             .expect("the tab has a session")
             .to_owned();
-        let tab = Tab { browser: self, session };
+        let tab = Tab {
+            browser: self,
+            session,
+            clicks: Cell::new(0),
+        };
         tab.resize(1_280, false);
         tab.go_to(address);
         tab
@@ -299,6 +304,12 @@ impl Tab<'_> {
             let event = json!({ "type": kind, "x": place.0, "y": place.1, "button": button, "clickCount": 1 });
             self.call("Input.dispatchMouseEvent", &event);
         }
+        self.clicks.set(self.clicks.get() + 1);
+    }
+
+    /// Returns the number of clicks in this tab.
+    pub fn clicks(&self) -> usize {
+        self.clicks.get()
     }
 
     /// Presses a key.

@@ -6,7 +6,7 @@ use axum::routing::get;
 use super::dashboard::{Action, Dashboard};
 use super::{
     catalog, certificates, events, explain, failover, listeners, maintenance, nodes, overview, peers, pools, requests,
-    routes, sites, speed_tests,
+    routes, sites, speed_tests, users,
 };
 
 /// Returns the pages of the dashboard.
@@ -14,7 +14,11 @@ pub(crate) fn pages() -> Router<Dashboard> {
     Router::new()
         .route("/ui/", get(overview::show))
         .route("/ui/requests", get(requests::page::show))
+        .route("/ui/sites", get(sites::list_page::show))
         .route("/ui/sites/{site}", get(sites::page::show))
+        .route("/ui/site-form", get(sites::form::show).post(sites::form::submit))
+        .route("/ui/site-form/remove", get(sites::form::show_removal))
+        .route("/ui/users", get(users::page::show).post(users::page::submit))
         .route("/ui/nodes", get(nodes::list_page::show))
         .route("/ui/nodes/{node}", get(nodes::page::show))
         .route("/ui/pools/{pool}", get(pools::page::show_pool))

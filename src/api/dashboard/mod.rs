@@ -12,11 +12,13 @@
 //! | `query.rs`, `time_range.rs` | filters and periods in URLs |
 //! | `cache.rs`, `live_traffic.rs` | data that all peers must be asked for |
 //! | `actions.rs`, `action_pages.rs`, `runs.rs` | the forms of actions, and their results |
+//! | `editing.rs` | who may change sites and users |
 
 pub(crate) mod action_pages;
 pub(crate) mod actions;
 pub(crate) mod assets;
 pub(crate) mod cache;
+pub(crate) mod editing;
 pub(crate) mod format;
 pub(crate) mod layout;
 pub(crate) mod live_traffic;
@@ -81,6 +83,8 @@ pub(crate) struct Dashboard {
     pub(crate) requests: QueryCache<Result<ListResponse<RequestResponse>, PageError>>,
     /// The changes of each revision of the catalog, in words.
     pub(crate) revisions: QueryCache<BTreeMap<u64, Vec<String>>>,
+    /// The lines that each revision has changed in the text. Only admins may see them.
+    pub(crate) written_lines: QueryCache<BTreeMap<u64, Vec<String>>>,
     pub(crate) runs: ActionRuns,
 }
 
@@ -101,6 +105,7 @@ impl Dashboard {
             live_traffic: QueryCache::default(),
             requests: QueryCache::default(),
             revisions: QueryCache::default(),
+            written_lines: QueryCache::default(),
             runs: ActionRuns::default(),
         }
     }

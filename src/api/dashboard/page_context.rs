@@ -15,10 +15,12 @@ use maud::{Markup, html};
 
 use super::Dashboard;
 use super::actions::Action;
-use super::layout::{PageFrame, ShownHealth, html_response, wrap_in_frame};
+use super::format::with_code;
+use super::layout::{PageError, PageFrame, ShownHealth, html_response, wrap_in_frame};
 use super::query::PageQuery;
 use super::time_range::TimeRange;
 use super::visitor::{LoginKind, Visitor};
+use crate::api::access::UserRole;
 use crate::api::operation::Operation;
 use crate::api::overview::first_steps::is_empty;
 use crate::api::peers::{PeerResponse, all_peers};
@@ -69,6 +71,26 @@ impl PageContext {
     /// Returns a page that the script does not update, such as a form that the reader fills in.
     pub(crate) fn respond_with_static_page(&self, title: &str, content: &Markup) -> Response {
         html_response(StatusCode::OK, wrap_in_frame(&self.frame(false), title, content))
+    }
+
+    /// Returns a static page with a heading and a form. An error appears above the form, and sets the status.
+    pub(crate) fn respond_with_form(&self, title: &str, error: Option<&PageError>, form: &Markup) -> Response {
+        let content = html! {
+            h1 { (title) }
+            @if let Some(error) = error {
+                div.form-error role="alert" {
+                    @if error.message.contains('\n') {
+                        pre tabindex="0" { (error.message) }
+                    } @else {
+                        p { strong { (error.message) } }
+                    }
+                    p { (with_code(&error.hint)) }
+                }
+            }
+            (form)
+        };
+        let status = error.map_or(StatusCode::OK, |error| error.status);
+        html_response(status, wrap_in_frame(&self.frame(false), title, &content))
     }
 
     /// Returns true if the cluster has a leader, without which nothing can be changed.
@@ -134,6 +156,7 @@ impl PageContext {
             login: visitor.login,
             page_token: visitor.token.to_string(),
             sees_requests: visitor.may(&ListRequests::ROUTE),
+            is_admin: visitor.caller.role.includes(UserRole::Admin),
             health: has_nodes.then(|| ShownHealth::from_problems(&dashboard.api.problems.current())),
             other_peers: self.at_other_peers(),
             path: self.uri.path().to_owned(),

@@ -11,8 +11,9 @@ use crate::api::access::{Credential, PasswordHash, User, UserList, UserRole};
 use crate::api::server::router::router;
 use crate::api::tests::{gate, handles};
 
-const PAGES: [&str; 22] = [
+const PAGES: [&str; 23] = [
     "/ui/",
+    "/ui/sites",
     "/ui/routes",
     "/ui/listeners",
     "/ui/certificates",

@@ -28,6 +28,8 @@ pub(crate) struct Visitor {
     /// Token that forms send back.
     pub(crate) token: Arc<str>,
     pub(crate) login: LoginKind,
+    /// True if the page is at a site whose dashboard has `edit = true`. The role must also allow editing.
+    pub(crate) may_edit: bool,
 }
 
 /// The way in which a user has logged in.
@@ -54,6 +56,7 @@ impl Visitor {
             client: ApiClient::Ip(user.client),
             token: user.token.into(),
             login: LoginKind::Site,
+            may_edit: user.may_edit,
         }
     }
 
@@ -97,6 +100,7 @@ pub(crate) async fn require_login(
         client,
         token,
         login: sender.login,
+        may_edit: false,
     });
     Ok(next.run(request).await)
 }
@@ -163,18 +167,18 @@ fn resume_session<'h>(dashboard: &Dashboard, headers: &'h HeaderMap) -> Option<(
 }
 
 /// The fields of a form whose page token is right. Only pages that this peer sent to the same user have it.
-#[derive(Debug)]
 pub(crate) struct ConfirmedForm(Vec<(String, String)>);
 
 impl ConfirmedForm {
     /// Returns the value of a field; `None` if it is missing or empty.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
-        let found = self
-            .0
-            .iter()
-            .find(|(other, _)| other == name)
-            .map(|(_, value)| value.trim());
-        found.filter(|value| !value.is_empty())
+        self.as_sent(name).map(str::trim).filter(|value| !value.is_empty())
+    }
+
+    /// Returns the value of a field with its spaces, also if it is empty.
+    pub(crate) fn as_sent(&self, name: &str) -> Option<&str> {
+        let (_, value) = self.0.iter().find(|(other, _)| other == name)?;
+        Some(value)
     }
 }
 

@@ -2,6 +2,8 @@
 
 #[cfg(feature = "cli")]
 pub(crate) mod command;
+#[cfg(feature = "dashboard")]
+pub(crate) mod page;
 
 use axum::http::StatusCode;
 use evenkeel_cluster::shared_entries::Delivery;
@@ -14,6 +16,10 @@ use serde::{Deserialize, Serialize};
 use super::operation::{
     Admin, ApiError, ApiRoute, Call, Endpoint, ListResponse, Operation, endpoints_of, rfc3339_from_ms,
 };
+
+/// Minimum length of a new password.
+#[cfg(feature = "dashboard")]
+pub(crate) const PASSWORD_CHARS_MIN: usize = 8;
 
 /// The paths for the users of proxies. The routes of the operations have those for the users of sites.
 const PROXY_USERS: &str = "/api/v1/proxy-users";

@@ -16,6 +16,9 @@ pub struct PeerSetup {
     pub has_joined: bool,
     /// True if it has no data folder. Such a peer never counts as joined.
     pub is_transient: bool,
+    /// True if it has `catalog.follow_file`. Peers of version 0.2 do not say so.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub follows_file: bool,
 }
 
 /// The value of the key `about`. Readers ignore fields that they do not know, so a new field only needs a default.
@@ -92,6 +95,7 @@ fn setup_from_words(text: &str) -> Option<PeerSetup> {
         has_pools,
         has_joined: kind == Some("joined"),
         is_transient: kind == Some("transient"),
+        follows_file: false,
     })
 }
 

@@ -1,0 +1,372 @@
+//! The forms for sites and users, sent over HTTP as a browser sends them.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use cluster_tests::api::{Api, Request};
+use cluster_tests::binary;
+use cluster_tests::loopback::Loopback;
+use cluster_tests::node::TestNode;
+use cluster_tests::peer::{Peer, evenkeel};
+use cluster_tests::raw::{RawClient, Response};
+use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
+use evenkeel_core::http_client::percent_encode;
+use serde_json::json;
+
+const PASSWORD: &str = "correct horse battery";
+const NEW_SITE: &str = "/ui/site-form";
+const SHOP: &str = "/ui/site-form?site=shop.test";
+const REMOVE_SHOP: &str = "/ui/site-form/remove?site=shop.test";
+
+/// The test is a trusted proxy, so it can say that its requests came over HTTPS.
+const MACHINE: &str = r"
+[api]
+listen = '127.0.0.1:0'
+
+[[listener]]
+name = 'web'
+listen = '127.0.0.1:0'
+trusted_proxies = ['127.0.0.1']
+";
+const CATALOG: &str = r#"
+[[site]]
+host = 'lb.test'
+https = true
+login.users = '*'
+dashboard = { admins = ['ada', 'bob'], operators = 'otto', viewers = 'vera', edit = true }
+
+[[site]]
+host = 'shop.test'
+nodes = ['NODE']
+https = true
+max_body   = '20MB' # private remark
+rate_limit = { rate = "50/s", burst = 99 }
+"#;
+
+struct EditedCluster {
+    peers: Vec<Peer>,
+    node: TestNode,
+    _loopback: Loopback,
+}
+
+impl EditedCluster {
+    /// Starts a peer for each value of `catalog.follow_file`.
+    fn start(follows_file: &[bool], users: &[&str]) -> Self {
+        let node = TestNode::start("app");
+        let catalog = CATALOG.replace("NODE", &node.address().to_string());
+        let loopback = Loopback::new(follows_file.len()).with_seeds(1);
+
+        let mut peers = Vec::new();
+        for (index, follows) in follows_file.iter().enumerate() {
+            let sections = format!("[catalog]\nfollow_file = {follows}\n{MACHINE}{catalog}");
+            let peer = Peer::await_ready_of(loopback.spawn(index, &binary::evenkeel(), &sections));
+            peer.wait_for_first_commit();
+            peers.push(peer);
+        }
+
+        let cluster = Self {
+            peers,
+            node,
+            _loopback: loopback,
+        };
+        for user in users {
+            assert!(cluster.peers[0].users(&["set", user], PASSWORD).status.success());
+        }
+        for peer in &cluster.peers {
+            wait_until("all users", || {
+                peer.json("/api/v1/site-users")["items"].as_array().map(Vec::len) == Some(users.len())
+            });
+            wait_until("the versions of all peers", || {
+                peer.json("/api/v1/catalog/source")["can_store"] == true
+            });
+        }
+        cluster
+    }
+
+    fn browser(&self, peer: usize, user: &str) -> FormBrowser<'_> {
+        FormBrowser::new(&self.peers[peer], "lb.test", user, PASSWORD)
+    }
+
+    /// Returns the stored text, once all peers have the same one.
+    fn text(&self) -> String {
+        let text_at = |peer: &Peer| peer.json("/api/v1/catalog/source")["source"].clone();
+        wait_until("the same text", || {
+            self.peers[1..]
+                .iter()
+                .all(|peer| text_at(peer) == text_at(&self.peers[0]))
+        });
+        text_at(&self.peers[0]).as_str().expect("a text").to_owned()
+    }
+}
+
+struct FormBrowser<'p> {
+    peer: &'p Peer,
+    headers: String,
+}
+
+impl<'p> FormBrowser<'p> {
+    fn new(peer: &'p Peer, host: &str, user: &str, password: &str) -> Self {
+        let credentials = STANDARD.encode(format!("{user}:{password}"));
+        let headers = format!("Host: {host}\r\nX-Forwarded-Proto: https\r\nAuthorization: Basic {credentials}\r\n");
+        Self { peer, headers }
+    }
+
+    fn send(&self, request: &str) -> Response {
+        RawClient::connect(self.peer.listener("web"))
+            .request(request)
+            .expect("the peer responds")
+    }
+
+    fn get(&self, path: &str) -> Response {
+        self.send(&format!("GET {path} HTTP/1.1\r\n{}\r\n", self.headers))
+    }
+
+    /// Sends the form of a page, with these values in place of its own.
+    #[track_caller]
+    fn submit(&self, page: &Response, values: &[(&str, &str)]) -> Response {
+        let html = page.text();
+        let Some((_, form)) = html.split_once("method=\"post\"") else {
+            panic!("no form in {html}");
+        };
+        let mut fields = form_fields(form);
+        for (name, value) in values {
+            fields.insert((*name).to_owned(), (*value).to_owned());
+        }
+
+        let pairs = fields
+            .iter()
+            .map(|(name, value)| format!("{name}={}", percent_encode(value)));
+        let body = pairs.collect::<Vec<_>>().join("&");
+        self.send(&format!(
+            "POST {} HTTP/1.1\r\n{}Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{body}",
+            attribute(form, "action"),
+            self.headers,
+            body.len()
+        ))
+    }
+
+    #[track_caller]
+    fn save(&self, preview: &Response) -> Response {
+        self.submit(preview, &[("step", "save")])
+    }
+
+    #[track_caller]
+    fn follow(&self, redirect: &Response) -> Response {
+        assert_eq!(redirect.status, 303, "{}", redirect.text());
+        self.get(redirect.field("location").expect("a location"))
+    }
+}
+
+fn unescape(html: &str) -> String {
+    html.replace("&quot;", "\"")
+        .replace("&lt;", "<")
+        .replace("&gt;", ">")
+        .replace("&amp;", "&")
+}
+
+fn attribute(tag: &str, name: &str) -> String {
+    let (_, rest) = tag.split_once(&format!(" {name}=\"")).unwrap_or_default();
+    unescape(rest.split('"').next().unwrap_or_default())
+}
+
+fn form_fields(html: &str) -> BTreeMap<String, String> {
+    let mut fields = BTreeMap::new();
+    for (tag, text) in html.split('<').filter_map(|element| element.split_once('>')) {
+        let is_unchecked = attribute(tag, "type") == "checkbox" && !tag.ends_with(" checked");
+        if tag.starts_with("textarea") {
+            fields.insert(attribute(tag, "name"), unescape(text));
+        } else if tag.starts_with("input") && !is_unchecked {
+            fields.insert(attribute(tag, "name"), attribute(tag, "value"));
+        }
+    }
+    fields
+}
+
+#[track_caller]
+fn assert_page(page: &Response, status: u16, text: &str) {
+    let html = page.text();
+    assert!(
+        page.status == status && unescape(&html).contains(text),
+        "{}: {html}",
+        page.status
+    );
+}
+
+#[test]
+fn forms_move_between_peers_and_two_admins_lose_nothing() {
+    let cluster = EditedCluster::start(&[false, false], &["ada", "bob"]);
+    let ada = cluster.browser(0, "ada");
+    let ada_elsewhere = cluster.browser(1, "ada");
+    let bob = cluster.browser(1, "bob");
+    let original = cluster.text();
+
+    let form = ada.get(NEW_SITE);
+    assert_page(&form, 200, "No certificate is ordered");
+    assert!(!form.text().contains("data-refresh"));
+    let node = cluster.node.address().to_string();
+    let new_site = ada.submit(
+        &form,
+        &[
+            ("host", "wiki.test"),
+            ("nodes", &node),
+            ("https", "on"),
+            ("login", "bob, cy"),
+        ],
+    );
+    assert_page(&new_site, 200, "Password of the new user cy");
+    assert!(!new_site.text().contains("new user bob"));
+    assert_eq!(new_site.field("cache-control"), Some("no-store"));
+
+    let mine = ada.submit(&ada.get(SHOP), &[("rate_limit", "60/s")]);
+    let theirs = bob.submit(&bob.get(SHOP), &[("rate_limit", "70/s")]);
+    assert_page(&bob.follow(&bob.save(&theirs)), 200, "Undo");
+    assert_eq!(cluster.text(), original.replace("50/s", "70/s"));
+
+    let conflict = ada.save(&mine);
+    assert_page(&conflict, 409, "Overwrite the other change");
+    let html = conflict.text();
+    let explanation = html
+        .split("pre tabindex")
+        .nth(1)
+        .unwrap()
+        .split("</pre>")
+        .next()
+        .unwrap();
+    for part in ["ada", "bob", "60/s", "70/s"] {
+        assert!(explanation.contains(part), "{explanation}");
+    }
+    assert_page(&ada.follow(&ada_elsewhere.save(&conflict)), 200, "Undo");
+    let changed = cluster.text();
+    assert_eq!(changed, original.replace("50/s", "60/s"));
+
+    let too_short = ada.submit(&new_site, &[("step", "save"), ("password_0", "qwzx")]);
+    assert_page(&too_short, 400, "The password of cy needs 8");
+    assert!(!too_short.text().contains("qwzx"));
+    for password in [" first password ", "second password"] {
+        let saved = ada_elsewhere.submit(&new_site, &[("step", "save"), ("password_0", password)]);
+        assert_page(&ada.follow(&saved), 200, "wiki.test");
+    }
+    assert_eq!(cluster.text().matches("wiki.test").count(), 1);
+    assert!(!cluster.text().contains("password"));
+    let cy = FormBrowser::new(&cluster.peers[1], "wiki.test", "cy", " first password ");
+    wait_until("the new site", || cy.get("/").status == 200);
+
+    let removal = ada.get("/ui/site-form/remove?site=wiki.test");
+    assert_page(&ada.follow(&ada.save(&removal)), 200, "Undo");
+    assert_eq!(cluster.text().trim(), changed.trim());
+}
+
+#[test]
+fn input_stays_text_and_users_are_set_and_removed() {
+    let cluster = EditedCluster::start(&[false], &["ada"]);
+    let ada = cluster.browser(0, "ada");
+    let original = cluster.text();
+
+    let typed = "\"]}'''</textarea><script>:\n[[site]]\nhost=\"x.test\"#\\";
+    let form = ada.get(SHOP);
+    for field in ["host", "nodes", "health", "login", "rate_limit"] {
+        let page = ada.submit(&form, &[(field, typed)]);
+        assert!(matches!(page.status, 400 | 422), "{field}: {}", page.text());
+        assert!(!page.text().contains("<script>"), "{field}");
+        assert_eq!(form_fields(&page.text())[field], typed);
+    }
+    assert_page(&ada.get("/ui/site-form/remove?site=lb.test"), 400, "lock you out");
+    assert_eq!(cluster.text(), original);
+
+    let list = ada.get("/ui/users");
+    let name = "\"><script>";
+    for (step, user, status, text) in [
+        ("add", name, 200, "Set the password of"),
+        ("add", "ada", 400, "already exists"),
+        ("add", "a:b", 400, "Invalid name"),
+        ("set", name, 200, "Set the password of"),
+        ("remove", "ada", 400, "your own user"),
+        ("remove", name, 200, "Removed"),
+        ("set", name, 404, "There is no user"),
+    ] {
+        let page = ada.submit(&list, &[("step", step), ("user", user), ("password", "another secret")]);
+        assert_page(&page, status, text);
+        assert!(!page.text().contains("<script>") && !page.text().contains("another secret"));
+    }
+
+    let api = Api {
+        address: cluster.peers[0].api(),
+        namespace: None,
+    };
+    let without_text = json!({ "desired": cluster.peers[0].json("/api/v1/catalog")["desired"], "source_text": "" });
+    let request = Request::write("PUT", "/api/v1/catalog", without_text);
+    assert_eq!(api.request(&request, WAIT_TIMEOUT).unwrap().status, 200);
+    for path in [SHOP, REMOVE_SHOP] {
+        assert_page(&ada.get(path), 400, "only in the long form");
+    }
+}
+
+#[test]
+fn only_admins_on_pages_of_a_site_with_edit_read_or_change_the_text() {
+    let cluster = EditedCluster::start(&[false], &["ada", "otto", "vera"]);
+    let ada = cluster.browser(0, "ada");
+    let original = cluster.text();
+    let removal = ada.get(REMOVE_SHOP);
+    assert_page(&removal, 200, "private remark");
+    let users = ada.get("/ui/users");
+
+    let assert_refused = |browser: &FormBrowser<'_>, token: &str| {
+        let mut pages = Vec::from([NEW_SITE, SHOP, REMOVE_SHOP, "/ui/users?user=vera"].map(|path| browser.get(path)));
+        pages.push(browser.submit(&removal, &[("page_token", token), ("step", "save")]));
+        pages.push(browser.submit(&users, &[("page_token", token), ("step", "remove"), ("user", "vera")]));
+        for page in pages {
+            assert!(
+                page.status == 403 && !page.text().contains("private remark"),
+                "{}",
+                page.text()
+            );
+        }
+    };
+    let token_in = |page: &Response| form_fields(&page.text())["page_token"].clone();
+
+    let otto = cluster.browser(0, "otto");
+    let token_of_otto = token_in(&otto.get("/ui/actions/begin-maintenance?site=shop.test"));
+    assert_refused(&otto, &token_of_otto);
+    assert_refused(&cluster.browser(0, "vera"), &token_in(&removal));
+    assert_eq!(
+        ada.submit(&removal, &[("page_token", &token_of_otto), ("step", "save")])
+            .status,
+        403
+    );
+    assert_page(&cluster.peers[0].get(SHOP), 403, "own address");
+
+    let from_sibling = |header: &str| FormBrowser {
+        peer: ada.peer,
+        headers: format!("{}{header}\r\n", ada.headers),
+    };
+    assert_refused(&from_sibling("Origin: https://wiki.lb.test"), &token_in(&removal));
+    assert_eq!(from_sibling("Sec-Fetch-Site: same-site").save(&removal).status, 403);
+    assert_eq!(cluster.text(), original);
+
+    let file = tempfile::NamedTempFile::with_suffix(".toml").unwrap();
+    let without_editing = original.replace(", edit = true", "");
+    std::fs::write(file.path(), &without_editing).unwrap();
+    let api = cluster.peers[0].api().to_string();
+    let applied = evenkeel(&["apply", file.path().to_str().unwrap(), "--yes", "--api", &api], &[]);
+    assert!(applied.status.success(), "{}", applied.err);
+    wait_until("the end of editing", || ada.get(SHOP).status == 403);
+    assert_refused(&ada, &token_in(&removal));
+
+    let rollback = ada.submit(&ada.get("/ui/actions/rollback?revision=1"), &[]);
+    wait_until("the refusal", || {
+        ada.follow(&rollback).text().contains("would switch on")
+    });
+    assert_eq!(cluster.text(), without_editing);
+}
+
+#[test]
+fn one_peer_that_follows_its_file_switches_editing_off_at_all_peers() {
+    let cluster = EditedCluster::start(&[true, false], &["ada"]);
+    for peer in 0..2 {
+        let ada = cluster.browser(peer, "ada");
+        wait_until("the refusal", || ada.get(SHOP).status == 403);
+        assert_page(&ada.get(NEW_SITE), 403, "peer p1 follows its settings file");
+        assert!(!ada.get("/ui/users").text().contains("Add the user"));
+    }
+}
