@@ -223,6 +223,7 @@ Examples:
   evenkeel check evenkeel.toml                 # list the errors of a settings file
   evenkeel run --config evenkeel.toml          # run a peer
   evenkeel apply catalog.toml                  # update the sites of the cluster from a file
+  evenkeel edit                                # change the sites in your editor, at any machine
   evenkeel health                              # list what is wrong, and what to do
   evenkeel requests --status 5xx               # show why requests have failed
   evenkeel explain http://shop.example/cart    # show how a request would be routed, and why
@@ -230,7 +231,8 @@ Examples:
   evenkeel nodes --watch                       # refresh the list of nodes every 2 seconds
   evenkeel nodes --json | jq '.items[].id'     # print JSON, for scripts
 
-Exit codes: 0 success, 1 failure, 64 invalid usage or settings. `evenkeel health` has its own.";
+Exit codes: 0 success, 1 failure, 64 invalid usage or settings. `evenkeel health` has its own.
+`evenkeel catalog diff --exit-code` exits with 2 if the file differs.";
 
 /// Returns the exit code for an error of the command line: success for help and version, and wrong usage for everything
 /// else.

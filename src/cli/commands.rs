@@ -19,7 +19,7 @@ use crate::api::client::{OperationArgs, PoolArgs, RequestArgs};
 use crate::api::{
     addresses, alerts, backup, bans, catalog, certificates, election, events, explain, failover, health, history,
     instances, maintenance, membership, nodes, peers, pools, reload, reports, requests, restart, settings, sites,
-    speed_tests, users,
+    speed_tests, tokens, users,
 };
 
 #[derive(Clone, Debug, Subcommand)]
@@ -71,7 +71,9 @@ Not for containers: replace the container instead.")]
     /// List, add or remove electors, the peers that elect the leader
     Electors(election::command::ElectorsArgs),
     /// Update the catalog from a file: show the changes, then ask for confirmation
-    Apply(catalog::command::ApplyArgs),
+    Apply(catalog::apply_command::ApplyArgs),
+    /// Change the catalog in your editor: show the changes, then ask for confirmation
+    Edit(catalog::edit_command::EditArgs),
     /// Show, compare or roll back the catalog: the pools, nodes and routes of the cluster
     #[command(subcommand)]
     Catalog(catalog::command::CatalogCommand),
@@ -127,6 +129,8 @@ that use sticky sessions, hashing or PostgreSQL checks.")]
     Passwd(PasswdArgs),
     /// Create an API token for a program, and print the settings for it
     Token(TokenArgs),
+    /// List, create or revoke the API tokens that all peers share
+    Tokens(tokens::command::TokensArgs),
     /// Create a certificate and a login for the dashboard, and print the settings for them
     DashboardSetup(DashboardSetupArgs),
     /// List or change contexts: saved API addresses and logins of clusters
@@ -164,7 +168,8 @@ impl Command {
             Self::Leave(args) => block_on(membership::leave::leave(args)),
             Self::Leader(request) => block_on(election::command::leader(request, color)),
             Self::Electors(args) => block_on(election::command::electors(args, color)),
-            Self::Apply(args) => block_on(catalog::command::apply(args)),
+            Self::Apply(args) => block_on(catalog::apply_command::apply(args)),
+            Self::Edit(args) => block_on(catalog::edit_command::edit(args)),
             Self::Catalog(args) => block_on(catalog::command::catalog(args, color)),
             Self::Certificates(args) => block_on(certificates::command::certificates(args, color)),
             Self::Addresses(args) => block_on(addresses::command::addresses(args, color)),
@@ -190,6 +195,7 @@ impl Command {
             Self::Keygen(args) => keygen::keygen(args),
             Self::Passwd(args) => passwd::passwd(args),
             Self::Token(args) => token::token(args),
+            Self::Tokens(args) => block_on(tokens::command::tokens(args, color)),
             Self::DashboardSetup(args) => dashboard_setup::dashboard_setup(args),
             Self::Context(args) => context(args, color),
             Self::Completions(args) => completions::completions(args),

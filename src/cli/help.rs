@@ -6,7 +6,7 @@ use clap::Command;
 const GROUPS: [(&str, &str); 6] = [
     (
         "Every day",
-        "health sites requests top apply deploy maintenance drain undrain users backup",
+        "health sites requests top edit apply deploy maintenance drain undrain users backup",
     ),
     (
         "Find a cause",
@@ -24,7 +24,7 @@ const GROUPS: [(&str, &str); 6] = [
         "Set up",
         "demo run check keygen passwd token dashboard-setup context completions man",
     ),
-    ("Programs", "api register endpoints forecast"),
+    ("Programs", "api tokens register endpoints forecast"),
 ];
 
 /// Words that people guess, each with the command for it.
@@ -39,7 +39,7 @@ const GUESSES: [(&str, &str); 13] = [
     ),
     (
         "config routes show export dump",
-        "`evenkeel catalog show --toml` prints the sites, pools and routes in use; `evenkeel settings` shows the rest",
+        "`evenkeel catalog show --source` prints the sites, pools and routes; `evenkeel settings` shows the rest",
     ),
     (
         "diff plan",

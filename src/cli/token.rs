@@ -17,6 +17,7 @@ use crate::config;
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 The token is stored only in FILE. Add the output to the settings file of each peer that the program may access.
+For a token that all peers share, at the address of the dashboard, see `evenkeel tokens`.
 
 Example:
   evenkeel token prometheus prometheus.token --role viewer --expires 2027-12-31")]

@@ -184,6 +184,16 @@ pub(crate) fn os_user_name() -> Option<String> {
         .map(str::to_owned)
 }
 
+/// Returns the shell command of the user's editor, from the same variables as `sudoedit`.
+pub(crate) fn preferred_editor() -> Option<String> {
+    let environment = Environment::of_process();
+    ["SUDO_EDITOR", "VISUAL", "EDITOR"]
+        .into_iter()
+        .filter_map(|name| environment.get(name))
+        .map(|command| command.trim().to_owned())
+        .find(|command| !command.is_empty())
+}
+
 /// Returns a secret from the environment variable `EVENKEEL_` + `name`.
 pub(crate) fn secret_variable(name: &str) -> Option<Zeroizing<String>> {
     Environment::of_process()
@@ -210,6 +220,11 @@ pub(crate) fn user_file_path(name: &str) -> Option<PathBuf> {
 pub(crate) const PREDECESSOR_VARIABLE: &str = "EVENKEEL_PREDECESSOR";
 
 impl Environment {
+    /// Returns the name of the user who has started this process with `sudo`.
+    pub(crate) fn sudo_user(&self) -> Option<&str> {
+        self.get("SUDO_USER")
+    }
+
     /// Returns true if this process replaces another one, or has the variable from a process that did.
     pub(crate) fn has_predecessor_variable(&self) -> bool {
         self.get(PREDECESSOR_VARIABLE).is_some()

@@ -1,28 +1,24 @@
-//! `evenkeel catalog`: shows the catalog, its differences to a file and its history, and rolls it back.
+//! `evenkeel catalog`: shows the catalog, its text and its history, and rolls it back.
 
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::io::{self, IsTerminal, Write};
 
+use axum::http::StatusCode;
 use clap::{Args, Subcommand};
-use evenkeel_cluster::catalog::{CatalogDiff, Etag, WriteReceipt, site_checks};
-use evenkeel_core::settings::CatalogLevel;
+use evenkeel_cluster::catalog::{CatalogDiff, TEXT_NOT_STORED, WriteReceipt};
 use serde_json::{Value, json};
 
-use super::{
-    CatalogRequest, ChangeResponse, DiffCatalog, DiffResponse, GetCatalog, GetRevision, ListRevisions, PutCatalog,
-    RevisionResponse, RollBack,
-};
+use super::apply_command::{DiffArgs, show_difference};
+use super::text::{GetText, TextResponse};
+use super::{ChangeResponse, GetCatalog, GetRevision, ListRevisions, RevisionResponse, RollBack};
 use crate::api::client::{
-    CliError, Column, RequestArgs, confirm, describe_revision, format_list, format_table, format_warnings,
-    with_warnings,
+    ApiCallError, ApiConnection, CliError, Column, Reply, RequestArgs, confirm, describe_revision, format_list,
+    format_table, format_warnings, with_warnings,
 };
-use crate::api::health::GetDetailedHealth;
-use crate::api::settings::rollout::PeerSurvey;
-use crate::config::{self, CatalogSections, SitePlaces, SkippedSection};
+use crate::api::operation::Operation;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum CatalogCommand {
-    /// Print the catalog as JSON or TOML, without runtime state such as drains
+    /// Print the catalog as JSON, as TOML or as it was written, without runtime state such as drains
     Show(ShowArgs),
     /// Show what `apply` would change
     Diff(DiffArgs),
@@ -37,15 +33,12 @@ pub(crate) struct ShowArgs {
     /// Print a file that `apply` takes; each site is in it as its pools, routes and certificate
     #[arg(long, conflicts_with = "json")]
     toml: bool,
-    #[command(flatten)]
-    request: RequestArgs,
-}
-
-#[derive(Clone, Debug, Args)]
-pub(crate) struct DiffArgs {
-    /// Settings file, or a file with only the catalog sections; - reads the standard input
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
+    /// Print the text that was applied, with its comments; fails if the catalog differs from it. Only for admins
+    #[arg(long, conflicts_with = "toml")]
+    source: bool,
+    /// Print the text of this revision, from `evenkeel catalog history`
+    #[arg(long, value_name = "REVISION", requires = "source", conflicts_with = "toml")]
+    revision: Option<u64>,
     #[command(flatten)]
     request: RequestArgs,
 }
@@ -77,9 +70,10 @@ pub(crate) struct RollbackArgs {
 /// Runs `evenkeel catalog` and its subcommands.
 pub(crate) async fn catalog(command: &CatalogCommand, color: bool) -> Result<(), CliError> {
     match command {
-        CatalogCommand::Show(ShowArgs { toml: true, request }) => show_as_toml(request).await,
-        CatalogCommand::Show(ShowArgs { request, .. }) => show_as_json(request).await,
-        CatalogCommand::Diff(DiffArgs { file, request }) => show_difference(file, request).await,
+        CatalogCommand::Show(args) if args.source => show_text(args.revision, &args.request).await,
+        CatalogCommand::Show(args) if args.toml => show_as_toml(&args.request).await,
+        CatalogCommand::Show(args) => show_as_json(&args.request).await,
+        CatalogCommand::Diff(args) => show_difference(args).await,
         CatalogCommand::History(RevisionArgs {
             revision: None,
             request,
@@ -96,6 +90,65 @@ pub(crate) async fn catalog(command: &CatalogCommand, color: bool) -> Result<(),
         }) => show_revision(*revision, request, color).await,
         CatalogCommand::Rollback(args) => roll_back(args).await,
     }
+}
+
+/// Prints the text of the catalog. Fails afterwards if applying that text would change the catalog.
+async fn show_text(revision: Option<u64>, request: &RequestArgs) -> Result<(), CliError> {
+    let reply = fetch_text(&request.api, revision).await?;
+    let stored = reply.read_verbatim()?;
+    if io::stdout().is_terminal() {
+        request.print(&reply.json, &printable_lines(&stored.source))?;
+    } else {
+        request.print(&reply.json, &stored.source)?;
+    }
+
+    if let Some(error) = &stored.error {
+        return Err(CliError::new(
+            format_args!("This text cannot be applied: {}", printable_lines(error)),
+            "`evenkeel catalog show --toml` prints the catalog in use.",
+        ));
+    }
+    if !stored.difference.is_empty() {
+        let difference = printable_lines(stored.difference.to_string().trim_end());
+        return Err(CliError::new(
+            format_args!("The catalog differs from this text. Applying the text would change:\n{difference}"),
+            "`evenkeel edit` keeps such changes of the API, and `evenkeel catalog history` names their authors.",
+        ));
+    }
+    Ok(())
+}
+
+/// Gets the text of a revision, or the current text. The error says so if the peer is too old for that.
+pub(super) async fn fetch_text(api: &ApiConnection, revision: Option<u64>) -> Result<Reply<TextResponse>, CliError> {
+    let error = match api.try_call(&GetText { revision }).await {
+        Ok(reply) => return Ok(reply),
+        Err(error) => error,
+    };
+
+    let is_missing = matches!(error, ApiCallError::Rejected(StatusCode::NOT_FOUND, _));
+    if is_missing && api.call(&GetCatalog {}).await?.read()?.level.is_none() {
+        return Err(CliError::new(
+            "The peer runs a version before 0.3, which does not store the text of the catalog",
+            "Upgrade it. Until then, use `evenkeel catalog show --toml` and `evenkeel apply FILE`.",
+        ));
+    }
+    Err(error.into_cli_error(api, GetText::ROUTE.path))
+}
+
+/// Replaces the control characters that could move the cursor of a terminal. Line breaks and tabs stay.
+pub(super) fn printable_lines(text: &str) -> String {
+    text.replace(
+        |character: char| character.is_control() && !matches!(character, '\n' | '\t'),
+        " ",
+    )
+}
+
+/// Returns the warning of a write that has saved the catalog without its text.
+pub(super) fn find_text_warning(written: &WriteReceipt) -> Option<&String> {
+    written
+        .warnings
+        .iter()
+        .find(|warning| warning.starts_with(TEXT_NOT_STORED))
 }
 
 /// Prints the desired state of the catalog as TOML.
@@ -123,19 +176,6 @@ async fn show_as_json(request: &RequestArgs) -> Result<(), CliError> {
     request.print(&reply.json, &format!("{:#}\n", json!(desired)))
 }
 
-/// Prints what applying a settings file would change in the catalog.
-async fn show_difference(file: &Path, request: &RequestArgs) -> Result<(), CliError> {
-    let PreparedFile { body, sites, .. } = prepare_file(file, request).await?;
-    let difference = request
-        .api
-        .call(&DiffCatalog { body })
-        .await?
-        .read_verbatim()?
-        .difference;
-    let summary = if difference.is_empty() { "No differences\n" } else { "" };
-    request.print(&json!(difference), &(difference_text(&difference, &sites) + summary))
-}
-
 /// Prints one revision of the catalog, with its changes.
 async fn show_revision(revision: u64, request: &RequestArgs, color: bool) -> Result<(), CliError> {
     let reply = request
@@ -146,15 +186,26 @@ async fn show_revision(revision: u64, request: &RequestArgs, color: bool) -> Res
         .await?;
     // `print_reply` would replace line breaks in the values. The difference quotes them, so it is read verbatim.
     let difference = reply.read_verbatim().ok().and_then(|revision| revision.difference);
+
+    // Only admins get the text, and not every revision has one.
+    let mut lines = String::new();
+    if !request.json
+        && let Ok(text) = fetch_text(&request.api, Some(revision)).await
+        && let Some(changed) = text.read_verbatim()?.lines
+        && !changed.is_empty()
+    {
+        lines = format!("\nChanged lines:\n{}", printable_lines(&changed));
+    }
+
     request.print_reply(&reply, |revision| {
-        revision_text(RevisionResponse { difference, ..revision }, color)
+        revision_text(RevisionResponse { difference, ..revision }, color) + &lines
     })
 }
 
 const REVISION_COLUMNS: [Column<ChangeResponse>; 5] = [
     (">REVISION", |revision| revision.revision.to_string()),
     ("TIME", |revision| revision.at.to_string()),
-    ("BY", |revision| revision.by.to_string()),
+    ("BY", ChangeResponse::author),
     ("PEER", |revision| revision.via.to_string()),
     ("CHANGE", |revision| revision.what.to_string()),
 ];
@@ -214,158 +265,22 @@ async fn roll_back(
     )
 }
 
-#[derive(Clone, Debug, Args)]
-#[command(after_help = "\
-Applies [[site]], [[pool]], [[region]], [[server]], [[route]], [[certificate]], [[shared.*]], [acme], [failover] and \
-[alerts]. What the file does not contain is deleted. Drained nodes stay drained unless they are renamed. If somebody \
-else changes the catalog before you confirm, nothing is applied.
-With shared settings, it first shows whether each peer could use them. Afterwards, the peers try busy ports again, \
-also if nothing has changed.")]
-pub(crate) struct ApplyArgs {
-    /// Settings file, or a file with only the catalog sections; - reads the standard input
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
-    /// Do not ask for confirmation
-    #[arg(long)]
-    yes: bool,
-    /// Show the difference and change nothing
-    #[arg(long, conflicts_with = "yes")]
-    dry_run: bool,
-    #[command(flatten)]
-    request: RequestArgs,
-}
-
-/// Runs `evenkeel apply`: shows how a file differs from the catalog, asks for confirmation, and replaces the catalog.
-pub(crate) async fn apply(
-    ApplyArgs {
-        file,
-        yes,
-        dry_run,
-        request,
-    }: &ApplyArgs,
-) -> Result<(), CliError> {
-    let PreparedFile {
-        body,
-        sites,
-        etag,
-        mut warnings,
-    } = prepare_file(file, request).await?;
-    let diff = DiffCatalog { body };
-    let DiffResponse {
-        difference,
-        warnings: warnings_of_peer,
-    } = request.api.call(&diff).await?.read_verbatim()?;
-    warnings.extend(warnings_of_peer);
-
-    let mut result = json!({ "changed": false, "difference": difference, "warnings": warnings });
-    let mut preview = difference_text(&difference, &sites) + &sites.reword(&format_warnings(&warnings));
-    let survey = PeerSurvey::check(&request.api, &diff.body.desired).await;
-    preview += &survey.add_to(&mut result, "peers");
-
-    if difference.is_empty() {
-        preview += "No changes: the catalog matches the file\n";
-    }
-    if *dry_run {
-        return request.print(&result, &preview);
-    }
-    if difference.is_empty() {
-        // Applying the same file again is the way to open a shared port that was busy.
-        let retried = survey.retry(&request.api, true).await;
-        preview += &retried.add_to(&mut result, "peers_after");
-        return request.print(&result, &preview);
-    }
-
-    if !request.json {
-        write!(io::stdout(), "{preview}")?;
-    }
-    if !yes {
-        confirm(request, &confirmation_prompt(&difference))?;
-    }
-
-    let reply = request.api.call_if_match(&PutCatalog { body: diff.body }, etag).await?;
-    let mut written = reply.read_verbatim()?;
-    // Warnings from the preview are not printed a second time.
-    written.warnings.retain(|warning| !warnings.contains(warning));
-    result["changed"] = true.into();
-    result["written"] = reply.json;
-
-    let retried = survey.retry(&request.api, written.applied).await;
-    let text = sites.reword(&written_text(&written)) + &retried.add_to(&mut result, "peers_after");
-    request.print(&result, &text)
-}
-
-/// Formats the difference to a file, with the lines of its sites.
-fn difference_text(difference: &CatalogDiff, sites: &SitePlaces) -> String {
-    let place = |site: &str| {
-        format!(
-            " ({})",
-            sites.origin(site).map_or("removed".to_owned(), ToString::to_string)
-        )
-    };
-    let mut text = String::new();
-    // Writing to a string cannot fail.
-    let _ = difference.write_with_places(&mut text, place);
-    text
-}
-
-/// The catalog of a file, as the cluster can take it.
-struct PreparedFile {
-    body: CatalogRequest,
-    sites: SitePlaces,
-    /// The ETag of the catalog that it would replace.
-    etag: Option<Etag>,
-    warnings: Vec<String>,
-}
-
-/// Reads the catalog sections of a settings file, and fits its sites to the versions of the peers.
-async fn prepare_file(file: &Path, request: &RequestArgs) -> Result<PreparedFile, CliError> {
-    let CatalogSections {
-        mut desired,
-        sites,
-        skipped,
-    } = config::read_catalog_sections(file).map_err(|error| CliError::Settings(error.to_string()))?;
-    let stored = request.api.call(&GetCatalog {}).await?.read()?;
-
-    let mut warnings = describe_skipped(&skipped, request).await;
-    if stored.level.is_none_or(|level| level < CatalogLevel::V0_3) {
-        warnings.extend(site_checks::leave_out_new_keys(&mut desired, &stored.desired));
-    }
-    warnings.extend(site_checks::describe_changed_checks(&desired, &stored.desired));
-
-    Ok(PreparedFile {
-        body: CatalogRequest::new(desired),
-        sites,
-        etag: stored.etag,
-        warnings,
-    })
-}
-
-/// Returns the warnings about sections of a file that are not applied.
-async fn describe_skipped(skipped: &[SkippedSection], request: &RequestArgs) -> Vec<String> {
-    // If the peer does not name its listeners, each one gets a warning, and the catalog is still applied.
-    let mut open_listeners = Vec::new();
-    if skipped.iter().any(|section| section.unless_listener.is_some())
-        && let Ok(reply) = request.api.call(&GetDetailedHealth {}).await
-        && let Ok(health) = reply.read()
-    {
-        open_listeners = health.listeners;
-    }
-
-    let is_open = |name: &str| open_listeners.iter().any(|listener| listener.name.as_str() == name);
-    let missing = skipped
-        .iter()
-        .filter(|section| !section.unless_listener.as_deref().is_some_and(is_open));
-    missing.map(|section| section.warning.to_string()).collect()
-}
-
 /// Returns the question with which a command asks for confirmation before it changes the catalog.
-fn confirmation_prompt(difference: &CatalogDiff) -> String {
+pub(super) fn confirmation_prompt(difference: &CatalogDiff) -> String {
     let (add, change, remove) = difference.count_added_changed_removed();
     format!("{add} to add, {change} to change, {remove} to remove. Apply?")
 }
 
+/// Adds warnings to the JSON of a command, and returns them as text.
+pub(super) fn add_warnings(result: &mut Value, warnings: &[String]) -> String {
+    if let Some(list) = result["warnings"].as_array_mut() {
+        list.extend(warnings.iter().map(|warning| Value::from(warning.as_str())));
+    }
+    format_warnings(warnings)
+}
+
 /// Formats the result of a change to the catalog.
-fn written_text(written: &WriteReceipt) -> String {
+pub(super) fn written_text(written: &WriteReceipt) -> String {
     let revision = describe_revision(written);
     let line = if written.changed {
         format!("Saved as catalog {revision}")

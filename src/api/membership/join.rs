@@ -27,7 +27,7 @@ use super::leave::has_other_running_server;
 use super::machine::{AddressArgs, MachineArgs, written_listen};
 use super::own_address::NetworkPosition;
 use super::settings_file::{SettingsFile, file_error};
-use super::{ClusterDetails, MachineResponse, carrier_settings, witness};
+use super::{ClusterDetails, MachineResponse, carrier_settings, catalog_template, witness};
 use crate::api::addresses::allow::{GRANT_EFFECT, check_service, grant_capabilities};
 use crate::api::client::{CliError, confirm, format_warnings};
 use crate::api::operation::join_values;
@@ -57,7 +57,8 @@ const REPLACED_KEYS: [&str; 7] = [
 #[command(after_help = "\
 Get the invitation with `evenkeel invite` on a machine of the cluster. This command writes the key file and [cluster] \
 in the settings, and restarts the peer without downtime. If it is interrupted, run it again.
-The machine gets the catalog with its shared settings. The command names what the machine still lacks.
+The machine gets the catalog with its shared settings. The command names what the machine still lacks. An unedited \
+catalog.toml of the package becomes a comment that points to `evenkeel edit`.
 With --carry-to, it tests both UDP ports, makes a new region private, and removes the listeners of the package. The \
 machine gets the cluster key, but no vote, no shared settings and no private keys of sites.")]
 pub(crate) struct JoinArgs {
@@ -169,6 +170,10 @@ pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
         };
         args.machine.prepare_next_start(next_start).await?;
         args.machine.restart(&machine).await?;
+    }
+
+    if let Err(error) = catalog_template::replace_if_unedited(file.path()) {
+        warnings.push(format!("{error}. Do not apply that file; use `sudo evenkeel edit`."));
     }
 
     let limit = JOINED_WITHIN + JOINING_ROUND_TRIPS * round_trip;

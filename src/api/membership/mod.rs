@@ -2,13 +2,15 @@
 //!
 //! The service cannot write its own settings, so the commands do: `invite.rs`, `join.rs` and `leave.rs`, by way of
 //! `machine.rs` and `settings_file.rs`. They write what a user could write, and restart the peer. `witness.rs`,
-//! `carrier.rs`, `carrier_settings.rs`, `port_test.rs`, `own_address.rs` and `gaps.rs` are steps of `join`, which
-//! decide by the facts in `setup.rs`. `guest_requests.rs` is the inviting peer's side of `carrier.rs`.
+//! `carrier.rs`, `carrier_settings.rs`, `port_test.rs`, `own_address.rs`, `catalog_template.rs` and `gaps.rs` are steps
+//! of `join`, which decide by the facts in `setup.rs`. `guest_requests.rs` is the inviting peer's side of `carrier.rs`.
 
 #[cfg(feature = "cli")]
 mod carrier;
 #[cfg(feature = "cli")]
 mod carrier_settings;
+#[cfg(feature = "cli")]
+mod catalog_template;
 #[cfg(feature = "cli")]
 mod gaps;
 mod guest_requests;

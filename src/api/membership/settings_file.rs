@@ -51,6 +51,10 @@ impl SettingsFile {
         })
     }
 
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
     pub(super) fn has_section(&self, section: &str) -> bool {
         self.document.contains_key(section)
     }
@@ -174,16 +178,7 @@ impl SettingsFile {
             text
         };
 
-        let write = || {
-            let path = self.path.canonicalize()?;
-            let old = path.metadata()?;
-            let owner = Owner {
-                user: old.uid(),
-                group: old.gid(),
-            };
-            replace_for_owner(&path, text.as_bytes(), old.mode(), owner)
-        };
-        write().map_err(|error| file_error("write", &self.path, &error))
+        replace_content(&self.path, &text).map_err(|error| file_error("write", &self.path, &error))
     }
 
     /// Returns the path that a key of `[cluster]` names, which may be relative to this file.
@@ -218,6 +213,17 @@ impl SettingsFile {
         self.set("cluster", "key_file", path.to_string_lossy().as_ref());
         Ok(())
     }
+}
+
+/// Replaces the content of a file, which keeps its owner and its mode.
+pub(super) fn replace_content(path: &Path, text: &str) -> io::Result<()> {
+    let path = path.canonicalize()?;
+    let old = path.metadata()?;
+    let owner = Owner {
+        user: old.uid(),
+        group: old.gid(),
+    };
+    replace_for_owner(&path, text.as_bytes(), old.mode(), owner)
 }
 
 /// Replaces a file in one step. It is on disk when this returns.

@@ -37,15 +37,15 @@ pub(crate) struct NodeCheckResponse {
 #[derive(Default, Deserialize, JsonSchema, Serialize)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "ChecksAsked")]
-pub(super) struct CheckNodes {
+pub(crate) struct CheckNodes {
     /// Only this node.
-    pub(super) node: Option<String>,
+    pub(crate) node: Option<String>,
     /// Only this pool.
-    pub(super) pool: Option<String>,
+    pub(crate) pool: Option<String>,
     /// Only nodes of this region.
-    pub(super) region: Option<String>,
+    pub(crate) region: Option<String>,
     /// Peer that runs the checks, or `every` for all peers that monitor the nodes. Default: the peer that responds.
-    pub(super) from: Option<String>,
+    pub(crate) from: Option<String>,
 }
 
 impl Operation for CheckNodes {

@@ -163,6 +163,7 @@ fn settings(
     Ok(config::Settings {
         peer: PeerSettings {
             data_dir: folder.join(id.as_str()),
+            text: None,
             tls: Vec::new(),
             drivers: BTreeMap::new(),
             receivers: Default::default(),

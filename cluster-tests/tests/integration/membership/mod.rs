@@ -86,7 +86,18 @@ nodes = ["{}"]
     );
 
     let [second, third] = [2, 3].map(|number| Machine::install(number, ""));
+    let template = second.path("catalog.toml");
+    fs::copy(
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/debian/catalog.toml"),
+        &template,
+    )
+    .unwrap();
     let joined = second.join(&invitation, &["--region", "eu"]).unwrap();
+    let refused = second
+        .run(&["apply", "--yes", template.to_str().unwrap()], "")
+        .unwrap_err();
+    assert!(refused.contains("`evenkeel edit`"), "{refused}");
+
     let expected = "Joined as lb-2. 2 peers; the leader is lb-1. With a third one, any machine may fail, if all";
     assert!(
         joined.contains(expected) && joined.contains("only lb-1 has the listener \"web\" (http"),

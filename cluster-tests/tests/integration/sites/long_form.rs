@@ -217,5 +217,6 @@ fn apply_says_what_a_new_first_host_ends() {
         renamed.contains("warning: the drain of node \"a.test-127.0.0.2-9\" ends"),
         "{renamed}"
     );
-    assert_eq!(renamed.matches("warning").count(), 2, "{renamed}");
+    assert_eq!(renamed.matches("warning: new node").count(), 2, "{renamed}");
+    assert_eq!(renamed.matches("warning").count(), 4, "{renamed}");
 }

@@ -1,0 +1,298 @@
+//! `evenkeel apply` and `evenkeel catalog diff`: compare a file with the catalog, and replace the catalog by it.
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use evenkeel_cluster::catalog::{
+    CatalogDiff, Etag, JsonObject, TEXT_BYTES_MAX, TEXT_NOT_STORED, WriteReceipt, site_checks,
+};
+use evenkeel_core::settings::CatalogLevel;
+use serde_json::{Value, json};
+
+use super::command::{add_warnings, confirmation_prompt, fetch_text, find_text_warning, written_text};
+use super::new_nodes::check_new_nodes;
+use super::text::TextResponse;
+use super::{CatalogRequest, DiffCatalog, GetCatalog, PutCatalog};
+use crate::api::client::{ApiConnection, CliError, RequestArgs, confirm, describe_revision, format_warnings};
+use crate::api::health::GetDetailedHealth;
+use crate::api::settings::rollout::PeerSurvey;
+use crate::config::{self, CatalogSections, SitePlaces, SkippedSection, catalog_text};
+
+/// Exit code of `catalog diff --exit-code` for a file that differs. Errors have 1 and 64.
+const DIFFERS: u8 = 2;
+const NO_CHANGES: &str = "No changes: the catalog matches the file\n";
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct DiffArgs {
+    /// Settings file, or a file with only the catalog sections; - reads the standard input
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Exit with 2 if the catalog differs from the file; comments and layout do not count
+    #[arg(long)]
+    exit_code: bool,
+    #[command(flatten)]
+    request: RequestArgs,
+}
+
+/// Runs `evenkeel catalog diff`: prints what applying a file would change in the catalog.
+pub(super) async fn show_difference(args: &DiffArgs) -> Result<(), CliError> {
+    let request = &args.request;
+    let file = prepare_file(&args.file, request).await?;
+    let body = CatalogRequest::new(file.desired);
+    let difference = request
+        .api
+        .call(&DiffCatalog { body })
+        .await?
+        .read_verbatim()?
+        .difference;
+
+    let summary = if difference.is_empty() { "No differences\n" } else { "" };
+    let printed = request.print(
+        &json!(difference),
+        &(difference_text(&difference, &file.sites) + summary),
+    );
+
+    // A closed pipe counts as success, which must not hide the difference.
+    if args.exit_code && !difference.is_empty() {
+        return Err(CliError::Reported(DIFFERS));
+    }
+    printed
+}
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Applies [[site]], [[pool]], [[region]], [[server]], [[route]], [[certificate]], [[shared.*]], [acme], [failover] and \
+[alerts]. What the file does not contain is deleted. Drained nodes stay drained unless they are renamed. If somebody \
+else changes the catalog before you confirm, nothing is applied.
+The cluster stores these sections with their comments, for `evenkeel edit`. If only comments or layout differ, they \
+are stored without a question.
+With shared settings, it first shows whether each peer could use them. Afterwards, the peers try busy ports again, \
+also if nothing has changed.")]
+pub(crate) struct ApplyArgs {
+    /// Settings file, or a file with only the catalog sections; - reads the standard input
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Show the difference and change nothing
+    #[arg(long, conflicts_with = "yes")]
+    dry_run: bool,
+    #[command(flatten)]
+    request: RequestArgs,
+}
+
+/// Runs `evenkeel apply`: shows how a file differs from the catalog, asks for confirmation, and replaces the catalog.
+pub(crate) async fn apply(args: &ApplyArgs) -> Result<(), CliError> {
+    let request = &args.request;
+    let mut file = prepare_file(&args.file, request).await?;
+    let body = CatalogRequest::new(file.desired.clone());
+    let compared = request.api.call(&DiffCatalog { body }).await?.read_verbatim()?;
+    let difference = compared.difference;
+    file.warnings.extend(compared.warnings);
+
+    let mut result = json!({
+        "changed": false,
+        "source_changed": false,
+        "difference": difference,
+        "warnings": file.warnings,
+        "undoes": compared.undoes,
+    });
+    let mut preview = difference_text(&difference, &file.sites) + &file.sites.reword(&format_warnings(&file.warnings));
+    let survey = PeerSurvey::check(&request.api, &file.desired).await;
+    preview += &survey.add_to(&mut result, "peers");
+    preview += &format_warnings(&compared.undoes);
+
+    if args.dry_run {
+        let summary = if difference.is_empty() { NO_CHANGES } else { "" };
+        return request.print(&result, &(preview + summary));
+    }
+    if difference.is_empty() {
+        preview += &apply_only_text(&request.api, &file, &mut result).await;
+        preview += NO_CHANGES;
+
+        // Applying the same file again is the way to open a shared port that was busy.
+        let retried = survey.retry(&request.api, true).await;
+        preview += &retried.add_to(&mut result, "peers_after");
+        return request.print(&result, &preview);
+    }
+
+    if !request.json {
+        write!(io::stdout(), "{preview}")?;
+    }
+    if !args.yes {
+        confirm(request, &confirmation_prompt(&difference))?;
+    }
+
+    let written = write_catalog(&request.api, &file, &mut result).await?;
+    let mut text = check_new_nodes(&request.api, &difference, &mut result).await;
+    text += &file.sites.reword(&written_text(&written));
+
+    let retried = survey.retry(&request.api, written.applied).await;
+    text += &retried.add_to(&mut result, "peers_after");
+    request.print(&result, &text)
+}
+
+/// Replaces the catalog, and records that in `result`. The receipt has only the warnings that the preview lacked.
+async fn write_catalog(api: &ApiConnection, file: &PreparedFile, result: &mut Value) -> Result<WriteReceipt, CliError> {
+    let before = fetch_text(api, None).await.and_then(|reply| reply.read_verbatim());
+    let previous_text = before
+        .ok()
+        .filter(|before| before.is_stored)
+        .map(|before| before.source);
+
+    let reply = api.call_if_match(&file.to_operation(), file.etag).await?;
+    let mut written = reply.read_verbatim()?;
+    written.warnings.retain(|warning| !file.warnings.contains(warning));
+
+    let stored_text = match find_text_warning(&written) {
+        None => file.text.as_ref(),
+        Some(_) => None,
+    };
+    result["changed"] = true.into();
+    result["source_changed"] = (stored_text != previous_text.as_ref()).into();
+    result["written"] = reply.json;
+    Ok(written)
+}
+
+/// Stores the text of a file that matches the catalog, records that in `result`, and returns the output. The catalog is
+/// already as the user wants it, so a failure is only a warning.
+async fn apply_only_text(api: &ApiConnection, file: &PreparedFile, result: &mut Value) -> String {
+    let written = match write_changed_text(api, file).await {
+        Ok(Some(written)) => written,
+        Ok(None) => return String::new(),
+        Err(error) => return add_warnings(result, &[format!("{TEXT_NOT_STORED}: {error}")]),
+    };
+
+    result["source_changed"] = written.changed.into();
+    match find_text_warning(&written) {
+        Some(warning) => add_warnings(result, std::slice::from_ref(warning)),
+        None if written.changed => format!("Stored the text of the file in {}\n", describe_revision(&written)),
+        None => String::new(),
+    }
+}
+
+/// Writes the catalog if the file has another text than the cluster.
+async fn write_changed_text(api: &ApiConnection, file: &PreparedFile) -> Result<Option<WriteReceipt>, CliError> {
+    let Some(text) = &file.text else { return Ok(None) };
+    let TextResponse { source, can_store, .. } = fetch_text(api, None).await?.read_verbatim()?;
+    if catalog_text::extract(&source) == *text {
+        return Ok(None);
+    }
+
+    if !can_store {
+        return Err(CliError::new(
+            "not all peers are known to run version 0.3; apply the file again when they do",
+            "",
+        ));
+    }
+    // Without an ETag, this unconfirmed write could replace a catalog that the peer has not received yet.
+    if file.etag.is_none() {
+        return Err(CliError::new(
+            "the peer has no committed catalog; apply the file again when it has a leader",
+            "",
+        ));
+    }
+
+    let reply = api.call_if_match(&file.to_operation(), file.etag).await?;
+    reply.read_verbatim().map(Some)
+}
+
+/// Formats the difference to a file, with the lines of its sites.
+fn difference_text(difference: &CatalogDiff, sites: &SitePlaces) -> String {
+    let place = |site: &str| {
+        format!(
+            " ({})",
+            sites.origin(site).map_or("removed".to_owned(), ToString::to_string)
+        )
+    };
+    let mut text = String::new();
+    // Writing to a string cannot fail.
+    let _ = difference.write_with_places(&mut text, place);
+    text
+}
+
+/// The catalog of a file, as the cluster can take it.
+struct PreparedFile {
+    desired: JsonObject,
+    /// The catalog's sections as they are written; `None` if the peer cannot take them.
+    text: Option<String>,
+    /// False for a peer before version 0.3, which rejects the key for the text.
+    peer_knows_text: bool,
+    sites: SitePlaces,
+    /// The ETag of the catalog that it would replace.
+    etag: Option<Etag>,
+    warnings: Vec<String>,
+}
+
+impl PreparedFile {
+    fn to_operation(&self) -> PutCatalog {
+        let mut body = CatalogRequest::new(self.desired.clone());
+        if self.peer_knows_text {
+            body = body.with_text(self.text.clone());
+        }
+        PutCatalog { body }
+    }
+}
+
+/// Reads the catalog sections of a settings file, and fits its sites to the versions of the peers.
+async fn prepare_file(file: &Path, request: &RequestArgs) -> Result<PreparedFile, CliError> {
+    let CatalogSections {
+        mut desired,
+        sites,
+        skipped,
+        text,
+        ..
+    } = config::read_catalog_sections(file).map_err(|error| CliError::Settings(error.to_string()))?;
+    let stored = request.api.call(&GetCatalog {}).await?.read()?;
+
+    let mut warnings = describe_skipped(&skipped, request).await;
+    if stored.level.is_none_or(|level| level < CatalogLevel::V0_3) {
+        warnings.extend(site_checks::leave_out_new_keys(&mut desired, &stored.desired));
+    }
+    warnings.extend(site_checks::describe_changed_checks(&desired, &stored.desired));
+
+    let peer_knows_text = stored.level.is_some();
+    let text = if !peer_knows_text {
+        warnings.push(format!(
+            "{TEXT_NOT_STORED}: the peer runs a version before 0.3; keep the file"
+        ));
+        None
+    } else if text.len() > TEXT_BYTES_MAX {
+        warnings.push(format!(
+            "{TEXT_NOT_STORED}: it is larger than {} MiB; keep the file",
+            TEXT_BYTES_MAX >> 20
+        ));
+        None
+    } else {
+        Some(text)
+    };
+
+    Ok(PreparedFile {
+        desired,
+        text,
+        peer_knows_text,
+        sites,
+        etag: stored.etag,
+        warnings,
+    })
+}
+
+/// Returns the warnings about sections of a file that are not applied.
+async fn describe_skipped(skipped: &[SkippedSection], request: &RequestArgs) -> Vec<String> {
+    // If the peer does not name its listeners, each one gets a warning, and the catalog is still applied.
+    let mut open_listeners = Vec::new();
+    if skipped.iter().any(|section| section.unless_listener.is_some())
+        && let Ok(reply) = request.api.call(&GetDetailedHealth {}).await
+        && let Ok(health) = reply.read()
+    {
+        open_listeners = health.listeners;
+    }
+
+    let is_open = |name: &str| open_listeners.iter().any(|listener| listener.name.as_str() == name);
+    let missing = skipped
+        .iter()
+        .filter(|section| !section.unless_listener.as_deref().is_some_and(is_open));
+    missing.map(|section| section.warning.to_string()).collect()
+}
