@@ -191,10 +191,21 @@ key_file = {:?}
 
     /// Starts a peer from this program without waiting until it is ready, because that may require other peers.
     pub fn spawn(&self, peer: usize, program: &Path, sections: &str) -> Process {
+        let (spawn, folder) = self.prepare(peer, program, sections);
+        spawn.start(folder)
+    }
+
+    /// Starts a peer like [`Self::spawn`], with the socket `commands.sock` in the folder of its process.
+    pub fn spawn_with_command_socket(&self, peer: usize, program: &Path, sections: &str) -> Process {
+        let (spawn, folder) = self.prepare(peer, program, sections);
+        spawn.env("RUNTIME_DIRECTORY", folder.path()).start(folder)
+    }
+
+    fn prepare(&self, peer: usize, program: &Path, sections: &str) -> (Spawn, TempDir) {
         let folder = tempfile::tempdir().expect("can create a temporary folder");
         let file = write_settings(folder.path(), &self.toml(peer, sections));
         let spawn = Spawn::new(format!("evenkeel {}", self.id(peer)), program, Signal::KILL);
-        spawn.arg("run").arg("--config").arg(file).start(folder)
+        (spawn.arg("run").arg("--config").arg(file), folder)
     }
 
     /// Starts one peer from each program, all with the same sections, and waits until they are ready.

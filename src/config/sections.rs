@@ -164,6 +164,7 @@ impl FileSections {
             proxy,
             catalog: build_catalog(reader, traffic.catalog)?,
             desired: Arc::new(desired),
+            text: None,
             follow_file: self.catalog.follow_file,
             shared,
             tls: traffic.tls,

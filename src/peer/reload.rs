@@ -149,7 +149,7 @@ impl Peer {
     /// Records the catalog from this peer's settings file after the file was read again. With `applies`, it replaces
     /// the cluster's catalog as soon as there is a leader. Only a peer that follows its file does that.
     pub fn file_was_read(&self, desired: &Arc<JsonObject>, applies: bool) {
-        self.handles.catalog_file.set_last_read(desired, applies);
+        self.handles.catalog_file.set_last_read(desired, None, applies);
     }
 
     /// Returns the catalog from the settings file that is still to be applied; `None`: this peer serves it already, or

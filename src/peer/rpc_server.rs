@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-use evenkeel_cluster::catalog::Etag;
+use evenkeel_cluster::catalog::{Etag, TextHash};
 use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::link::PeerRequest;
 use evenkeel_cluster::part::{Inbox, Part, Step, catch_panic};
@@ -48,7 +48,7 @@ enum QueryKind {
 impl QueryKind {
     fn from_query(query: &Query) -> Self {
         match query {
-            Query::Value(_) | Query::Desired(_) => Self::Value,
+            Query::Value(_) | Query::Desired(_) | Query::Text(_) => Self::Value,
             Query::Write(_) | Query::Electors(_) | Query::Forward(_) => Self::Write,
             Query::Drain(_) => Self::Drain,
             Query::Order(_) | Query::Operate(_) | Query::Report | Query::Events => Self::Failover,
@@ -181,6 +181,7 @@ async fn answer(handles: Arc<Handles>, checker: ManualChecker, from: PeerId, que
     match query {
         Query::Value(hash) => Some(QueryResponse::Bytes(catalog.read_value(hash).await)),
         Query::Desired(etag) => Some(QueryResponse::Bytes(catalog.read_saved_desired(Etag::new(etag)).await)),
+        Query::Text(hash) => Some(QueryResponse::Bytes(catalog.read_saved_text(TextHash::new(hash)).await)),
         Query::Write(write) => catalog.handle_forwarded_write(write).await.map(QueryResponse::Outcome),
         Query::Forward(request) => catalog.forward_to_leader(request).await,
         Query::Relay { ref to, .. } => context.pass_on(to.clone(), query.encode().ok()?.into()).await,

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_cluster::catalog::CatalogText;
 use evenkeel_cluster::election::Founders;
 use evenkeel_cluster::gossip::Seed;
 use evenkeel_cluster::guard::{CarryPolicy, CarryRule};
@@ -46,6 +47,8 @@ pub struct PeerSettings {
     pub catalog: Catalog,
     /// The document that users write, from which `catalog` was read.
     pub desired: Arc<Map<String, Value>>,
+    /// The catalog's sections of the settings file, with their comments; `None`: no text results in `desired`.
+    pub text: Option<CatalogText>,
     /// True if this catalog replaces the cluster's catalog each time the file is read. If false, it is only used to
     /// start a new cluster.
     pub follow_file: bool,

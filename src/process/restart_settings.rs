@@ -59,6 +59,7 @@ pub(super) fn sections_needing_restart(current: &Settings, new_settings: &Settin
         proxy,
         catalog: _,
         desired: _,
+        text: _,
         follow_file,
         shared: _,
         tls: _,

@@ -9,6 +9,7 @@ mod idle_cost;
 mod joined_cluster;
 mod json_output;
 mod metrics;
+mod mixed_catalog_text;
 mod mixed_home;
 mod mixed_outages;
 mod mixed_shared_settings;

@@ -81,6 +81,7 @@ impl Peer {
                 speed: evenkeel_control::speed_test::PeerSpeedSettings::default(),
                 catalog: Catalog::default(),
                 desired: Arc::default(),
+                text: None,
                 follow_file: false,
                 shared: Default::default(),
                 node_sockets: Vec::new(),

@@ -59,6 +59,7 @@ impl LaterVersion {
                 },
                 catalog: Catalog::default(),
                 desired: Arc::new(desired),
+                text: None,
                 follow_file: false,
                 shared: Default::default(),
                 node_sockets: Vec::new(),

@@ -5,10 +5,11 @@ use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use evenkeel_cluster::catalog::{Etag, TEXT_NOT_STORED};
 use evenkeel_control::certificates::CERTIFICATE_PREFIX;
 use evenkeel_core::sys;
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::plan::RestorePlan;
@@ -27,8 +28,8 @@ const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Run it with sudo on a machine that has listeners. The file has private keys, password hashes, and the shared \
-settings with their secrets. It has no static files, own settings of machines, votes, history, drains or moves of \
-nodes.")]
+settings with their secrets. It has no static files, own settings of machines, tokens, votes, history, drains or \
+moves of nodes.")]
 pub(crate) struct BackupArgs {
     /// The new file, which only its owner can read; - for standard output
     file: PathBuf,
@@ -215,13 +216,8 @@ pub(crate) struct RestoreArgs {
 /// Runs `evenkeel restore`: shows what the backup would change, asks for confirmation if the cluster could lose
 /// something, and writes the changes.
 pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
-    let RestoreArgs {
-        file,
-        yes,
-        dry_run,
-        request,
-    } = args;
-    let backup = read_file(file)?;
+    let request = &args.request;
+    let backup = read_file(&args.file)?;
     let api = &request.api;
     let cluster_state = api.call_at_command_socket(&GetBackup {}).await?.read_verbatim()?.backup;
     let current_catalog = api.call(&GetCatalog {}).await?.read()?;
@@ -229,10 +225,28 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
     let diff_request = DiffCatalog {
         body: CatalogRequest::new(backup.catalog.clone()),
     };
-    let DiffResponse { difference, warnings } = api.call(&diff_request).await?.read_verbatim()?;
-    let changes_catalog = !difference.is_empty();
+    let DiffResponse {
+        difference,
+        mut warnings,
+        ..
+    } = api.call(&diff_request).await?.read_verbatim()?;
+    let put_catalog = catalog_with_text(&backup, current_catalog.level.is_some(), &mut warnings);
+
+    // A followed file would replace the text again, and must not keep users and certificates from being restored.
+    let has_other_text = backup.source_text.is_some() && backup.source_text != cluster_state.source_text;
+    let changes_text = has_other_text && !current_catalog.file.follow;
+    let changes_catalog = changes_text || !difference.is_empty();
+    let text_line = if changes_text {
+        "~ the text of the catalog\n"
+    } else {
+        ""
+    };
     let plan = RestorePlan::new(&backup, &cluster_state, sys::wall_now_ms());
-    let preview = format!("{difference}{}{}", plan.describe(), format_warnings(&warnings));
+    let preview = format!(
+        "{difference}{text_line}{}{}",
+        plan.describe(),
+        format_warnings(&warnings)
+    );
 
     let mut result = json!({ "changed": false, "difference": difference, "entries": plan, "warnings": warnings });
     if !changes_catalog && plan.is_empty() {
@@ -240,7 +254,7 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
         let text = preview + "No changes: the cluster has all of it\n" + &survey.add_to(&mut result, "peers");
         return request.print(&result, &text);
     }
-    if *dry_run {
+    if args.dry_run {
         return request.print(&result, &preview);
     }
 
@@ -255,7 +269,7 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
         unprinted_warnings = format_warnings(&warnings);
     } else {
         print_preview(request, &preview)?;
-        if !yes {
+        if !args.yes {
             let backup_time = backup.at.replace(char::is_control, "?");
             confirm(request, &format!("Restore the backup of {backup_time}?"))?;
         }
@@ -263,26 +277,57 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
 
     // Certificates and users come first. With only the catalog, the cluster would order certificates and reject logins.
     write_entries(request, &plan).await?;
-    let mut is_applied = true;
     if changes_catalog {
-        let put_catalog = PutCatalog {
-            body: diff_request.body,
-        };
-        result["written"] = api.call_if_match(&put_catalog, current_catalog.etag).await?.json;
-        is_applied = result["written"]["applied"].as_bool().unwrap_or(true);
+        result["written"] = write_catalog(request, &put_catalog, current_catalog.etag).await?;
     }
     result["changed"] = true.into();
 
-    let survey = PeerSurvey::status(api, &backup.catalog, is_applied).await;
+    print_restored(request, &backup, result, &unprinted_warnings).await
+}
+
+/// Returns the request that restores the catalog, and sets or removes its text. Adds a warning if the peer cannot take
+/// the text.
+fn catalog_with_text(backup: &Backup, peer_knows_text: bool, warnings: &mut Vec<String>) -> PutCatalog {
+    let mut body = CatalogRequest::new(backup.catalog.clone());
+    if peer_knows_text {
+        body = body.with_text(backup.source_text.clone());
+    } else if backup.source_text.is_some() {
+        warnings.push(format!(
+            "{TEXT_NOT_STORED}: the peer runs a version before 0.3; upgrade it, and restore again"
+        ));
+    }
+    PutCatalog { body }
+}
+
+/// Writes the catalog and returns the receipt. Prints the one warning that the preview cannot have.
+async fn write_catalog(request: &RequestArgs, catalog: &PutCatalog, etag: Option<Etag>) -> Result<Value, CliError> {
+    let receipt = request.api.call_if_match(catalog, etag).await?.json;
+
+    let warnings = receipt["warnings"].as_array().into_iter().flatten();
+    for warning in warnings.filter_map(Value::as_str) {
+        if warning.starts_with(TEXT_NOT_STORED) {
+            report_progress(format_args!("warning: {warning}"));
+        }
+    }
+    Ok(receipt)
+}
+
+/// Prints the result of a restore, with the files and settings that machines still lack.
+async fn print_restored(
+    request: &RequestArgs,
+    backup: &Backup,
+    mut result: Value,
+    warnings: &str,
+) -> Result<(), CliError> {
+    let is_applied = result["written"]["applied"].as_bool().unwrap_or(true);
+    let survey = PeerSurvey::status(&request.api, &backup.catalog, is_applied).await;
     let answers = survey.add_to(&mut result, "peers");
+
     let files = describe_files(
         &format!("It does not have these files of {}", backup.peer),
         &backup.files,
     );
-    request.print(
-        &result,
-        &format!("Restored the backup.\n{files}{unprinted_warnings}{answers}"),
-    )
+    request.print(&result, &format!("Restored the backup.\n{files}{warnings}{answers}"))
 }
 
 /// Prints what a restore is about to change, unless the output is JSON.

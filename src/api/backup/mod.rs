@@ -1,4 +1,4 @@
-//! Backups: what all peers share, without votes and history. The operations work only at the command socket.
+//! Backups: what all peers share, without votes, history and tokens. The operations work only at the command socket.
 //!
 //! `file.rs` has the format, `plan.rs` decides what a cluster lacks, and `command.rs` has `backup` and `restore`.
 
@@ -37,6 +37,9 @@ struct Backup {
     /// The files that only the machine of this peer has. Their content is not in the backup.
     files: Vec<String>,
     catalog: JsonObject,
+    /// The text that people wrote for the catalog.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    source_text: Option<String>,
     /// The regions that `evenkeel join` has made private.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     private_regions: Vec<RegionName>,
@@ -63,6 +66,7 @@ struct BackupBan {
     reason: String,
 }
 
+/// Tokens do not belong in a backup, because a restore would bring back those that were revoked since.
 fn belongs_in_backup(name: &str) -> bool {
     name.starts_with(USER_PREFIX) || is_lasting_entry(name)
 }
@@ -101,8 +105,10 @@ impl Operation for GetBackup {
 
         // A peer that has just started may not have all users and certificates yet.
         handles.shared_entries.exchange_with_all().await;
-        let table = handles.shared_entries.table();
         let state = handles.state();
+        let stored_text = state.applied.text().cloned();
+        let source_text = sys::spawn_blocking(move || stored_text?.read()).await.ok().flatten();
+        let table = handles.shared_entries.table();
 
         let secrets = table
             .with_prefix("")
@@ -125,6 +131,7 @@ impl Operation for GetBackup {
             peer: handles.id.clone(),
             files: settings_file_paths(handles),
             catalog: JsonObject::clone(state.applied.desired()),
+            source_text,
             private_regions: state.applied.regions_made_private(),
             secrets: secrets.collect(),
             bans: bans.collect(),

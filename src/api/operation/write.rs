@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use axum::body::Bytes;
 use axum::http::{HeaderMap, StatusCode, header};
 use evenkeel_cluster::catalog::{
-    self, AppliedCatalog, Author, CatalogChange, CatalogSource, CatalogWrite, CatalogWriteError, Etag, JsonError,
-    JsonObject, PutMode, ResourceKind, WriteReceipt,
+    self, AppliedCatalog, Author, CatalogChange, CatalogSource, CatalogWrite, CatalogWriteError, EditCondition, Etag,
+    JsonError, JsonObject, PutMode, ResourceKind, TextChange, TextHash, WriteReceipt,
 };
 use evenkeel_cluster::election::IdempotencyId;
 use evenkeel_core::model::Revision;
@@ -27,6 +27,8 @@ use crate::peer::Handles;
 pub(crate) const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// Header with the name of the author. It is used only if the API has no users.
 pub(crate) const USER: &str = "evenkeel-user";
+/// Header with the user who ran a command with `sudo`. Only the command socket accepts it.
+pub(crate) const SUDO_USER: &str = "evenkeel-sudo-user";
 
 /// Warning for writes at a peer that follows its settings file.
 const FOLLOWS_FILE: &str = "This peer has `catalog.follow_file` enabled: the next start or reload replaces the \
@@ -44,6 +46,8 @@ const VIEW_WAIT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct WriteHeaders {
     pub(crate) by: Author,
+    /// User who ran the command with `sudo`.
+    pub(crate) sudo_user: Option<Author>,
     id: IdempotencyId,
     /// True if the client sent the idempotency key.
     pub(crate) is_keyed: bool,
@@ -52,6 +56,8 @@ pub(crate) struct WriteHeaders {
     sees_secrets: bool,
     /// Condition of a `PUT` request: none, only create, or only replace.
     pub(crate) mode: PutMode,
+    text: TextChange,
+    edit: Option<EditCondition>,
 }
 
 impl WriteHeaders {
@@ -71,6 +77,13 @@ impl WriteHeaders {
             (None, None) => Author::new(&client.to_string()),
         };
 
+        // Any other client could put its change under the name of a colleague.
+        let sudo_name = match client {
+            ApiClient::Owner => single_header(headers, SUDO_USER)?,
+            _ => None,
+        };
+        let sudo_user = sudo_name.filter(|name| !name.trim().is_empty()).map(Author::new);
+
         let key = single_header(headers, IDEMPOTENCY_KEY)?;
         let is_keyed = key.is_some();
         let id = match key {
@@ -85,11 +98,14 @@ impl WriteHeaders {
         let (if_match, mode) = Self::read_conditions(headers)?;
         Ok(Self {
             by,
+            sudo_user,
             id,
             is_keyed,
             if_match,
             sees_secrets: Caller::can_see_secrets(caller),
             mode,
+            text: TextChange::Keep,
+            edit: None,
         })
     }
 
@@ -169,12 +185,26 @@ impl WriteHeaders {
     pub(crate) fn with_if_match(&self, if_match: Etag) -> Self {
         Self {
             by: self.by.clone(),
+            sudo_user: self.sudo_user.clone(),
             id: IdempotencyId::random(&mut Rng::new()),
             is_keyed: false,
             if_match: Some(if_match),
             sees_secrets: self.sees_secrets,
             mode: PutMode::Replace,
+            text: self.text.clone(),
+            edit: self.edit,
         }
+    }
+
+    /// Makes the write set or remove the stored text of the catalog.
+    pub(crate) fn with_text(self, text: TextChange) -> Self {
+        Self { text, ..self }
+    }
+
+    /// Makes the write an edit, which fails if the catalog has another text than `stored` by now.
+    pub(crate) fn editing(self, stored: Option<TextHash>) -> Self {
+        let edit = Some(EditCondition { stored });
+        Self { edit, ..self }
     }
 
     /// Returns the author of a write, or an error if the request has conditions, which it does not support.
@@ -198,6 +228,9 @@ impl WriteHeaders {
     ) -> Result<(u64, WriteReceipt), ApiError> {
         let Self {
             by,
+            sudo_user,
+            text,
+            edit,
             id,
             if_match,
             sees_secrets,
@@ -218,9 +251,12 @@ impl WriteHeaders {
         let if_match = required_etag(if_match, sees_secrets, &change, &catalog_before).map_err(write_error)?;
         let write = CatalogWrite {
             change,
+            text,
+            edit,
             if_match,
             id,
             by,
+            sudo_user,
             via: handles.id.clone(),
             at_ms: sys::wall_now_ms(),
         };
@@ -483,7 +519,7 @@ fn too_large(message: String) -> ApiError {
 }
 
 /// Time for which a change to the catalog is retried while other writes change the catalog first.
-const RETRY_TIME_MAX: Duration = Duration::from_secs(5);
+pub(crate) const RETRY_TIME_MAX: Duration = Duration::from_secs(5);
 /// Interval at which a retry checks whether this peer has applied the writes of others.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -520,7 +556,7 @@ impl WriteHeaders {
     }
 
     /// Waits until this peer has applied a newer catalog than `outdated`. Returns an error once `deadline` has passed.
-    async fn wait_for_newer_catalog(
+    pub(crate) async fn wait_for_newer_catalog(
         handles: &Handles,
         outdated: &Arc<AppliedCatalog>,
         deadline: Instant,
@@ -567,6 +603,20 @@ mod tests {
     use axum::http::{HeaderName, HeaderValue};
 
     use super::*;
+
+    #[test]
+    fn only_the_command_socket_accepts_the_user_behind_sudo() {
+        for (client, name, expected) in [
+            (ApiClient::Owner, "ada", Some("ada")),
+            (ApiClient::Owner, "", None),
+            (ApiClient::Unix, "ada", None),
+            (ApiClient::LOCAL, "ada", None),
+        ] {
+            let field = (HeaderName::from_static(SUDO_USER), HeaderValue::from_static(name));
+            let headers = WriteHeaders::from_headers(&HeaderMap::from_iter([field]), None, client).unwrap();
+            assert_eq!(headers.sudo_user, expected.map(Author::new));
+        }
+    }
 
     #[test]
     fn a_change_without_the_name_of_its_author_has_the_address_of_the_client() {

@@ -10,6 +10,7 @@ use super::managed::ManagedState;
 use super::replicated_value::CatalogBody;
 use super::schema::ParsedCatalog;
 use super::secret::reject_hidden_secrets;
+use super::text::CatalogText;
 use super::write::CatalogWriteError;
 use crate::election::{ElectionStatus, Leadership};
 
@@ -163,6 +164,14 @@ impl AppliedCatalog {
     pub fn is_silenced(&self, subject: &AlertSubject, wall_now_ms: u64) -> bool {
         self.managed()
             .is_some_and(|managed| managed.active_silence_for(subject, wall_now_ms).is_some())
+    }
+
+    /// Returns the text that people wrote, if the cluster has committed one. Only admins may see it.
+    pub fn text(&self) -> Option<&CatalogText> {
+        match &self.source {
+            CatalogSource::File { .. } => None,
+            CatalogSource::Committed { body, .. } => body.text.as_ref(),
+        }
     }
 
     /// Returns the desired state, as users wrote it.

@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_core::model::Revision;
+use evenkeel_core::sys::spawn_blocking;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::handle::CatalogHandle;
-use super::json::JsonObject;
+use super::json::{Etag, JsonObject};
 use super::site_checks::{describe_changed_checks, leave_out_new_keys};
+use super::text::{CatalogText, TEXT_NOT_STORED, TextChange};
 use super::write::{Author, CatalogChange, CatalogWrite, CatalogWriteError, WriteReceipt};
 use crate::supervise::{ChildSpec, next_change};
 
@@ -30,9 +32,18 @@ pub struct CatalogFile {
 #[derive(Clone, Debug)]
 struct FileState {
     last_read: Arc<JsonObject>,
-    to_apply: Arc<JsonObject>,
+    to_apply: Arc<FileVersion>,
     /// The result for `to_apply`; `None`: there is none yet.
     result: Option<FileResult>,
+}
+
+/// The content of a settings file for the leader.
+#[derive(Debug)]
+struct FileVersion {
+    desired: Arc<JsonObject>,
+    text: Option<CatalogText>,
+    /// The revision that already contains `desired`, if only the text is new.
+    applied_in: Option<u64>,
 }
 
 /// The revision that contains a settings file, or the reason why the leader rejected the file.
@@ -41,9 +52,14 @@ type FileResult = Result<u64, String>;
 impl CatalogFile {
     /// Keeps this catalog from the settings file.
     pub fn new(catalog: CatalogHandle, desired: &Arc<JsonObject>, is_followed: bool) -> Self {
+        let version = FileVersion {
+            desired: Arc::clone(desired),
+            text: catalog.text_at_start(),
+            applied_in: None,
+        };
         let state = FileState {
             last_read: Arc::clone(desired),
-            to_apply: Arc::clone(desired),
+            to_apply: Arc::new(version),
             result: None,
         };
         Self {
@@ -59,13 +75,37 @@ impl CatalogFile {
     }
 
     /// Records that the file was read again. With `applies`, it replaces the catalog of the cluster.
-    pub fn set_last_read(&self, desired: &Arc<JsonObject>, applies: bool) {
+    pub fn set_last_read(&self, desired: &Arc<JsonObject>, text: Option<&CatalogText>, applies: bool) {
         self.state.send_modify(|state| {
             state.last_read = Arc::clone(desired);
-            if applies && !Arc::ptr_eq(&state.to_apply, desired) {
-                state.to_apply = Arc::clone(desired);
+            if applies && !Arc::ptr_eq(&state.to_apply.desired, desired) {
+                state.to_apply = Arc::new(FileVersion {
+                    desired: Arc::clone(desired),
+                    text: text.cloned(),
+                    applied_in: None,
+                });
                 state.result = None;
             }
+        });
+    }
+
+    /// Stores the text of a followed file whose catalog is the same as before. If users have changed the catalog of the
+    /// cluster since, nothing is stored, because a comment must not undo their changes.
+    pub fn set_text(&self, text: Option<&CatalogText>) {
+        self.state.send_modify(|state| {
+            let applied_in = match state.result {
+                Some(Ok(revision)) => Some(revision),
+                // The text of a rejected file describes no revision.
+                Some(Err(_)) => return,
+                None => state.to_apply.applied_in,
+            };
+
+            state.result = None;
+            state.to_apply = Arc::new(FileVersion {
+                desired: Arc::clone(&state.to_apply.desired),
+                text: text.cloned(),
+                applied_in,
+            });
         });
     }
 
@@ -74,7 +114,9 @@ impl CatalogFile {
     pub fn pending(&self) -> Option<Arc<JsonObject>> {
         let FileState { to_apply, result, .. } = self.state.borrow().clone();
         let applied = self.catalog.applied().revision().map(Revision::get);
-        result.is_none_or(|result| applied < result.ok()).then_some(to_apply)
+        let result = to_apply.applied_in.map(Ok).or(result);
+        let is_pending = result.is_none_or(|result| applied < result.ok());
+        is_pending.then(|| Arc::clone(&to_apply.desired))
     }
 
     /// Waits until this peer serves the settings file that is to be applied. If a newer file arrives meanwhile, waits
@@ -147,11 +189,19 @@ impl CatalogFile {
     }
 
     /// Sends a file to the leader until it is applied, rejected, or replaced by a newer one.
-    async fn apply_with_retries(&self, to_apply: Arc<JsonObject>) {
+    async fn apply_with_retries(&self, to_apply: Arc<FileVersion>) {
         let change = CatalogChange::Apply {
-            desired: (*to_apply).clone(),
+            desired: (*to_apply.desired).clone(),
         };
         let mut write = self.catalog.new_write(change, Author::new("settings file"));
+        write.text = to_apply.text.clone().map_or(TextChange::Remove, TextChange::Set);
+        if let Some(revision) = to_apply.applied_in {
+            let desired = Arc::clone(&to_apply.desired);
+            let Ok(etag) = spawn_blocking(move || Etag::of(&desired)).await else {
+                return self.record_result(&to_apply, Ok(revision));
+            };
+            write.if_match = Some(etag);
+        }
 
         // An attempt is never canceled for a newer file. Otherwise the writes of both files could be in progress at
         // once, and the older file could win.
@@ -159,13 +209,16 @@ impl CatalogFile {
             match try_apply_file(&self.catalog, &mut write).await {
                 ApplyOutcome::Committed { revision } => return self.record_result(&to_apply, Ok(revision)),
                 ApplyOutcome::Rejected { reason } => return self.record_result(&to_apply, Err(reason)),
+                ApplyOutcome::ChangedByUsers => {
+                    return self.record_result(&to_apply, Ok(to_apply.applied_in.unwrap_or_default()));
+                }
                 ApplyOutcome::Retry => self.pause_before_retry().await,
             }
         }
     }
 
     /// Records the result for `sent_file`.
-    fn record_result(&self, sent_file: &Arc<JsonObject>, result: FileResult) {
+    fn record_result(&self, sent_file: &Arc<FileVersion>, result: FileResult) {
         self.state.send_modify(|state| {
             // A newer file that has arrived during the attempt has no result yet.
             let is_newest = Arc::ptr_eq(&state.to_apply, sent_file);
@@ -190,6 +243,8 @@ enum ApplyOutcome {
     Committed { revision: u64 },
     /// The leader has rejected the file permanently.
     Rejected { reason: String },
+    /// Only the text is new, and the catalog of the cluster no longer equals the file.
+    ChangedByUsers,
     /// The file must be sent again.
     Retry,
 }
@@ -201,6 +256,14 @@ async fn try_apply_file(handle: &CatalogHandle, write: &mut CatalogWrite) -> App
         Ok(written) if written.changed => {
             if let Some(warning) = describe_changed_checks(handle.applied().desired(), previous_catalog.desired()) {
                 tracing::warn!(warning, "The settings file changes health checks");
+            }
+
+            if let Some(warning) = written
+                .warnings
+                .iter()
+                .find(|warning| warning.starts_with(TEXT_NOT_STORED))
+            {
+                tracing::warn!("{warning}");
             }
 
             let shown_revision = written.change_number.unwrap_or(written.revision);
@@ -215,6 +278,7 @@ async fn try_apply_file(handle: &CatalogHandle, write: &mut CatalogWrite) -> App
         Ok(written) => ApplyOutcome::Committed {
             revision: written.revision,
         },
+        Err(CatalogWriteError::Changed { .. }) => ApplyOutcome::ChangedByUsers,
         Err(refused) if refused.is_retryable() => {
             tracing::debug!(%refused, "Cannot update the catalog from the settings file of this peer yet; trying \
                 again");
@@ -260,7 +324,12 @@ async fn write_with_fallback(
     };
     tracing::warn!(warning, "A part of the settings file is left out");
 
-    *write = handle.new_write(write.change.clone(), write.by.clone());
+    // The text would describe the whole file.
+    *write = CatalogWrite {
+        text: TextChange::Remove,
+        if_match: write.if_match,
+        ..handle.new_write(write.change.clone(), write.by.clone())
+    };
     handle.write(write.clone()).await
 }
 
@@ -301,7 +370,7 @@ mod tests {
             is_decided().await && file.pending().is_some(),
             "this peer has not applied revision 1"
         );
-        file.set_last_read(&Arc::default(), true);
+        file.set_last_read(&Arc::default(), None, true);
         assert!(!is_decided().await, "the second file is not applied yet");
         settle(Err("too new".to_owned()));
         assert_eq!(file.wait_served_or_rejected().await, Err("too new".to_owned()));

@@ -94,8 +94,12 @@ impl Etag {
 
     /// Computes the ETag of a catalog document or of a part of it.
     pub fn of(object: &JsonObject) -> Self {
+        Self::from_content(&encode_canonical(object))
+    }
+
+    pub(super) fn from_content(content: &[u8]) -> Self {
         let mut first = [0; 16];
-        first.copy_from_slice(&ValueHash::of(&encode_canonical(object)).bytes()[..16]);
+        first.copy_from_slice(&ValueHash::of(content).bytes()[..16]);
         Self(first)
     }
 }

@@ -5,6 +5,7 @@
 //! `part/` applies committed documents, and on the leader turns writes into proposed ones. [`CatalogHandle`]
 //! is the interface for the other parts of a peer. `schema/` reads the document as a whole, by the sections in
 //! `model/`. `managed/` has the changes of operators and of the leader, such as drains, plans, shifts and alerts.
+//! `text.rs` has the text that people wrote, which is committed together with the desired state.
 //!
 //! The path of a write:
 //!
@@ -24,8 +25,8 @@
 //!    responds.
 //! 8. The value is committed once a majority has it. The other peers learn that from the next heartbeat.
 //! 9. At each peer, the elector publishes the committed value. The part reads it on a blocking thread, and publishes
-//!    the new catalog for the health checks and the view. It also saves the desired state for rollbacks
-//!    (`versions.rs`).
+//!    the new catalog for the health checks and the view. It also saves the desired state and the text for
+//!    rollbacks (`versions.rs`).
 //! 10. The leader responds. The peer that received the request waits up to one second until it applies the revision
 //!     itself, and responds to its client.
 //! 11. If the leader is lost meanwhile, that peer sends the write to the next leader, under the same id.
@@ -51,6 +52,7 @@ mod resource;
 pub mod schema;
 mod secret;
 pub mod site_checks;
+mod text;
 mod versions;
 mod write;
 
@@ -70,12 +72,13 @@ pub use managed::{
     NodeLoad, NodeMove, PlacementObstacle, Plan, PlanAttempt, PlanChange, ScalingResults, ServerFailures,
     ServerSnapshot, ShiftChange, SilenceChange, StartedNode, StrategySwitch,
 };
-pub use outdated_peers::common_level;
+pub use outdated_peers::{can_store_text, common_level};
 pub use part::{CatalogSetup, UpcomingCatalog};
 pub use read::{load_committed, load_with_file};
 pub use replicated_value::{CatalogBody, CatalogHistoryEntry, ResolvedCatalog, WriteEffect};
 pub use resource::{PutMode, ResourceError, ResourceKind, ResourceName, find_etag, find_resource, list_resources};
 pub use secret::{hide_pool_secrets, hide_secrets};
+pub use text::{CatalogText, EditCondition, TEXT_BYTES_MAX, TEXT_NOT_STORED, TextChange, TextHash, TextTooLargeError};
 pub use versions::VersionStore;
 pub use write::{
     Author, CatalogChange, CatalogWrite, CatalogWriteError, ChangeElectorsError, InvalidSetting, KeyedWrite,

@@ -26,6 +26,11 @@ pub fn common_level(state: &State) -> CatalogLevel {
         .unwrap_or(highest)
 }
 
+/// Returns true unless a peer is known to have a version that would not keep the text of the catalog up to date.
+pub fn can_store_text(state: &State) -> bool {
+    Readers::from_state(state).know_texts()
+}
+
 /// The peers that have to understand a change.
 #[derive(Debug)]
 pub(super) struct Readers {
@@ -42,6 +47,11 @@ impl Readers {
             levels: Arc::clone(&state.levels),
             unseen: unseen.cloned().collect(),
         }
+    }
+
+    /// An unseen elector does not count: no version misreads a text, and a lost machine must not cost the text.
+    pub(super) fn know_texts(&self) -> bool {
+        self.levels.below(CatalogLevel::V0_3).next().is_none()
     }
 
     /// Rejects a change that adds a key or value which one of the peers would misread.

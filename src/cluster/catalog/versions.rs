@@ -1,4 +1,5 @@
-//! Desired states of the last catalog revisions, for rollbacks. Each is stored in a file that is named after its ETag.
+//! Desired states and texts of the last catalog revisions, for rollbacks. Each is stored in a file that is named after
+//! its hash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -9,22 +10,30 @@ use evenkeel_core::model::bounds::VALUE_BODY_BYTES_MAX;
 use evenkeel_core::sys::{self, DurableFile};
 
 use super::json::{self, Etag, JsonObject};
-use super::replicated_value::CatalogBody;
+use super::replicated_value::{CatalogBody, CatalogHistoryEntry};
 use super::secret::hide_secrets;
+use super::text::{CatalogText, TextHash};
 use crate::link::PeerCall;
 use crate::wire::{Query, QueryResponse};
 
 const DESIRED: &str = "desired-";
+const TEXT: &str = "text-";
 
-/// A request to another peer for the desired state with this ETag, as JSON. The response is `None` if the peer does not
+/// A request to another peer for a part of an earlier revision, as JSON. The response is `None` if the peer does not
 /// have it.
-pub(super) struct DesiredRequest(pub(super) Etag);
+pub(super) enum SavedVersionRequest {
+    Desired(Etag),
+    Text(TextHash),
+}
 
-impl PeerCall for DesiredRequest {
+impl PeerCall for SavedVersionRequest {
     type Response = Option<Vec<u8>>;
 
     fn query(&self) -> serde_json::Result<Query> {
-        Ok(Query::Desired(self.0.bytes()))
+        Ok(match self {
+            Self::Desired(etag) => Query::Desired(etag.bytes()),
+            Self::Text(hash) => Query::Text(hash.0.bytes()),
+        })
     }
 
     fn read_response(response: QueryResponse) -> Option<Self::Response> {
@@ -36,13 +45,15 @@ impl PeerCall for DesiredRequest {
     }
 }
 
-/// Store for the desired states of the last catalog revisions, on disk or yet to be written there.
+/// Store for the desired states and texts of the last catalog revisions, on disk or yet to be written there.
 #[derive(Clone, Debug, Default)]
 pub struct VersionStore {
     /// `None`: the peer keeps nothing, and gets earlier states from others.
     folder: Option<PathBuf>,
     /// Desired states that are not on disk yet. They are limited to those in the newest history.
     unwritten: Arc<Mutex<BTreeMap<Etag, Arc<CatalogBody>>>>,
+    /// Texts that are not on disk yet, with the same limit.
+    unwritten_texts: Arc<Mutex<Vec<CatalogText>>>,
     /// Results of the last call of [`Self::etags_without_secrets`].
     without_secrets: Arc<Mutex<BTreeMap<Etag, Etag>>>,
 }
@@ -56,20 +67,28 @@ impl VersionStore {
         }
     }
 
-    /// Makes the desired state of a body available, and drops unwritten ones that are no longer in its history. The
-    /// next call of [`Self::save_and_prune`] writes it to disk.
+    /// Makes the desired state and the text of a body available until they are saved, and drops unwritten ones that are
+    /// no longer in its history.
     pub fn add(&self, etag: Etag, body: &Arc<CatalogBody>) {
         let mut unwritten = sys::lock(&self.unwritten);
         unwritten.insert(etag, Arc::clone(body));
         unwritten.retain(|etag, _| body.history.iter().any(|record| record.etag == *etag));
+
+        let mut texts = sys::lock(&self.unwritten_texts);
+        if let Some(text) = &body.text
+            && !texts.contains(text)
+        {
+            texts.push(text.clone());
+        }
+        texts.retain(|text| body.history.iter().any(|record| record.text == Some(text.hash())));
     }
 
     /// Writes the added desired states to disk, and removes all files that are not in `etags_to_keep`. Blocks.
     pub fn save_and_prune(&self, etags_to_keep: &BTreeSet<Etag>) -> Result<(), String> {
-        self.remove_other_files(etags_to_keep);
+        self.remove_other_files(DESIRED, etags_to_keep);
         let mut outcome = Ok(());
         while let Some((etag, body)) = self.first_unwritten() {
-            if let Some(file) = self.file(etag)
+            if let Some(file) = self.file(DESIRED, etag)
                 && self.read_from_disk(etag).is_none()
             {
                 let written = file.replace(&json::encode_canonical(&body.desired));
@@ -80,19 +99,55 @@ impl VersionStore {
         outcome
     }
 
+    /// Writes the added texts to disk, and removes the files of all texts that are not in `history`. Blocks.
+    pub(super) fn save_and_prune_texts(&self, history: &[CatalogHistoryEntry]) -> Result<(), String> {
+        let hashes_to_keep = history
+            .iter()
+            .filter_map(|record| record.text)
+            .map(|hash| hash.0)
+            .collect();
+        self.remove_other_files(TEXT, &hashes_to_keep);
+
+        let mut outcome = Ok(());
+        let texts = sys::lock(&self.unwritten_texts).clone();
+        for text in texts {
+            let hash = text.hash();
+            if let Some(file) = self.file(TEXT, hash.0)
+                && self.read_text_from_disk(hash).is_none()
+                && let Err(error) = file.replace(&text.encode())
+            {
+                // The error goes to the log, and the name of the file has the hash.
+                outcome = Err(error.to_string().replace(&hash.0.to_string(), "*"));
+            }
+            sys::lock(&self.unwritten_texts).retain(|unwritten| *unwritten != text);
+        }
+        outcome
+    }
+
+    /// Returns the text with this hash, or `None` if this peer does not have it. Blocks.
+    pub(super) fn get_text(&self, hash: TextHash) -> Option<CatalogText> {
+        let texts = sys::lock(&self.unwritten_texts).clone();
+        let unwritten = texts.into_iter().find(|text| text.hash() == hash);
+        unwritten.or_else(|| self.read_text_from_disk(hash))
+    }
+
+    fn read_text_from_disk(&self, hash: TextHash) -> Option<CatalogText> {
+        CatalogText::decode(&self.file(TEXT, hash.0)?.read().ok()??, hash)
+    }
+
     fn first_unwritten(&self) -> Option<(Etag, Arc<CatalogBody>)> {
         sys::lock(&self.unwritten)
             .first_key_value()
             .map(|(etag, body)| (*etag, Arc::clone(body)))
     }
 
-    fn remove_other_files(&self, etags_to_keep: &BTreeSet<Etag>) {
+    fn remove_other_files(&self, prefix: &str, etags_to_keep: &BTreeSet<Etag>) {
         if let Some(Ok(entries)) = self.folder.as_ref().map(fs::read_dir) {
             for entry in entries.flatten() {
                 let name = entry.file_name();
                 let etag = name
                     .to_str()
-                    .and_then(|name| name.strip_prefix(DESIRED)?.parse::<Etag>().ok());
+                    .and_then(|name| name.strip_prefix(prefix)?.parse::<Etag>().ok());
                 if etag.is_some_and(|etag| !etags_to_keep.contains(&etag)) {
                     // If the file cannot be removed, the next call tries again.
                     let _ = fs::remove_file(entry.path());
@@ -127,14 +182,14 @@ impl VersionStore {
     }
 
     fn read_from_disk(&self, etag: Etag) -> Option<JsonObject> {
-        let desired = json::parse_object(&self.file(etag)?.read().ok()??).ok()?;
+        let desired = json::parse_object(&self.file(DESIRED, etag)?.read().ok()??).ok()?;
         (Etag::of(&desired) == etag).then_some(desired)
     }
 
-    fn file(&self, etag: Etag) -> Option<DurableFile> {
+    fn file(&self, prefix: &str, etag: Etag) -> Option<DurableFile> {
         Some(DurableFile::new(
             self.folder.as_ref()?,
-            &format!("{DESIRED}{etag}"),
+            &format!("{prefix}{etag}"),
             VALUE_BODY_BYTES_MAX,
         ))
     }
@@ -142,6 +197,8 @@ impl VersionStore {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
     use super::*;
 
     /// Returns a body for the desired state `number`, with the `before` previous states in its history.
@@ -216,6 +273,30 @@ mod tests {
                 "this peer does not have the third"
             );
         }
+    }
+
+    #[test]
+    fn texts_are_kept_in_private_files_while_the_history_lists_them() {
+        let folder = tempfile::tempdir().unwrap();
+        let versions = VersionStore::new(folder.path().to_path_buf());
+        let text = CatalogText::new("# one").unwrap();
+        let mut first = Arc::unwrap_or_clone(body(1, 0));
+        first.add_first_text(text.clone());
+        let first = Arc::new(first);
+
+        versions.add(first.etag(), &first);
+        assert_eq!(versions.get_text(text.hash()).as_ref(), Some(&text));
+
+        versions.save_and_prune_texts(&first.history).unwrap();
+        let path = folder.path().join(format!("{TEXT}{}", text.hash().0));
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+        assert_eq!(versions.get_text(text.hash()).as_ref(), Some(&text));
+
+        fs::write(&path, CatalogText::new("# other").unwrap().encode()).unwrap();
+        assert_eq!(versions.get_text(text.hash()), None);
+
+        versions.save_and_prune_texts(&[]).unwrap();
+        assert!(!path.exists());
     }
 
     #[test]

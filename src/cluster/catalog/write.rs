@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use evenkeel_core::model::bounds::AUTHOR_BYTES_MAX;
+use evenkeel_core::model::bounds::{AUTHOR_BYTES_MAX, VALUE_BODY_BYTES_MAX};
 use evenkeel_core::model::{Electors, NodeId, PeerId, PlanId, RegionName, ServerId};
 use evenkeel_core::settings::DocumentError;
 use schemars::JsonSchema;
@@ -14,6 +14,7 @@ use super::managed::{
     AlertChange, ContainerAddressChange, DrillChange, NodeContainer, PlanChange, ShiftChange, SilenceChange,
 };
 use super::resource::{PutMode, ResourceKind, ResourceName};
+use super::text::{EditCondition, TextChange};
 use crate::election::{IdempotencyId, WriteFingerprint, WriteKey};
 use crate::link::PeerCall;
 use crate::wire::{ElectorsChange, Query};
@@ -220,6 +221,12 @@ impl CatalogChange {
 pub struct CatalogWrite {
     /// The change to the catalog.
     pub change: CatalogChange,
+    /// The change to the stored text. It is no part of the fingerprint, which leaders of 0.2 compute without it.
+    #[serde(default, skip_serializing_if = "TextChange::is_keep")]
+    pub text: TextChange,
+    /// Set if the write is an edit of the stored text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub edit: Option<EditCondition>,
     /// Expected ETag of the catalog, or of the single resource that the change is about. The write fails if it is
     /// different.
     #[serde(default)]
@@ -228,6 +235,9 @@ pub struct CatalogWrite {
     pub id: IdempotencyId,
     /// Author of the write, as given in the request. Not verified.
     pub by: Author,
+    /// User who ran the command with `sudo`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sudo_user: Option<Author>,
     /// Peer that received the request for the write.
     pub via: PeerId,
     /// Time of the request, in milliseconds since 1970, by the clock of that peer.
@@ -238,7 +248,17 @@ impl PeerCall for CatalogWrite {
     type Response = WriteOutcome;
 
     fn query(&self) -> serde_json::Result<Query> {
-        serde_json::to_vec(self).map(Query::Write)
+        let bytes = serde_json::to_vec(self)?;
+        if bytes.len() <= VALUE_BODY_BYTES_MAX || !matches!(self.text, TextChange::Set(_)) {
+            return Ok(Query::Write(bytes));
+        }
+
+        // The leader would have no room for the text, and the query might be too long with it.
+        let without_text = Self {
+            text: TextChange::Remove,
+            ..self.clone()
+        };
+        serde_json::to_vec(&without_text).map(Query::Write)
     }
 }
 
@@ -250,7 +270,7 @@ pub struct KeyedWrite {
 }
 
 impl KeyedWrite {
-    /// Computes the key under which the outcome of a write is remembered, from all of the write's content. Blocks.
+    /// Computes the key under which the outcome of a write is remembered, from its ID and its change. Blocks.
     pub fn new(write: CatalogWrite) -> Self {
         let key = WriteKey {
             id: write.id.clone(),

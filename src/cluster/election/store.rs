@@ -247,7 +247,8 @@ impl ElectionStore {
         } else {
             let is_on_disk = matches!(file.read(), Ok(Some(content)) if content == bytes);
             if !is_on_disk {
-                file.replace(bytes).map_err(|error| error.to_string())?;
+                file.replace(bytes)
+                    .map_err(|error| hide_hash(&error.to_string(), hash))?;
             }
         }
 
@@ -269,14 +270,16 @@ impl ElectionStore {
         }
         drop(cached);
 
+        let value = Arc::new(self.read_uncached(hash).map_err(|error| hide_hash(&error, hash))?);
+        self.cache(hash, &value);
+        Ok(value)
+    }
+
+    fn read_uncached(&self, hash: ValueHash) -> Result<ClusterValue, String> {
         let file = self.value_file(hash);
         let bytes = self.bytes(hash).map_err(|error| error.to_string())?;
         let bytes = bytes.ok_or_else(|| format!("{}: the file does not exist", file.path().display()))?;
-        let value =
-            ClusterValue::decode(&bytes, hash).map_err(|error| format!("{}: {error}", file.path().display()))?;
-        let value = Arc::new(value);
-        self.cache(hash, &value);
-        Ok(value)
+        ClusterValue::decode(&bytes, hash).map_err(|error| format!("{}: {error}", file.path().display()))
     }
 
     /// Returns the bytes of a value for another peer, which verifies the hash itself.
@@ -329,6 +332,12 @@ impl ElectionStore {
         }
         cached.push((hash, Arc::clone(value)));
     }
+}
+
+/// Removes the hash of a value from the file name in an error. All users of the API see these errors, and the hash
+/// covers the text of the catalog with its passwords.
+fn hide_hash(error: &str, hash: ValueHash) -> String {
+    error.replace(&hash.to_string(), "*")
 }
 
 #[cfg(test)]
@@ -449,7 +458,7 @@ mod tests {
         drop(again);
         store.remove_other_values(&[committed].into());
         let error = store.read(ballot.accepted.unwrap().hash).unwrap_err();
-        assert!(error.contains("does not exist"), "{error}");
+        assert!(error.ends_with("value-*: the file does not exist"), "{error}");
         let mut names: Vec<String> = fs::read_dir(folder.path())
             .unwrap()
             .map(|entry| entry.unwrap().file_name().into_string().unwrap())

@@ -76,6 +76,8 @@ pub enum Query {
     /// Returns the settings of the peer, or checks or retries shared ones; the request is JSON. Its only secrets are
     /// those of the catalog, which every peer stores.
     Settings(Vec<u8>),
+    /// Fetches the text of an earlier catalog revision, by its hash.
+    Text([u8; 16]),
 }
 
 /// A change of the list of electors, the peers that vote in elections.
@@ -184,6 +186,7 @@ pub(super) mod samples {
             Query::Requests(b"{}".to_vec()),
             Query::Counters(b"{}".to_vec()),
             Query::Settings(b"{}".to_vec()),
+            Query::Text([8; 16]),
         ]
     }
 

@@ -503,6 +503,7 @@ impl SettingsReloader {
         let applies_catalog = false;
         running.peer().file_was_read(desired, applies_catalog);
         if !is_edited {
+            self.follow_text(new_settings, running);
             return CatalogReload::Same;
         }
 
@@ -512,6 +513,15 @@ impl SettingsReloader {
              the file, run `evenkeel apply FILE`."
         );
         CatalogReload::LeftAlone
+    }
+
+    /// Sends the text of a followed file to the cluster, after an edit that changes only comments or formatting.
+    fn follow_text(&mut self, new_settings: &Settings, running: &Peer) {
+        let text = &new_settings.peer.text;
+        if self.settings.peer.follow_file && self.settings.peer.text != *text {
+            running.peer().handles().catalog_file.set_text(text.as_ref());
+            self.settings.peer.text.clone_from(text);
+        }
     }
 
     /// Sends the catalog in the settings file to the cluster, unless it lacks the pool of a listener. `pending_file`:
@@ -541,7 +551,13 @@ impl SettingsReloader {
         let is_same = encode_canonical(cluster_catalog) == encode_canonical(desired);
 
         let applies_catalog = true;
-        running.peer().file_was_read(desired, applies_catalog);
+        let text = new_settings.peer.text.as_ref();
+        running
+            .peer()
+            .handles()
+            .catalog_file
+            .set_last_read(desired, text, applies_catalog);
+        self.settings.peer.text = text.cloned();
         self.settings.peer.desired = Arc::clone(desired);
         if is_same {
             return CatalogReload::Same;

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use evenkeel_core::model::bounds::WRITES_WAITING_MAX;
 use evenkeel_core::model::{PeerId, RegionName, Revision, Term, ValueHash};
+use evenkeel_core::settings::CatalogLevel;
 use evenkeel_core::sys::{self, Rng, spawn_blocking};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -19,11 +20,12 @@ use super::json::{self, Etag, JsonObject};
 use super::part::{CatalogEvent, CatalogPart, CatalogSetup, WriteRequest};
 use super::private_regions::check_private_region;
 use super::replicated_value::CatalogHistoryEntry;
-use super::versions::DesiredRequest;
+use super::text::{CatalogText, TEXT_NOT_STORED, TextChange, TextHash, TextObstacle};
+use super::versions::SavedVersionRequest;
 use super::write::{Author, CatalogChange, CatalogWrite, CatalogWriteError, KeyedWrite, WriteOutcome, WriteReceipt};
 use crate::context::PeerContext;
 use crate::election::{ElectionRequest, IdempotencyId};
-use crate::link::{CallError, Forwarded, Link, LinkState, PeerCall, PeerRequestError, slow_line_allowance};
+use crate::link::{CallError, Forwarded, LinkState, PeerCall, PeerRequestError, slow_line_allowance};
 use crate::part::Inbox;
 use crate::supervise::ChildSpec;
 use crate::wire::{QueryResponse, WireError};
@@ -74,10 +76,18 @@ impl CatalogHandle {
         Arc::clone(&self.context.state.load().applied)
     }
 
+    /// Returns the text in the settings file with which this peer has started.
+    pub(super) fn text_at_start(&self) -> Option<CatalogText> {
+        self.setup.text.clone()
+    }
+
     /// Creates a write with a new idempotency id, which is sent through this peer.
     pub fn new_write(&self, change: CatalogChange, by: Author) -> CatalogWrite {
         CatalogWrite {
             change,
+            text: TextChange::Keep,
+            edit: None,
+            sudo_user: None,
             if_match: None,
             id: IdempotencyId::random(&mut Rng::new()),
             by,
@@ -107,9 +117,10 @@ impl CatalogHandle {
                 leader_search_deadline = sys::now() + LEADER_WAIT;
             }
             match answer {
-                Ok(written) => {
-                    let applied = self.wait_applied_with_timeout(written.revision).await;
-                    return Ok(WriteReceipt { applied, ..written });
+                Ok(mut written) => {
+                    written.applied = self.wait_applied_with_timeout(written.revision).await;
+                    self.warn_of_missing_text(&write, &mut written);
+                    return Ok(written);
                 }
                 Err(CatalogWriteError::OutcomeUnknown { .. }) => may_be_committed = true,
                 Err(CatalogWriteError::NotLeading) => {}
@@ -124,6 +135,37 @@ impl CatalogHandle {
         } else {
             Err(last_error)
         }
+    }
+
+    /// Adds the warning for a text that the leader has not seen: a leader of 0.2 ignores it, and the query for a very
+    /// large catalog leaves it out.
+    fn warn_of_missing_text(&self, write: &CatalogWrite, receipt: &mut WriteReceipt) {
+        let TextChange::Set(text) = &write.text else { return };
+        if receipt
+            .warnings
+            .iter()
+            .any(|warning| warning.starts_with(TEXT_NOT_STORED))
+        {
+            return;
+        }
+
+        let state = self.context.state.load();
+        let leader_level = state.leader().and_then(|leader| state.levels.get(leader));
+        let history = self.history();
+        let is_stored = match history.iter().rfind(|entry| entry.revision <= receipt.revision) {
+            Some(entry) if receipt.applied => entry.text == Some(text.hash()),
+            _ => leader_level.is_none_or(|level| level >= CatalogLevel::V0_3),
+        };
+        if is_stored {
+            return;
+        }
+
+        let obstacle = if state.leader() == Some(&self.context.own.id) || leader_level >= Some(CatalogLevel::V0_3) {
+            TextObstacle::NoRoom
+        } else {
+            TextObstacle::OutdatedPeer
+        };
+        receipt.warnings.push(obstacle.warning());
     }
 
     /// Makes the new region of the peer `joiner` private, until a catalog has `private = false` for it. Changes nothing
@@ -401,11 +443,43 @@ impl CatalogHandle {
             return Some(desired);
         }
 
-        self.fetch_desired_from_peers(etag).await
+        self.fetch_from_peers(move |context, peer| Self::fetch_desired_from_peer(context, peer, etag))
+            .await
     }
 
-    /// Asks the linked peers, a few at a time, until one sends the desired state with this ETag.
-    async fn fetch_desired_from_peers(&self, etag: Etag) -> Option<JsonObject> {
+    /// Returns the text with this hash, from this peer or from another one. `None` if no reachable peer has it.
+    pub async fn fetch_text(&self, hash: TextHash) -> Option<CatalogText> {
+        if let Some(text) = self.find_own_text(hash).await {
+            return Some(text);
+        }
+
+        self.fetch_from_peers(move |context, peer| Self::fetch_text_from_peer(context, peer, hash))
+            .await
+    }
+
+    /// Returns the text with this hash as JSON, if this peer has it.
+    pub async fn read_saved_text(&self, hash: TextHash) -> Option<Vec<u8>> {
+        let text = self.find_own_text(hash).await?;
+        spawn_blocking(move || text.encode()).await.ok()
+    }
+
+    async fn find_own_text(&self, hash: TextHash) -> Option<CatalogText> {
+        if let Some(current) = self.applied().text()
+            && current.hash() == hash
+        {
+            return Some(current.clone());
+        }
+
+        let versions = self.setup.versions.clone();
+        spawn_blocking(move || versions.get_text(hash)).await.ok()?
+    }
+
+    /// Calls `fetch` for the linked peers, a few at a time, until one call has a result.
+    async fn fetch_from_peers<T, F>(&self, fetch: impl Fn(PeerContext, PeerId) -> F) -> Option<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Option<T>> + Send + 'static,
+    {
         let link = self.context.link.as_ref()?;
         let mut peers = link
             .known()
@@ -413,7 +487,7 @@ impl CatalogHandle {
             .into_iter()
             .filter(|peer| peer.state == LinkState::Up);
 
-        let fetch_from = |id: PeerId| Self::fetch_desired_from_peer(Arc::clone(link), id, etag);
+        let fetch_from = |id: PeerId| fetch(self.context.clone(), id);
 
         let mut requests = JoinSet::new();
         for peer in peers.by_ref().take(PARALLEL_REQUESTS_MAX) {
@@ -421,8 +495,8 @@ impl CatalogHandle {
         }
         let first_found = async {
             while let Some(answered) = requests.join_next().await {
-                if let Ok(Some(desired)) = answered {
-                    return Some(desired);
+                if let Ok(Some(found)) = answered {
+                    return Some(found);
                 }
                 if let Some(peer) = peers.next() {
                     requests.spawn(fetch_from(peer.id));
@@ -436,13 +510,26 @@ impl CatalogHandle {
     }
 
     /// Asks one peer for the desired state with this ETag. Returns `None` unless the peer sends exactly that state.
-    async fn fetch_desired_from_peer(link: Arc<dyn Link>, peer: PeerId, etag: Etag) -> Option<JsonObject> {
-        let bytes = link.call(&peer, &DesiredRequest(etag), DESIRED_LIMIT).await.ok()??;
+    async fn fetch_desired_from_peer(context: PeerContext, peer: PeerId, etag: Etag) -> Option<JsonObject> {
+        let link = context.link.as_ref()?;
+        let bytes = link
+            .call(&peer, &SavedVersionRequest::Desired(etag), DESIRED_LIMIT)
+            .await
+            .ok()??;
         let parse_and_verify = move || {
             let desired = json::parse_object(&bytes).ok()?;
             (Etag::of(&desired) == etag).then_some(desired)
         };
         spawn_blocking(parse_and_verify).await.ok()?
+    }
+
+    async fn fetch_text_from_peer(context: PeerContext, peer: PeerId, hash: TextHash) -> Option<CatalogText> {
+        let link = context.link.as_ref()?;
+        let bytes = link
+            .call(&peer, &SavedVersionRequest::Text(hash), DESIRED_LIMIT)
+            .await
+            .ok()??;
+        spawn_blocking(move || CatalogText::decode(&bytes, hash)).await.ok()?
     }
 
     /// Returns the ETags that these desired states have with their secrets hidden, by the ETag of the whole state.

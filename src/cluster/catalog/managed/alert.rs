@@ -185,6 +185,9 @@ mod tests {
     fn apply_change(body: &CatalogBody, revision: u64, change: AlertChange) -> Option<CatalogBody> {
         let write = CatalogWrite {
             change: CatalogChange::Alert(vec![change]),
+            text: Default::default(),
+            edit: None,
+            sudo_user: None,
             if_match: None,
             id: "id-1".parse().unwrap(),
             by: Author::new(""),

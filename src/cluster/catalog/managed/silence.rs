@@ -125,6 +125,9 @@ mod tests {
         match body.apply_write(
             &CatalogWrite {
                 change,
+                text: Default::default(),
+                edit: None,
+                sudo_user: None,
                 if_match: None,
                 id,
                 by,

@@ -88,6 +88,9 @@ mod tests {
     fn change(managed: &mut ManagedState, revision: u64, at_ms: u64, change: AlertChange) {
         let write = CatalogWrite {
             change: CatalogChange::Alert(vec![change.clone()]),
+            text: Default::default(),
+            edit: None,
+            sudo_user: None,
             if_match: None,
             id: "id-1".parse().unwrap(),
             by: Author::new(""),

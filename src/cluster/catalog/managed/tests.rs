@@ -161,6 +161,9 @@ fn a_new_plan_takes_the_place_of_the_oldest_abandoned_one() {
     };
     let write = CatalogWrite {
         change: CatalogChange::Plan(change.clone()),
+        text: Default::default(),
+        edit: None,
+        sudo_user: None,
         if_match: None,
         id: "id-1".parse().unwrap(),
         by: Author::new(""),

@@ -16,9 +16,10 @@ use self::propose::{ProposalOutcome, ProposedValue, new_receipt, propose_first_c
 use self::upcoming::wait_until_prepared;
 use super::applied::{AppliedCatalog, CatalogSource, RejectedCatalog};
 use super::json::JsonObject;
-use super::outdated_peers::Readers;
+use super::outdated_peers::{Readers, can_store_text};
 use super::read::{CommittedCatalog, LoadedCatalog, read_committed};
 use super::replicated_value::CatalogBody;
+use super::text::CatalogText;
 use super::versions::VersionStore;
 use super::write::{CatalogWriteError, KeyedWrite, WriteReceipt};
 use crate::context::PeerContext;
@@ -52,6 +53,8 @@ type WriteReplySender = oneshot::Sender<Result<WriteReceipt, CatalogWriteError>>
 pub struct CatalogSetup {
     /// Desired state from this peer's settings file. It becomes the first catalog if this peer is the first leader.
     pub desired: Arc<JsonObject>,
+    /// The text from which `desired` was read.
+    pub text: Option<CatalogText>,
     /// True if the settings do not say which peers are the electors of a new cluster.
     pub default_electors: bool,
     /// True if the settings file is about to replace the committed catalog, and no other peer has a vote. Until then,
@@ -61,7 +64,7 @@ pub struct CatalogSetup {
     pub elector: mpsc::Sender<ElectionRequest>,
     /// Values that the elector has stored on disk.
     pub store: Arc<ElectionStore>,
-    /// Desired states of the last revisions, for rollbacks.
+    /// Desired states and texts of the last revisions, for rollbacks.
     pub versions: VersionStore,
 }
 
@@ -73,6 +76,7 @@ impl CatalogSetup {
         let versions = VersionStore::new(folder.to_owned());
         Self {
             desired: Arc::default(),
+            text: None,
             default_electors: true,
             file_first: false,
             elector,
@@ -311,10 +315,15 @@ impl CatalogPart {
 
         self.progress = WriteProgress::Making;
         let desired = Arc::clone(&self.setup.desired);
+        let text = if can_store_text(&step.state) {
+            self.setup.text.clone()
+        } else {
+            None
+        };
         let own_id = self.context.own.id.clone();
         let electors = step.state.election.electors.clone();
         let founders = electors.filter(|electors| self.setup.default_electors && electors.len() < 3);
-        let proposing = propose_first_catalog(desired, own_id, founders, self.setup.elector.clone());
+        let proposing = propose_first_catalog(desired, text, own_id, founders, self.setup.elector.clone());
         step.spawn(async move {
             CatalogEvent::Made {
                 term,
@@ -458,7 +467,7 @@ impl CatalogPart {
         self.context.applied_revisions.send_replace(());
     }
 
-    /// Saves desired states for rollbacks, one after the other, so that no task removes what a later one has saved.
+    /// Saves revisions for rollbacks, one after the other, so that no task removes what a later one has saved.
     fn save_next_version(&mut self, step: &mut Step<CatalogEvent>) {
         if self.is_keeping {
             return;
@@ -469,7 +478,9 @@ impl CatalogPart {
         let versions = self.setup.versions.clone();
         step.write(move || {
             let etags_in_history = body.history.iter().map(|record| record.etag).collect();
-            CatalogEvent::Saved(versions.save_and_prune(&etags_in_history))
+            let saved_states = versions.save_and_prune(&etags_in_history);
+            let saved_texts = versions.save_and_prune_texts(&body.history);
+            CatalogEvent::Saved(saved_states.and(saved_texts))
         });
     }
 

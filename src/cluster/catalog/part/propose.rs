@@ -12,6 +12,7 @@ use super::super::json::{Etag, JsonObject};
 use super::super::outdated_peers::Readers;
 use super::super::read::{CatalogContent, CommittedCatalog};
 use super::super::replicated_value::{CatalogBody, WriteEffect};
+use super::super::text::{CatalogText, TextObstacle};
 use super::super::write::{CatalogWriteError, KeyedWrite, WriteReceipt};
 use crate::election::{
     ClusterValue, CompletedWrite, ElectionRequest, ElectionRequestError, IdempotencyId, LeaderLease, ProposalError,
@@ -152,7 +153,13 @@ async fn compute_effect(
     readers: Readers,
 ) -> Result<WriteEffect, CatalogWriteError> {
     let task = spawn_blocking(move || {
-        let effect = body.apply_write_with(write.write(), revision.get(), &discovered)?;
+        let write = write.write();
+        let effect = if !readers.know_texts() && body.gets_new_text(write) {
+            body.apply_write_without_text(write, TextObstacle::OutdatedPeer, revision.get(), &discovered)?
+        } else {
+            body.apply_write_with(write, revision.get(), &discovered)?
+        };
+
         if let WriteEffect::Changed { body: next, .. } = &effect {
             readers.check(&body, next)?;
         }
@@ -175,6 +182,7 @@ async fn compute_effect(
 /// `target_electors` is set if the cluster begins with one or two electors by default, and not by the choice of a user.
 pub(super) async fn propose_first_catalog(
     desired: Arc<JsonObject>,
+    text: Option<CatalogText>,
     own_id: PeerId,
     target_electors: Option<Electors>,
     elector: mpsc::Sender<ElectionRequest>,
@@ -184,6 +192,9 @@ pub(super) async fn propose_first_catalog(
         let mut first = CatalogBody::first((*desired).clone(), &own_id, now_ms);
         first.managed.founded_at_ms = target_electors.is_some().then_some(now_ms);
         first.managed.target_electors = target_electors;
+        if let Some(text) = text {
+            first.add_first_text(text);
+        }
         first.encode()
     };
     let body = match spawn_blocking(encode_body).await {

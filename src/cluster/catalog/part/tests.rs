@@ -36,6 +36,7 @@ impl Peer {
         let (elector, election) = election_child(&of_elector, timing, Arc::clone(&store), mpsc::channel(1).1);
         let setup = CatalogSetup {
             desired: Arc::new(super::super::json::parse_object(br#"{"pool":[{"name":"web"}]}"#).unwrap()),
+            text: None,
             default_electors: true,
             file_first: false,
             elector: elector.clone(),
@@ -100,6 +101,9 @@ impl Peer {
         let (reply, outcome) = oneshot::channel();
         let write = KeyedWrite::new(CatalogWrite {
             change,
+            text: Default::default(),
+            edit: None,
+            sudo_user: None,
             if_match: None,
             id,
             by,
@@ -131,6 +135,9 @@ async fn a_write_is_compared_with_the_newest_committed_revision() {
         let before = CatalogBody::parse(&first.value.body).unwrap();
         let write = CatalogWrite {
             change: apply_change(r#"{"pool":[{"name":"web"},{"name":"api"}]}"#),
+            text: Default::default(),
+            edit: None,
+            sudo_user: None,
             if_match: None,
             id: "a".parse().unwrap(),
             by: Author::new("ada"),

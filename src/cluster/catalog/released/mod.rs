@@ -22,6 +22,9 @@ fn released_catalogs_and_writes_keep_their_keys() {
     };
     let write = CatalogWrite {
         change: CatalogChange::Shift(shift),
+        text: Default::default(),
+        edit: None,
+        sudo_user: None,
         if_match: None,
         id: "key-1".parse().unwrap(),
         by: Author::new("ada"),

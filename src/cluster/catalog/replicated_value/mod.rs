@@ -4,6 +4,7 @@
 //! Pure code: a body and a write result in the next body, or in an error.
 
 mod request;
+mod stored_text;
 
 use evenkeel_core::model::bounds::{HISTORY_MAX, VALUE_BODY_BYTES_MAX};
 use evenkeel_core::model::{Catalog, PeerId};
@@ -11,6 +12,7 @@ use evenkeel_core::settings::{DocumentError, ValueOrigin, Warning};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use self::stored_text::ignore_damage;
 use super::discovered::Discovered;
 use super::json::{self, Etag, JsonError, JsonObject};
 use super::managed::ManagedState;
@@ -18,6 +20,7 @@ use super::private_regions::check_region_count;
 use super::resource::{self, ResourceName};
 use super::schema::{self, ParsedCatalog, UnknownKeys};
 use super::secret::reject_hidden_secrets;
+use super::text::{CatalogText, TextHash};
 use super::write::{Author, CatalogChange, CatalogWrite, CatalogWriteError};
 
 /// Size of a catalog from which on users are warned, in bytes. Drains, plans and alerts need the rest.
@@ -32,6 +35,9 @@ pub struct CatalogBody {
     /// Desired state that users write, with the keys of a settings file.
     #[serde(default)]
     pub desired: JsonObject,
+    /// The text that people wrote. Writes of programs change the desired state without it.
+    #[serde(default, deserialize_with = "ignore_damage", skip_serializing_if = "Option::is_none")]
+    pub text: Option<CatalogText>,
     /// Changes that operators and the cluster made on top of the desired state.
     #[serde(default)]
     pub managed: ManagedState,
@@ -56,12 +62,18 @@ pub struct CatalogHistoryEntry {
     pub at_ms: u64,
     /// Author of the change, as given in the request. Not verified.
     pub by: Author,
+    /// User who ran the command with `sudo`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sudo_user: Option<Author>,
     /// Peer that received the request for the change.
     pub via: PeerId,
     /// Short description of the change.
     pub what: String,
     /// ETag of the desired state after the change.
     pub etag: Etag,
+    /// Hash of the stored text after the change. Only admins may see it.
+    #[serde(default, deserialize_with = "ignore_damage", skip_serializing_if = "Option::is_none")]
+    pub text: Option<TextHash>,
     /// Keys that this version does not know.
     #[serde(flatten)]
     pub other: JsonObject,
@@ -106,6 +118,10 @@ impl CatalogHistoryEntry {
     pub fn change_number(&self) -> u64 {
         self.number.unwrap_or(self.revision)
     }
+
+    fn has_same_content(&self, other: &Self) -> bool {
+        self.etag == other.etag && self.text == other.text
+    }
 }
 
 impl CatalogBody {
@@ -116,9 +132,11 @@ impl CatalogBody {
             number: Some(1),
             at_ms,
             by: Author::new("settings file"),
+            sudo_user: None,
             via: own.clone(),
             what: "first catalog".to_owned(),
             etag: Etag::of(&desired),
+            text: None,
             other: JsonObject::new(),
         };
 
@@ -132,7 +150,10 @@ impl CatalogBody {
     /// Decodes a catalog that the cluster replicates.
     pub fn parse(bytes: &[u8]) -> Result<Self, JsonError> {
         let object = json::parse_object(bytes)?;
-        serde_json::from_value(Value::Object(object)).map_err(|error| JsonError::Unreadable(error.to_string()))
+        let mut body: Self =
+            serde_json::from_value(Value::Object(object)).map_err(|error| JsonError::Unreadable(error.to_string()))?;
+        body.reconcile_text_with_history();
+        Ok(body)
     }
 
     /// Returns the number of the last change that a user made up to and including `revision`.
@@ -191,15 +212,15 @@ impl CatalogBody {
         self.apply_write_with(write, revision, &Discovered::default())
     }
 
-    /// Validates a write, and returns the next version of the catalog, or [`WriteEffect::Same`] if nothing changes.
-    /// Unlike in [`Self::apply_write`], the write may refer to the nodes and servers in `discovered`.
-    pub fn apply_write_with(
+    /// Applies a write after which the catalog has `text`.
+    fn apply_write_and_text(
         &self,
         write: &CatalogWrite,
+        text: Option<&CatalogText>,
         revision: u64,
         discovered: &Discovered,
     ) -> Result<WriteEffect, CatalogWriteError> {
-        self.check_etag(write)?;
+        self.check_conditions(write)?;
         if let CatalogChange::Apply { desired } = &write.change {
             reject_hidden_secrets(desired)?;
         }
@@ -229,25 +250,21 @@ impl CatalogBody {
         };
         let put_resource = put_name.and_then(|name| resource::find_resource(&desired, name));
         let resource_etag = put_resource.map(|(_, resource)| Etag::of(resource));
-        if !self.needs_new_revision(&write.change, &desired, &managed) {
+        if text == self.text.as_ref() && !self.needs_new_revision(&write.change, &desired, &managed) {
             return Ok(WriteEffect::Same {
                 resource: resource_etag,
                 warnings,
             });
         }
 
-        let history = self.history_after(write, revision, &desired);
-        let body = Self {
-            desired,
-            managed,
-            history,
-            other: self.other.clone(),
-        };
+        let body = self.next_body(write, revision, desired, managed, text);
         let bytes = body.encode();
         if bytes.len() > VALUE_BODY_BYTES_MAX {
             return Err(CatalogWriteError::TooLarge { length: bytes.len() });
         }
-        warnings.extend(warn_if_nearly_full(bytes.len()));
+        warnings.extend(warn_if_nearly_full(
+            bytes.len() - text.map_or(0, CatalogText::stored_len),
+        ));
 
         let created = put_name.is_some_and(|name| resource::find_resource(&self.desired, name).is_none());
         Ok(WriteEffect::Changed {
@@ -267,23 +284,43 @@ impl CatalogBody {
             || json::encode_canonical(desired) != json::encode_canonical(&self.desired)
     }
 
-    /// Returns the history after a write that leads to `desired`. Changes by the leader itself get no entry.
-    fn history_after(&self, write: &CatalogWrite, revision: u64, desired: &JsonObject) -> Vec<CatalogHistoryEntry> {
+    /// Returns the catalog with the results of a write. Changes by the leader itself get no entry in the history.
+    fn next_body(
+        &self,
+        write: &CatalogWrite,
+        revision: u64,
+        desired: JsonObject,
+        managed: ManagedState,
+        text: Option<&CatalogText>,
+    ) -> Self {
         let mut history = self.history.clone();
         if !write.change.is_of_leader() {
             let last_number = history.last().and_then(|last| last.number);
+            let what = match write.edit {
+                Some(_) => "edit".to_owned(),
+                None => write.change.summary(),
+            };
             history.push(CatalogHistoryEntry {
                 revision,
                 number: Some(last_number.map_or(revision, |number| number + 1)),
                 at_ms: write.at_ms,
                 by: write.by.clone(),
+                sudo_user: write.sudo_user.clone(),
                 via: write.via.clone(),
-                what: write.change.summary(),
-                etag: Etag::of(desired),
+                what,
+                etag: Etag::of(&desired),
+                text: text.map(CatalogText::hash),
                 other: JsonObject::new(),
             });
         }
-        shorten_history(history)
+
+        Self {
+            desired,
+            text: text.cloned(),
+            managed,
+            history: shorten_history(history),
+            other: self.other.clone(),
+        }
     }
 
     /// Checks a document that would replace the desired state. Unknown keys are errors, except those that the current
@@ -323,12 +360,12 @@ fn apply_managed_change(
     Ok(())
 }
 
-/// Removes changes from a history that is too long. Drains and other changes that left the desired state as it was go
-/// first, so that the catalog can still be rolled back after the maintenance of many nodes.
+/// Removes changes from a history that is too long. Drains and other changes that left the desired state and its text
+/// as they were go first, so that the catalog can still be rolled back after the maintenance of many nodes.
 fn shorten_history(mut history: Vec<CatalogHistoryEntry>) -> Vec<CatalogHistoryEntry> {
     while history.len() > HISTORY_MAX {
         let mut older = 1..history.len() - LATEST_CHANGES_KEPT;
-        let unchanged = older.find(|&index| history[index].etag == history[index - 1].etag);
+        let unchanged = older.find(|&index| history[index].has_same_content(&history[index - 1]));
         history.remove(unchanged.unwrap_or(0));
     }
     history

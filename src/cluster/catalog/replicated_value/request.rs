@@ -102,8 +102,13 @@ impl CatalogBody {
         Ok(())
     }
 
-    /// Checks that the catalog or resource that the write is about has not changed since the author read it.
-    pub(super) fn check_etag(&self, write: &CatalogWrite) -> Result<(), CatalogWriteError> {
+    /// Checks that the catalog, resource or text that the write is about has not changed since the author read it.
+    pub(super) fn check_conditions(&self, write: &CatalogWrite) -> Result<(), CatalogWriteError> {
+        if write.edit.is_some_and(|edit| edit.stored != self.text_hash()) {
+            let etag = self.etag().to_string();
+            return Err(CatalogWriteError::Changed { etag });
+        }
+
         let Some(expected) = write.if_match else { return Ok(()) };
         let now = resource::find_etag(&self.desired, write.change.resource().as_ref());
         match now {

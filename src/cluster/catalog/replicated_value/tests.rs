@@ -11,16 +11,19 @@ fn object(text: &str) -> JsonObject {
     json::parse_object(text.as_bytes()).unwrap()
 }
 
-fn sample_body() -> CatalogBody {
+pub(super) fn sample_body() -> CatalogBody {
     let desired = object(
         r#"{"pool":[{"name":"web","node":[{"id":"web-1","address":"10.0.0.1:80"},{"id":"web-2","address":"10.0.0.2:80"}]}]}"#,
     );
     CatalogBody::first(desired, &"ams".parse().unwrap(), 1_000)
 }
 
-fn write(change: CatalogChange) -> CatalogWrite {
+pub(super) fn write(change: CatalogChange) -> CatalogWrite {
     CatalogWrite {
         change,
+        text: Default::default(),
+        edit: None,
+        sudo_user: None,
         if_match: None,
         id: "id-1".parse().unwrap(),
         by: Author::new("alice"),
@@ -36,7 +39,7 @@ fn node_name(id: &str) -> ResourceName {
     }
 }
 
-fn put_node(id: &str, content: &str) -> CatalogWrite {
+pub(super) fn put_node(id: &str, content: &str) -> CatalogWrite {
     write(CatalogChange::Put {
         name: node_name(id),
         pool: None,
@@ -45,7 +48,7 @@ fn put_node(id: &str, content: &str) -> CatalogWrite {
     })
 }
 
-fn apply_write(body: &CatalogBody, write: &CatalogWrite) -> CatalogBody {
+pub(super) fn apply_write(body: &CatalogBody, write: &CatalogWrite) -> CatalogBody {
     let revision = body.history.last().unwrap().revision + 1;
     match body.apply_write(write, revision).unwrap() {
         WriteEffect::Changed { body, bytes, .. } => {

@@ -256,6 +256,7 @@ fn queries() -> Vec<Sample> {
         ("requests", Query::Requests(json(r#"{"p":16}"#))),
         ("counters", Query::Counters(json(r#"{"q":17}"#))),
         ("settings", Query::Settings(json(r#"{"r":18}"#))),
+        ("text", Query::Text([0x13; 16])),
     ];
     let drain = DrainStatus {
         begun: revision(0x12),

@@ -579,6 +579,9 @@ impl World {
     pub(super) fn write(&mut self, change: CatalogChange) -> Result<u64, String> {
         let write = CatalogWrite {
             change,
+            text: Default::default(),
+            edit: None,
+            sudo_user: None,
             if_match: None,
             id: IdempotencyId::random(&mut Rng::from_seed(self.revision)),
             by: Author::new(""),
