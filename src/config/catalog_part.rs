@@ -16,10 +16,10 @@ use super::descriptions::descriptions;
 use super::file::{STANDARD_INPUT, read_file, read_standard_input};
 use super::sites::{self, SitePlaces};
 use super::skipped_sections::{SkippedSection, find_skipped_sections};
-use super::{shared, short_forms};
+use super::{catalog_text, shared, short_forms};
 
 /// Description of the catalog in a file, for hints.
-const CATALOG: &str = "a catalog consists of [[site]], [[pool]], [[region]], [[server]], [[route]], \
+pub(super) const CATALOG: &str = "a catalog consists of [[site]], [[pool]], [[region]], [[server]], [[route]], \
     [[certificate]], [acme], [failover], [alerts] and [shared]";
 
 /// The two kinds of files that users write.
@@ -45,8 +45,7 @@ impl FileKind {
             return Self::Settings;
         };
 
-        let is_part = |key: &str| key == "site" || PARTS.contains(&key);
-        let is_catalog = !root.0.is_empty() && root.0.iter().all(|(key, _)| is_part(key));
+        let is_catalog = !root.0.is_empty() && root.0.iter().all(|(key, _)| is_catalog_section(key));
         if is_catalog { Self::Catalog } else { Self::Settings }
     }
 }
@@ -55,8 +54,12 @@ impl FileKind {
 #[derive(Debug)]
 pub(crate) struct CatalogSections {
     pub(crate) desired: JsonObject,
+    /// The catalog's sections as they are written, with their comments.
+    pub(crate) text: String,
     pub(crate) sites: SitePlaces,
     pub(crate) skipped: Vec<SkippedSection>,
+    /// The errors outside sites and shared settings, with their lines. A peer of a later version may accept these keys.
+    pub(crate) other_faults: Vec<DocumentFault>,
 }
 
 /// Reads the catalog sections of a file. Every section must be one of a settings file, because a misspelled one would
@@ -68,8 +71,24 @@ pub(crate) fn read_catalog_sections(path: &Path) -> Result<CatalogSections, Docu
     } else {
         (path.display().to_string().into(), read_file(path, CATALOG)?)
     };
-    let mut root = parse_toml(&source_name, &text)?;
 
+    let sections = expand_document(parse_toml(&source_name, &text)?, &text)?;
+    if sections.desired.is_empty() {
+        let origin = ValueOrigin::File {
+            path: source_name,
+            line: 0,
+        };
+        let fault = DocumentFault::new(origin, "", "the file has no catalog part");
+        let hint =
+            format!("{CATALOG}; add a [[site]] or a [[pool]]; to change the catalog in use, run `evenkeel edit`");
+        return Err(fault.with_hint(hint).into());
+    }
+
+    Ok(sections)
+}
+
+/// Returns the catalog in the document `root`, which was parsed from `text`.
+pub(super) fn expand_document(mut root: DocumentTable, text: &str) -> Result<CatalogSections, DocumentError> {
     check_section_names(&root)?;
     // The conversion serves only as a check: it rejects text without quotes, also in sections that are skipped.
     for (_, value) in &root.0 {
@@ -80,24 +99,20 @@ pub(crate) fn read_catalog_sections(path: &Path) -> Result<CatalogSections, Docu
     let mut reader = DocumentReader::for_file(None, descriptions());
     let sites = sites::expand(&mut reader, &mut root);
     short_forms::expand(&mut root);
-    check_sites(reader, &root, &sites)?;
-
-    let desired = catalog_document(&root)?;
-    if desired.is_empty() {
-        let origin = ValueOrigin::File {
-            path: source_name,
-            line: 0,
-        };
-        let fault = DocumentFault::new(origin, "", "the file has no catalog part");
-        let hint = format!("{CATALOG}; add a [[site]] or a [[pool]]");
-        return Err(fault.with_hint(hint).into());
-    }
+    let other_faults = check_sites(reader, &root, &sites)?;
 
     Ok(CatalogSections {
-        desired,
+        desired: catalog_document(&root)?,
+        text: catalog_text::extract(text),
         sites,
         skipped,
+        other_faults,
     })
+}
+
+/// Returns true if the top-level section with this name belongs to the catalog.
+pub(super) fn is_catalog_section(name: &str) -> bool {
+    name == "site" || PARTS.contains(&name)
 }
 
 /// Returns an error for each section that a settings file cannot have.
@@ -121,9 +136,14 @@ fn check_section_names(root: &DocumentTable) -> Result<(), DocumentError> {
     if errors.count() > 0 { Err(errors) } else { Ok(()) }
 }
 
-/// Checks the pools, routes and certificates that the sites in `root` were expanded to, and returns the errors that
+/// Checks the pools, routes and certificates that the sites in `root` were expanded to, and fails with the errors that
 /// belong to a site or to shared settings. The peer that gets the catalog could not tell their line numbers.
-fn check_sites(mut reader: DocumentReader, root: &DocumentTable, sites: &SitePlaces) -> Result<(), DocumentError> {
+/// Otherwise returns the other errors.
+fn check_sites(
+    mut reader: DocumentReader,
+    root: &DocumentTable,
+    sites: &SitePlaces,
+) -> Result<Vec<DocumentFault>, DocumentError> {
     let parts: DocumentTable = PARTS
         .iter()
         .filter_map(|part| Some((*part, root.get(part)?.clone())))
@@ -140,10 +160,10 @@ fn check_sites(mut reader: DocumentReader, root: &DocumentTable, sites: &SitePla
 
     // After this, an error in a generated pool or route has the key of its site.
     sites.reword_errors(&mut reader.faults);
-    let mut faults = reader.faults.faults;
-    faults.retain(|fault| fault.key.starts_with("site") || fault.key.starts_with("shared"));
+    let is_checked_here = |fault: &DocumentFault| fault.key.starts_with("site") || fault.key.starts_with("shared");
+    let (faults, other_faults): (Vec<_>, Vec<_>) = reader.faults.faults.into_iter().partition(is_checked_here);
     if faults.is_empty() {
-        return Ok(());
+        return Ok(other_faults);
     }
 
     let errors = DocumentError {

@@ -12,6 +12,7 @@ mod api;
 pub(crate) mod api_settings;
 pub(crate) mod api_users;
 mod catalog_part;
+pub(crate) mod catalog_text;
 mod catalog_warnings;
 mod client_regions;
 mod cluster;
@@ -65,6 +66,8 @@ pub use evenkeel_core::settings::{DocumentError, DocumentFault, ValueOrigin, War
 pub(crate) use loaded::describe_fault;
 pub use loaded::{LoadedSettings, SettingsError};
 pub(crate) use overrides::PREDECESSOR_VARIABLE;
+#[cfg(feature = "cli")]
+pub(crate) use overrides::preferred_editor;
 pub(crate) use overrides::{os_user_name, secret_variable, user_file_path};
 pub(crate) use program::{ProgramSettings, builder_error, builder_origin, key_error};
 pub use settings::Settings;
@@ -122,7 +125,9 @@ fn read_text(
 ) -> Result<LoadedSettings, SettingsError> {
     let path: Arc<str> = Arc::from(path);
     let root = parse_toml(&path, text)?;
-    read_document(kind, path, root, folder, sources, None)
+    let mut loaded = read_document(kind, path, root, folder, sources, None)?;
+    loaded.add_catalog_text(text);
+    Ok(loaded)
 }
 
 /// Checks the document `root`, which is from a file or from the builder of a `program`. Environment variables and flags

@@ -67,10 +67,9 @@ impl SiteHost {
         let excluded = match host.as_str().strip_prefix('*') {
             Some(ending) => all_sites
                 .iter()
-                .filter(|other| other.hosts != site.hosts)
                 .flat_map(|other| &other.hosts)
+                .filter(|other_host| other_host.as_str().ends_with(ending) && !site.hosts.contains(other_host))
                 .map(HostPattern::to_string)
-                .filter(|other_host| other_host.ends_with(ending))
                 .collect(),
             None => Vec::new(),
         };

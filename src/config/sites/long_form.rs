@@ -1,6 +1,7 @@
 //! Makes the pools, the routes, the folders and the certificate of a site.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use evenkeel_core::model::{HostPattern, Route, SiteName, StableSort};
@@ -162,7 +163,7 @@ impl LongForm {
         &mut self,
         site: &Site,
         all_sites: &[Site],
-        certified_names: &[SiteName],
+        certified_names: &BTreeSet<SiteName>,
         written_routes: &[DocumentValue],
     ) {
         let hosts: Vec<SiteHost> = site
@@ -205,7 +206,7 @@ impl LongForm {
     }
 
     /// Adds a certificate for the hosts that no written one covers.
-    fn add_certificate(&mut self, whole: &Scope<'_>, covered: &[SiteName]) {
+    fn add_certificate(&mut self, whole: &Scope<'_>, covered: &BTreeSet<SiteName>) {
         let hosts = whole.site.hosts.iter().map(HostPattern::as_str);
         let names: Vec<String> = hosts
             .filter(|host| !is_covered(host, covered))
@@ -380,7 +381,7 @@ fn scopes_longest_first<'s>(site: &'s Site, hosts: &'s [SiteHost]) -> Vec<Scope<
 }
 
 /// Returns true if the names of certificates include a host, or the wildcard for it.
-fn is_covered(host: &str, names: &[SiteName]) -> bool {
+fn is_covered(host: &str, names: &BTreeSet<SiteName>) -> bool {
     let Ok(name) = host.parse::<SiteName>() else {
         return false;
     };

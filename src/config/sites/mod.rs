@@ -14,7 +14,7 @@ mod table_builder;
 mod tests;
 mod warnings;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use evenkeel_core::model::bounds::{FOLDERS_MAX, ORDERED_CERTIFICATES_MAX, POOLS_MAX, ROUTES_MAX};
 use evenkeel_core::model::{SiteName, StableSort};
@@ -95,7 +95,7 @@ fn read_sorted(
 }
 
 /// Returns the valid names in the written certificates.
-fn certificate_names(root: &DocumentTable) -> Vec<SiteName> {
+fn certificate_names(root: &DocumentTable) -> BTreeSet<SiteName> {
     let certificates = root.get("certificate").into_iter().flat_map(DocumentValue::elements);
     certificates
         .filter_map(|certificate| certificate.as_table()?.get("names"))
