@@ -58,6 +58,7 @@ pub(crate) mod settings;
 pub(crate) mod sites;
 pub(crate) mod speed_tests;
 pub(crate) mod subjects;
+pub(crate) mod tokens;
 #[cfg(feature = "top")]
 pub(crate) mod top;
 pub(crate) mod users;

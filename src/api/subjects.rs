@@ -6,7 +6,7 @@ use super::operation::Endpoint;
 use super::{
     addresses, alerts, backup, bans, catalog, certificates, compat, dns, election, events, explain, failover, health,
     history, instances, maintenance, membership, metrics, nodes, openapi, peers, pools, problems, reload, reports,
-    requests, restart, settings, sites, speed_tests, users,
+    requests, restart, settings, sites, speed_tests, tokens, users,
 };
 
 /// Returns all operations of the API.
@@ -35,6 +35,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         addresses::endpoints,
         bans::endpoints,
         users::endpoints,
+        tokens::endpoints,
         certificates::endpoints,
         problems::endpoints,
         alerts::endpoints,

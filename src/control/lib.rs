@@ -18,4 +18,5 @@ pub mod limits;
 pub mod maintenance;
 pub mod problems;
 pub mod speed_test;
+pub mod tokens;
 pub mod users;

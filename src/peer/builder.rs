@@ -145,6 +145,7 @@ impl<'p> PartBuilder<'p> {
             ..
         } = self.settings;
         let setup = CatalogSetup {
+            text: self.settings.text.clone(),
             desired: Arc::clone(desired),
             default_electors: cluster
                 .as_ref()
@@ -399,6 +400,7 @@ impl<'p> PartBuilder<'p> {
                 preset,
                 has_pools: !self.settings.catalog.pools().is_empty(),
                 has_joined: cluster_settings.founders == Founders::Nobody,
+                follows_file: self.settings.follow_file,
                 is_transient,
             },
             seeds: cluster_settings.seeds.iter().cloned().chain(electors).collect(),

@@ -29,6 +29,7 @@ use evenkeel_control::history::History;
 use evenkeel_control::limits::LimitsHandle;
 use evenkeel_control::maintenance::MaintenanceHandle;
 use evenkeel_control::speed_test::SpeedHandle;
+use evenkeel_control::tokens::SharedTokens;
 use evenkeel_control::users::UsersHandle;
 use evenkeel_core::model::{ClusterName, PeerId, PeerState, Preset, RegionName};
 use evenkeel_core::peer_trunk::TrunkStatus;
@@ -75,6 +76,7 @@ pub struct Handles {
     pub(crate) discovery: DiscoveryHandle,
     pub(crate) limits: LimitsHandle,
     pub(crate) users: UsersHandle,
+    pub(crate) tokens: SharedTokens,
     pub(crate) maintenance: MaintenanceHandle,
     /// The place for the queue to which workers send the requests of sites that show the dashboard.
     pub(crate) dashboard: DashboardQueue,

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use evenkeel_cluster::supervise::ChildStatusBoard;
 use evenkeel_control::addresses::AddressHandle;
+use evenkeel_control::tokens::SharedTokens;
 use evenkeel_core::sys;
 
 use super::Handles;
@@ -79,6 +80,7 @@ impl Peer {
             discovery,
             limits: limits.clone(),
             users,
+            tokens: SharedTokens::new(shared_entries.clone()),
             maintenance,
             dashboard: Arc::clone(&data.dashboard),
             speed_tests,

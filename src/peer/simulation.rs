@@ -9,6 +9,7 @@ use evenkeel_cluster::gossip::GossipCounters;
 use evenkeel_control::certificates::CertificateHandle;
 use evenkeel_control::discovery::DiscoveryHandle;
 use evenkeel_control::limits::LimitsHandle;
+use evenkeel_control::tokens::SharedTokens;
 use evenkeel_core::login::Logins;
 use evenkeel_core::model::{DriverName, TrafficFailure};
 use evenkeel_core::sys::{DataFolder, SharedSockets};
@@ -29,6 +30,8 @@ pub struct SimulatedParts {
     pub suspects: mpsc::Sender<TrafficFailure>,
     /// The users who may log in.
     pub logins: Arc<Logins>,
+    /// The API tokens that all peers share.
+    pub tokens: SharedTokens,
     /// The keys that sign sessions.
     pub cookie_keys: CookieKeysCell,
     /// The ordered certificates.
@@ -77,6 +80,7 @@ impl Peer {
                 .unwrap_or_default(),
             suspects: self.data.suspects.clone(),
             logins: Arc::clone(&handles.users.logins),
+            tokens: handles.tokens.clone(),
             cookie_keys: self.data.cookie_keys.clone(),
             certificates: handles.certificates.clone(),
             discovery: handles.discovery.clone(),

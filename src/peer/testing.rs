@@ -109,6 +109,7 @@ pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, Ch
         catalog,
         catalog_file: file,
         shared_entries: certificates.shared_entries.clone(),
+        tokens: evenkeel_control::tokens::SharedTokens::new(certificates.shared_entries.clone()),
         certificates,
         discovery,
         limits,

@@ -125,10 +125,21 @@ impl Process {
 
     /// Sends a request to the API. The peer begins to handle it before this returns.
     pub(super) fn call(&self, method: &str, path: &str, body: &Value) -> PendingResponse {
+        self.call_with_headers(method, path, &[], body)
+    }
+
+    /// Sends a request like [`Self::call`], with further headers.
+    pub(super) fn call_with_headers(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &Value,
+    ) -> PendingResponse {
         let (sender, response) = oneshot::channel();
         self.enter(|_| {
             let api = self.api.as_ref().expect("the peer is ordinary");
-            let responding = api.call(method, path, body);
+            let responding = api.call(method, path, headers, body);
             // The client may have stopped waiting.
             let mut call = Box::pin(async { _ = sender.send(responding.await) });
             if call.as_mut().poll(&mut Context::from_waker(Waker::noop())) == Poll::Pending {

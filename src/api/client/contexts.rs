@@ -13,6 +13,7 @@ use super::address::ApiAddress;
 use super::connection::ConnectionOptionsError;
 use super::error::CliError;
 use super::table::{Column, format_table};
+use crate::api::tokens::saved::{remove_saved_token, save_token_from_stdin};
 use crate::config;
 
 #[derive(Clone, Debug, Args)]
@@ -21,6 +22,7 @@ use crate::config;
     after_help = "\
 Examples:
   evenkeel context set prod --api https://10.0.0.1:8080 --user ada --ca-file prod-ca.pem
+  evenkeel context set team --api https://lb.example.com --token-stdin
   evenkeel context set test --api 127.0.0.1:8081
   evenkeel context use prod
   evenkeel nodes --context test"
@@ -68,6 +70,9 @@ struct SetContextArgs {
     /// A file with a token, instead of a user
     #[arg(long, value_name = "FILE", conflicts_with = "user")]
     token_file: Option<PathBuf>,
+    /// Read a token from standard input or a prompt, and save it in a file that only you can read
+    #[arg(long, conflicts_with_all = ["user", "password_file", "token_file"])]
+    token_stdin: bool,
     /// PEM file with the certificate of the API or of its CA
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
@@ -144,6 +149,22 @@ impl SavedContexts {
         Ok(())
     }
 
+    /// Deletes the saved tokens of these contexts, unless one of the `remaining` contexts uses them.
+    fn remove_unused_tokens(&self, remaining: &Self, file: &Path) -> Result<(), CliError> {
+        for token_file in self.token_files() {
+            if !remaining.token_files().any(|used| used == token_file) {
+                remove_saved_token(file, token_file)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn token_files(&self) -> impl Iterator<Item = &Path> {
+        self.context
+            .values()
+            .filter_map(|context| context.token_file.as_deref())
+    }
+
     fn write(&self, file: &Path) -> io::Result<()> {
         if let Some(folder) = file.parent() {
             std::fs::create_dir_all(folder)?;
@@ -166,14 +187,19 @@ pub(crate) fn context(args: &ContextArgs, color: bool) -> Result<(), CliError> {
             "Set HOME or XDG_CONFIG_HOME, or use --api and --user.",
         )
     })?;
-    let mut contexts = SavedContexts::read_from(&file).map_err(to_cli_error)?;
+    let before = SavedContexts::read_from(&file).map_err(to_cli_error)?;
+    let mut contexts = before.clone();
 
     let mut out = io::stdout().lock();
     let message = match &args.command {
         None => return Ok(out.write_all(contexts_text(&contexts, args.json, color).as_bytes())?),
         Some(ContextCommand::Set(options)) => {
             let name = &options.name;
-            contexts.context.insert(name.clone(), build_context(options)?);
+            let mut context = build_context(options)?;
+            if options.token_stdin {
+                context.token_file = Some(save_token_from_stdin(&file)?);
+            }
+            contexts.context.insert(name.clone(), context);
             contexts.current.get_or_insert_with(|| name.clone());
             format!("Context {name} saved")
         }
@@ -192,12 +218,14 @@ pub(crate) fn context(args: &ContextArgs, color: bool) -> Result<(), CliError> {
         }
     };
 
-    contexts.write(&file).map_err(|error| {
-        CliError::new(
+    if let Err(error) = contexts.write(&file) {
+        contexts.remove_unused_tokens(&before, &file)?;
+        return Err(CliError::new(
             format_args!("Cannot write {}: {error}", file.display()),
             "The contexts were not changed.",
-        )
-    })?;
+        ));
+    }
+    before.remove_unused_tokens(&contexts, &file)?;
     Ok(writeln!(out, "{message}")?)
 }
 

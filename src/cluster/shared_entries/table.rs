@@ -14,8 +14,14 @@ use super::entry::{EntryScope, SharedEntry, VALUE_BYTES_MAX};
 pub const USER_PREFIX: &str = "user.";
 /// The beginning of the names of ended registrations. They have their own limit, and displace the oldest of their kind.
 pub const DEREGISTERED_PREFIX: &str = "deregistered.";
+/// The beginning of the names of revocations of tokens. They have their own limit, so that a full table takes them.
+pub const REVOKED_PREFIX: &str = "revoked.";
+/// Maximum number of revocations.
+pub const REVOKED_MAX: usize = 2_048;
+/// The prefixes of the entries that displace only each other, each with their maximum number.
+const OWN_LIMITS: [(&str, usize); 2] = [(DEREGISTERED_PREFIX, DISCOVERED_MAX), (REVOKED_PREFIX, REVOKED_MAX)];
 /// Maximum number of the other entries: two for each certificate, as many for replaced ones, the users, and some for
-/// each peer.
+/// tokens and for each peer.
 const ENTRIES_MAX: usize = 4 * ORDERED_CERTIFICATES_MAX + USERS_MAX + 1_024;
 /// Maximum length of a name, which is also the name of a file.
 const NAME_BYTES_MAX: usize = 128;
@@ -124,7 +130,11 @@ impl EntryTable {
     }
 
     fn room(&self) -> usize {
-        (ENTRIES_MAX + self.with_prefix(DEREGISTERED_PREFIX).count()).saturating_sub(self.entries.len())
+        let with_own_limit: usize = OWN_LIMITS
+            .iter()
+            .map(|(prefix, _)| self.with_prefix(prefix).count())
+            .sum();
+        (ENTRIES_MAX + with_own_limit).saturating_sub(self.entries.len())
     }
 
     /// Returns the rank of each entry that a reader may have.
@@ -171,7 +181,9 @@ impl EntryTable {
         table.entries.retain(|_, entry| !entry.time_left(now).is_zero());
 
         let has_merged_entries = table.merge_entries(entries, now);
-        table.limit_deregistered();
+        for (prefix, count_max) in OWN_LIMITS {
+            table.apply_limit(prefix, count_max);
+        }
         (has_expired_entries || has_merged_entries).then_some(table)
     }
 
@@ -193,8 +205,8 @@ impl EntryTable {
             }
 
             let existing = self.entries.get(&name).map(Arc::as_ref);
-            // Ended registrations have their own limit, which `limit_deregistered` applies.
-            let needs_room = existing.is_none() && !name.starts_with(DEREGISTERED_PREFIX);
+            let has_own_limit = OWN_LIMITS.iter().any(|&(prefix, _)| name.starts_with(prefix));
+            let needs_room = existing.is_none() && !has_own_limit;
             if needs_room && room == 0 {
                 continue;
             }
@@ -212,15 +224,15 @@ impl EntryTable {
         is_changed
     }
 
-    /// Removes the ended registrations over their limit: those that expire first.
-    fn limit_deregistered(&mut self) {
-        let mut deregistered: Vec<(u64, String)> = self
-            .with_prefix(DEREGISTERED_PREFIX)
+    /// Removes the entries with this prefix that are over their limit: those that expire first.
+    fn apply_limit(&mut self, prefix: &str, count_max: usize) {
+        let mut ends: Vec<(u64, String)> = self
+            .with_prefix(prefix)
             .map(|(name, secret)| (secret.expires_ms, name.to_owned()))
             .collect();
-        deregistered.sort_unstable();
+        ends.sort_unstable();
 
-        for (_, name) in deregistered.iter().rev().skip(DISCOVERED_MAX) {
+        for (_, name) in ends.iter().rev().skip(count_max) {
             self.entries.remove(name);
         }
     }
@@ -321,6 +333,19 @@ mod tests {
             .min();
         assert_eq!(first_end, Some((ENTRIES_MAX - DISCOVERED_MAX + 2) as u64));
         assert_eq!(table.with_prefix(USER_PREFIX).count(), ENTRIES_MAX);
+    }
+
+    #[test]
+    fn a_revocation_over_the_limit_displaces_the_one_that_expires_first() {
+        let ends = 1..=REVOKED_MAX as u64 + 1;
+        let revocations = ends
+            .map(|at| entry(&format!("{REVOKED_PREFIX}{at}"), 1, at, ""))
+            .collect();
+        let table = EntryTable::default()
+            .merged(revocations, clocks(sys::now(), 0))
+            .unwrap();
+        assert_eq!(table.get("revoked.1"), None);
+        assert_eq!((table.entries.len(), table.room()), (REVOKED_MAX, ENTRIES_MAX));
     }
 
     #[test]

@@ -13,6 +13,8 @@ mod limits;
 mod registers;
 mod sessions;
 mod summaries;
+mod texts;
+mod tokens;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -163,6 +165,8 @@ pub(super) fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation>
         Box::<catalog::Leaders>::default(),
         Box::<catalog::Writes>::default(),
         Box::<catalog::Plans>::default(),
+        Box::<texts::AppliedTexts>::default(),
+        Box::<tokens::Tokens>::default(),
     ];
     (0..plan.peers).for_each(|peer| world.peers.start(peer));
     let mut run = Run {
