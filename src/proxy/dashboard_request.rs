@@ -7,8 +7,19 @@ use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
-/// The queue of the dashboard; empty while the peer has no API.
-pub type DashboardQueue = Arc<ArcSwapOption<mpsc::Sender<DashboardRequest>>>;
+use crate::site_api_request::SiteApiRequest;
+
+/// The queues of the dashboard; empty while the peer has no API.
+pub type DashboardQueue = Arc<ArcSwapOption<DashboardSenders>>;
+
+/// Pages and the API have separate queues, so that programs cannot keep pages waiting.
+#[derive(Debug)]
+pub struct DashboardSenders {
+    /// Takes the requests of users who have logged in.
+    pub pages: mpsc::Sender<DashboardRequest>,
+    /// Takes the requests for the API, whose senders are not known yet.
+    pub api: mpsc::Sender<SiteApiRequest>,
+}
 
 /// A request for the dashboard.
 #[derive(Debug)]
@@ -28,6 +39,8 @@ pub struct DashboardUser {
     pub name: String,
     /// The highest role of the user.
     pub role: DashboardRole,
+    /// True if the route that serves the request has `edit`. Editing also needs the role of an admin.
+    pub may_edit: bool,
     /// A token for the forms of this user, which is the same at all peers.
     pub token: String,
     /// The address of the browser.

@@ -42,6 +42,7 @@ mod postgres;
 mod relay;
 pub mod request_limits;
 mod settings;
+mod site_api_request;
 mod splice;
 mod sticky;
 mod stream;
@@ -54,7 +55,7 @@ mod upstream_target;
 mod worker;
 mod worker_thread;
 
-pub use dashboard_request::{DashboardQueue, DashboardRequest, DashboardRole, DashboardUser};
+pub use dashboard_request::{DashboardQueue, DashboardRequest, DashboardRole, DashboardSenders, DashboardUser};
 pub use http::compress::{Compression, CompressionAlgorithm, MediaPattern};
 pub use http::error_pages::{ErrorPage, ErrorPages};
 pub use listen::{BindError, Listeners, ListenersError, OpenListener, bind, bind_inherited, retire};
@@ -63,6 +64,7 @@ pub use settings::{
     ConnectionPoolSettings, ForwardProxySettings, HttpSettings, ListenerSettings, ListenerTls, Protocol, ProxySettings,
     StaticFolder, TcpSettings, certificate_files,
 };
+pub use site_api_request::{REVISION_FIELD, SiteApiContent, SiteApiRequest, SiteApiUpload};
 pub use sticky::{CookieKeys, CookieKeysCell};
 pub use worker::context::{TrafficPhase, WorkerContext};
 pub use worker_thread::start_worker;

@@ -17,6 +17,7 @@ use evenkeel_core::sys;
 use zeroize::Zeroizing;
 
 use super::session::SessionList;
+use super::shared_token::TokenLogin;
 use super::{Credential, RegisterScope, TokenHash, User, UserList, UserRole};
 use crate::api::operation::error::{ApiError, ServerErrorCode};
 use crate::config::api_settings::ApiSettings;
@@ -78,6 +79,8 @@ pub(crate) struct Caller {
     pub(crate) role: UserRole,
     /// The limits of the role `register`; `None` for other roles.
     pub(crate) registers: Option<RegisterScope>,
+    /// The token of a caller at a site; `None` everywhere else.
+    pub(super) token_login: Option<Arc<TokenLogin>>,
     expires_at: Option<SystemTime>,
     /// The API settings with which the user was authenticated, and the current ones.
     settings: (Arc<ApiSettings>, Arc<ArcSwap<ApiSettings>>),
@@ -95,6 +98,17 @@ impl Caller {
             return Ok(());
         }
 
+        if let Some(token) = self.shared_token() {
+            return Err(ApiError::new(
+                StatusCode::FORBIDDEN,
+                "forbidden",
+                format!(
+                    "Token \"{}\" has the role {}; this request requires {role}.",
+                    token.name, self.role
+                ),
+                format!("Nothing was changed. Use a token from `evenkeel tokens create NAME --role {role}`."),
+            ));
+        }
         match &self.user {
             Some(user) => Err(ApiError::forbidden(user, self.role, role)),
             None => Err(ApiError::new(
@@ -119,6 +133,10 @@ impl Caller {
     /// Returns true while the authentication is still valid: the settings are unchanged and the credentials have not
     /// expired. Long responses, such as event streams, check it again.
     pub(crate) fn is_still_valid(&self) -> bool {
+        if let Some(login) = &self.token_login {
+            return login.is_valid();
+        }
+
         let (then, now) = &self.settings;
         Arc::ptr_eq(then, &now.load()) && self.expires_at.is_none_or(|at| sys::wall_now() < at)
     }
@@ -153,17 +171,27 @@ enum RequestCredentials {
 impl RequestCredentials {
     /// Reads the `Authorization` header; `None`: it is missing, repeated or not in a supported form.
     fn from_headers(fields: &HeaderMap) -> Option<Self> {
-        let mut all = fields.get_all(header::AUTHORIZATION).iter();
-        let (Some(field), None) = (all.next(), all.next()) else {
-            return None;
-        };
-
-        let (scheme, rest) = field.to_str().ok()?.split_once(' ')?;
-        if scheme.eq_ignore_ascii_case("bearer") {
-            return Some(Self::Token(TokenHash::of(rest.trim())));
+        if let Some(token) = bearer_token(fields) {
+            return Some(Self::Token(TokenHash::of(token)));
         }
+
+        let field = single_authorization(fields)?;
         parse_basic(field.as_bytes()).map(|(user, password)| Self::Password { user, password })
     }
+}
+
+fn single_authorization(fields: &HeaderMap) -> Option<&str> {
+    let mut all = fields.get_all(header::AUTHORIZATION).iter();
+    match (all.next(), all.next()) {
+        (Some(field), None) => field.to_str().ok(),
+        _ => None,
+    }
+}
+
+/// Returns the token in the `Authorization` header, unless that header is repeated.
+pub(super) fn bearer_token(fields: &HeaderMap) -> Option<&str> {
+    let (scheme, token) = single_authorization(fields)?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
 impl Authenticator {
@@ -196,6 +224,7 @@ impl Authenticator {
             user: user.map(|user| user.name.to_string()),
             role: user.map_or(settings.role_without_users(), |user| user.role),
             registers: user.and_then(|user| user.registers.clone()),
+            token_login: None,
             expires_at: user.and_then(|user| user.expires_at),
             settings: (Arc::clone(settings), Arc::clone(&self.0.settings)),
         }
@@ -254,6 +283,12 @@ impl Authenticator {
             return Ok(user);
         }
 
+        self.record_wrong_token(client)?;
+        Err(ApiError::unauthenticated("Invalid token", true))
+    }
+
+    /// Counts and logs a wrong token. Returns an error instead if the client has sent too many.
+    pub(super) fn record_wrong_token(&self, client: ApiClient) -> Result<(), ApiError> {
         // Random tokens of 256 bits cannot be guessed, so this limit does not apply to valid tokens or to passwords.
         let passwords = &self.0.passwords;
         passwords
@@ -261,7 +296,7 @@ impl Authenticator {
             .map_err(|error| to_api_error(error.into()))?;
         passwords.record_failure(client.limit_key(), LoginAttempt::Token);
         log_failed_login(client, None);
-        Err(ApiError::unauthenticated("Invalid token", true))
+        Ok(())
     }
 
     /// Returns the user with this name if the password is correct, and the client is within its limit of failed logins.
@@ -372,7 +407,10 @@ pub(crate) async fn authorize(
     }
 
     let client = ApiClient::from_extensions(request.extensions());
-    let caller = gate.authenticate(request.headers(), client).await?;
+    let caller = match request.extensions_mut().remove::<Caller>() {
+        Some(caller_at_site) => caller_at_site,
+        None => gate.authenticate(request.headers(), client).await?,
+    };
 
     // Instances renew their leases all the time, so only the beginning and the end of a lease are logged.
     let is_renewal = needs == RequiredAccess::Role(UserRole::Register) && request.method() == Method::PUT;

@@ -5,12 +5,14 @@
 //!
 //! `core/login/` checks passwords and tokens, and limits failed logins. `gate.rs` authenticates each request,
 //! and logs requests that change something. `origin.rs` rejects requests of other sites' pages. `login.rs` lets users
-//! log in to the dashboard, and `session.rs` decides how long their sessions last.
+//! log in to the dashboard, and `session.rs` decides how long their sessions last. `shared_token.rs`
+//! authenticates the callers of the API at a site.
 
 pub(crate) mod gate;
 pub(crate) mod login;
 pub(crate) mod origin;
 pub(crate) mod session;
+mod shared_token;
 
 #[cfg(test)]
 mod tests;

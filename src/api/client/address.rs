@@ -48,6 +48,11 @@ impl ApiAddress {
         connected.is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
     }
 
+    /// Returns true for the socket at which a peer accepts the commands of its machine.
+    pub(super) fn is_command_socket(&self) -> bool {
+        matches!(self, Self::Unix(path) if path.ends_with("commands.sock"))
+    }
+
     /// Returns true if the address uses TLS.
     pub(crate) fn is_tls(&self) -> bool {
         matches!(self, Self::Net(address) if address.tls)
@@ -95,7 +100,7 @@ impl FromStr for ApiAddress {
 
     fn from_str(text: &str) -> Result<Self, String> {
         const FORMS: &str = "Use host:port, such as 127.0.0.1:8080, https://host:port or unix:/path. A peer prints \
-            the address of its API when it starts.";
+            the address of its API when it starts. For a site with the API, use https://host.";
 
         if let Some(path) = text.strip_prefix("unix:") {
             return Ok(Self::Unix(PathBuf::from(path)));
@@ -155,6 +160,8 @@ mod tests {
             ("localhost:80", "localhost"),
             ("[::1]:8080", "[::1]:8080"),
             ("https://10.0.0.1:8080", "10.0.0.1:8080"),
+            ("https://lb.example.com", "lb.example.com"),
+            ("https://lb.example.com:443/", "lb.example.com"),
             ("unix:/run/evenkeel/api.sock", "localhost"),
         ] {
             assert_eq!(text.parse::<ApiAddress>().unwrap().authority(), authority);

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::call::ApiCallError;
 use super::connection::ApiConnection;
 use super::error::CliError;
-use super::transport::{ApiRequest, send};
+use super::transport::{ApiRequest, ApiRequestError, send};
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
@@ -73,6 +73,10 @@ pub(crate) async fn api(args: &ApiArgs) -> Result<(), CliError> {
             return Err(ApiCallError::Rejected(status, body).into_cli_error(&args.api, ""));
         }
         Ok(body) => writeln!(out, "{body:#}")?,
+        Err(_) if !status.is_success() && request.method != Method::HEAD => {
+            out.write_all(&bytes)?;
+            return Err(ApiRequestError::NotJson(status).into_cli_error(&args.api));
+        }
         // The metrics are not JSON.
         Err(_) => out.write_all(&bytes)?,
     }

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::connection::ApiConnection;
 use super::error::CliError;
-use super::transport::{ApiRequest, ApiRequestError, StreamEnd, read_lines, send};
+use super::transport::{ApiRequest, ApiRequestError, StreamEnd, name_for_header, read_lines, send};
 use crate::api::operation::error::ErrorResponse;
 use crate::api::operation::input::InputLayout;
 use crate::api::operation::json_reader::{JsonShapeError, read_json};
@@ -154,6 +154,11 @@ impl ApiCallError {
         ErrorResponse::from_json(&without_control_characters(body))
     }
 
+    /// Returns true if the API does not accept the password or the token.
+    pub(crate) fn is_unauthenticated(&self) -> bool {
+        matches!(self, Self::Rejected(StatusCode::UNAUTHORIZED, _))
+    }
+
     /// Returns true if the change may still be made.
     fn may_have_succeeded(&self) -> bool {
         let is_unknown = |error: ErrorResponse| ["write_outcome_unknown", "too_slow"].contains(&error.code.as_str());
@@ -244,7 +249,7 @@ impl ApiRequest {
 
     /// Creates a request that names the user who runs this command.
     fn from_os_user(method: Method, target: String, body: Option<Value>) -> Self {
-        let user = config::os_user_name().map(|name| name.chars().filter(char::is_ascii_graphic).take(64).collect());
+        let user = config::os_user_name().map(|name| name_for_header(&name));
         let headers = Vec::from_iter(user.map(|name| ("evenkeel-user", name)));
         Self {
             method,

@@ -16,6 +16,7 @@ use zeroize::Zeroizing;
 
 use super::address::ApiAddress;
 use super::contexts::{SavedContext, SavedContexts};
+use super::peer_choice::PeerChoice;
 use super::terminal;
 use crate::config;
 
@@ -24,7 +25,7 @@ const HEADING: &str = "API connection";
 /// Options for the connection to the API
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct ApiConnection {
-    /// A peer's API: host:port, https://host:port or unix:/path [default: the peer on this machine]
+    /// API of a peer or site: host:port, https://host or unix:/path [default: the peer on this machine]
     #[arg(long, env = "EVENKEEL_API", value_name = "ADDRESS", help_heading = HEADING)]
     api: Option<ApiAddress>,
     /// API user; the password comes from --password-file, EVENKEEL_PASSWORD or a prompt
@@ -56,6 +57,7 @@ pub(crate) struct ApiTarget {
     pub(crate) authorization: Option<Zeroizing<String>>,
     /// TLS configuration for connections to the API; `None` if its address does not use TLS.
     pub(crate) tls: Option<Arc<ClientConfig>>,
+    pub(super) peers: PeerChoice,
 }
 
 /// Error in the connection options, with a hint.
@@ -155,7 +157,10 @@ impl ApiConnection {
 
         let authorization = authorization_header(login, &address)?;
         if authorization.is_some() && address.is_unencrypted_remote() {
-            let hint = format!("Use https://{address}. Except on its own machine, a peer requires TLS.");
+            let hint = format!(
+                "Use https://{}. Except on its own machine, a peer requires TLS.",
+                address.authority()
+            );
             return Err(ConnectionOptionsError::new(
                 "Refused to send a password or token without TLS",
                 &hint,
@@ -166,6 +171,7 @@ impl ApiConnection {
             address,
             authorization,
             tls,
+            peers: PeerChoice::default(),
         })
     }
 }

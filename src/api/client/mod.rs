@@ -1,6 +1,7 @@
 //! The options, the connection to a peer, and the output that the commands of all subjects share.
 //!
 //! `call.rs` calls operations, `transport.rs` sends the requests, and `connection.rs` finds the address and the login.
+//! `peer_choice.rs` connects to one of the peers behind that address.
 
 pub(crate) mod address;
 pub(crate) mod any_request;
@@ -9,6 +10,7 @@ pub(crate) mod connection;
 pub(crate) mod contexts;
 pub(crate) mod error;
 pub(crate) mod format;
+mod peer_choice;
 pub(crate) mod secret_file;
 pub(crate) mod table;
 pub(crate) mod terminal;

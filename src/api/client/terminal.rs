@@ -8,6 +8,7 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 use zeroize::Zeroizing;
 
 use super::error::CliError;
+use crate::api::users::PASSWORD_CHARS_MIN;
 
 /// Returns the number of columns of the terminal; `None` if standard output is not a terminal.
 pub(crate) fn width() -> Option<u16> {
@@ -55,9 +56,6 @@ impl Drop for HiddenInput<'_> {
         let _ = tcsetattr(self.0, OptionalActions::Flush, &self.1);
     }
 }
-
-/// Minimum number of characters of a password (NIST SP 800-63B section 5.1.1.1).
-const PASSWORD_CHARS_MIN: usize = 8;
 
 /// Reads a new password for a user, and returns its hash.
 pub(crate) fn hash_new_password(name: &str) -> Result<PasswordHash, CliError> {

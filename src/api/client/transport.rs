@@ -1,28 +1,34 @@
 //! HTTP requests to the API of a running peer. Each has a connection of its own.
 
-use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
 use bytes::Bytes;
 use evenkeel_core::http_client::{self, BoxError, BoxedStream, RESPONSE_BYTES_MAX, ResponseBody};
-use evenkeel_core::tls::{ClientHandshakeError, server_name};
+use evenkeel_core::sys;
+use evenkeel_core::tls::ClientHandshakeError;
+use evenkeel_proxy::REVISION_FIELD;
 use http_body_util::Full;
 use hyper::header::{AUTHORIZATION, HOST, HeaderValue};
 use hyper::{Method, Request, StatusCode};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::runtime;
-use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
+use tokio::time::{sleep, timeout};
 
 use super::address::ApiAddress;
 use super::connection::{ApiConnection, ApiTarget, ConnectionOptionsError};
 use super::error::CliError;
+use crate::api::operation::ErrorResponse;
+use crate::api::operation::write::SUDO_USER;
+use crate::config::Environment;
 
 /// Time limit for a response of the API.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest pause within a streaming response. Peers send a keep-alive more often.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time for which a request to a site is repeated. Distant peers elect a new leader within it.
+const REPEAT_TIME_MAX: Duration = Duration::from_secs(20);
+const REPEAT_PAUSE: Duration = Duration::from_millis(500);
 
 /// A request to the API.
 #[derive(Clone, Debug)]
@@ -43,11 +49,41 @@ pub(crate) fn block_on<T>(future: impl Future<Output = Result<T, CliError>>) -> 
     runtime.block_on(future)
 }
 
-/// Sends a request, and returns the status and the body of its response.
+/// Sends a request, and returns the status and the body of its response. The address of a site stands for the whole
+/// cluster, so a request is repeated there while the cluster recovers from the loss of a peer.
 pub(crate) async fn send(api: &ApiConnection, request: &ApiRequest) -> Result<(StatusCode, Bytes), ApiRequestError> {
     // This comes before the timeout, because the user may take a while to type a password.
-    api.load_address_and_credentials().map_err(ApiRequestError::Options)?;
+    let ApiTarget { peers, .. } = api.load_address_and_credentials().map_err(ApiRequestError::Options)?;
+    let deadline = sys::now() + REPEAT_TIME_MAX;
 
+    loop {
+        let result = send_to_one_peer(api, request).await;
+        let is_repeatable = match &result {
+            Ok((status, body)) => is_rejected_for_now(*status, body),
+            Err(error) => request.method.is_safe() || !error.may_have_succeeded(),
+        };
+
+        let is_site = peers.site_revision().is_some();
+        if is_site && (is_repeatable || result.is_err()) {
+            peers.prefer_another();
+        }
+        if !is_site || !is_repeatable || sys::now() >= deadline {
+            return result;
+        }
+        sleep(REPEAT_PAUSE).await;
+    }
+}
+
+/// Returns true if a request has changed nothing, and may succeed in a moment or at another peer.
+fn is_rejected_for_now(status: StatusCode, body: &[u8]) -> bool {
+    if status != StatusCode::SERVICE_UNAVAILABLE {
+        return false;
+    }
+    let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    ErrorResponse::from_json(&json).is_some_and(|error| error.code == "no_leader" || error.code == "busy")
+}
+
+async fn send_to_one_peer(api: &ApiConnection, request: &ApiRequest) -> Result<(StatusCode, Bytes), ApiRequestError> {
     let exchange = async {
         let response = begin_exchange(api, request).await?;
         let status = response.status();
@@ -113,9 +149,25 @@ impl ApiRequestError {
                 "Check that this is the address of an API, with https:// if the API uses TLS, and check the log of the \
                     peer."
             }
-            Self::NotJson(_) => "Check that this is the address of an API, not of a listener.",
+            Self::NotJson(status) => hint_for_page(status),
         };
         CliError::new(format_args!("Request to {api} failed: {self}"), hint)
+    }
+}
+
+/// Returns the hint for a response of a listener, where the command has expected the API.
+fn hint_for_page(status: StatusCode) -> &'static str {
+    match status.as_u16() {
+        300..=399 => "Commands follow no redirect. For a site, use https://, and set api = true in its `dashboard`.",
+        401 => "This site asks for a login. Set api = true in its `dashboard`, and use a token of `evenkeel tokens`.",
+        403 | 429 => {
+            "A ban, a limit or a route may refuse this client: see `evenkeel requests` at a peer. A site also needs \
+             https://, and api = true in its `dashboard`."
+        }
+        _ => {
+            "Check that this is the address of an API, not of a listener. A site serves the API only with api = true \
+             in its `dashboard`."
+        }
     }
 }
 
@@ -187,18 +239,9 @@ pub(crate) async fn open_stream(address: &ApiAddress) -> io::Result<BoxedStream>
     }
 }
 
-async fn connect(api: &ApiConnection) -> Result<BoxedStream, ApiRequestError> {
-    let ApiTarget { address, tls, .. } = api.load_address_and_credentials().map_err(ApiRequestError::Options)?;
-    let stream = open_stream(address).await.map_err(ApiRequestError::Connect)?;
-    let (ApiAddress::Net(address), Some(tls)) = (address, tls) else {
-        return Ok(stream);
-    };
-
-    let name = server_name(&address.host).map_err(|error| ApiRequestError::Connect(io::Error::other(error)))?;
-    let connector = TlsConnector::from(Arc::clone(tls));
-    let stream = connector.connect(name.clone(), stream).await;
-    let stream = stream.map_err(|error| ApiRequestError::Tls(ClientHandshakeError::new(error, name)))?;
-    Ok(Box::new(stream))
+/// Returns the part of a user name that is valid in a header.
+pub(super) fn name_for_header(name: &str) -> String {
+    name.chars().filter(char::is_ascii_graphic).take(64).collect()
 }
 
 /// Sends a request on a new connection, and waits for the head of its response.
@@ -207,7 +250,10 @@ async fn begin_exchange(
     request: &ApiRequest,
 ) -> Result<http::Response<ResponseBody>, ApiRequestError> {
     let ApiTarget {
-        address, authorization, ..
+        address,
+        authorization,
+        tls,
+        peers,
     } = api.load_address_and_credentials().map_err(ApiRequestError::Options)?;
     let ApiRequest {
         method,
@@ -226,6 +272,14 @@ async fn begin_exchange(
     if !body.is_empty() {
         head = head.header("content-type", "application/json");
     }
+    if let Some(revision) = peers.site_revision() {
+        head = head.header(REVISION_FIELD, revision);
+    }
+    if address.is_command_socket()
+        && let Some(name) = Environment::of_process().sudo_user()
+    {
+        head = head.header(SUDO_USER, name_for_header(name));
+    }
 
     let mut request = head
         .body(Full::new(body.clone()))
@@ -236,14 +290,55 @@ async fn begin_exchange(
         request.headers_mut().insert(AUTHORIZATION, field);
     }
 
-    let response = http_client::send_request(connect(api).await?, request).await;
-    response.map_err(|error| ApiRequestError::Connection(error.into()))
+    let stream = match address {
+        ApiAddress::Net(address) => peers.connect(address, tls.as_ref()).await?,
+        ApiAddress::Unix(_) => open_stream(address).await.map_err(ApiRequestError::Connect)?,
+    };
+    let response = http_client::send_request(stream, request).await;
+    let response = response.map_err(|error| ApiRequestError::Connection(error.into()))?;
+    peers.record_response(response.headers());
+    Ok(response)
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_write_to_a_site_is_repeated_only_while_it_has_certainly_changed_nothing() {
+        let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let api = ApiConnection::from(ApiAddress::Net(server.local_addr().unwrap().into()));
+        let respond = async {
+            let mut names_revision = Vec::new();
+            for code in ["no_leader", "write_outcome_unknown"] {
+                let (mut stream, _) = server.accept().await.unwrap();
+                let mut head = [0; 4_096];
+                let length = stream.read(&mut head).await.unwrap();
+                names_revision.push(
+                    String::from_utf8_lossy(&head[..length])
+                        .to_lowercase()
+                        .contains("revision: 7\r\n"),
+                );
+
+                let body = serde_json::json!({ "error": { "code": code, "message": "", "hint": "" } });
+                let response = format!("HTTP/1.1 503 x\r\n{REVISION_FIELD}: 7\r\n\r\n{body}");
+                stream.write_all(response.as_bytes()).await.unwrap();
+            }
+            names_revision
+        };
+        let request = ApiRequest {
+            method: Method::POST,
+            target: "/".to_owned(),
+            headers: Vec::new(),
+            body: Bytes::new(),
+        };
+
+        let (names_revision, result) = tokio::join!(respond, send(&api, &request));
+        assert_eq!(names_revision, [false, true]);
+        assert!(String::from_utf8_lossy(&result.unwrap().1).contains("write_outcome_unknown"));
+    }
 
     #[test]
     fn a_name_that_does_not_resolve_gets_a_hint_to_check_it() {

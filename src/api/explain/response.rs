@@ -98,7 +98,7 @@ impl ExplainResponse {
             listener: answer.listener.clone(),
             client: answer.client,
             client_region: answer.client_region.clone(),
-            routes: answer.routes.iter().map(|entry| describe_route(&entry.route)).collect(),
+            routes: describe_routes(answer),
             ended_by: rejecting_route
                 .or_else(|| answer.ending_route())
                 .map(ToString::to_string),
@@ -114,6 +114,21 @@ impl ExplainResponse {
             warnings: Vec::new(),
         }
     }
+}
+
+fn describe_routes(answer: &Explanation) -> Vec<MatchedRouteResponse> {
+    let mut routes: Vec<_> = answer.routes.iter().map(|entry| describe_route(&entry.route)).collect();
+
+    // A token replaces the login of the dashboard.
+    if matches!(answer.end, ExplainedAction::Api)
+        && let Some(index) = answer
+            .routes
+            .iter()
+            .position(|entry| entry.route.then.dashboard.is_some())
+    {
+        routes[index].login = false;
+    }
+    routes
 }
 
 fn describe_route(route: &evenkeel_core::model::Route) -> MatchedRouteResponse {
@@ -319,6 +334,7 @@ impl ExplainedEnd {
             ExplainedAction::Banned => with_action("banned", None),
             ExplainedAction::Maintenance => with_action("maintenance", Some(503)),
             ExplainedAction::Dashboard => with_action("dashboard", None),
+            ExplainedAction::Api => with_action("api", None),
             ExplainedAction::Direct => with_action("direct", None),
             ExplainedAction::Decrypt => with_action("decrypt", None),
             ExplainedAction::File(request) => Self {

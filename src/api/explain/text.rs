@@ -153,6 +153,7 @@ fn describe_result(explanation: &ExplainResponse) -> String {
         ("banned", _) => "The client is banned; `evenkeel bans` shows why, and until when".to_owned(),
         ("maintenance", _) => "The host is in maintenance; `evenkeel maintenance` shows until when".to_owned(),
         ("dashboard", _) => "The peer shows the dashboard to users who have a role in it".to_owned(),
+        ("api", _) => "The peer serves its API, only over HTTPS and for a token of `evenkeel tokens`".to_owned(),
         ("decrypt", _) => "The listener decrypts the connection; explain a URL to see where its requests go".to_owned(),
         ("file", _) if end.status.is_some_and(|status| status != 200) => {
             format!(

@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use super::checks::{CheckNodes, EVERY, NodeCheckResponse};
 use super::deploy_environment::variables;
 use super::deploy_interruption::{Interruptions, stop_command};
-use super::drain::{DEPLOYMENT_AUTHOR, DrainNode, UndrainNode};
+use super::drain::{DEPLOYMENT_AUTHOR, DrainNode, DrainResponse, UndrainNode};
 use super::drain_command::wait_until_drained;
 use super::{GetNode, ListNodes, NodeResponse};
 use crate::api::client::{CliError, RequestArgs, format_count, format_duration, report_progress};
@@ -31,6 +31,8 @@ use crate::api::pools::{GetPool, PoolResponse};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of rounds of health checks in a row that a node has to pass. One would accept a program that ends soon.
 const GOOD_ROUNDS: u32 = 3;
+/// Time for a silent peer to confirm a drain, or to be declared dead.
+const SILENT_PEER_WAIT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
@@ -381,7 +383,12 @@ impl DeployArgs {
         report: &impl Fn(&str),
     ) -> Result<(), CliError> {
         for id in &deployment.drained {
-            let (progress, _) = wait_until_drained(&self.request, id.as_str(), are_applied).await?;
+            let (mut progress, _) = wait_until_drained(&self.request, id.as_str(), are_applied).await?;
+            let deadline = sys::now() + SILENT_PEER_WAIT;
+            while has_silent_peer(&progress) && sys::now() < deadline {
+                (progress, _) = wait_until_drained(&self.request, id.as_str(), true).await?;
+            }
+
             if progress.cut > 0 {
                 report(&format!(
                     "closed {} at the timeout",
@@ -558,6 +565,14 @@ impl DeployArgs {
         }
         Ok(())
     }
+}
+
+/// Returns true if a peer does not respond, and is not known to be dead. It may have died a moment ago.
+fn has_silent_peer(progress: &DrainResponse) -> bool {
+    progress
+        .unreachable_peers
+        .iter()
+        .any(|peer| !progress.dead_peers.contains(peer))
 }
 
 /// Warns if the health checks cannot tell a broken version from a good one. Returns false if there are none.

@@ -86,6 +86,7 @@ impl Endpoint {
             status: default_status,
             ..Call::new(api, caller, client, head.headers)
         };
+        call.check_token_again()?;
 
         // If a write fails and also has invalid headers, the client gets the error about the headers.
         let header_error = match call.write_headers() {

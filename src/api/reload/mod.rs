@@ -46,6 +46,7 @@ impl Operation for Reload {
     type Response = ReloadResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        call.require_address_of_peer()?;
         let by = call.author()?;
         let control = call.api.restarts.get().ok_or_else(unsupported_error)?;
         tracing::info!(by = by.as_str(), "A reload was requested");

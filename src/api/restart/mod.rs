@@ -59,6 +59,7 @@ impl Operation for Restart {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let Self { force } = self;
+        call.require_address_of_peer()?;
         let by = call.author()?;
         let control = restart_control(&call.api)?;
         let process = control.status.borrow().process;

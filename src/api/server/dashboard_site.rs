@@ -4,12 +4,13 @@ use axum::Router;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{Request, Response};
 use axum::middleware::from_fn;
-use evenkeel_proxy::DashboardRequest;
+use evenkeel_proxy::{DashboardRequest, DashboardSenders};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tower::ServiceExt;
 
 use super::router::finish_response;
+use super::site_api;
 use crate::api::access::Authenticator;
 use crate::api::dashboard::visitor::Visitor;
 use crate::api::dashboard::{Dashboard, pages_of_site};
@@ -22,9 +23,21 @@ const PAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Responds to the requests that proxy workers pass on from sites that show the dashboard. Runs until it is dropped.
 pub(super) async fn serve_sites(api: ApiState, gate: Authenticator) {
-    let (queue, mut requests) = mpsc::channel(REQUESTS_MAX);
-    api.problems.handles().dashboard.store(Some(queue.into()));
+    let (page_queue, page_requests) = mpsc::channel(REQUESTS_MAX);
+    let (api_queue, api_requests) = mpsc::channel(site_api::REQUESTS_MAX);
+    let senders = DashboardSenders {
+        pages: page_queue,
+        api: api_queue,
+    };
+    api.problems.handles().dashboard.store(Some(senders.into()));
 
+    tokio::join!(
+        serve_pages(&api, &gate, page_requests),
+        site_api::serve_requests(&api, &gate, api_requests),
+    );
+}
+
+async fn serve_pages(api: &ApiState, gate: &Authenticator, mut requests: mpsc::Receiver<DashboardRequest>) {
     let mut router = None;
     let mut running = JoinSet::new();
     while let Some(DashboardRequest { request, user, reply }) = requests.recv().await {
@@ -41,7 +54,7 @@ pub(super) async fn serve_sites(api: ApiState, gate: Authenticator) {
         });
 
         let mut request = request.map(Body::from);
-        request.extensions_mut().insert(Visitor::from_site(user, &gate));
+        request.extensions_mut().insert(Visitor::from_site(user, gate));
         running.spawn(respond(router.clone(), request, reply));
     }
 }

@@ -10,6 +10,8 @@ pub(crate) mod request_body;
 pub(crate) mod router;
 #[cfg(feature = "simulation")]
 pub(crate) mod simulation;
+#[cfg(feature = "dashboard")]
+mod site_api;
 pub(crate) mod write_timeout;
 
 use std::fs::{self, Permissions};

@@ -84,12 +84,26 @@ fn route_by_socket(endpoints: fn() -> Vec<Endpoint>, api: ApiState, gate: Authen
     Router::new().fallback(dispatch).layer(from_fn(finish_response))
 }
 
+/// Creates the router for a site. Each request must come with the `Caller` of its token. Browsers add no token by
+/// themselves, so host and origin need no check.
+pub(super) fn router_for_site(api: &ApiState, gate: &Authenticator) -> Router {
+    let operations = route_operations(public_endpoints().collect(), Router::new(), api, gate);
+    Router::new()
+        .fallback_service(operations)
+        .layer(from_fn(finish_response))
+}
+
 fn route_requests(
     endpoints: impl IntoIterator<Item = Endpoint>,
     pages: Router,
     api: &ApiState,
     gate: &Authenticator,
 ) -> Router {
+    route_operations(endpoints.into_iter().collect(), pages, api, gate)
+        .layer(from_fn_with_state(gate.clone(), reject_cross_site_requests))
+}
+
+fn route_operations(endpoints: Vec<Endpoint>, pages: Router, api: &ApiState, gate: &Authenticator) -> Router {
     let time_limit = TimeoutLayer::with_status_code(StatusCode::SERVICE_UNAVAILABLE, REQUEST_TIMEOUT);
 
     let mut operations: Router = Router::new();
@@ -124,7 +138,6 @@ fn route_requests(
         // The framework has a lower limit of its own, which is too small for a catalog.
         .layer(DefaultBodyLimit::disable())
         .layer(RequestBodyLimitLayer::new(API_BODY_BYTES_MAX))
-        .layer(from_fn_with_state(gate.clone(), reject_cross_site_requests))
 }
 
 /// Creates the router for a test.
@@ -220,6 +233,7 @@ mod tests {
             client: ApiClient::LOCAL,
             token: "".into(),
             login: LoginKind::Header,
+            may_edit: false,
         };
         assert_eq!(
             dashboard.call(&visitor, ShowKey {}, None).await.unwrap_err().status,

@@ -38,11 +38,20 @@ impl SimulatedApi {
     }
 
     /// Sends a request, and returns the status and the body of its response. A `body` of `null` is left out.
-    pub fn call(&self, method: &str, path: &str, body: &Value) -> impl Future<Output = (u16, Value)> + Send + use<> {
-        let request = Request::builder()
+    pub fn call(
+        &self,
+        method: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: &Value,
+    ) -> impl Future<Output = (u16, Value)> + Send + use<> {
+        let mut request = Request::builder()
             .method(method)
             .uri(path)
             .header(header::HOST, "localhost");
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
         let request = match body {
             Value::Null => request.body(Body::empty()),
             body => request

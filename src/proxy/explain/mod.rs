@@ -98,6 +98,8 @@ pub enum ExplainedAction {
     Maintenance,
     /// The peer shows its dashboard.
     Dashboard,
+    /// The API of the peer responds, and checks a token in place of the login of the dashboard.
+    Api,
     /// The listener decrypts the connection, and routes each of its requests.
     Decrypt,
     /// The peer connects the client of a proxy listener to its destination, without an exit.

@@ -19,7 +19,7 @@ use crate::http::rate_limit::single_value;
 use crate::http::retry::{AttemptError, RetryTarget};
 use crate::http::routing::{RoutingContext, RoutingResult};
 use crate::http::status_reply::StatusReply;
-use crate::http::{health_endpoint, static_files};
+use crate::http::{health_endpoint, site_api, static_files};
 use crate::listen::OpenListener;
 use crate::settings::HttpSettings;
 use crate::upstream_target::{RouteAction, UpstreamTarget};
@@ -112,7 +112,10 @@ impl RoutedRequest<'_> {
         if time_left.is_some() {
             return ExplainedAction::Maintenance;
         }
-        if decision.dashboard().is_some() {
+        if decision.dashboard().is_some() && !routed.is_ambiguous {
+            if site_api::is_for_api(decision, request) {
+                return ExplainedAction::Api;
+            }
             return ExplainedAction::Dashboard;
         }
 

@@ -16,7 +16,7 @@ use super::exchange::Exchange;
 use super::fields::Fields;
 use super::reply::Reply;
 use super::status_reply::StatusReply;
-use super::{external_auth, login, rate_limit, static_files};
+use super::{external_auth, login, rate_limit, site_api, static_files};
 use crate::dashboard_request::DashboardUser;
 use crate::listener_counters::increment;
 use crate::upstream_target::RouteAction;
@@ -52,6 +52,8 @@ pub(super) enum Destination<'r> {
     Action(RouteAction<'r>),
     /// The dashboard, with its user once the login has found one.
     Dashboard(Option<Box<DashboardUser>>),
+    /// The API, which checks a token in place of the login of the dashboard.
+    Api,
     /// A node that a route names, and that no longer exists.
     RemovedNode,
 }
@@ -160,7 +162,12 @@ fn find_destination<'r, 'a: 'r>(
     worker.with_view(|view| {
         let listener_pool = listener.current_pool_name(view);
         if shows_dashboard {
-            return Destination::Dashboard(None);
+            let is_for_api = site_api::is_for_api(&exchange.routed.decision, &exchange.request);
+            return if is_for_api {
+                Destination::Api
+            } else {
+                Destination::Dashboard(None)
+            };
         }
 
         match RouteAction::from_route_end(admission.final_action(), listener_pool, view) {

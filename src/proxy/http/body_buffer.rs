@@ -110,7 +110,7 @@ fn set_length_if_complete(exchange: &mut Exchange) {
 }
 
 /// Sends 100 (Continue) to a client that waits for it.
-async fn ask_for_body(connection: &mut ClientConnection<'_>) -> ControlFlow<Reply> {
+pub(super) async fn ask_for_body(connection: &mut ClientConnection<'_>) -> ControlFlow<Reply> {
     let request = &mut connection.exchange.request;
     let message = EncodedMessage::new(|out| write_continue(request, out), &[], Encoder::Plain);
     if message.send_without_end(&mut connection.client.io).await {

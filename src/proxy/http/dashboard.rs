@@ -20,6 +20,8 @@ use crate::dashboard_request::{DashboardQueue, DashboardRequest, DashboardRole, 
 
 /// The headers that the dashboard gets, beside `Host`. It must not see the credentials of API users.
 const PASSED_FIELDS: [&str; 3] = ["content-type", "origin", "sec-fetch-site"];
+/// Maximum size of a form, as at the address of the API.
+const FORM_BYTES_MAX: u64 = 64 * 1024;
 /// Time limit for a page, which is above that of the dashboard itself.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 const UNAVAILABLE: StatusReply = StatusReply {
@@ -48,7 +50,7 @@ pub(super) fn find_role(then: &Actions, user: &Identity) -> Option<DashboardRole
 pub(super) async fn show(connection: &mut ClientConnection<'_>, user: DashboardUser) -> Reply {
     let body = match connection.exchange.request.length {
         Length::None => Vec::new(),
-        _ => match read_form(connection).await {
+        _ => match read_form(connection, FORM_BYTES_MAX).await {
             Some(form) => form.to_vec(),
             None => return Reply::Last(StatusReply::BODY_TOO_LARGE),
         },
@@ -73,6 +75,7 @@ async fn ask_dashboard(
     let (reply, response) = oneshot::channel();
     queue
         .load_full()?
+        .pages
         .try_send(DashboardRequest { request, user, reply })
         .ok()?;
 
@@ -80,14 +83,19 @@ async fn ask_dashboard(
     received.ok()
 }
 
-fn convert_response(response: &http::Response<Bytes>) -> Reply {
+/// Returns the fields for a reply, which writes its length itself.
+pub(super) fn convert_fields(headers: &http::HeaderMap) -> Fields {
     let mut fields = Fields::default();
-    for (name, value) in response.headers() {
+    for (name, value) in headers {
         if name != http::header::CONTENT_LENGTH {
             fields.push(name.as_str().as_bytes(), value.as_bytes());
         }
     }
+    fields
+}
 
+fn convert_response(response: &http::Response<Bytes>) -> Reply {
+    let fields = convert_fields(response.headers());
     let status = response.status().as_u16();
     let body = response.body().to_vec();
     let reason = if status == 403 {
@@ -103,7 +111,8 @@ fn convert_response(response: &http::Response<Bytes>) -> Reply {
     }))
 }
 
-fn convert_request(head: &RequestHead, body: Vec<u8>) -> http::Result<http::Request<Vec<u8>>> {
+/// Begins a request with the method, the target and the host of this one.
+pub(super) fn begin_request(head: &RequestHead) -> http::request::Builder {
     // The reply needs the length of the body, and leaves the body out itself.
     let method = if head.method == Method::Head {
         b"GET"
@@ -111,10 +120,14 @@ fn convert_request(head: &RequestHead, body: Vec<u8>) -> http::Result<http::Requ
         head.method.as_bytes()
     };
 
-    let mut request = http::Request::builder()
+    http::Request::builder()
         .method(method)
         .uri(&head.target[..])
-        .header("host", &head.authority[..]);
+        .header("host", &head.authority[..])
+}
+
+fn convert_request(head: &RequestHead, body: Vec<u8>) -> http::Result<http::Request<Vec<u8>>> {
+    let mut request = begin_request(head);
     for name in PASSED_FIELDS {
         if let Some(value) = head.fields.first_value(name.as_bytes()) {
             request = request.header(name, value);

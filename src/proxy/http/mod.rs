@@ -63,6 +63,7 @@ mod route_request;
 pub(crate) mod routing;
 pub(crate) mod send;
 pub(crate) mod silent_nodes;
+pub(crate) mod site_api;
 pub(crate) mod static_files;
 pub(crate) mod status_reply;
 pub(crate) mod subrequest;

@@ -15,6 +15,7 @@ use super::h2::websocket;
 use super::local_reply::LocalReply;
 use super::message::Length;
 use super::response::forward_response;
+use super::site_api::{ApiStream, send_stream};
 use super::static_files::{FoundFile, send_file};
 use super::status_reply::StatusReply;
 use super::{failure_record, forward, grpc};
@@ -32,6 +33,8 @@ pub(crate) enum Reply {
     Last(StatusReply),
     /// A static file.
     File(Box<FoundFile>),
+    /// A stream of the API, such as that of events.
+    ApiStream(Box<ApiStream>),
     /// No response, because the client has disconnected.
     ClientGone,
 }
@@ -61,6 +64,7 @@ pub(super) async fn send_reply(connection: &mut ClientConnection<'_>, mut reply:
                 Err(replacement) => reply = replacement,
             },
             Reply::File(file) => return Box::pin(send_file(connection, *file)).await,
+            Reply::ApiStream(stream) => return Box::pin(send_stream(connection, *stream)).await,
             Reply::Local(local) => break log_and_apply_deadline(context, exchange, local),
             Reply::Last(error) => {
                 exchange.request.persistent = false;
@@ -114,6 +118,7 @@ fn replace_false_websocket(exchange: &mut Exchange, reply: Reply) -> Reply {
         Reply::Node(_) => exchange.response.status,
         Reply::Local(local) => local.status(),
         Reply::File(file) => file.status(),
+        Reply::ApiStream(stream) => stream.head.status,
         Reply::Last(_) | Reply::ClientGone => return reply,
     };
     if status >= 300 {

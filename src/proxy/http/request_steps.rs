@@ -17,7 +17,7 @@ use super::retry::{AttemptError, RetryTarget};
 use super::route_request::{redirect_location, route_request};
 use super::status_reply::StatusReply;
 use super::upstream::{PoolOutcome, forward_with_retries};
-use super::{dashboard, forward, health_endpoint, login, static_files};
+use super::{dashboard, forward, health_endpoint, login, site_api, static_files};
 use crate::upstream_target::{RouteAction, UpstreamTarget};
 
 /// Runs the steps of a request until one has its reply. None has if the pool was renamed or removed meanwhile, together
@@ -98,6 +98,7 @@ async fn answer_without_node<'r>(
     let action = match destination {
         Destination::Action(action) => action,
         Destination::Dashboard(Some(user)) => return Break(Box::pin(dashboard::show(connection, *user)).await),
+        Destination::Api => return Break(Box::pin(site_api::call(connection)).await),
         Destination::Dashboard(None) | Destination::RemovedNode => return Break(StatusReply::NO_NODE.into()),
     };
 

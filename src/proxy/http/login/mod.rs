@@ -30,6 +30,7 @@ use super::fields::Fields;
 use super::message::RequestHead;
 use super::reply::Reply;
 use super::route_request::route_request;
+use super::site_api::is_for_api;
 use super::status_reply::StatusReply;
 use crate::dashboard_request::{DashboardRole, DashboardUser};
 use crate::listener_counters::increment;
@@ -46,7 +47,11 @@ pub(super) fn is_own_path(request: &RequestHead) -> bool {
 /// Answers a request for a path at which logins are finished or ended.
 pub(super) async fn answer_own_path(connection: &mut ClientConnection<'_>) -> Reply {
     let is_form = &without_query(&connection.exchange.request.target)[OWN_PATHS.len()..] == b"login";
-    let form = if is_form { read_form(connection).await } else { None };
+    let form = if is_form {
+        read_form(connection, password::FORM_BYTES_MAX).await
+    } else {
+        None
+    };
 
     let visit = Visit::new(&connection.context, &connection.exchange);
     if !visit.is_secure {
@@ -77,6 +82,10 @@ pub(super) async fn authenticate(
     for route in exchange.routed.decision.routes() {
         let Some(login) = &route.then.login else { continue };
         let shows_dashboard = dashboard_route == Some(&route.name);
+        // The API checks a token in place of this login. Logins of other routes still apply.
+        if shows_dashboard && is_for_api(&exchange.routed.decision, visit.request) {
+            continue;
+        }
         // Browsers send CORS preflight requests without credentials, so a login can exempt them.
         if login.preflight && !shows_dashboard && preflight::is_preflight(visit.request) {
             is_preflight = true;
@@ -95,6 +104,7 @@ pub(super) async fn authenticate(
             dashboard_user = Some(DashboardUser {
                 name: identity.name.clone(),
                 role,
+                may_edit: route.then.dashboard.as_ref().is_some_and(|dashboard| dashboard.edit),
                 token: visit.sign("dashboard", &identity.name, ""),
                 client: visit.client,
             });

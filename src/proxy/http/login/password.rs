@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use evenkeel_core::login::{Identity, PasswordError, UserKind, parse_basic};
 use evenkeel_core::model::Login;
+use evenkeel_core::route::host_of;
 use evenkeel_core::sys;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -19,7 +20,7 @@ use crate::http::message::Length;
 use crate::http::reply::Reply;
 use crate::http::status_reply::StatusReply;
 
-const FORM_BYTES_MAX: u64 = 16 * 1024;
+pub(super) const FORM_BYTES_MAX: u64 = 16 * 1024;
 /// Time for which a form can be sent.
 const FORM_LIFETIME: Duration = Duration::from_secs(12 * 3_600);
 const BASIC: &str = "Basic realm=\"login\", charset=\"UTF-8\"";
@@ -70,7 +71,7 @@ fn ask_for_password(visit: &Visit<'_>, login: &Login, reason: &'static str) -> R
             session: login.session,
             since_ms: sys::wall_now_ms(),
         };
-        return show_form(401, reason, &visit.sign("form", &state, ""), "");
+        return show_form(visit, 401, reason, &visit.sign("form", &state, ""), "");
     }
 
     // For a request of a page, the browser would show a dialog of its own.
@@ -79,8 +80,11 @@ fn ask_for_password(visit: &Visit<'_>, login: &Login, reason: &'static str) -> R
     replies::require_login(visit, scheme, reason)
 }
 
-/// Reads the body of a request, if it is as short as that of a form.
-pub(in crate::http) async fn read_form(connection: &mut ClientConnection<'_>) -> Option<Zeroizing<Vec<u8>>> {
+/// Reads the body of a request, if it has a known length of at most `bytes_max`.
+pub(in crate::http) async fn read_form(
+    connection: &mut ClientConnection<'_>,
+    bytes_max: u64,
+) -> Option<Zeroizing<Vec<u8>>> {
     let ClientConnection {
         context,
         client,
@@ -88,8 +92,9 @@ pub(in crate::http) async fn read_form(connection: &mut ClientConnection<'_>) ->
         ..
     } = connection;
     let request = &mut exchange.request;
-    let Length::Counted(length @ ..=FORM_BYTES_MAX) = request.length else {
-        return None;
+    let length = match request.length {
+        Length::Counted(length) if length <= bytes_max => length,
+        _ => return None,
     };
 
     let mut form = Zeroizing::new(Vec::with_capacity(usize::try_from(length).ok()?));
@@ -97,7 +102,7 @@ pub(in crate::http) async fn read_form(connection: &mut ClientConnection<'_>) ->
         form.extend_from_slice(data);
         true
     };
-    let mut decoder = Decoder::for_request(request, Some(FORM_BYTES_MAX));
+    let mut decoder = Decoder::for_request(request, Some(bytes_max));
     let reading = read_body(client, &context.worker.buffers, &mut decoder, keep);
     let is_read = timeout(context.settings.head_timeout, reading).await == Ok(Ok(true));
 
@@ -142,7 +147,7 @@ pub(super) async fn submit_form(visit: &Visit<'_>, form: &[u8]) -> Reply {
             let cookie = visit.set_cookie(SESSION, state.session, &session, &hash.to_string());
             replies::redirect(&visit.url_of(&state.return_path), &[cookie])
         }
-        Err(error) => show_form_again(error, &signed_state),
+        Err(error) => show_form_again(visit, error, &signed_state),
     }
 }
 
@@ -156,14 +161,20 @@ fn reply_to_invalid_form(visit: &Visit<'_>) -> Reply {
 }
 
 /// Shows the form with the reason why the login has failed.
-fn show_form_again(error: PasswordError, signed_state: &str) -> Reply {
+fn show_form_again(visit: &Visit<'_>, error: PasswordError, signed_state: &str) -> Reply {
     let alert = match error {
         PasswordError::Wrong => "Wrong user name or password.",
         PasswordError::Blocked(_) => "Too many failed logins. Try again in a minute.",
         PasswordError::Busy => "Too many logins at the same time. Try again.",
     };
     let StatusReply { status, reason, .. } = StatusReply::for_password(error);
-    show_form(status, reason, signed_state, &format!("<p role=\"alert\">{alert}</p>"))
+    show_form(
+        visit,
+        status,
+        reason,
+        signed_state,
+        &format!("<p role=\"alert\">{alert}</p>"),
+    )
 }
 
 /// Returns false if a page of another site has sent the form, to log the browser in as somebody else.
@@ -177,7 +188,7 @@ fn is_from_same_site(visit: &Visit<'_>) -> bool {
 }
 
 /// Returns the page with the form. `state` has a valid signature, so it has no character that needs escaping.
-fn show_form(status: u16, reason: &'static str, state: &str, alert: &str) -> Reply {
+fn show_form(visit: &Visit<'_>, status: u16, reason: &'static str, state: &str, alert: &str) -> Reply {
     let html = format!(
         "{alert}<form method=\"post\" action=\"{OWN_PATHS}login\">\
          <input type=\"hidden\" name=\"state\" value=\"{state}\">\
@@ -185,5 +196,10 @@ fn show_form(status: u16, reason: &'static str, state: &str, alert: &str) -> Rep
          </label><label>Password<input name=\"password\" type=\"password\" autocomplete=\"current-password\" required>\
          </label><button>Log in</button></form>{KEEP_FRAGMENT}"
     );
-    replies::page_with_reason(status, reason, "Log in", &html, &[])
+
+    let heading = match host_of(&visit.request.authority) {
+        [] => "Log in".to_owned(),
+        host => format!("Log in to {}", replies::escape_text(&String::from_utf8_lossy(host))),
+    };
+    replies::page_with_reason(status, reason, &heading, &html, &[])
 }

@@ -1,4 +1,4 @@
-//! The pages, redirects and errors of logins. The name of a user is the only text of others in a page.
+//! The pages, redirects and errors of logins. A page has only two texts of others: the user and the host.
 
 use evenkeel_core::login::Identity;
 use evenkeel_core::model::sanitize_line;
@@ -27,9 +27,14 @@ pub(super) const KEEP_FRAGMENT: &str = "<script>document.forms[0].action+=locati
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; frame-ancestors 'none'; \
     script-src 'sha256-AHArdUEPWLTPwVU+msw8o+XjeNw7JVDSrMTwqAERgfc='";
 const STYLE: &str = ":root{color-scheme:light dark;font:16px/1.5 system-ui,sans-serif}\
-    main{max-width:20rem;margin:15vh auto;padding:0 1rem}h1{font-size:1.5rem}\
+    main{max-width:20rem;margin:15vh auto;padding:0 1rem}h1{font-size:1.5rem;overflow-wrap:anywhere}\
     input,button{display:block;box-sizing:border-box;width:100%;margin:.25rem 0 1rem;padding:.5rem;font:inherit}\
     [role=alert]{border-left:4px solid #d33;padding-left:.75rem}";
+
+/// Escapes a text for the content of an element. The result is not safe in an attribute.
+pub(super) fn escape_text(text: &str) -> String {
+    sanitize_line(text).replace('&', "&amp;").replace('<', "&lt;")
+}
 
 /// Returns a page with a heading, which is also the reason in the access log, and this HTML.
 pub(super) fn page(status: u16, heading: &'static str, html: &str, cookies: &[String]) -> Reply {
@@ -120,7 +125,7 @@ pub(super) fn require_login(visit: &Visit<'_>, scheme: &str, reason: &'static st
 /// Returns the reply for a user who has logged in and may not pass.
 pub(super) fn forbid(visit: &Visit<'_>, user: &Identity, reason: &'static str) -> Reply {
     if visit.wants_page() {
-        let name = sanitize_line(&user.name).replace('&', "&amp;").replace('<', "&lt;");
+        let name = escape_text(&user.name);
         let html = format!(
             "<p>You are logged in as {name}, but {reason}.</p><p><a href=\"{OWN_PATHS}logout\">Log out</a></p>"
         );

@@ -1,0 +1,430 @@
+//! The API at the address of the dashboard, for machines that have only this address and a shared token.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use cluster_tests::binary;
+use cluster_tests::certificates::Authority;
+use cluster_tests::head::Framing;
+use cluster_tests::http2::{Http2, send_request};
+use cluster_tests::loopback::Loopback;
+use cluster_tests::node::TestNode;
+use cluster_tests::peer::{CommandOutput, Peer, evenkeel};
+use cluster_tests::raw::{RawClient, Response};
+use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
+use evenkeel_core::sys;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::{Builder, Runtime};
+
+const HOST: &str = "127.0.0.1";
+const PASSWORD: &str = "correct horse battery";
+
+fn catalog(node: &TestNode, weight: usize) -> String {
+    format!(
+        r"
+        [[pool]]
+        name = 'shop'
+        node = [{{ id = 'shop-1', address = '{}', weight = {weight} }}]
+
+        [[site]]
+        host = '{HOST}'
+        https = true
+        login.users = '*'
+        dashboard = {{ admins = 'ada', api = true }}
+
+        [[site]]
+        host = 'pages.test'
+        https = true
+        login.users = '*'
+        dashboard.admins = 'ada'
+
+        [[route]]
+        name = 'without-redirect'
+        when.host = 'plain.test'
+        then.login.users = '*'
+        then.dashboard = {{ admins = 'ada', api = true }}
+
+        [[route]]
+        name = 'block'
+        when.client = '203.0.113.7'
+        then.refuse = 451
+
+        [[route]]
+        name = 'api-of-shop'
+        when.path = '/api/v1/pools'
+        then.pool = 'shop'
+        ",
+        node.address()
+    )
+}
+
+/// Peers whose own APIs have no users. For their listener `web`, the test is a trusted proxy.
+struct TeamCluster {
+    peers: Vec<Peer>,
+    loopback: Loopback,
+    sections: String,
+    node: TestNode,
+    authority: Authority,
+    folder: TempDir,
+}
+
+impl TeamCluster {
+    fn start(count: usize) -> Self {
+        let node = TestNode::start("shop");
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let authority = Authority::new();
+        let certificate = authority.issue_in_one(folder.path(), &[HOST]);
+        let sections = format!(
+            r"
+            [api]
+            listen = '127.0.0.1:0'
+
+            [[listener]]
+            name = 'web'
+            listen = '127.0.0.1:0'
+            pool = 'shop'
+            trusted_proxies = ['127.0.0.1']
+
+            [[listener]]
+            name = 'https'
+            listen = '127.0.0.1:0'
+            pool = 'shop'
+            tls.certificates.certificate_file = {certificate:?}
+            {}",
+            catalog(&node, 1)
+        );
+
+        let loopback = Loopback::new(count);
+        let program = binary::evenkeel();
+        let peers = loopback.start(&vec![program.as_path(); count], &sections);
+        for peer in &peers {
+            peer.wait_for_first_commit();
+        }
+        Self {
+            peers,
+            loopback,
+            sections,
+            node,
+            authority,
+            folder,
+        }
+    }
+
+    /// Creates a token that is named after its role, and waits until all peers accept it.
+    fn create_token(&self, role: &str) -> String {
+        let api = self.peers[0].api().to_string();
+        let created = evenkeel(&["tokens", "create", role, "--role", role], &[("EVENKEEL_API", &api)]);
+        let token = output_of(created).trim().to_owned();
+        wait_until("the token at all peers", || self.all_respond_with(200, &token));
+        token
+    }
+
+    fn all_respond_with(&self, status: u16, token: &str) -> bool {
+        (0..self.peers.len()).all(|peer| self.send(peer, "GET /api/v1/nodes", &bearer(token)).status == status)
+    }
+
+    fn connect(&self, peer: usize) -> RawClient {
+        RawClient::connect_tls(self.peers[peer].listener("https"), &self.authority.client(HOST))
+    }
+
+    fn send(&self, peer: usize, line: &str, fields: &str) -> Response {
+        self.connect(peer).request(head(line, fields)).expect("a response")
+    }
+
+    /// Runs a command as on a machine without a peer, whose system trusts the authority.
+    fn run(&self, url: &str, token: &str, arguments: &[&str]) -> CommandOutput {
+        let roots = self.authority.write(self.folder.path()).display().to_string();
+        evenkeel(
+            arguments,
+            &[
+                ("EVENKEEL_API", url),
+                ("EVENKEEL_TOKEN", token),
+                ("SSL_CERT_FILE", &roots),
+            ],
+        )
+    }
+
+    fn write_catalog(&self, text: &str) -> String {
+        let file = self.folder.path().join("catalog.toml");
+        std::fs::write(&file, text).expect("can write the catalog");
+        file.display().to_string()
+    }
+
+    /// Waits until all peers name the same leader, and returns it.
+    fn wait_for_leader(&self) -> usize {
+        let is_leader = |candidate: &usize| {
+            let id = self.loopback.id(*candidate);
+            self.peers
+                .iter()
+                .all(|peer| peer.json("/api/v1/leader")["leader"]["id"] == id)
+        };
+        wait_for("a leader", WAIT_TIMEOUT, || (0..self.peers.len()).find(is_leader)).0
+    }
+}
+
+/// One address for several peers. Each connection goes to the next peer.
+struct RotatingAddress {
+    url: String,
+    targets: Arc<Mutex<Vec<SocketAddr>>>,
+    _runtime: Runtime,
+}
+
+impl RotatingAddress {
+    fn start() -> Self {
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()
+            .expect("a runtime");
+        let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).expect("a port");
+        let url = format!("https://{}", listener.local_addr().expect("an address"));
+        let targets = Arc::default();
+        runtime.spawn(Self::relay(listener, Arc::clone(&targets)));
+        Self {
+            url,
+            targets,
+            _runtime: runtime,
+        }
+    }
+
+    async fn relay(listener: TcpListener, targets: Arc<Mutex<Vec<SocketAddr>>>) {
+        while let Ok((mut client, _)) = listener.accept().await {
+            sys::lock(&targets).rotate_left(1);
+            let target = sys::lock(&targets)[0];
+            tokio::spawn(async move {
+                let mut peer = TcpStream::connect(target).await?;
+                tokio::io::copy_bidirectional(&mut client, &mut peer).await
+            });
+        }
+    }
+}
+
+fn head(line: &str, fields: &str) -> String {
+    format!("{line} HTTP/1.1\r\nHost: {HOST}\r\n{fields}\r\n")
+}
+
+fn bearer(token: &str) -> String {
+    format!("Authorization: Bearer {token}\r\n")
+}
+
+#[track_caller]
+fn output_of(command: CommandOutput) -> String {
+    assert!(command.status.success(), "{}{}", command.out, command.err);
+    command.out
+}
+
+/// Returns the status, and the code if the response is an error of the API.
+fn outcome(response: &Response) -> String {
+    let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+    match body["error"]["code"].as_str() {
+        Some(code) => format!("{} {code}", response.status),
+        None => response.status.to_string(),
+    }
+}
+
+/// Logs in with the form, and returns the header with the session.
+fn log_in(cluster: &TeamCluster) -> String {
+    let form = cluster.send(0, "GET /ui/", "Accept: text/html\r\n").text();
+    assert!(form.contains(&format!("<h1>Log in to {HOST}</h1>")), "{form}");
+    let (_, rest) = form.split_once("name=\"state\" value=\"").expect("a state");
+    let (state, _) = rest.split_once('"').expect("the end of the state");
+
+    let body = format!("state={state}&user=ada&password={}", PASSWORD.replace(' ', "+"));
+    let request = head("POST /.evenkeel/login", &format!("Content-Length: {}\r\n", body.len())) + &body;
+    let response = cluster.connect(0).request(request).expect("a response");
+    let cookie = response.field("set-cookie").and_then(|value| value.split(';').next());
+    format!("Cookie: {}\r\n", cookie.expect("a session"))
+}
+
+#[test]
+fn only_https_and_a_shared_token_open_the_api_and_they_open_nothing_else() {
+    let cluster = TeamCluster::start(1);
+    let admin = bearer(&cluster.create_token("admin"));
+    output_of(cluster.peers[0].users(&["set", "ada"], PASSWORD));
+    let password = format!(
+        "Authorization: Basic {}\r\n",
+        STANDARD.encode(format!("ada:{PASSWORD}"))
+    );
+    let session = log_in(&cluster);
+
+    for (line, fields, expected) in [
+        ("GET /api/v1/pools", admin.clone(), "200"),
+        ("GET /metrics", admin.clone(), "200"),
+        ("GET /ui/", session.clone(), "200"),
+        ("GET /ui/", admin.clone(), "401"),
+        ("GET /api/v1/pools", String::new(), "401 unknown_caller"),
+        ("GET /api/v1/pools", session, "401 unknown_caller"),
+        ("GET /api/v1/pools", password, "401 unknown_caller"),
+        ("GET /api/v1/pools", bearer("guess"), "401 unknown_caller"),
+        ("GET /api/openapi.json", String::new(), "401 unknown_caller"),
+        ("GET /health", String::new(), "401 unknown_caller"),
+        ("GET /api/../ui/", admin.clone(), "404 no_path"),
+        ("POST /api/v1/invitations", admin.clone(), "404 no_path"),
+        ("POST /api/v1/reload", admin.clone(), "409 needs_one_peer"),
+        ("POST /api/v1/restart", admin.clone(), "409 needs_one_peer"),
+    ] {
+        assert_eq!(outcome(&cluster.send(0, line, &fields)), expected, "{line}");
+    }
+
+    for (host, scheme, client, expected) in [
+        (HOST, "https", "203.0.113.8", "200"),
+        (HOST, "https", "203.0.113.7", "451"),
+        (HOST, "http", "203.0.113.8", "308"),
+        ("plain.test", "http", "203.0.113.8", "403 https_required"),
+        ("pages.test", "https", "203.0.113.8", "401"),
+    ] {
+        let fields = format!("Host: {host}\r\nX-Forwarded-Proto: {scheme}\r\nX-Forwarded-For: {client}\r\n{admin}");
+        let mut proxy = RawClient::connect(cluster.peers[0].listener("web"));
+        let response = proxy
+            .request(format!("GET /api/v1/nodes HTTP/1.1\r\n{fields}\r\n"))
+            .unwrap();
+        assert_eq!(outcome(&response), expected, "{scheme}://{host} from {client}");
+    }
+    assert!(cluster.node.seen().requests.is_empty());
+
+    let explained = cluster.peers[0].explain(&format!("https://{HOST}/api/v1/pools --listener https"));
+    assert!(
+        explained.contains("serves its API") && !explained.contains("requires a login"),
+        "{explained}"
+    );
+}
+
+#[test]
+fn a_body_is_read_only_after_the_token_and_its_role_are_checked() {
+    let cluster = TeamCluster::start(1);
+    let token = cluster.create_token("admin");
+    let viewer = cluster.create_token("viewer");
+    let line = "PUT /api/v1/catalog";
+    let announce =
+        |token: &str, bytes: usize| format!("{}Expect: 100-continue\r\nContent-Length: {bytes}\r\n", bearer(token));
+
+    for (fields, expected) in [
+        (announce("guess", 100), "401 unknown_caller"),
+        (announce(&viewer, 100), "403 forbidden"),
+        (announce(&token, 100_000_000), "413 body_too_large"),
+    ] {
+        let response = cluster.send(0, line, &fields);
+        assert_eq!(outcome(&response), expected);
+        assert!(response.interim.is_empty(), "{expected}");
+    }
+
+    let desired = cluster.peers[0].json("/api/v1/catalog")["desired"].take();
+    let body = json!({ "desired": desired }).to_string() + &" ".repeat(1_000_000);
+    let mut client = cluster.connect(0);
+    client.send(head(line, &announce(&token, body.len()))).unwrap();
+    assert_eq!(client.head().unwrap().status(), Ok(100));
+    client.send(&body).unwrap();
+    assert_eq!(outcome(&client.read_response("PUT").unwrap()), "200");
+
+    let http2 = Http2::connect_tls(cluster.peers[0].listener("https"), &cluster.authority.client(HOST));
+    let put = |token: &str| {
+        let request = http::Request::put(format!("https://{HOST}/api/v1/catalog"));
+        request
+            .header("authorization", format!("Bearer {token}"))
+            .body(())
+            .unwrap()
+    };
+    let (refused, _unsent_body) = http2.begin(put(&viewer));
+    assert_eq!(http2.run(refused).unwrap().status().as_u16(), 403);
+    let accepted = http2.run(send_request(http2.sender(), put(&token), &[body.as_bytes()]));
+    assert_eq!(accepted.unwrap().status, 200);
+
+    // The connection is still usable, and a revocation also stops a request whose body is on its way.
+    client.send(head(line, &announce(&token, body.len()))).unwrap();
+    assert_eq!(client.head().unwrap().status(), Ok(100));
+    assert_eq!(
+        outcome(&cluster.send(0, "DELETE /api/v1/tokens/admin", &bearer(&token))),
+        "200"
+    );
+    client.send(&body).unwrap();
+    assert_eq!(outcome(&client.read_response("PUT").unwrap()), "401 unknown_caller");
+}
+
+#[test]
+fn a_command_says_what_an_address_lacks() {
+    let cluster = TeamCluster::start(1);
+    let token = cluster.create_token("admin");
+    let plain = format!("http://{}", cluster.peers[0].listener("web"));
+    let error = cluster.run(&plain, &token, &["nodes"]).err;
+    assert!(error.contains("use https://"), "{error}");
+
+    let file = cluster.write_catalog(&catalog(&cluster.node, 1).replace(", api = true", ""));
+    output_of(evenkeel(
+        &["apply", &file, "--yes"],
+        &[("EVENKEEL_API", &cluster.peers[0].api().to_string())],
+    ));
+    wait_until("the end of the API", || cluster.all_respond_with(401, &token));
+    let secure = format!("https://{}", cluster.peers[0].listener("https"));
+    let error = cluster.run(&secure, &token, &["nodes"]).err;
+    assert!(error.contains("Set api = true"), "{error}");
+}
+
+#[test]
+fn commands_work_after_the_death_of_each_peer_until_their_token_is_revoked() {
+    let mut cluster = TeamCluster::start(3);
+    let token = cluster.create_token("admin");
+    let address = RotatingAddress::start();
+    let first_leader = cluster.wait_for_leader();
+
+    for round in 0..3 {
+        let dead = (first_leader + round) % 3;
+        let living = [(dead + 1) % 3, (dead + 2) % 3];
+        *sys::lock(&address.targets) = living.map(|peer| cluster.peers[peer].listener("https")).to_vec();
+        cluster.peers[dead].process().kill();
+
+        // The commands begin before any peer has noticed the death.
+        let run = |arguments: &[&str]| output_of(cluster.run(&address.url, &token, arguments));
+        let weight = round + 2;
+        run(&[
+            "apply",
+            &cluster.write_catalog(&catalog(&cluster.node, weight)),
+            "--yes",
+        ]);
+        assert_eq!(
+            run(&["deploy", "shop", "--force", "--", "/bin/true"]),
+            "Deployed 1 node of pool shop\n"
+        );
+        assert_eq!(cluster.peers[living[0]].json("/api/v1/nodes/shop-1")["weight"], weight);
+        assert!(run(&["catalog", "history"]).contains("token admin"));
+
+        let failed = cluster.send(living[0], "GET /ui/private", "");
+        let id = failed.field("evenkeel-request-id").unwrap();
+        assert!(run(&["requests", id]).contains("/ui/private"));
+
+        let process = cluster.loopback.spawn(dead, &binary::evenkeel(), &cluster.sections);
+        cluster.peers[dead] = Peer::await_ready_of(process);
+        cluster.wait_for_leader();
+        wait_until("the token after a restart", || cluster.all_respond_with(200, &token));
+    }
+
+    let [refused_after, ended_after] = time_revocation(&cluster, &address.url, &token);
+    println!("All peers refuse the token after {refused_after:?}, and end its streams after {ended_after:?}");
+}
+
+/// Revokes a token, and returns the times until all peers refuse it, and until all have ended its streams.
+fn time_revocation(cluster: &TeamCluster, url: &str, token: &str) -> [Duration; 2] {
+    let request = head("GET /api/v1/events", &(bearer(token) + "Accept: text/event-stream\r\n"));
+    let mut streams = [0, 1, 2].map(|peer| cluster.connect(peer));
+    for stream in &mut streams {
+        stream.send(&request).expect("can send");
+        assert_eq!(stream.head().expect("a head").status(), Ok(200));
+    }
+
+    let began = sys::now();
+    output_of(cluster.run(url, token, &["tokens", "revoke", "admin"]));
+    wait_until("the revocation at all peers", || cluster.all_respond_with(401, token));
+    let refused_after = began.elapsed();
+
+    for stream in &mut streams {
+        let mut received = Vec::new();
+        let ended = stream.body(Framing::Chunked, &mut |part| received.extend_from_slice(part));
+        assert_eq!(ended, Ok(Vec::new()));
+        assert!(received.starts_with(b"retry: 1000\n"));
+    }
+    [refused_after, began.elapsed()]
+}
