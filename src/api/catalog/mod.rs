@@ -1,7 +1,22 @@
 //! The catalog as a whole: the desired state, the managed changes on top of it, its history, and rollbacks.
+//!
+//! `text/` has the text that people wrote, and its edits. `authors.rs` searches the history for the authors of the keys
+//! in `items.rs`, for conflicts of edits and for `undone_work.rs`.
 
 #[cfg(feature = "cli")]
+pub(crate) mod apply_command;
+mod authors;
+#[cfg(feature = "cli")]
 pub(crate) mod command;
+#[cfg(feature = "cli")]
+mod draft;
+#[cfg(feature = "cli")]
+pub(crate) mod edit_command;
+#[cfg(feature = "cli")]
+mod editor;
+mod items;
+#[cfg(feature = "cli")]
+mod new_nodes;
 #[cfg(feature = "dashboard")]
 pub(crate) mod page;
 mod renames;
@@ -9,30 +24,35 @@ pub(crate) mod resources;
 mod shared_changes;
 #[cfg(feature = "dashboard")]
 mod summary;
+pub(crate) mod text;
+mod undone_work;
 pub(crate) mod visible;
 
 use std::sync::Arc;
 
 use evenkeel_cluster::catalog::schema::is_about_filled_pool;
 use evenkeel_cluster::catalog::{
-    AppliedCatalog, CatalogChange, CatalogDiff, CatalogHistoryEntry, CatalogSource, Etag, JsonObject, ManagedState,
-    WriteReceipt, common_level, compare_documents, encode_canonical,
+    AppliedCatalog, CatalogChange, CatalogDiff, CatalogHistoryEntry, CatalogSource, CatalogWriteError, Etag,
+    JsonObject, ManagedState, WriteReceipt, common_level, compare_documents, encode_canonical,
 };
 use evenkeel_control::problems::PeerSetups;
+use evenkeel_core::model::bounds::VALUE_BODY_BYTES_MAX;
 use evenkeel_core::model::{Catalog, Revision};
 use evenkeel_core::settings::{CatalogLevel, Warning};
+use evenkeel_core::sys;
 use evenkeel_core::telemetry::metrics;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use self::text::{EditText, GetText, PreparedText};
 use self::visible::visible_catalog;
 use super::access::Caller;
 use super::metrics::writer::{EncodeResult, MetricsWriter};
-use super::operation::write::write_error;
+use super::operation::write::{WriteHeaders, write_error};
 use super::operation::{
     Admin, ApiError, ApiRoute, Call, Endpoint, ListResponse, Operation, Viewer, endpoints_of, now_rfc3339,
-    rfc3339_from_ms,
+    rfc3339_from_ms, run_blocking,
 };
 use crate::config::warn_of_shared_bypasses;
 use crate::peer::Handles;
@@ -44,7 +64,9 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         DiffCatalog,
         ListRevisions,
         GetRevision,
-        RollBack
+        RollBack,
+        GetText,
+        EditText
     ];
     own.into_iter().chain(resources::endpoints()).collect()
 }
@@ -117,7 +139,7 @@ pub(crate) struct CatalogResponse {
     /// The keys that all peers understand: 2 for those of version 0.2, and 3 for those of 0.3.
     #[serde(default)]
     #[schemars(with = "Option<u16>")]
-    level: Option<CatalogLevel>,
+    pub(crate) level: Option<CatalogLevel>,
     as_of: String,
 }
 
@@ -161,6 +183,13 @@ impl CatalogFileResponse {
 pub(crate) struct CatalogRequest {
     /// Pools, regions, servers, routes, policies and shared settings, with the same keys as in a settings file.
     desired: JsonObject,
+    /// The TOML that `desired` was made from. Only its sections of the catalog are stored. An empty string removes the
+    /// stored text; without this key, that text stays.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    source_text: Option<String>,
+    /// True if the text does not fit in the request. The stored text is removed, with a warning.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    source_too_large: bool,
     #[serde(flatten)]
     #[schemars(skip)]
     other: JsonObject,
@@ -170,7 +199,27 @@ impl CatalogRequest {
     pub(crate) fn new(desired: JsonObject) -> Self {
         Self {
             desired,
+            source_text: None,
+            source_too_large: false,
             other: JsonObject::new(),
+        }
+    }
+
+    /// Replaces the stored text too; `None` removes it. A peer of version 0.2 rejects such a request.
+    pub(crate) fn with_text(mut self, text: Option<String>) -> Self {
+        self.source_text = Some(text.unwrap_or_default());
+        if serde_json::to_vec(&self).is_ok_and(|body| body.len() > VALUE_BODY_BYTES_MAX) {
+            self.source_text = None;
+            self.source_too_large = true;
+        }
+        self
+    }
+
+    async fn take_text(&mut self) -> Result<PreparedText, ApiError> {
+        match self.source_text.take() {
+            Some(file) => run_blocking(move || PreparedText::from_file(&file)).await,
+            None if self.source_too_large => Ok(PreparedText::not_stored("it does not fit beside the catalog")),
+            None => Ok(PreparedText::default()),
         }
     }
 
@@ -201,19 +250,28 @@ impl Operation for PutCatalog {
     .idempotent();
     type Response = WriteReceipt;
 
-    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+    async fn run(mut self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let text = self.body.take_text().await?;
         let desired = self.body.into_desired()?;
         let applied = call.handles.catalog.applied();
         shared_changes::check_if_changed(call.caller.as_ref(), &applied, &desired).map_err(write_error)?;
         shared_changes::check_version_of_leader(&call.handles.state(), &desired).map_err(write_error)?;
-        replace_catalog(call, CatalogChange::Apply { desired }).await
+
+        let headers = call.write_headers()?;
+        replace_catalog(call, headers, CatalogChange::Apply { desired }, text).await
     }
 }
 
 /// Writes a change that replaces the whole desired state.
-async fn replace_catalog(call: &mut Call, change: CatalogChange) -> Result<WriteReceipt, ApiError> {
+async fn replace_catalog(
+    call: &mut Call,
+    headers: WriteHeaders,
+    change: CatalogChange,
+    text: PreparedText,
+) -> Result<WriteReceipt, ApiError> {
     let before = call.handles.catalog.applied();
-    let mut written = call.write(change).await?;
+    let mut written = headers.with_text(text.change).write(&call.handles, change).await?;
+    written.warnings.extend(text.warning);
 
     let after = call.handles.catalog.applied();
     shared_changes::remove_outdated_warnings(&mut written.warnings, before.catalog.shared(), after.catalog.shared());
@@ -228,6 +286,9 @@ pub(crate) struct DiffResponse {
     pub(crate) difference: CatalogDiff,
     #[serde(default)]
     pub(crate) warnings: Vec<String>,
+    /// Sentences that say whose work the new catalog would undo, and when it was done.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) undoes: Vec<String>,
 }
 
 #[derive(Deserialize, JsonSchema, Serialize)]
@@ -244,29 +305,50 @@ impl Operation for DiffCatalog {
     type Response = DiffResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let desired = self.body.into_desired()?;
+        let desired = Arc::new(self.body.into_desired()?);
         let applied = call.handles.catalog.applied();
-        // A catalog that `PUT` would reject has no difference to show.
-        let read = applied.check(&desired).map_err(write_error)?;
-        shared_changes::check_if_changed(call.caller.as_ref(), &applied, &desired).map_err(write_error)?;
+        let deadline = sys::now() + authors::SEARCH_TIME_MAX;
 
-        let catalog = Arc::new(
-            call.handles
-                .state()
-                .discovered
-                .add_to(&read.catalog, None)
-                .unwrap_or(read.catalog),
-        );
-        let difference = difference_to_current(&call.handles, call.caller.as_ref(), &desired);
+        let handles = call.handles.clone();
+        let caller = call.caller.clone();
+        let current = Arc::clone(&applied);
+        let next = Arc::clone(&desired);
+        let review = move || review_catalog(&handles, caller.as_ref(), &current, &next);
+        let mut response = run_blocking(review).await?.map_err(write_error)?;
 
-        let mut warnings = renames::describe_renames(&applied, &catalog);
-        warnings.extend(format_catalog_warnings(&call.handles, &catalog, &read.warnings));
-        shared_changes::remove_outdated_warnings(&mut warnings, applied.catalog.shared(), catalog.shared());
-        warn_of_shared_bypasses(&mut warnings, &catalog);
-        warnings.extend(shared_changes::describe_removed_webhooks(&applied.catalog, &catalog));
-        warnings.extend(PeerSetups::from_state(&call.handles.state()).warn_of_missing_parts(&catalog));
-        Ok(DiffResponse { difference, warnings })
+        if !response.difference.is_empty() {
+            response.undoes = undone_work::describe_undone_work(call, &applied, desired, deadline).await;
+        }
+        Ok(response)
     }
+}
+
+/// Checks a catalog that would replace the `applied` one, and returns the difference and the warnings. Blocks.
+fn review_catalog(
+    handles: &Handles,
+    caller: Option<&Caller>,
+    applied: &AppliedCatalog,
+    desired: &JsonObject,
+) -> Result<DiffResponse, CatalogWriteError> {
+    // A catalog that `PUT` would reject has no difference to show.
+    let read = applied.check(desired)?;
+    shared_changes::check_if_changed(caller, applied, desired)?;
+
+    let state = handles.state();
+    let catalog = Arc::new(state.discovered.add_to(&read.catalog, None).unwrap_or(read.catalog));
+
+    let mut warnings = renames::describe_renames(applied, &catalog);
+    warnings.extend(format_catalog_warnings(handles, &catalog, &read.warnings));
+    shared_changes::remove_outdated_warnings(&mut warnings, applied.catalog.shared(), catalog.shared());
+    warn_of_shared_bypasses(&mut warnings, &catalog);
+    warnings.extend(shared_changes::describe_removed_webhooks(&applied.catalog, &catalog));
+    warnings.extend(PeerSetups::from_state(&state).warn_of_missing_parts(&catalog));
+
+    Ok(DiffResponse {
+        difference: difference_to_current(applied, caller, desired),
+        warnings,
+        undoes: Vec::new(),
+    })
 }
 
 /// Formats the warnings about a catalog: those from reading it, and those that need the settings of this peer.
@@ -282,8 +364,7 @@ fn format_catalog_warnings(handles: &Handles, catalog: &Arc<Catalog>, of_reading
 
 /// Compares a catalog with the current one. The difference has no changes of passwords if the caller may not see them:
 /// it would tell whether a guess is right.
-fn difference_to_current(handles: &Handles, caller: Option<&Caller>, desired: &JsonObject) -> CatalogDiff {
-    let applied = handles.catalog.applied();
+fn difference_to_current(applied: &AppliedCatalog, caller: Option<&Caller>, desired: &JsonObject) -> CatalogDiff {
     let current = visible_catalog(caller, applied.desired());
     let desired = visible_catalog(caller, desired);
     compare_documents(
@@ -300,6 +381,9 @@ struct ChangeResponse {
     revision: u64,
     at: String,
     by: String,
+    /// The user who has run the command with `sudo`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    sudo_user: Option<String>,
     /// The peer that has received the request.
     via: String,
     what: String,
@@ -314,10 +398,16 @@ impl ChangeResponse {
             revision: record.change_number(),
             at: rfc3339_from_ms(record.at_ms),
             by: record.by.as_str().to_owned(),
+            sudo_user: record.sudo_user.as_ref().map(|user| user.as_str().to_owned()),
             via: record.via.to_string(),
             what: record.what.clone(),
             etag,
         }
+    }
+
+    /// Returns the author, with the user behind `sudo`: `ada (as root)`.
+    fn author(&self) -> String {
+        authors::format_author(&self.by, self.sudo_user.as_deref())
     }
 }
 
@@ -380,12 +470,7 @@ impl Operation for GetRevision {
         let (record, desired) = desired_at(&call.handles, &self.revision).await?;
 
         let catalog = &call.handles.catalog;
-        let previous_record = catalog
-            .history()
-            .into_iter()
-            .take_while(|earlier| earlier.revision < record.revision)
-            .last();
-        let previous_desired = match previous_record {
+        let previous_desired = match entry_before(&call.handles, &record) {
             Some(previous) => catalog.fetch_desired(previous.etag).await,
             None => None,
         };
@@ -400,7 +485,7 @@ impl Operation for GetRevision {
         Ok(RevisionResponse {
             change: ChangeResponse::new(&record, Some(Etag::of(&visible_desired))),
             difference,
-            rollback_difference: Some(difference_to_current(&call.handles, caller, &desired)),
+            rollback_difference: Some(difference_to_current(&catalog.applied(), caller, &desired)),
             desired: visible_desired.into_owned(),
         })
     }
@@ -424,8 +509,11 @@ impl Operation for RollBack {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let Self { revision } = self;
-        let (_, desired) = desired_at(&call.handles, &revision.to_string()).await?;
-        replace_catalog(call, CatalogChange::Rollback { revision, desired }).await
+        let (record, desired) = desired_at(&call.handles, &revision.to_string()).await?;
+        let text = PreparedText::from_revision(&call.handles, &record).await;
+
+        let headers = call.write_headers()?;
+        replace_catalog(call, headers, CatalogChange::Rollback { revision, desired }, text).await
     }
 }
 
@@ -448,6 +536,12 @@ async fn desired_at(handles: &Handles, requested: &str) -> Result<(CatalogHistor
     let desired = handles.catalog.fetch_desired(record.etag).await;
     let desired = desired.ok_or_else(|| ApiError::revision_not_stored(record.change_number()))?;
     Ok((record, desired))
+}
+
+/// Returns the entry of the history that comes before this one.
+fn entry_before(handles: &Handles, entry: &CatalogHistoryEntry) -> Option<CatalogHistoryEntry> {
+    let history = handles.catalog.history();
+    history.into_iter().rfind(|earlier| earlier.revision < entry.revision)
 }
 
 pub(crate) fn write_metrics(handles: &Handles, page: &mut MetricsWriter<'_>) -> EncodeResult {

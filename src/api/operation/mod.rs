@@ -62,6 +62,19 @@ pub(crate) use crate::config::api_users::UserRole::{Admin, Operator, Register, V
 /// Time limit for a response, from the end of the request body.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Runs a long computation on a blocking thread, so that other requests need not wait for it.
+pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
+    sys::spawn_blocking(work).await.map_err(|_| {
+        let code = ServerErrorCode::Internal;
+        ApiError::new(
+            code.status(),
+            code.as_str(),
+            "Internal error of the peer",
+            "See the log of the peer.",
+        )
+    })
+}
+
 /// An operation of the API. Its fields are its input: see [`InputLayout`](input::InputLayout).
 pub(crate) trait Operation: DeserializeOwned + JsonSchema + Send + 'static {
     const ROUTE: ApiRoute;

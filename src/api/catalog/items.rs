@@ -1,0 +1,250 @@
+//! A catalog as a flat table of named items, in which two catalogs can be compared key by key. Pure.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fmt;
+
+use evenkeel_cluster::catalog::{JsonObject, ResourceKind};
+use evenkeel_core::model::{Route, SharedKind};
+use serde_json::Value;
+
+/// The key under which a node has the name of its pool. No setting has a space in its name.
+const POOL_KEY: &str = "in pool";
+
+/// The items of a catalog in its order, by labels such as `node "web-1"`, `shared.listener "db"` and `acme`. Nodes are
+/// items of their own, because they keep their identity in another pool.
+#[derive(Default, PartialEq)]
+pub(super) struct CatalogItems(pub(super) JsonObject);
+
+/// Something in a catalog that a change can set.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum ItemPlace {
+    /// The label of an item, followed by the keys that lead to a value in it.
+    Key(Vec<String>),
+    /// The order of the routes with these labels.
+    Order(String, String),
+}
+
+impl fmt::Display for ItemPlace {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Key(path) if path.len() > 1 => write!(f, "{} {}", path[0], path[1..].join(".")),
+            Self::Key(path) => f.write_str(&path.concat()),
+            Self::Order(first, second) => write!(f, "the order of {first} and {second}"),
+        }
+    }
+}
+
+impl CatalogItems {
+    pub(super) fn new(desired: JsonObject) -> Self {
+        let mut items = Self::default();
+        let mut counts = HashMap::new();
+        for (section, value) in desired {
+            items.add_section(&section, value, &mut counts);
+        }
+        items
+    }
+
+    /// `counts` tells how often each label has occurred.
+    fn add_section(&mut self, section: &str, value: Value, counts: &mut HashMap<String, usize>) {
+        match value {
+            Value::Object(shared) if section == "shared" => {
+                for (inner, value) in shared {
+                    self.add_section(&format!("shared.{inner}"), value, counts);
+                }
+            }
+            Value::Array(list) => {
+                for item in list {
+                    self.add_item(section, item, counts);
+                }
+            }
+            value => {
+                self.0.insert(section.to_owned(), value);
+            }
+        }
+    }
+
+    fn add_item(&mut self, section: &str, mut item: Value, counts: &mut HashMap<String, usize>) {
+        let name = item_name(section, &item);
+        let mut label = format!("{section} {name}");
+
+        // Duplicates and malformed lists stay, so that the check of the catalog reports them.
+        let count = counts.entry(label.clone()).or_default();
+        *count += 1;
+        if *count > 1 {
+            label += &format!(" ({count})");
+        }
+        let has_nodes = item["node"]
+            .as_array()
+            .is_some_and(|nodes| nodes.iter().all(Value::is_object));
+
+        let nodes = match &mut item {
+            Value::Object(pool) if section == "pool" && has_nodes => pool.shift_remove("node"),
+            _ => None,
+        };
+        self.0.insert(label, item);
+
+        if let Some(Value::Array(nodes)) = nodes {
+            for mut node in nodes {
+                node[POOL_KEY] = name.clone();
+                self.add_item("node", node, counts);
+            }
+        }
+    }
+
+    /// Converts the items back to a catalog, whose lists have the order of `labels`.
+    pub(super) fn into_desired(mut self, labels: &[&str]) -> JsonObject {
+        for label in labels {
+            if let Some(pool) = self.pool_of(label)
+                && let Some(Value::Object(mut node)) = self.0.swap_remove(*label)
+                && let Some(Value::Object(pool)) = self.0.get_mut(&pool)
+            {
+                node.shift_remove(POOL_KEY);
+                append(pool, "node", node.into());
+            }
+        }
+
+        let mut desired = JsonObject::new();
+        let mut shared = JsonObject::new();
+        for label in labels {
+            let Some(item) = self.0.swap_remove(*label) else {
+                continue;
+            };
+            let (parent, name) = match label.strip_prefix("shared.") {
+                Some(name) => (&mut shared, name),
+                None => (&mut desired, *label),
+            };
+            if let Some((section, _)) = name.split_once(' ') {
+                append(parent, section, item);
+            } else {
+                parent.insert(name.to_owned(), item);
+            }
+        }
+
+        if !shared.is_empty() {
+            desired.entry("shared").or_insert(Value::Object(shared));
+        }
+        desired
+    }
+
+    pub(super) fn contains(&self, label: &str) -> bool {
+        self.0.contains_key(label)
+    }
+
+    /// Returns the value at a path as in [`ItemPlace::Key`].
+    pub(super) fn get(&self, path: &[String]) -> Option<&Value> {
+        let (label, keys) = path.split_first()?;
+        keys.iter().try_fold(self.0.get(label)?, |value, key| value.get(key))
+    }
+
+    /// Returns the value at a place. That of an order is the list of the two names.
+    pub(super) fn value_at(&self, place: &ItemPlace) -> Option<Value> {
+        match place {
+            ItemPlace::Key(path) => self.get(path).cloned(),
+            ItemPlace::Order(first, second) => {
+                let routes = self.0.iter().filter(|(label, _)| *label == first || *label == second);
+                Some(routes.map(|(_, route)| route["name"].clone()).collect())
+            }
+        }
+    }
+
+    /// Returns the label of the pool of a node, and `None` for other items.
+    pub(super) fn pool_of(&self, label: &str) -> Option<String> {
+        if !label.starts_with("node ") {
+            return None;
+        }
+        Some(format!("pool {}", self.0.get(label)?.get(POOL_KEY)?))
+    }
+
+    /// Returns the first host of the site that an item was made for.
+    pub(super) fn site_of(&self, label: &str) -> Option<&str> {
+        let pool = self.pool_of(label);
+        self.0.get(pool.as_deref().unwrap_or(label))?.get("site")?.as_str()
+    }
+
+    /// Returns the priority of a route, and `None` for other items.
+    pub(super) fn priority_of(&self, label: &str) -> Option<u64> {
+        if !label.starts_with("route ") {
+            return None;
+        }
+        let written = self.0.get(label)?["priority"].as_u64();
+        Some(written.unwrap_or(u64::from(Route::PRIORITY_DEFAULT)))
+    }
+
+    /// Returns the position of each label.
+    pub(super) fn positions(&self) -> HashMap<&str, usize> {
+        self.0.keys().map(String::as_str).zip(0..).collect()
+    }
+
+    /// Finds two routes with the same priority that `other` has in the opposite order.
+    pub(super) fn find_swapped_routes(&self, other: &Self) -> Option<ItemPlace> {
+        let positions = other.positions();
+        let mut last_by_priority = BTreeMap::new();
+
+        for label in self.0.keys() {
+            if let Some(priority) = self.priority_of(label)
+                && let Some(&position) = positions.get(label.as_str())
+                && let Some((previous, previous_position)) = last_by_priority.insert(priority, (label, position))
+                && previous_position > position
+            {
+                return Some(ItemPlace::Order(previous.clone(), label.clone()));
+            }
+        }
+        None
+    }
+}
+
+/// Returns the value that tells an item from the others in its list.
+fn item_name(section: &str, item: &Value) -> Value {
+    if let Some(kind) = ResourceKind::ALL.into_iter().find(|kind| kind.key() == section) {
+        return item[kind.id_key()].clone();
+    }
+    if section == "certificate" {
+        let names = &item["names"];
+        return names.get(0).unwrap_or(names).clone();
+    }
+
+    let shared_section = section.strip_prefix("shared.");
+    match SharedKind::ALL
+        .into_iter()
+        .find(|kind| Some(kind.section()) == shared_section)
+    {
+        Some(kind) => kind
+            .item_name(item[kind.name_key()].as_str().unwrap_or_default())
+            .into(),
+        None => item["name"].clone(),
+    }
+}
+
+fn append(parent: &mut JsonObject, key: &str, item: Value) {
+    if let Value::Array(list) = parent.entry(key).or_insert(Value::Array(Vec::new())) {
+        list.push(item);
+    }
+}
+
+/// Returns the keys that at least one of two tables has.
+pub(super) fn keys_of_both<'t>(one: &'t JsonObject, other: &'t JsonObject) -> impl Iterator<Item = &'t String> {
+    one.keys()
+        .chain(other.keys().filter(move |key| !one.contains_key(*key)))
+}
+
+/// Returns the path of a key in the table at `path`.
+pub(super) fn path_to(path: &[String], key: &str) -> Vec<String> {
+    let mut longer = path.to_vec();
+    longer.push(key.to_owned());
+    longer
+}
+
+/// Returns the paths of the values that differ between two tables at `path`.
+pub(super) fn differing_paths(path: &[String], one: &JsonObject, other: &JsonObject) -> Vec<Vec<String>> {
+    let mut paths = Vec::new();
+    for key in keys_of_both(one, other) {
+        match (one.get(key), other.get(key)) {
+            (one, other) if one == other => {}
+            (Some(Value::Object(one)), Some(Value::Object(other))) => {
+                paths.extend(differing_paths(&path_to(path, key), one, other));
+            }
+            _ => paths.push(path_to(path, key)),
+        }
+    }
+    paths
+}

@@ -1,0 +1,216 @@
+//! Merges the changes of an edit into the catalog in use, item by item and key by key. Pure.
+
+use std::collections::{BTreeMap, HashSet};
+
+use evenkeel_cluster::catalog::JsonObject;
+use evenkeel_core::model::StableSort;
+use serde_json::Value;
+
+use crate::api::catalog::items::{CatalogItems, ItemPlace, differing_paths, keys_of_both, path_to};
+
+/// A three-way merge of catalogs. In a conflict, the edit wins.
+pub(super) struct CatalogMerge {
+    base: CatalogItems,
+    edited: CatalogItems,
+    pub(super) current: CatalogItems,
+    merged: CatalogItems,
+    pub(super) conflicts: Vec<ItemPlace>,
+}
+
+impl CatalogMerge {
+    /// Merges the keys of `edited` and `current`, which both descend from `base`.
+    pub(super) fn new(base: JsonObject, edited: &JsonObject, current: &JsonObject) -> Self {
+        let base = CatalogItems::new(base);
+        let edited = CatalogItems::new(edited.clone());
+        let current = CatalogItems::new(current.clone());
+
+        let mut conflicts = Vec::new();
+        let merged = CatalogItems(merge_tables(&[], &base.0, &edited.0, &current.0, &mut conflicts));
+        Self {
+            base,
+            edited,
+            current,
+            merged,
+            conflicts,
+        }
+    }
+
+    /// Reports and removes the values that the user has deleted from an outdated text, and that are still there. The
+    /// stored text may have them in another form, or not at all if they come from the API.
+    pub(super) fn repeat_removals(&mut self, seen: &CatalogItems, wanted: &CatalogItems) {
+        for path in differing_paths(&[], &seen.0, &wanted.0) {
+            if wanted.get(&path).is_none() && self.merged.get(&path) == seen.get(&path) {
+                remove_at(&mut self.merged.0, &path);
+                self.conflicts.push(ItemPlace::Key(path));
+            }
+        }
+    }
+
+    /// Finds the conflicts between different items, and returns the merged catalog. The arguments are those of
+    /// [`Self::new`].
+    pub(super) fn finish(&mut self, edited: &JsonObject, current: &JsonObject) -> JsonObject {
+        self.empty_removed_pools();
+        self.restore_needed_pools();
+        self.report_renamed_nodes();
+
+        let is_reordered_by_edit = self.base.find_swapped_routes(&self.edited).is_some();
+        let is_reordered_by_others = self.base.find_swapped_routes(&self.current).is_some();
+        if is_reordered_by_edit
+            && is_reordered_by_others
+            && let Some(place) = self.current.find_swapped_routes(&self.edited)
+        {
+            self.conflicts.push(place);
+        }
+        let keeps_current_order = is_reordered_by_others && !is_reordered_by_edit;
+
+        // Items know no empty lists, so an equal catalog is passed on as it is.
+        let merged = std::mem::take(&mut self.merged);
+        if merged == self.edited && !keeps_current_order {
+            return edited.clone();
+        }
+        if merged == self.current && self.current.find_swapped_routes(&self.edited).is_none() {
+            return current.clone();
+        }
+
+        if keeps_current_order {
+            merged.into_desired(&merge_order(&self.current, &self.edited))
+        } else {
+            merged.into_desired(&merge_order(&self.edited, &self.current))
+        }
+    }
+
+    /// Returns the first key at or below a place that others have changed. Its author is the other party.
+    pub(super) fn find_cause(&self, place: &ItemPlace) -> ItemPlace {
+        if let ItemPlace::Key(path) = place
+            && let Some(Value::Object(base)) = self.base.get(path)
+            && let Some(Value::Object(current)) = self.current.get(path)
+            && let Some(first) = differing_paths(path, base, current).into_iter().next()
+        {
+            return ItemPlace::Key(first);
+        }
+        place.clone()
+    }
+
+    /// Handles the nodes that others have put in a pool which the edit removes.
+    fn empty_removed_pools(&mut self) {
+        for label in self.current.0.keys() {
+            let Some(pool) = self.merged.pool_of(label) else {
+                continue;
+            };
+            if self.merged.contains(&pool) || !self.current.contains(&pool) {
+                continue;
+            }
+
+            self.conflicts.push(ItemPlace::Key(vec![label.clone()]));
+            if let Some(node) = self.edited.0.get(label) {
+                self.merged.0.insert(label.clone(), node.clone());
+            } else {
+                self.merged.0.swap_remove(label);
+            }
+        }
+    }
+
+    /// Brings back the pools that others have deleted, with their nodes, if the edit changes something in them.
+    fn restore_needed_pools(&mut self) {
+        for label in self.edited.0.keys() {
+            if let Some(pool) = self.merged.pool_of(label)
+                && !self.merged.contains(&pool)
+                && let Some(content) = self.edited.0.get(&pool)
+            {
+                self.merged.0.insert(pool.clone(), content.clone());
+                self.conflicts.push(ItemPlace::Key(vec![pool]));
+            }
+        }
+
+        for (label, node) in &self.edited.0 {
+            if let Some(pool) = self.edited.pool_of(label)
+                && self.merged.contains(&pool)
+                && !self.current.contains(&pool)
+                && !self.merged.contains(label)
+            {
+                self.merged.0.insert(label.clone(), node.clone());
+            }
+        }
+    }
+
+    /// Reports the nodes that others have deleted, and that come back under a new name, as when a site is renamed.
+    fn report_renamed_nodes(&mut self) {
+        let mut added_addresses = HashSet::new();
+        for (label, item) in &self.merged.0 {
+            if label.starts_with("node ") && !self.current.contains(label) {
+                added_addresses.insert(item["address"].as_str());
+            }
+        }
+
+        for (label, item) in &self.base.0 {
+            let is_gone = !self.current.contains(label) && !self.edited.contains(label);
+            if is_gone && label.starts_with("node ") && added_addresses.contains(&item["address"].as_str()) {
+                self.conflicts.push(ItemPlace::Key(vec![label.clone()]));
+            }
+        }
+    }
+}
+
+/// Merges the tables at `path`. A list counts as one value.
+fn merge_tables(
+    path: &[String],
+    base: &JsonObject,
+    edited: &JsonObject,
+    current: &JsonObject,
+    conflicts: &mut Vec<ItemPlace>,
+) -> JsonObject {
+    let empty = JsonObject::new();
+    let mut merged = JsonObject::new();
+
+    for key in keys_of_both(edited, current) {
+        let before = base.get(key);
+        let value = match (edited.get(key), current.get(key)) {
+            (ours, theirs) if ours == before || ours == theirs => theirs.cloned(),
+            (ours, theirs) if theirs == before => ours.cloned(),
+            (Some(Value::Object(ours)), Some(Value::Object(theirs))) => {
+                let before = before.and_then(Value::as_object).unwrap_or(&empty);
+                Some(merge_tables(&path_to(path, key), before, ours, theirs, conflicts).into())
+            }
+            (ours, _) => {
+                conflicts.push(ItemPlace::Key(path_to(path, key)));
+                ours.cloned()
+            }
+        };
+        if let Some(value) = value {
+            merged.insert(key.clone(), value);
+        }
+    }
+    merged
+}
+
+fn remove_at(table: &mut JsonObject, path: &[String]) {
+    let Some((key, rest)) = path.split_first() else { return };
+    if rest.is_empty() {
+        table.swap_remove(key);
+    } else if let Some(Value::Object(inner)) = table.get_mut(key) {
+        remove_at(inner, rest);
+    }
+}
+
+/// Returns the labels of both catalogs in the order of `leading`. Further items of `other` come last, as the API adds
+/// them, but a route stays before the routes of its priority that follow it in `other`.
+fn merge_order<'i>(leading: &'i CatalogItems, other: &'i CatalogItems) -> Vec<&'i str> {
+    let positions = leading.positions();
+    let mut first_follower_by_priority = BTreeMap::new();
+    let mut placed: Vec<(usize, &str)> = Vec::new();
+
+    for label in other.0.keys().rev() {
+        let priority = other.priority_of(label);
+        let first_follower = first_follower_by_priority.entry(priority).or_insert(usize::MAX);
+        match positions.get(label.as_str()) {
+            Some(&position) if priority.is_some() => *first_follower = position.min(*first_follower),
+            Some(_) => {}
+            None => placed.push((*first_follower, label.as_str())),
+        }
+    }
+
+    placed.reverse();
+    placed.extend(leading.0.keys().map(String::as_str).enumerate());
+    placed.stable_sort_by_key(|(position, _)| *position);
+    placed.into_iter().map(|(_, label)| label).collect()
+}

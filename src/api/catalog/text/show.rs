@@ -1,0 +1,127 @@
+//! Returns the text of a revision, and how the catalog differs from it.
+
+use evenkeel_cluster::catalog::{CatalogDiff, CatalogHistoryEntry, CatalogText, JsonObject, can_store_text};
+use evenkeel_cluster::state::State;
+use evenkeel_core::model::Revision;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::plan::StoredCatalog;
+use super::store::are_peers_current;
+use crate::api::access::RequiredAccess;
+use crate::api::catalog::{desired_at, entry_before};
+use crate::api::operation::{Admin, ApiError, ApiRoute, Call, Operation, run_blocking};
+use crate::config::catalog_text;
+use crate::peer::Handles;
+
+#[derive(Deserialize, JsonSchema, Serialize)]
+pub(crate) struct GetText {
+    /// A revision in the history. The default is the catalog in use.
+    #[schemars(range(max = u32::MAX))]
+    pub(crate) revision: Option<u64>,
+}
+
+/// The catalog as people wrote it.
+#[derive(Clone, Default, Deserialize, JsonSchema, Serialize)]
+#[schemars(rename = "CatalogSourceText")]
+pub(crate) struct TextResponse {
+    /// `null` until the cluster has committed a catalog.
+    pub(crate) revision: Option<u64>,
+    /// The text, in TOML.
+    pub(crate) source: String,
+    /// False if the revision has no text. Then `source` is the long form of the catalog.
+    pub(crate) is_stored: bool,
+    /// False while a peer runs version 0.2.
+    pub(crate) can_store: bool,
+    /// The changes that applying `source` would make in this revision, because the API has changed the catalog.
+    pub(crate) difference: CatalogDiff,
+    /// The reason why the text cannot be read. Then the difference is unknown.
+    pub(crate) error: Option<String>,
+    /// The lines that the requested revision has changed in the text, as a unified diff.
+    pub(crate) lines: Option<String>,
+}
+
+impl Operation for GetText {
+    const ROUTE: ApiRoute = ApiRoute::get(
+        "/api/v1/catalog/source",
+        "Get the text of the catalog, with its comments",
+    )
+    .with_access(RequiredAccess::Role(Admin));
+    type Response = TextResponse;
+
+    async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
+        let handles = &call.handles;
+        let state = handles.state();
+        let Some(revision) = self.revision else {
+            let applied = handles.catalog.applied();
+            let revision = applied.last_change_number().map(Revision::get);
+            return run_blocking(move || TextResponse::new(revision, applied.desired(), applied.text(), &state)).await;
+        };
+
+        let (entry, desired) = desired_at(handles, &revision.to_string()).await?;
+        let mut text = None;
+        let mut previous = None;
+        if let Some(hash) = entry.text {
+            let fetched = handles.catalog.fetch_text(hash).await;
+            text = Some(fetched.ok_or_else(|| ApiError::revision_not_stored(revision))?);
+            previous = fetch_source_before(handles, &entry).await;
+        }
+
+        run_blocking(move || {
+            let mut response = TextResponse::new(Some(revision), &desired, text.as_ref(), &state);
+            response.lines = previous.map(|previous| catalog_text::changed_lines(&previous, &response.source));
+            response
+        })
+        .await
+    }
+}
+
+impl TextResponse {
+    /// Reads the text of a revision, and compares it with the catalog. Blocks.
+    fn new(revision: Option<u64>, desired: &JsonObject, text: Option<&CatalogText>, state: &State) -> Self {
+        let text = text.and_then(CatalogText::read);
+        let stored = StoredCatalog {
+            desired,
+            text: text.as_deref(),
+            are_peers_current: are_peers_current(state),
+        };
+        let mut response = Self {
+            revision,
+            is_stored: text.is_some(),
+            can_store: can_store_text(state),
+            ..Self::default()
+        };
+
+        match stored.source() {
+            Ok(source) => response.source = source,
+            Err(error) => {
+                return Self {
+                    error: Some(error),
+                    ..response
+                };
+            }
+        }
+        match stored.difference_to(&response.source) {
+            Ok(difference) => response.difference = difference,
+            Err(error) => response.error = Some(error.to_string()),
+        }
+        response
+    }
+}
+
+/// Returns the text or the long form of the revision before this one, if it is still available.
+async fn fetch_source_before(handles: &Handles, entry: &CatalogHistoryEntry) -> Option<String> {
+    if entry.change_number() == 1 {
+        return Some(String::new());
+    }
+
+    let previous = entry_before(handles, entry)?;
+    if let Some(hash) = previous.text {
+        let text = handles.catalog.fetch_text(hash).await?;
+        return run_blocking(move || text.read()).await.ok()?;
+    }
+    let desired = handles.catalog.fetch_desired(previous.etag).await?;
+    run_blocking(move || catalog_text::long_form(&desired).ok())
+        .await
+        .ok()?
+}
