@@ -236,7 +236,7 @@ impl<'t> Outline<'t> {
         for section in std::mem::take(&mut self.sections) {
             match self.sections.last_mut() {
                 Some(first) if first.kind == OutlineKind::UnnamedItems && first.id == section.id => {
-                    first.sections.push(section)
+                    first.sections.push(section);
                 }
                 _ => self.sections.push(section),
             }

@@ -8,7 +8,8 @@ mod conflict;
 mod edit;
 mod merge;
 mod plan;
-#[cfg(all(test, feature = "dashboard"))]
+#[cfg(test)]
+#[cfg(feature = "dashboard")]
 mod series_tests;
 mod show;
 mod store;
