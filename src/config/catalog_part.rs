@@ -101,9 +101,11 @@ pub(super) fn expand_document(mut root: DocumentTable, text: &str) -> Result<Cat
     short_forms::expand(&mut root);
     let other_faults = check_sites(reader, &root, &sites)?;
 
+    let desired = catalog_document(&root)?;
+    let text = catalog_text::add_implied_pools(&catalog_text::extract(text), &desired);
     Ok(CatalogSections {
-        desired: catalog_document(&root)?,
-        text: catalog_text::extract(text),
+        desired,
+        text,
         sites,
         skipped,
         other_faults,

@@ -32,7 +32,7 @@ impl LoadedSettings {
             return;
         }
 
-        let text = catalog_text::extract(file);
+        let text = catalog_text::add_implied_pools(&catalog_text::extract(file), &peer.desired);
         if text.is_empty() {
             return;
         }

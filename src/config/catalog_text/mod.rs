@@ -8,6 +8,7 @@
 mod brackets;
 mod extraction;
 mod formatting;
+mod implied_pools;
 mod merging;
 mod order;
 mod outline;
@@ -23,6 +24,7 @@ use evenkeel_core::settings::{DocumentError, DocumentFault, ValueOrigin, parse_t
 
 pub(crate) use self::extraction::extract;
 pub(crate) use self::formatting::{changed_lines, long_form};
+pub(crate) use self::implied_pools::add_implied_pools;
 pub(crate) use self::merging::{TextConflict, TextPlace, lines_at, merge};
 #[cfg(feature = "dashboard")]
 pub(crate) use self::site_edit::{KeyEdit, SiteEdit, edit_site, site_keys};
