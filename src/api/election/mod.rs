@@ -215,12 +215,15 @@ impl Operation for AddElector {
     type Response = ElectorsChanged;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let by = call.write_headers()?.into_unconditional_author()?;
+        let headers = call.write_headers()?;
+        let sudo_user = headers.sudo_user.clone();
+        let by = headers.into_unconditional_author()?;
+
         let peer = self.id.parse().map_err(|why| ApiError::bad_field("id", why))?;
         describe_electors(
             call.handles
                 .catalog
-                .change_electors(ElectorsChange::Add(peer), by)
+                .change_electors(ElectorsChange::Add(peer), by, sudo_user)
                 .await,
         )
     }
@@ -243,13 +246,21 @@ impl Operation for RemoveElector {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let handles = &call.handles;
-        let by = call.write_headers()?.into_unconditional_author()?;
+        let headers = call.write_headers()?;
+        let sudo_user = headers.sudo_user.clone();
+        let by = headers.into_unconditional_author()?;
+
         let peer: PeerId = self
             .peer
             .parse()
             .map_err(|_| ApiError::unknown("peer", &self.peer, std::iter::empty()))?;
         if !self.forget {
-            return describe_electors(handles.catalog.change_electors(ElectorsChange::Remove(peer), by).await);
+            return describe_electors(
+                handles
+                    .catalog
+                    .change_electors(ElectorsChange::Remove(peer), by, sudo_user)
+                    .await,
+            );
         }
 
         // `forget` recovers from a lost quorum: it removes the elector on this peer only, without a leader.

@@ -38,19 +38,26 @@ type TrialDials = JoinSet<(PeerRow, bool)>;
 
 impl CatalogHandle {
     /// Adds or removes an elector through the leader, and records the change in the history with `by` as its author.
-    pub async fn change_electors(&self, change: ElectorsChange, by: Author) -> ChangeElectorsResult {
+    pub async fn change_electors(
+        &self,
+        change: ElectorsChange,
+        by: Author,
+        sudo_user: Option<Author>,
+    ) -> ChangeElectorsResult {
         let electors = match self.send_electors_change(&change).await {
             // A leader that removes itself steps down before it can respond.
             Err(ChangeElectorsError::OutcomeUnknown) => self.wait_for_electors_change(&change).await?,
             decided => decided?,
         };
-        self.record_electors_change(change, by).await;
+        self.record_electors_change(change, by, sudo_user).await;
         Ok(electors)
     }
 
     /// Adds a change of electors that was made to the history, with `by` as its author.
-    async fn record_electors_change(&self, change: ElectorsChange, by: Author) {
-        let note = self.new_write(CatalogChange::Electors { change }, by);
+    async fn record_electors_change(&self, change: ElectorsChange, by: Author, sudo_user: Option<Author>) {
+        let mut note = self.new_write(CatalogChange::Electors { change }, by);
+        note.sudo_user = sudo_user;
+
         // The change is made already, so a missing history entry is only logged.
         match timeout(NOTE_LIMIT, self.write(note)).await {
             Ok(Ok(_)) => {}
@@ -202,7 +209,7 @@ impl CatalogHandle {
         match self.propose_electors_change(&change).await {
             Ok(electors) => {
                 tracing::info!(?change, %electors, "The leader has changed the electors by itself");
-                self.record_electors_change(change, Author::new("leader")).await;
+                self.record_electors_change(change, Author::new("leader"), None).await;
             }
             Err(error) => tracing::warn!(?change, %error, "Cannot change the electors; trying again"),
         }
@@ -407,7 +414,7 @@ mod tests {
         });
         let began = sys::now();
         let changed = handle
-            .change_electors(ElectorsChange::Remove("fra".parse().unwrap()), Author::new("ada"))
+            .change_electors(ElectorsChange::Remove("fra".parse().unwrap()), Author::new("ada"), None)
             .await;
         assert_eq!(changed, Err(ChangeElectorsError::NoLeader));
         assert!(sys::now() - began >= LEADER_WAIT, "it waits for the next leader");
