@@ -135,7 +135,8 @@ fn draft_in(output: &str) -> &str {
     let found = output
         .lines()
         .find_map(|line| line.split_once("evenkeel edit --resume "));
-    found.expect("the output names the draft").1
+    let arguments = found.expect("the output names the draft").1;
+    arguments.split_once(" --api ").expect("the command names the API").0
 }
 
 #[test]

@@ -168,7 +168,11 @@ async fn apply_only_text(api: &ApiConnection, file: &PreparedFile, result: &mut 
     result["source_changed"] = written.changed.into();
     match find_text_warning(&written) {
         Some(warning) => add_warnings(result, std::slice::from_ref(warning)),
-        None if written.changed => format!("Stored the text of the file in {}\n", describe_revision(&written)),
+        None if written.changed => format!(
+            "Stored the text of the file in {}. `evenkeel catalog history {}` shows the lines that it replaces.\n",
+            describe_revision(&written),
+            written.revision
+        ),
         None => String::new(),
     }
 }

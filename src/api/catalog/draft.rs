@@ -12,7 +12,7 @@ use evenkeel_core::model::bounds::SETTINGS_FILE_BYTES_MAX;
 use evenkeel_core::sys::{self, ReplaceOptions, Rng, decode_text, read_bounded};
 
 use super::command::printable_lines;
-use crate::api::client::CliError;
+use crate::api::client::{ApiConnection, CliError};
 
 const FOLDER_PREFIX: &str = "evenkeel-edit-";
 /// The start of the lines in which the command speaks to the user. They are not part of the text.
@@ -80,22 +80,38 @@ impl CatalogDraft {
     }
 
     /// Returns the command that continues this edit.
-    pub(super) fn resume_command(&self) -> String {
+    pub(super) fn resume_command(&self, api: &ApiConnection) -> String {
         let path = self.path.display().to_string();
-        if path
-            .chars()
-            .all(|character| character.is_alphanumeric() || "/._-".contains(character))
-        {
-            format!("evenkeel edit --resume {path}")
-        } else {
-            format!("evenkeel edit --resume '{}'", path.replace('\'', r"'\''"))
+        let mut command = format!("evenkeel edit --resume {}", quote_for_shell(&path));
+        for argument in api.to_arguments() {
+            command.push(' ');
+            command += &quote_for_shell(&argument);
         }
+        command
+    }
+
+    /// Records the cluster of the draft, or fails if it has another one. The default context may have changed since.
+    pub(super) fn bind_to_cluster(&self, cluster_id: Option<&str>) -> Result<(), CliError> {
+        let path = cluster_path(&self.path);
+        if !path.exists() {
+            return cluster_id.map_or(Ok(()), |id| write_private(&path, id));
+        }
+
+        let hint = format!(
+            "Select its cluster with --api or --context. To apply the draft here anyway, delete {}.",
+            path.display()
+        );
+        if cluster_id != Some(read_text(&path, &hint)?.trim()) {
+            return Err(CliError::new("The draft is from another cluster", hint));
+        }
+        Ok(())
     }
 
     /// Deletes the draft. Files that cannot be deleted stay private, so errors are ignored.
     pub(super) fn remove(&self) {
         let _ = fs::remove_file(&self.path);
         let _ = fs::remove_file(base_path(&self.path));
+        let _ = fs::remove_file(cluster_path(&self.path));
 
         // The user may have moved the draft, or saved other files beside it.
         if let Some(folder) = self.path.parent()
@@ -129,6 +145,18 @@ fn base_path(draft: &Path) -> PathBuf {
     let mut path = draft.as_os_str().to_owned();
     path.push(".base");
     path.into()
+}
+
+fn cluster_path(draft: &Path) -> PathBuf {
+    base_path(draft).with_extension("cluster")
+}
+
+fn quote_for_shell(word: &str) -> String {
+    let is_plain = |character: char| character.is_alphanumeric() || "/._-:".contains(character);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 /// Replaces a file in one step, so that a full disk leaves the old content.
@@ -195,6 +223,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
+    use crate::api::client::address::ApiAddress;
 
     fn draft_in(folder: &Path) -> CatalogDraft {
         CatalogDraft {
@@ -238,8 +267,30 @@ mod tests {
     }
 
     #[test]
+    fn a_draft_continues_only_at_its_cluster() {
+        let folder = tempfile::tempdir().unwrap();
+        let draft = draft_in(folder.path());
+        for (cluster_id, is_accepted) in [
+            (None, true),
+            (Some("test"), true),
+            (Some("prod"), false),
+            (None, false),
+            (Some("test"), true),
+        ] {
+            assert_eq!(draft.bind_to_cluster(cluster_id).is_ok(), is_accepted, "{cluster_id:?}");
+        }
+
+        draft.remove();
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 0);
+    }
+
+    #[test]
     fn the_command_to_resume_can_be_copied_into_a_shell() {
-        let command = draft_in(Path::new("/ada's files")).resume_command();
-        assert_eq!(command, r"evenkeel edit --resume '/ada'\''s files/catalog.toml'");
+        let api = ApiConnection::from(ApiAddress::Unix("/api.sock".into()));
+        let command = draft_in(Path::new("/ada's files")).resume_command(&api);
+        assert_eq!(
+            command,
+            r"evenkeel edit --resume '/ada'\''s files/catalog.toml' --api unix:/api.sock"
+        );
     }
 }

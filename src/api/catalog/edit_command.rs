@@ -22,6 +22,7 @@ use crate::api::client::transport::ApiRequest;
 use crate::api::client::{
     ApiCallError, ApiConnection, CliError, RequestArgs, confirm, format_warnings, report_progress,
 };
+use crate::api::election::GetLeader;
 use crate::api::operation::{ErrorResponse, Operation};
 use crate::api::settings::rollout::PeerSurvey;
 
@@ -59,6 +60,7 @@ pub(crate) async fn edit(args: &EditArgs) -> Result<(), CliError> {
     let api = &args.request.api;
     let stored = fetch_text(api, None).await?.read_verbatim()?;
     let follows_file = api.call(&GetCatalog {}).await?.read()?.file.follow;
+    let cluster_id = api.call(&GetLeader {}).await?.read()?.cluster_id;
     let editor = TextEditor::from_environment()?;
 
     let notes = describe_text(&stored, follows_file);
@@ -66,8 +68,10 @@ pub(crate) async fn edit(args: &EditArgs) -> Result<(), CliError> {
         Some(path) => CatalogDraft::resume(path)?,
         None => CatalogDraft::create(stored.source, &notes)?,
     };
+    draft.bind_to_cluster(cluster_id.as_deref())?;
+
     // A signal or a closed terminal leaves no chance to print this later.
-    let resume = draft.resume_command();
+    let resume = draft.resume_command(api);
     report_progress(format_args!(
         "{notes}If this edit is interrupted, continue with: {resume}"
     ));
@@ -77,7 +81,7 @@ pub(crate) async fn edit(args: &EditArgs) -> Result<(), CliError> {
         return outcome;
     }
 
-    let kept = format!("The draft is kept. Continue as the same user and at the same cluster: {resume}");
+    let kept = format!("The draft is kept. Continue as the same user: {resume}");
     match outcome {
         Err(CliError::Failed { message, hint }) => Err(CliError::new(message, format_args!("{hint}\n  {kept}"))),
         Err(CliError::Settings(errors)) => Err(CliError::Settings(format!("{errors}\n{kept}"))),

@@ -117,6 +117,28 @@ impl ApiConnection {
         self.api.is_none() && is_default && ApiAddress::needs_other_user()
     }
 
+    /// Returns the arguments with which another command gets the same connection. They contain no secrets.
+    pub(crate) fn to_arguments(&self) -> Vec<String> {
+        let path_text = |path: &PathBuf| path.display().to_string();
+        let options = [
+            ("--api", self.api.as_ref().map(ToString::to_string)),
+            ("--context", self.context.clone()),
+            ("--user", self.user.clone()),
+            ("--password-file", self.password_file.as_ref().map(path_text)),
+            ("--token-file", self.token_file.as_ref().map(path_text)),
+            ("--ca-file", self.ca_file.as_ref().map(path_text)),
+        ];
+
+        let mut arguments = Vec::new();
+        for (flag, value) in options {
+            if let Some(value) = value {
+                arguments.push(flag.to_owned());
+                arguments.push(value);
+            }
+        }
+        arguments
+    }
+
     /// Determines the address, credentials and TLS settings. Flags and environment variables override the context.
     fn resolve(&self) -> Result<ApiTarget, ConnectionOptionsError> {
         // A context applies only to its own cluster, not to another address on the command line.
