@@ -164,31 +164,44 @@ impl SharedTokens {
     /// Revokes all tokens with this name, and waits until the living peers have saved that. Expired tokens are revoked
     /// too, because the clock of this peer may be wrong. A repeated call finds out which peers lack the revocation.
     pub async fn revoke(&self, name: &str) -> Result<RevokedTokens, SharedTokensError> {
-        // Another peer may have a token with this name that has not arrived here yet.
-        self.0.exchange_with_all().await;
-        let mut records = self.list()?;
-        records.retain(|record| record.name == name);
+        // Another peer may have a token with this name that has not arrived here yet. The known tokens do not wait for
+        // that exchange, because a slow peer can delay it until the request is cancelled.
+        let known = self.with_name(name)?;
+        tokio::join!(self.share_revocations(&known), self.0.exchange_with_all());
+
+        let records = self.with_name(name)?;
         if records.is_empty() {
             return Err(SharedTokensError::UnknownName(name.to_owned()));
         }
+        self.share_revocations(&records).await;
 
+        let revocations = records.iter().map(TokenRecord::revocation_name).collect();
+        let delivery = self.0.confirm(revocations).await;
+        let ids = records.into_iter().map(|record| record.id).collect();
+        Ok(RevokedTokens { ids, delivery })
+    }
+
+    fn with_name(&self, name: &str) -> Result<Vec<TokenRecord>, SharedTokensError> {
+        let mut records = self.list()?;
+        records.retain(|record| record.name == name);
+        Ok(records)
+    }
+
+    /// Revokes those of the tokens that have no revocation yet.
+    async fn share_revocations(&self, records: &[TokenRecord]) {
         let table = self.0.table();
         let mut changes = Vec::new();
-        for record in &mut records {
+        for record in records {
             if table.get(&record.revocation_name()).is_none() {
-                record.is_revoked = true;
-                changes.push(record.to_revocation());
-                changes.push(record.to_change());
+                let mut revoked = record.clone();
+                revoked.is_revoked = true;
+                changes.push(revoked.to_revocation());
+                changes.push(revoked.to_change());
             }
         }
 
-        let delivery = if changes.is_empty() {
-            let revocations = records.iter().map(TokenRecord::revocation_name).collect();
-            self.0.confirm(revocations).await
-        } else {
-            self.0.share(changes).await
-        };
-        let ids = records.into_iter().map(|record| record.id).collect();
-        Ok(RevokedTokens { ids, delivery })
+        if !changes.is_empty() {
+            self.0.share(changes).await;
+        }
     }
 }

@@ -1,11 +1,13 @@
 //! Tokens at peers without links, between which the tests carry the entries.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Waker};
 
 use evenkeel_cluster::catalog::AppliedCatalog;
 use evenkeel_cluster::context::PeerContext;
 use evenkeel_cluster::shared_entries::{EntryChange, EntryScope, REVOKED_PREFIX, SavedEntries};
-use evenkeel_core::model::{Member, RegionName};
+use evenkeel_core::model::{Member, Members, RegionName};
 use evenkeel_core::sys;
 use serde_json::json;
 
@@ -99,6 +101,19 @@ async fn a_revocation_covers_all_tokens_of_a_name_and_a_new_token_revives_none()
         [revoked, revoked, None, None]
     );
     assert!(!here.is_valid(&verified, 0));
+}
+
+#[tokio::test]
+async fn a_revocation_applies_even_if_its_request_is_cancelled_before_other_peers_respond() {
+    let [here, there] = ["lb-1", "lb-2"].map(peer);
+    let token = here.create(request("ci")).await.unwrap();
+    let member = |tokens: &SharedTokens| tokens.0.context().state.load().members.own().clone();
+    let members = Arc::new(Members::new(member(&here), [member(&there)]));
+    here.0.context().state.update(|state| state.members = members);
+
+    let first_step = pin!(here.revoke("ci")).poll(&mut Context::from_waker(Waker::noop()));
+    assert!(first_step.is_pending());
+    assert_eq!(rejection(&here, &token), Some(TokenRejection::Revoked));
 }
 
 #[tokio::test]
