@@ -252,6 +252,10 @@ fn forms_move_between_peers_and_two_admins_lose_nothing() {
     let cy = FormBrowser::new(&cluster.peers[1], "wiki.test", "cy", " first password ");
     wait_until("the new site", || cy.get("/").status == 200);
 
+    // The same state remains if the first attempt fails between the site and its users.
+    assert!(cluster.peers[1].users(&["remove", "cy"], "").status.success());
+    assert_page(&ada_elsewhere.save(&new_site), 409, "these users do not exist yet: cy");
+
     let removal = ada.get("/ui/site-form/remove?site=wiki.test");
     assert_page(&ada.follow(&ada.save(&removal)), 200, "Undo");
     assert_eq!(cluster.text().trim(), changed.trim());

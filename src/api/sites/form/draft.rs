@@ -266,9 +266,21 @@ impl SiteDraft {
             host => host.and_then(Value::as_str).is_some_and(covers_own_host),
         };
 
+        let is_own_site = has_own_host && keys.contains_key("dashboard");
+        let hint = "If you want that, use `evenkeel edit`.";
+
+        // A low limit would also refuse the requests that undo it.
+        let limit = self.changed(SiteField::Limit);
+        if is_own_site && limit.is_some_and(|limit| !limit.typed.is_empty()) {
+            return Err(PageError::bad_request(
+                "A rate limit could lock you out of the dashboard",
+                hint,
+            ));
+        }
+
         let hosts = self.changed(SiteField::Hosts);
         let users = self.changed(SiteField::Users);
-        let locks_out = if has_own_host && keys.contains_key("dashboard") {
+        let locks_out = if is_own_site {
             matches!(self.kind, DraftKind::Remove(_))
                 || hosts.is_some_and(|hosts| !hosts.typed.lines().any(covers_own_host))
                 || users.is_some_and(|users| !users.typed.lines().any(covers_own_user))
@@ -283,7 +295,6 @@ impl SiteDraft {
         };
 
         if locks_out {
-            let hint = "If you want that, use `evenkeel edit`.";
             return Err(PageError::bad_request(
                 "This change would lock you out of the dashboard",
                 hint,

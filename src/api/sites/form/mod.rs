@@ -103,7 +103,7 @@ pub(crate) async fn submit(page: PageContext, headers: HeaderMap, form: Confirme
     let site_page = site_path(draft.new_name().as_deref());
     let preview = match preview(&page, &headers, &draft).await {
         Ok(Some(preview)) => preview,
-        Ok(None) if is_confirmed => return Ok(Redirect::to(&site_page).into_response()),
+        Ok(None) if is_confirmed => return respond_to_repetition(&page, &draft, &site_page),
         Ok(None) => {
             let error = PageError::bad_request("The site already has these values", "Change a field, or cancel.");
             return Ok(respond_with_fields(&page, &draft, Some(&error)));
@@ -120,6 +120,26 @@ pub(crate) async fn submit(page: PageContext, headers: HeaderMap, form: Confirme
         Ok(_) => Redirect::to(&site_page).into_response(),
         Err(error) => respond_with_preview(&page, &draft, &preview, Some(&error)),
     })
+}
+
+/// Responds to a form whose site is already saved. The first attempt may have failed before it created the users.
+fn respond_to_repetition(page: &PageContext, draft: &SiteDraft, site_page: &str) -> Result<Response, PageError> {
+    let missing = missing_users(page, draft).join(", ");
+    if missing.is_empty() {
+        return Ok(Redirect::to(site_page).into_response());
+    }
+    Err(PageError {
+        status: StatusCode::CONFLICT,
+        message: format!("The site is saved, but these users do not exist yet: {missing}"),
+        hint: "Add them in the tab \"Users\".".to_owned(),
+    })
+}
+
+/// Returns the names that the form adds to the login, and that have no password.
+fn missing_users(page: &PageContext, draft: &SiteDraft) -> Vec<String> {
+    let mut names = draft.added_users();
+    names.retain(|name| !user_exists(page, name));
+    names
 }
 
 /// Returns the stored text, and the catalog in use.
@@ -164,8 +184,7 @@ async fn preview(page: &PageContext, headers: &HeaderMap, draft: &SiteDraft) -> 
     };
     let result = page.dashboard.call(&page.visitor, dry_run, None).await?;
 
-    let mut new_users = draft.added_users();
-    new_users.retain(|name| !user_exists(page, name));
+    let new_users = missing_users(page, draft);
     if new_users.len() > NEW_USERS_MAX {
         let message = format!("The login names more than {NEW_USERS_MAX} users who do not exist");
         return Err(PageError::bad_request(&message, "Add them in the tab \"Users\" first."));

@@ -128,6 +128,9 @@ fn admins_cannot_lock_themselves_out() {
         let error = apply(&draft, TEXT).err().unwrap();
         assert_eq!(error, "This change would lock you out of the dashboard");
     }
+    let error = apply(&change("lb.test", Limit, "1/h"), TEXT).err().unwrap();
+    assert_eq!(error, "A rate limit could lock you out of the dashboard");
+
     assert!(apply(&change("lb.test", Users, "a* bob"), TEXT).is_ok());
     assert!(apply(&change("lb.test", Hosts, "lb.test other.test"), TEXT).is_ok());
 }
