@@ -63,7 +63,7 @@ fn catalog(node: &TestNode, weight: usize) -> String {
     )
 }
 
-/// Peers whose own APIs have no users. For their listener `web`, the test is a trusted proxy.
+/// Peers whose own APIs have no users by default. For their listener `web`, the test is a trusted proxy.
 struct TeamCluster {
     peers: Vec<Peer>,
     loopback: Loopback,
@@ -75,6 +75,10 @@ struct TeamCluster {
 
 impl TeamCluster {
     fn start(count: usize) -> Self {
+        Self::start_with_api_users(count, "")
+    }
+
+    fn start_with_api_users(count: usize, users: &str) -> Self {
         let node = TestNode::start("shop");
         let folder = tempfile::tempdir().expect("a temporary folder");
         let authority = Authority::new();
@@ -83,6 +87,7 @@ impl TeamCluster {
             r"
             [api]
             listen = '127.0.0.1:0'
+            {users}
 
             [[listener]]
             name = 'web'
@@ -134,6 +139,14 @@ impl TeamCluster {
 
     fn send(&self, peer: usize, line: &str, fields: &str) -> Response {
         self.connect(peer).request(head(line, fields)).expect("a response")
+    }
+
+    /// Returns the outcome of a request for the API that the trusted proxy passes to the first peer.
+    fn forward(&self, host: &str, scheme: &str, client: &str, fields: &str) -> String {
+        let fields = format!("Host: {host}\r\nX-Forwarded-Proto: {scheme}\r\nX-Forwarded-For: {client}\r\n{fields}");
+        let mut proxy = RawClient::connect(self.peers[0].listener("web"));
+        let response = proxy.request(format!("GET /api/v1/nodes HTTP/1.1\r\n{fields}\r\n"));
+        outcome(&response.expect("a response"))
     }
 
     /// Runs a command as on a machine without a peer, whose system trusts the authority.
@@ -278,12 +291,11 @@ fn only_https_and_a_shared_token_open_the_api_and_they_open_nothing_else() {
         ("plain.test", "http", "203.0.113.8", "403 https_required"),
         ("pages.test", "https", "203.0.113.8", "401"),
     ] {
-        let fields = format!("Host: {host}\r\nX-Forwarded-Proto: {scheme}\r\nX-Forwarded-For: {client}\r\n{admin}");
-        let mut proxy = RawClient::connect(cluster.peers[0].listener("web"));
-        let response = proxy
-            .request(format!("GET /api/v1/nodes HTTP/1.1\r\n{fields}\r\n"))
-            .unwrap();
-        assert_eq!(outcome(&response), expected, "{scheme}://{host} from {client}");
+        assert_eq!(
+            cluster.forward(host, scheme, client, &admin),
+            expected,
+            "{scheme}://{host} from {client}"
+        );
     }
     assert!(cluster.node.seen().requests.is_empty());
 
@@ -292,6 +304,37 @@ fn only_https_and_a_shared_token_open_the_api_and_they_open_nothing_else() {
         explained.contains("serves its API") && !explained.contains("requires a login"),
         "{explained}"
     );
+}
+
+#[test]
+fn a_site_refuses_local_and_expired_tokens_and_banned_clients_but_ignores_maintenance() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("local.token").display().to_string();
+    let user = output_of(evenkeel(&["token", "local", &file, "--role", "admin"], &[]));
+    let local = std::fs::read_to_string(&file).unwrap();
+    let cluster = TeamCluster::start_with_api_users(1, &user);
+
+    let api = cluster.peers[0].api().to_string();
+    let run = |line: &str| output_of(cluster.run(&api, local.trim(), &Vec::from_iter(line.split(' '))));
+    let brief = run("tokens create brief --role admin --expires 1s");
+    let shared = run("tokens create ci --role admin");
+    wait_until("the shared token", || cluster.all_respond_with(200, shared.trim()));
+    assert!(cluster.all_respond_with(401, local.trim()));
+    let error = cluster.run(&api, shared.trim(), &["nodes"]).err;
+    assert!(error.contains("Invalid token"), "{error}");
+
+    let forward = |host: &str, client: &str| cluster.forward(host, "https", client, &bearer(shared.trim()));
+    run("bans add 203.0.113.9");
+    wait_until("the ban", || forward(HOST, "203.0.113.9") == "403");
+    assert_eq!(forward(HOST, "203.0.113.8"), "200");
+
+    run("maintenance *.test --for 10m");
+    wait_until("the maintenance", || forward("shop.test", "203.0.113.8") == "503");
+    assert_eq!(forward("plain.test", "203.0.113.8"), "200");
+
+    wait_until("the end of the token", || cluster.all_respond_with(401, brief.trim()));
+    let refusal = cluster.send(0, "GET /api/v1/nodes", &bearer(brief.trim())).text();
+    assert!(refusal.contains("The token has expired"), "{refusal}");
 }
 
 #[test]
@@ -394,7 +437,10 @@ fn commands_work_after_the_death_of_each_peer_until_their_token_is_revoked() {
 
         let failed = cluster.send(living[0], "GET /ui/private", "");
         let id = failed.field("evenkeel-request-id").unwrap();
-        assert!(run(&["requests", id]).contains("/ui/private"));
+        wait_until("the record of the request", || {
+            let listed = cluster.run(&address.url, &token, &["requests", id]);
+            listed.out.contains("/ui/private")
+        });
 
         let process = cluster.loopback.spawn(dead, &binary::evenkeel(), &cluster.sections);
         cluster.peers[dead] = Peer::await_ready_of(process);
