@@ -107,7 +107,7 @@ fn select(statements: &[Statement<'_>]) -> Vec<bool> {
             is_kept = is_in_catalog && is_catalog_section(name);
 
             let start = if is_kept {
-                start_of_prose(statements, index)
+                start_of_own_comments(statements, &selected, index)
             } else {
                 start_of_foreign_comments(statements, &names, index)
             };
@@ -120,6 +120,13 @@ fn select(statements: &[Statement<'_>]) -> Vec<bool> {
         selected.push(is_kept);
     }
     selected
+}
+
+/// Returns the index of the first comment that surely describes the catalog's section at `index`.
+fn start_of_own_comments(statements: &[Statement<'_>], selected: &[bool], index: usize) -> usize {
+    let start = start_of_prose(statements, index);
+    let touches_foreign_section = start > 0 && !selected[start - 1] && !statements[start - 1].is_blank();
+    if touches_foreign_section { index } else { start }
 }
 
 /// Returns the index of the first comment that may describe the foreign section at `index`.

@@ -37,6 +37,7 @@ fn other_sections_stay_behind_with_their_comments() {
     for foreign in [
         "[api]\ntoken = 'SECRET' # SECRET\n",
         "# SECRET\n[[ \"api\" . user ]]\n# token = SECRET\n",
+        "[api]\ntoken = 1\n# It was SECRET\n",
         "# == SECRET ==\n\n[api]\n\n# SECRET\n\n",
         "[api]\n\n# SECRET\n# old: token = 'SECRET'\n",
         "[api]\n# tokens = [\n#   'SECRET',\n# ]\n",
@@ -49,7 +50,8 @@ fn other_sections_stay_behind_with_their_comments() {
     ] {
         let first = sites("a");
         let second = sites("b");
-        assert_eq!(extracted(&format!("{foreign}{first}")), first, "{foreign}");
+        assert_eq!(extracted(&format!("{foreign}\n{first}")), first, "{foreign}");
+        assert_eq!(extracted(&format!("{foreign}[acme]\n")), "[acme]\n", "{foreign}");
         assert_eq!(extracted(&format!("{first}\n{foreign}")), first, "{foreign}");
         assert_eq!(
             extracted(&format!("{first}\n{foreign}\n{second}")),
@@ -61,8 +63,7 @@ fn other_sections_stay_behind_with_their_comments() {
 
 #[test]
 fn keys_above_the_first_header_are_sections() {
-    let file =
-        "# SECRET\napi.token = 'SECRET'\n# Ours\nacme.email = 'a'\n# log.to = 'SECRET'\npeer = { id = 1 }\npool = []\n";
+    let file = "# SECRET\napi.token = 'SECRET'\n\n# Ours\nacme.email = 'a'\n# log.to = 'SECRET'\npeer = { id = 1 }\npool = []\n";
     assert_eq!(extracted(file), "# Ours\nacme.email = 'a'\npool = []\n");
 }
 
@@ -100,7 +101,7 @@ const PIECES: &[&str] = &[
     "\n",
     "# Prose\n",
     "# [[site]]\n# host = 'a'\n",
-    "# KEPT\n[[site]]\nhost = 'a' # KEPT\n",
+    "\n# KEPT\n[[site]]\nhost = 'a' # KEPT\n",
     "[[pool]]\n# KEPT\nname = 'a'\n# [api]\n# token = 'SECRET'\nretries = 1\n",
     "# SECRET\n[[webhook]]\nurl = 'SECRET'\n# url = 'SECRET'\n",
     "[[api.user]]\n\n# SECRET\n\n",
