@@ -25,10 +25,10 @@ const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(500);
 
 /// The results of a command's earlier requests, which guide its next one.
 #[derive(Debug, Default)]
-pub(super) struct PeerChoice(Mutex<EarlierRequests>);
+pub(super) struct PeerChoice(Mutex<EarlierAttempts>);
 
 #[derive(Debug, Default)]
-struct EarlierRequests {
+struct EarlierAttempts {
     last_address: Option<SocketAddr>,
     has_last_failed: bool,
     site_revision: Option<u64>,

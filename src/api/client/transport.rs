@@ -130,13 +130,22 @@ impl ApiRequestError {
             Self::Connect(ref error) if error.raw_os_error().is_none() => {
                 "Check the name in the address of the API: --api, EVENKEEL_API or the context."
             }
+            Self::Connect(_)
+                if api
+                    .load_address_and_credentials()
+                    .is_ok_and(|target| target.address.is_tls()) =>
+            {
+                "Check the host and the port in --api, EVENKEEL_API or the context, and that a peer runs there."
+            }
             Self::Connect(_) => {
                 "Start a peer with `evenkeel run` or `evenkeel demo`, or set the address of its API with --api or \
                     EVENKEEL_API. If it runs as a service, see `journalctl -u evenkeel`."
             }
             Self::Tls(ref error) => match error.advice() {
                 Some(advice) => {
-                    let hint = format!("{advice}; then set it in [api.tls] of the peer, and here with --ca-file");
+                    let hint = format!(
+                        "{advice}; then set it for the site or in [api.tls] of the peer, and here with --ca-file"
+                    );
                     return CliError::new(format_args!("Request to {api} failed: {self}"), hint);
                 }
                 None => {

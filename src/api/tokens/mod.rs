@@ -10,7 +10,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use evenkeel_cluster::catalog::Author;
 use evenkeel_cluster::shared_entries::Delivery;
-use evenkeel_control::tokens::{NewToken, SharedTokensError, TokenRecord, TokenRejection, TokenRole};
+use evenkeel_control::tokens::{InvalidTokenError, NewToken, SharedTokensError, TokenRecord, TokenRole};
 use evenkeel_core::model::{PeerId, UserName};
 use evenkeel_core::sys;
 use schemars::JsonSchema;
@@ -53,7 +53,7 @@ impl SharedTokenResponse {
     fn new(record: TokenRecord, now_ms: u64) -> Self {
         let state = match record.check(now_ms) {
             Ok(()) => "valid",
-            Err(TokenRejection::Expired) => "expired",
+            Err(InvalidTokenError::Expired) => "expired",
             Err(_) => "revoked",
         };
         Self {

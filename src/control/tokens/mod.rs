@@ -12,8 +12,8 @@ use evenkeel_core::login::{TokenHash, new_token};
 use evenkeel_core::sys::Rng;
 use zeroize::Zeroizing;
 
+pub use self::record::{InvalidTokenError, TokenRecord, TokenRole};
 use self::record::{TOKEN_PREFIX, secret_with_id};
-pub use self::record::{TokenRecord, TokenRejection, TokenRole};
 
 /// Maximum number of tokens. Revoked tokens count too, so the table displaces only revocations of expired tokens, even
 /// after peers have created tokens on several sides of a partition.
@@ -96,8 +96,8 @@ impl SharedTokens {
     }
 
     /// Checks a secret, without I/O. It reads the table itself, so a change applies before this peer confirms it.
-    pub fn verify(&self, secret: &str, now_ms: u64) -> Result<VerifiedToken, TokenRejection> {
-        let record = TokenRecord::find_by_secret(&self.0.table(), secret).ok_or(TokenRejection::Unknown)?;
+    pub fn verify(&self, secret: &str, now_ms: u64) -> Result<VerifiedToken, InvalidTokenError> {
+        let record = TokenRecord::find_by_secret(&self.0.table(), secret).ok_or(InvalidTokenError::Unknown)?;
         record.check(now_ms)?;
 
         Ok(VerifiedToken {

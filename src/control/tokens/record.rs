@@ -33,7 +33,7 @@ pub enum TokenRole {
 
 /// The reason why a token is refused.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-pub enum TokenRejection {
+pub enum InvalidTokenError {
     /// No token has this secret.
     #[error("The token is unknown")]
     Unknown,
@@ -83,11 +83,11 @@ impl TokenRecord {
     }
 
     /// Returns an error if the token is revoked or has expired.
-    pub fn check(&self, now_ms: u64) -> Result<(), TokenRejection> {
+    pub fn check(&self, now_ms: u64) -> Result<(), InvalidTokenError> {
         if self.is_revoked {
-            Err(TokenRejection::Revoked)
+            Err(InvalidTokenError::Revoked)
         } else if self.expires_at_ms <= now_ms {
-            Err(TokenRejection::Expired)
+            Err(InvalidTokenError::Expired)
         } else {
             Ok(())
         }

@@ -46,7 +46,7 @@ async fn carry(from: &SharedTokens, to: &SharedTokens, prefix: &str) {
         .await;
 }
 
-fn rejection(peer: &SharedTokens, token: &CreatedToken) -> Option<TokenRejection> {
+fn rejection(peer: &SharedTokens, token: &CreatedToken) -> Option<InvalidTokenError> {
     peer.verify(&token.secret, sys::wall_now_ms()).err()
 }
 
@@ -61,7 +61,10 @@ async fn only_the_whole_secret_is_accepted_and_only_until_its_end() {
     let verified = here.verify(&token.secret, end_ms - 1).unwrap();
     assert_eq!((verified.name.as_str(), verified.role), ("ci", TokenRole::Operator));
     assert!(here.is_valid(&verified, end_ms - 1) && !here.is_valid(&verified, end_ms));
-    assert_eq!(here.verify(&token.secret, end_ms).err(), Some(TokenRejection::Expired));
+    assert_eq!(
+        here.verify(&token.secret, end_ms).err(),
+        Some(InvalidTokenError::Expired)
+    );
 
     let with_hash = format!("{public_part}{}", token.record.sha256);
     for wrong in [
@@ -72,7 +75,7 @@ async fn only_the_whole_secret_is_accepted_and_only_until_its_end() {
         &token.secret[..63],
         &with_hash,
     ] {
-        assert_eq!(here.verify(wrong, end_ms).err(), Some(TokenRejection::Unknown));
+        assert_eq!(here.verify(wrong, end_ms).err(), Some(InvalidTokenError::Unknown));
     }
 }
 
@@ -95,7 +98,7 @@ async fn a_revocation_covers_all_tokens_of_a_name_and_a_new_token_revives_none()
     let third = here.create(request("ci")).await.unwrap();
     carry(&there, &here, "").await;
 
-    let revoked = Some(TokenRejection::Revoked);
+    let revoked = Some(InvalidTokenError::Revoked);
     assert_eq!(
         [&first, &second, &third, &other].map(|token| rejection(&here, token)),
         [revoked, revoked, None, None]
@@ -113,7 +116,7 @@ async fn a_revocation_applies_even_if_its_request_is_cancelled_before_other_peer
 
     let first_step = pin!(here.revoke("ci")).poll(&mut Context::from_waker(Waker::noop()));
     assert!(first_step.is_pending());
-    assert_eq!(rejection(&here, &token), Some(TokenRejection::Revoked));
+    assert_eq!(rejection(&here, &token), Some(InvalidTokenError::Revoked));
 }
 
 #[tokio::test]
@@ -130,7 +133,7 @@ async fn a_witness_passes_on_a_revocation_that_no_later_change_undoes() {
 
     carry(&witness, &there, "").await;
     there.0.share(vec![token.record.to_change()]).await;
-    assert_eq!(rejection(&there, &token), Some(TokenRejection::Revoked));
+    assert_eq!(rejection(&there, &token), Some(InvalidTokenError::Revoked));
 }
 
 #[tokio::test]
@@ -139,7 +142,7 @@ async fn a_token_stays_revoked_if_the_entry_of_its_revocation_is_lost() {
     let token = here.create(request("ci")).await.unwrap();
     here.revoke("ci").await.unwrap();
     carry(&here, &there, TOKEN_PREFIX).await;
-    assert_eq!(rejection(&there, &token), Some(TokenRejection::Revoked));
+    assert_eq!(rejection(&there, &token), Some(InvalidTokenError::Revoked));
 }
 
 #[tokio::test]
@@ -154,7 +157,7 @@ async fn a_full_table_takes_a_revocation_but_no_token() {
     );
 
     here.revoke("ci").await.unwrap();
-    assert_eq!(rejection(&here, &token), Some(TokenRejection::Revoked));
+    assert_eq!(rejection(&here, &token), Some(InvalidTokenError::Revoked));
     assert_eq!(here.0.table().with_prefix(REVOKED_PREFIX).count(), 1);
 }
 

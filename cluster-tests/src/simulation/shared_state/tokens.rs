@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use evenkeel_control::tokens::TokenRejection;
+use evenkeel_control::tokens::InvalidTokenError;
 use serde_json::{Value, json};
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -58,7 +58,7 @@ struct IssuedToken {
 }
 
 impl IssuedToken {
-    fn rejection(&self, process: &Process) -> Option<TokenRejection> {
+    fn rejection(&self, process: &Process) -> Option<InvalidTokenError> {
         process.enter(|parts| parts.tokens.verify(&self.secret, evenkeel::sys::wall_now_ms()).err())
     }
 
@@ -81,7 +81,7 @@ impl IssuedToken {
                 continue;
             };
             if let Some(rejection) = self.rejection(process) {
-                if rejection == TokenRejection::Revoked {
+                if rejection == InvalidTokenError::Revoked {
                     self.refused_at.insert(peer, now);
                 }
                 continue;
@@ -253,12 +253,12 @@ impl Subject for Tokens {
             };
             let is_right = match rejection {
                 None => !token.is_revocation_known(world),
-                Some(TokenRejection::Revoked) => token.may_be_revoked,
-                Some(TokenRejection::Unknown) => {
+                Some(InvalidTokenError::Revoked) => token.may_be_revoked,
+                Some(InvalidTokenError::Unknown) => {
                     !world.serving().any(|(peer, _)| token.created.is_on_disk(world, peer))
                 }
                 // No clock is wrong by the lifetime of a token.
-                Some(TokenRejection::Expired) => false,
+                Some(InvalidTokenError::Expired) => false,
             };
             if !is_right {
                 return Err(format!(
