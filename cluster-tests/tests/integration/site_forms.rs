@@ -233,7 +233,7 @@ fn forms_move_between_peers_and_two_admins_lose_nothing() {
         .split("</pre>")
         .next()
         .unwrap();
-    for part in ["ada", "bob", "60/s", "70/s"] {
+    for part in ["Yours (ada", "Theirs (bob", "60/s", "70/s"] {
         assert!(explanation.contains(part), "{explanation}");
     }
     assert_page(&ada.follow(&ada_elsewhere.save(&conflict)), 200, "Undo");
@@ -275,7 +275,10 @@ fn input_stays_text_and_users_are_set_and_removed() {
         assert!(!page.text().contains("<script>"), "{field}");
         assert_eq!(form_fields(&page.text())[field], typed);
     }
-    assert_page(&ada.get("/ui/site-form/remove?site=lb.test"), 400, "lock you out");
+    assert_page(&ada.submit(&form, &[("host", "x.test:8443")]), 422, "<strong>Hosts: ");
+    let refusal = ada.get("/ui/site-form/remove?site=lb.test");
+    assert_page(&refusal, 400, "lock you out");
+    assert_page(&refusal, 400, "<code>evenkeel edit</code>");
     assert_eq!(cluster.text(), original);
 
     let list = ada.get("/ui/users");

@@ -204,7 +204,12 @@ fn only_admins_see_a_changed_comment_and_can_undo_it() {
         assert!(!page.contains(" note") && !page.contains("/ui/users"), "{page}");
     }
 
-    roll_back(peer, &get("ada", &first), "this is revision");
+    let undo = get("ada", &format!("{first}?undo=1"));
+    assert!(
+        undo.contains("<h1>Undo ") && !undo.contains("What it changed"),
+        "{undo}"
+    );
+    roll_back(peer, &undo, "this is revision");
     let text = peer.get("/api/v1/catalog/source").text();
     assert!(text.contains("# first note"), "{text}");
     assert!(!get("ada", &first).contains("/ui/actions/rollback"));

@@ -227,6 +227,7 @@ fn change_row(change: &UserChange, revisions: &StoredRevisions) -> Markup {
 }
 
 /// `GET /ui/changes/{revision}`: what a revision of the catalog changed, and what a rollback to it would change.
+/// With `?undo=1`, the page has only the rollback.
 pub(crate) async fn show_revision(page: PageContext, Path(revision): Path<String>) -> Result<Response, PageError> {
     let PageContext { dashboard, visitor, .. } = &page;
     // The version before the comparison: if somebody changes the catalog later, the rollback is refused.
@@ -259,12 +260,21 @@ pub(crate) async fn show_revision(page: PageContext, Path(revision): Path<String
     let has_effect = changes_catalog || text_rollback.is_some();
     let can_roll_back = has_effect && page.can_change() && visitor.may(ROLLBACK.route);
 
-    let title = format!("Revision {revision}");
+    let is_undo = page.query.get("undo").is_some();
+    let title = if is_undo {
+        "Undo".to_owned()
+    } else {
+        format!("Revision {revision}")
+    };
     let content = html! {
-        h1 { "Revision " (revision) " of the catalog" }
-        p { (capitalized(&change.what)) ", by " (change.author()) " at peer " (change.via) ", " (time) }
-        h2 { "What it changed" }
-        (describe_revision(&lines, difference.as_ref()))
+        @if is_undo {
+            h1 { "Undo all changes after revision " (revision) }
+        } @else {
+            h1 { "Revision " (revision) " of the catalog" }
+            p { (capitalized(&change.what)) ", by " (change.author()) " at peer " (change.via) ", " (time) }
+            h2 { "What it changed" }
+            (describe_revision(&lines, difference.as_ref()))
+        }
         h2 { "What a rollback would change now" }
         @if let Some(text_rollback) = &text_rollback { (text_rollback) }
         @match &rollback {

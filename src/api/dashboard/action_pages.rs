@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::Dashboard;
 use super::actions::{Action, ActionField, ActionInput, FieldKind};
-use super::format::{TimeStyle, time_element};
+use super::format::{TimeStyle, time_element, with_code};
 use super::layout::PageError;
 use super::page_context::PageContext;
 use super::runs::{ActionOutcome, ActionRun};
@@ -245,9 +245,10 @@ fn outcome(outcome: Option<&ActionOutcome>) -> Markup {
                 Some(outcome) => {
                     p.(if outcome.is_done { "banner healthy" } else { "banner unhealthy" }) {
                         span aria-hidden="true" { (if outcome.is_done { "\u{2713}" } else { "\u{2715}" }) } " "
-                        strong { (if outcome.is_done { "Done" } else { "Not done" }) } ": " (outcome.message)
+                        strong { (if outcome.is_done { "Done" } else { "Not done" }) } ": "
+                        (with_code(&outcome.message))
                     }
-                    ul { @for detail in &outcome.details { li { (detail) } } }
+                    ul { @for detail in &outcome.details { li { (with_code(detail)) } } }
                 }
             }
         }

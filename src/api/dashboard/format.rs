@@ -72,6 +72,23 @@ pub(crate) fn format_number(value: f64) -> String {
     }
 }
 
+/// Formats a size in the largest unit of the settings that needs no fraction: `23 MB`, `64 KiB`.
+pub(crate) fn format_size(bytes: u64) -> String {
+    const UNITS: [(&str, u64); 6] = [
+        ("GiB", 1 << 30),
+        ("GB", 1_000_000_000),
+        ("MiB", 1 << 20),
+        ("MB", 1_000_000),
+        ("KiB", 1 << 10),
+        ("KB", 1_000),
+    ];
+    let fitting = UNITS
+        .into_iter()
+        .find(|(_, factor)| bytes > 0 && bytes.is_multiple_of(*factor));
+    let (unit, factor) = fitting.unwrap_or(("bytes", 1));
+    format!("{} {unit}", separate_thousands(&(bytes / factor).to_string()))
+}
+
 /// Inserts commas into an integer: `-1234567` becomes `-1,234,567`.
 fn separate_thousands(integer: &str) -> String {
     let (sign, digits) = match integer.strip_prefix('-') {
@@ -175,6 +192,14 @@ mod tests {
         assert_eq!(
             (format_measurement(None, "ms"), format_measurement(Some(1.5), "ms")),
             ("\u{2013}".into(), "1.5\u{a0}ms".into())
+        );
+    }
+
+    #[test]
+    fn sizes_have_the_largest_exact_unit() {
+        assert_eq!(
+            [0, 1_500, 65_536, 23_000_000].map(format_size),
+            ["0 bytes", "1,500 bytes", "64 KiB", "23 MB"]
         );
     }
 

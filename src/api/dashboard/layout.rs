@@ -7,7 +7,7 @@ use evenkeel_control::problems::{HealthStatus, Problem, Severity};
 use maud::{DOCTYPE, Markup, html};
 use serde_json::Value;
 
-use super::format::{TimeStyle, capitalized, time_element};
+use super::format::{TimeStyle, capitalized, time_element, with_code};
 use super::visitor::{LoginKind, TOKEN_FIELD};
 use crate::api::health::report::health_status;
 use crate::api::operation::{ApiError, ErrorResponse};
@@ -257,7 +257,7 @@ impl PageError {
         Self {
             status,
             message: capitalized(&message),
-            hint,
+            hint: hint_for_browsers(hint),
         }
     }
 }
@@ -268,8 +268,20 @@ impl From<ApiError> for PageError {
         Self {
             status,
             message: capitalized(&message),
-            hint,
+            hint: hint_for_browsers(hint),
         }
+    }
+}
+
+/// Replaces the hints after a timeout, which only clients of the API can follow.
+fn hint_for_browsers(hint: String) -> String {
+    if hint.contains("Idempotency-Key") {
+        "Before you try again, check whether the change was made. The tab \"Changes\" lists those of the catalog."
+            .to_owned()
+    } else if hint.contains("?limit=") {
+        "Wait a moment, and load the page again.".to_owned()
+    } else {
+        hint
     }
 }
 
@@ -279,7 +291,7 @@ impl IntoResponse for PageError {
             header { a.brand href="/ui/" { "Evenkeel" } }
             main #main tabindex="-1" {
                 h1 { (self.message) }
-                p { (self.hint) }
+                p { (with_code(&self.hint)) }
                 p { a href="/ui/" { "Go to the overview" } }
             }
         };

@@ -57,7 +57,7 @@ use crate::peer::Handles;
 pub(crate) use self::actions::{Action, ActionField, ActionInput, FieldKind, SubjectKind};
 pub(crate) use self::format::{
     Column, TimeStyle, capitalized, elapsed_time, format_measurement, format_number, format_rough_duration,
-    replace_underscores, table_head, time_element, with_code,
+    format_size, replace_underscores, table_head, time_element, with_code,
 };
 pub(crate) use self::layout::{PageError, ShownHealth, pending_notice};
 pub(crate) use self::page_context::{PageContext, dashboard_address};

@@ -3,11 +3,13 @@
 use axum::Router;
 use axum::body::Body;
 use axum::http::request::Builder;
-use axum::http::{HeaderMap, Request, StatusCode, header};
+use axum::http::{HeaderMap, Method, Request, StatusCode, header};
 use http_body_util::BodyExt;
 use tower::ServiceExt;
 
 use crate::api::access::{Credential, PasswordHash, User, UserList, UserRole};
+use crate::api::dashboard::PageError;
+use crate::api::operation::ApiError;
 use crate::api::server::router::router;
 use crate::api::tests::{gate, handles};
 
@@ -456,4 +458,12 @@ async fn programs_can_use_pages_with_basic_authentication() {
     let page = Browser::new(users()).send(request(), "").await;
     assert_eq!(page.status, StatusCode::OK);
     assert!(page.text.contains("ada (viewer)") && !page.text.contains("Log out"));
+}
+
+#[test]
+fn a_timeout_has_a_hint_for_browsers() {
+    for (method, hint) in [(Method::GET, "load the page again"), (Method::POST, "tab \"Changes\"")] {
+        let error = PageError::from(ApiError::from_status(&method, StatusCode::SERVICE_UNAVAILABLE));
+        assert!(error.hint.contains(hint), "{error:?}");
+    }
 }

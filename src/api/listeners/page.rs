@@ -129,9 +129,9 @@ fn published_listeners(state: PeerState, summary: Option<&PeerSummary>) -> Resul
 
 fn accepted_traffic(listener: &ListenerSummary) -> &'static str {
     if listener.https {
-        "HTTPS"
+        "https"
     } else if listener.http {
-        "HTTP"
+        "http"
     } else {
         "other traffic"
     }

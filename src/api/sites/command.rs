@@ -18,7 +18,7 @@ const COLUMNS: [Column<SiteResponse>; 8] = [
     ("MAINTENANCE UNTIL", |site| {
         or_dash(site.maintenance.as_ref().map(|period| &period.until))
     }),
-    ("OUTAGE", |site| or_dash(site.describe_outages())),
+    ("OUTAGE", |site| or_dash(site.describe_outages(str::to_owned))),
     ("~POOLS", |site| {
         let has_pools = !site.pools.is_empty();
         or_dash(has_pools.then(|| join_values(&site.pools)))

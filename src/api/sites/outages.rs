@@ -42,7 +42,7 @@ pub(super) fn add_outages(sites: &mut [SiteResponse], problems: &[Problem]) {
 
 impl SiteResponse {
     /// Returns each cause with its peers, such as `folder_missing at lb-2, lb-3`; `None` if all peers serve the site.
-    pub(super) fn describe_outages(&self) -> Option<String> {
+    pub(super) fn describe_outages(&self, format_code: fn(&str) -> String) -> Option<String> {
         let mut parts = Vec::new();
         for outage in &self.outages {
             let code = outage.code.to_string();
@@ -51,10 +51,11 @@ impl SiteResponse {
             peers.sort();
             peers.dedup();
 
+            let cause = format_code(&code);
             let part = if peers.is_empty() {
-                code
+                cause
             } else {
-                format!("{code} at {}", peers.join(", "))
+                format!("{cause} at {}", peers.join(", "))
             };
             if !parts.contains(&part) {
                 parts.push(part);

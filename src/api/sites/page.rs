@@ -10,7 +10,7 @@ use super::form::saved_notice;
 use super::list_page::{SiteFilter, SiteState, destination, editing_buttons, format_traffic, load_sites};
 use super::state_sections::state_sections;
 use crate::api::dashboard::live_traffic::LiveTraffic;
-use crate::api::dashboard::{PageContext, PageError, TimeStyle, link, time_element};
+use crate::api::dashboard::{PageContext, PageError, TimeStyle, link, replace_underscores, time_element};
 use crate::api::history::page::{range_links, traffic_plots};
 use crate::api::maintenance::{MaintenanceResponse, actions};
 use crate::api::operation::{ApiError, Operation, join_values, parse_time};
@@ -62,7 +62,7 @@ pub(crate) async fn show(page: PageContext, Path(name): Path<String>) -> Result<
         div { (saved) }
         div { @if let Some(maintenance) = &maintenance { (maintenance_notice(maintenance)) } }
         div {
-            @if let Some(outages) = site.and_then(SiteResponse::describe_outages) {
+            @if let Some(outages) = site.and_then(|site| site.describe_outages(replace_underscores)) {
                 p.banner.degraded { strong { "Outage: " } (outages) ". " a href="/ui/" { "All problems" } }
             }
         }

@@ -10,7 +10,7 @@ use maud::{Markup, html};
 
 use super::list_page::certificate_state;
 use super::{SiteResponse, shared_roots};
-use crate::api::dashboard::{SubjectKind, capitalized, format_measurement, format_number, table_head, with_code};
+use crate::api::dashboard::{SubjectKind, capitalized, format_measurement, format_size, table_head, with_code};
 use crate::api::history::traffic::NodeTrafficList;
 use crate::api::nodes::list_page::{node_status, status_mark};
 use crate::api::operation::join_values;
@@ -30,8 +30,11 @@ pub(super) fn state_sections(handles: &Handles, site: &SiteResponse, traffic: &N
 
     let mut destinations = Vec::new();
     let mut limits = Vec::new();
+    let mut redirects_to_https = false;
     for route in routes {
-        if let Some(destination) = describe_destination(route, &roots) {
+        if route.is_redirect_to_https() && route.when.scheme.is_some() {
+            redirects_to_https = true;
+        } else if let Some(destination) = describe_destination(route, &roots) {
             destinations.push(path_row(route, &destination));
         }
         for limit in describe_limits(&route.then, &view) {
@@ -41,7 +44,11 @@ pub(super) fn state_sections(handles: &Handles, site: &SiteResponse, traffic: &N
 
     html! {
         @if !site.pools.is_empty() { section { h2 { "Nodes" } (node_table(site, &view, traffic)) } }
-        section { h2 { "Paths" } (path_table("Destination", &destinations)) }
+        section {
+            h2 { "Paths" }
+            (path_table("Destination", &destinations))
+            @if redirects_to_https { p.quiet { "Requests over HTTP are first redirected to HTTPS." } }
+        }
         section {
             h2 { "Limits and logins" }
             (path_table("Rule", &limits))
@@ -142,9 +149,6 @@ fn describe_destination(route: &Route, roots: &BTreeMap<&str, &str>) -> Option<M
             let name = files.folder.as_str();
             html! { "Files in " (roots.get(name).copied().unwrap_or(name)) }
         }
-        FinalAction::Redirect(_) if route.is_redirect_to_https() && route.when.scheme.is_some() => {
-            html! { "Redirect from HTTP to HTTPS" }
-        }
         FinalAction::Redirect(redirect) => html! { "Redirect to " (redirect.to) },
         FinalAction::Answer(response) => html! { "Fixed response with status " (response.status) },
         FinalAction::Refuse(status) => html! { "Refused with status " (status) },
@@ -166,14 +170,11 @@ fn describe_limits(then: &Actions, view: &View) -> Vec<String> {
     }
 
     if let Some(bytes) = then.max_body {
-        lines.push(format!("Request body: {} bytes", format_number(bytes as f64)));
+        lines.push(format!("Request body: {}", format_size(bytes)));
     }
     for pool in then.pools().filter_map(|name| view.pool(name)) {
         if let Some(bytes) = pool.settings().max_body {
-            lines.push(format!(
-                "Request body, default of the pool: {} bytes",
-                format_number(bytes as f64)
-            ));
+            lines.push(format!("Request body, default of the pool: {}", format_size(bytes)));
         }
     }
 

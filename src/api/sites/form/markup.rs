@@ -7,6 +7,7 @@ use super::draft::{DraftField, DraftKind, SiteDraft};
 use super::fields::{CHECKED, SiteField};
 use super::{SitePreview, password_name};
 use crate::api::catalog::page::{render_difference, render_lines};
+use crate::api::catalog::text::EditConflict;
 use crate::api::dashboard::visitor::TOKEN_FIELD;
 use crate::api::dashboard::{PageContext, PageError, SubjectKind, capitalized, with_code};
 use crate::api::users::page::password_input;
@@ -42,7 +43,51 @@ pub(super) fn respond_with_fields(page: &PageContext, draft: &SiteDraft, error: 
             }
         }
     };
-    page.respond_with_form(&title(draft), error, &form)
+
+    let reworded = error.and_then(reword_for_fields);
+    page.respond_with_form(&title(draft), reworded.as_ref().or(error), &form)
+}
+
+/// Rewords the errors in a site's text as errors in fields; `None` if any of them has no field.
+pub(super) fn reword_for_fields(error: &PageError) -> Option<PageError> {
+    let mut messages = Vec::new();
+    let mut hints = Vec::new();
+    // Each error is a paragraph: its place, such as `line 3: site "a.test" health.path`, and then its details.
+    for paragraph in error.message.split("\n\n") {
+        let Some(wrong) = paragraph.lines().find_map(|line| line.strip_prefix("    wrong:")) else {
+            continue;
+        };
+        let (_, place) = paragraph.lines().next()?.split_once(": site ")?;
+        let key = place.split(' ').nth(1)?.split('.').next()?;
+        let key = if key == "node" { "nodes" } else { key };
+        let field = SiteField::ALL.into_iter().find(|field| field.key() == key)?;
+
+        messages.push(format!("{}: {}", label(field), wrong.trim()));
+        let hint = correction(field, wrong);
+        if !hints.contains(&hint) {
+            hints.push(hint);
+        }
+    }
+
+    (!messages.is_empty()).then(|| PageError {
+        status: error.status,
+        message: messages.join("\n"),
+        hint: hints.join(" "),
+    })
+}
+
+/// Says how to correct a field.
+fn correction(field: SiteField, wrong: &str) -> &'static str {
+    match field {
+        SiteField::Hosts if wrong.contains("no certificate") => "Choose another host, or switch off \"HTTPS\".",
+        SiteField::Hosts => "Enter each host once, without a scheme, a port or a path, such as `shop.example.com`.",
+        SiteField::Nodes => "Enter each node once, as an address with a port, such as `10.0.1.10:8000`.",
+        SiteField::Https => "Change \"HTTPS\" back, or use `evenkeel edit`.",
+        SiteField::Check => "Enter a path such as `/health`, or leave \"Health check\" empty.",
+        SiteField::Users if wrong.contains("HTTPS") => "Switch on \"HTTPS\", or remove the login.",
+        SiteField::Users => "Enter the name of one user in each line, or `*` for all users.",
+        SiteField::Limit => "Enter a rate such as `50/s` or `300/m`, or leave \"Rate limit\" empty.",
+    }
 }
 
 pub(super) fn respond_with_preview(
@@ -64,8 +109,8 @@ pub(super) fn respond_with_preview(
     let form = html! {
         @if !result.conflicts.is_empty() {
             div.form-error role="alert" {
-                p { strong { "Somebody else has changed the same settings" } }
-                @for conflict in &result.conflicts { pre tabindex="0" { (conflict.to_string()) } }
+                p { strong { "Another change has affected the same settings" } }
+                @for conflict in &result.conflicts { (render_conflict(conflict)) }
             }
         }
         h2 { "Preview" }
@@ -88,6 +133,19 @@ pub(super) fn respond_with_preview(
         }
     };
     page.respond_with_form(&title(draft), error, &form)
+}
+
+/// Shows both values of a conflict. Their authors may be the same user.
+fn render_conflict(conflict: &EditConflict) -> Markup {
+    html! {
+        pre tabindex="0" {
+            (conflict.key)
+            "\n  Yours (" (conflict.by) ", in this form): " (conflict.yours.as_deref().unwrap_or("(removed)").trim())
+            "\n  Theirs (" (conflict.other_by.as_deref().unwrap_or("somebody else"))
+            @if let Some(at) = &conflict.other_at { ", " (at) }
+            "): " (conflict.theirs.as_deref().unwrap_or("(removed)").trim())
+        }
+    }
 }
 
 fn title(draft: &SiteDraft) -> String {

@@ -5,7 +5,9 @@ use toml::Table;
 
 use super::draft::{DraftKind, DraftTexts, OwnAccess, SiteDraft};
 use super::fields::SiteField::{self, Check, Hosts, Limit, Nodes, Users};
-use crate::config::catalog_text::site_keys;
+use super::markup::reword_for_fields;
+use crate::api::dashboard::PageError;
+use crate::config::catalog_text::{read, site_keys};
 
 const TEXT: &str = r#"[[site]]
 host = "lb.test"
@@ -133,4 +135,26 @@ fn admins_cannot_lock_themselves_out() {
 
     assert!(apply(&change("lb.test", Users, "a* bob"), TEXT).is_ok());
     assert!(apply(&change("lb.test", Hosts, "lb.test other.test"), TEXT).is_ok());
+}
+
+#[test]
+fn errors_name_the_field_and_its_correction() {
+    let reword = |text: &str| {
+        let errors = read("text", text).err().unwrap();
+        reword_for_fields(&PageError::bad_request(&errors.to_string(), ""))
+    };
+
+    for (field, typed, message, hint) in [
+        (Hosts, "x.test:8443", "Hosts: ", "without a scheme, a port"),
+        (Nodes, "10.0.0.1:x", "Nodes: ", "with a port"),
+        (Users, "ada", "Login: passwords", "Switch on \"HTTPS\""),
+        (Limit, "fast", "Rate limit: ", "50/s"),
+    ] {
+        let error = reword(&edited(&change("shop.test", field, typed))).unwrap();
+        assert!(
+            error.message.starts_with(message) && error.hint.contains(hint),
+            "{error:?}"
+        );
+    }
+    assert!(reword(&format!("{TEXT}max_body = 'much'\n")).is_none());
 }
