@@ -343,6 +343,7 @@ fn a_comment_is_stored_without_a_question_and_is_no_difference_for_scripts() {
     ] {
         let result: Value = serde_json::from_str(&ada.run_with_file(command, &commented, 0)).unwrap();
         assert_eq!(result["changed"], false);
+        assert_eq!(result["undoes"], json!([]));
         assert_eq!(result["source_changed"], is_stored, "{command}: {result}");
     }
     assert_eq!(ada.stored_text(), commented);
@@ -387,4 +388,18 @@ fn apply_and_edit_warn_only_of_new_nodes_that_do_not_answer() {
         );
         assert_eq!(output.matches("new node").count(), 1, "{output}");
     }
+}
+
+#[test]
+fn apply_names_the_authors_of_the_comments_that_it_removes() {
+    let (peer, ada) = start_with_sites();
+    Colleague::at(&peer, "bob").run_with_editor("edit --yes", "sed -i '/^# The wiki/a # Ask Bob'", 0);
+    let history = peer.json("/api/v1/catalog/history");
+    let [by, at] = ["by", "at"].map(|key| history["items"][0][key].as_str().unwrap());
+    let warning = format!("This removes 1 comment of the stored text: 1 by {by} in revision 3 ({at}).");
+
+    let result: Value = serde_json::from_str(&ada.run_with_file("apply --dry-run --json", SITES, 0)).unwrap();
+    assert_eq!(result["undoes"], json!([warning]));
+    let applied = ada.run_with_file("apply --yes", &SITES.replace("red.test", "pink.test"), 0);
+    assert!(applied.contains(&warning), "{applied}");
 }

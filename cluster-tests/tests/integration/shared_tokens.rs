@@ -88,6 +88,7 @@ fn a_token_is_shared_as_a_hash_and_its_revocation_needs_no_leader_and_outlasts_r
     for (number, peer) in peers.iter().enumerate() {
         let folder = cluster.data_folder(number);
         assert!(is_on_disk(&folder, id) && !is_on_disk(&folder, random));
+        assert_eq!(success(run(peer, "tokens list")), success(run(peer, "tokens")));
         let shown = success(run(peer, "tokens")) + &success(run(peer, "tokens --json"));
         assert!(shown.contains(id) && !shown.contains(random) && !peer.log().contains(random));
     }
@@ -166,8 +167,25 @@ fn a_context_keeps_its_token_in_a_private_file_until_it_is_replaced_or_removed()
         entries.map(|entry| entry.unwrap().path()).collect()
     };
 
-    for _ in 0..2 {
-        assert_eq!(set_from(&own_file), "Context prod saved\n");
+    assert_eq!(set_from(&own_file), "Context prod saved\n");
+    assert_eq!(
+        set_from(&own_file),
+        "Context prod saved; the new login replaces its saved token\n"
+    );
+    assert_eq!(
+        command("context set prod --ca-file ca.pem"),
+        "Context prod saved; it keeps its address and its token\n"
+    );
+    for (line, error) in [
+        (format!("context set prod --api unix:{home}/other"), "another address"),
+        (
+            format!("peers --context prod --api unix:{home}/other"),
+            "another address",
+        ),
+        ("context set prod --user ada".to_owned(), "has no address"),
+    ] {
+        let output = evenkeel(&Vec::from_iter(line.split(' ')), &[("XDG_CONFIG_HOME", home)]);
+        assert!(!output.status.success() && output.err.contains(error), "{output:?}");
     }
     assert_eq!(set_from("/dev/null"), "");
     command("peers");
@@ -180,6 +198,8 @@ fn a_context_keeps_its_token_in_a_private_file_until_it_is_replaced_or_removed()
     assert!(!is_on_disk(&folder.path().join("evenkeel/contexts.toml"), "evk_"));
 
     command(&format!("context set own --token-file {own_file}"));
+    assert_eq!(command("context set own"), "Context own saved\n");
+    assert!(!command("context --json").contains(&own_file));
     command("context remove own");
     command("context remove prod");
     assert!(saved_files().is_empty() && Path::new(&own_file).exists());

@@ -397,10 +397,23 @@ fn a_command_says_what_an_address_lacks() {
     assert!(error.contains("use https://"), "{error}");
 
     let file = cluster.write_catalog(&catalog(&cluster.node, 1).replace(", api = true", ""));
-    output_of(evenkeel(
-        &["apply", &file, "--yes"],
-        &[("EVENKEEL_API", &cluster.peers[0].api().to_string())],
-    ));
+    let api = cluster.peers[0].api().to_string();
+    let editor = format!("cp {file}");
+    let variables = [
+        ("EVENKEEL_API", api.as_str()),
+        ("EDITOR", editor.as_str()),
+        ("PATH", "/usr/bin:/bin"),
+        ("TMPDIR", cluster.folder.path().to_str().unwrap()),
+    ];
+    for line in [
+        "edit --dry-run".to_owned(),
+        format!("apply {file} --dry-run"),
+        format!("apply {file} --yes"),
+    ] {
+        let output = output_of(evenkeel(&Vec::from_iter(line.split(' ')), &variables));
+        assert_eq!(output.matches("locks out all shared tokens").count(), 1, "{output}");
+    }
+
     wait_until("the end of the API", || cluster.all_respond_with(401, &token));
     let secure = format!("https://{}", cluster.peers[0].listener("https"));
     let error = cluster.run(&secure, &token, &["nodes"]).err;

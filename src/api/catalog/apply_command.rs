@@ -1,5 +1,6 @@
 //! `evenkeel apply` and `evenkeel catalog diff`: compare a file with the catalog, and replace the catalog by it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
@@ -9,11 +10,17 @@ use evenkeel_cluster::catalog::{
 };
 use evenkeel_core::settings::CatalogLevel;
 use serde_json::{Value, json};
+use tokio::time::timeout;
+use toml_parser::Source;
+use toml_parser::lexer::TokenKind;
 
-use super::command::{add_warnings, confirmation_prompt, fetch_text, find_text_warning, written_text};
+use super::authors::{SEARCH_TIME_MAX, SETTINGS_FILE, is_anonymous};
+use super::command::{
+    add_warnings, confirmation_prompt, describe_token_lockout, fetch_text, find_text_warning, written_text,
+};
 use super::new_nodes::check_new_nodes;
 use super::text::TextResponse;
-use super::{CatalogRequest, DiffCatalog, GetCatalog, PutCatalog};
+use super::{CatalogRequest, ChangeResponse, DiffCatalog, GetCatalog, ListRevisions, PutCatalog};
 use crate::api::client::{ApiConnection, CliError, RequestArgs, confirm, describe_revision, format_warnings};
 use crate::api::health::GetDetailedHealth;
 use crate::api::settings::rollout::PeerSurvey;
@@ -88,9 +95,12 @@ pub(crate) async fn apply(args: &ApplyArgs) -> Result<(), CliError> {
     let request = &args.request;
     let mut file = prepare_file(&args.file, request).await?;
     let body = CatalogRequest::new(file.desired.clone());
-    let compared = request.api.call(&DiffCatalog { body }).await?.read_verbatim()?;
+    let mut compared = request.api.call(&DiffCatalog { body }).await?.read_verbatim()?;
     let difference = compared.difference;
     file.warnings.extend(compared.warnings);
+    compared
+        .undoes
+        .extend(describe_dropped_comments(&request.api, &file).await);
 
     let mut result = json!({
         "changed": false,
@@ -256,6 +266,7 @@ async fn prepare_file(file: &Path, request: &RequestArgs) -> Result<PreparedFile
         warnings.extend(site_checks::leave_out_new_keys(&mut desired, &stored.desired));
     }
     warnings.extend(site_checks::describe_changed_checks(&desired, &stored.desired));
+    warnings.extend(describe_token_lockout(&stored.desired, &desired));
 
     let peer_knows_text = stored.level.is_some();
     let text = if !peer_knows_text {
@@ -299,4 +310,103 @@ async fn describe_skipped(skipped: &[SkippedSection], request: &RequestArgs) -> 
         .iter()
         .filter(|section| !section.unless_listener.as_deref().is_some_and(is_open));
     missing.map(|section| section.warning.to_string()).collect()
+}
+
+/// The comments of a text. Equal comments are numbered, so that each of them counts.
+type NumberedComments = BTreeSet<(String, usize)>;
+
+/// Returns a sentence about the stored comments that a file lacks, if several people change the catalog.
+async fn describe_dropped_comments(api: &ApiConnection, file: &PreparedFile) -> Option<String> {
+    let text = file.text.as_ref()?;
+    let history = api.list_if_supported(&ListRevisions {}).await;
+    if !has_several_authors(&history) {
+        return None;
+    }
+
+    let mut dropped = &fetch_comments(api, None).await? - &find_comments(text);
+    let count = match dropped.len() {
+        0 => return None,
+        1 => "1 comment".to_owned(),
+        count => format!("{count} comments"),
+    };
+
+    let mut origins = Vec::new();
+    let search = async {
+        for (position, change) in history.iter().enumerate() {
+            let earlier = match history.get(position + 1) {
+                Some(earlier) => fetch_comments(api, Some(earlier.revision)).await,
+                None if change.revision == 1 => Some(NumberedComments::new()),
+                None => None,
+            };
+            let Some(earlier) = earlier else { break };
+
+            let added = dropped.difference(&earlier).count();
+            if added > 0 {
+                origins.push(format!(
+                    "{added} by {} in revision {} ({})",
+                    change.author(),
+                    change.revision,
+                    change.at
+                ));
+            }
+            dropped.retain(|comment| earlier.contains(comment));
+            if dropped.is_empty() {
+                break;
+            }
+        }
+    };
+    let _ = timeout(SEARCH_TIME_MAX, search).await;
+
+    if !dropped.is_empty() {
+        origins.push(format!("{} whose author is unknown", dropped.len()));
+    }
+    Some(format!(
+        "This removes {count} of the stored text: {}.",
+        origins.join(", ")
+    ))
+}
+
+/// Returns true if several people or programs have made these changes. Settings files do not count.
+fn has_several_authors(history: &[ChangeResponse]) -> bool {
+    let mut authors = BTreeSet::new();
+    for change in history.iter().filter(|change| change.by != SETTINGS_FILE) {
+        let person = change.sudo_user.as_ref().unwrap_or(&change.by);
+        authors.insert((person, is_anonymous(person).then_some(&change.via)));
+    }
+    authors.len() > 1
+}
+
+/// Returns the comments of a revision; `None` if this user cannot get its text.
+async fn fetch_comments(api: &ApiConnection, revision: Option<u64>) -> Option<NumberedComments> {
+    let text = fetch_text(api, revision).await.ok()?.read_verbatim().ok()?;
+    Some(find_comments(if text.is_stored { &text.source } else { "" }))
+}
+
+fn find_comments(text: &str) -> NumberedComments {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut comments = NumberedComments::new();
+    for token in Source::new(text)
+        .lex()
+        .filter(|token| token.kind() == TokenKind::Comment)
+    {
+        let span = token.span();
+        let words = text[span.start()..span.end()].trim_start_matches('#').trim();
+        if !words.is_empty() {
+            let count = counts.entry(words).or_default();
+            *count += 1;
+            comments.insert((words.to_owned(), *count));
+        }
+    }
+    comments
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn equal_comments_count_and_strings_do_not() {
+        let expected = NumberedComments::from([("keep".to_owned(), 1), ("keep".to_owned(), 2)]);
+        assert_eq!(find_comments("# keep\n#\na = '# text' #keep \n"), expected);
+    }
 }

@@ -19,7 +19,7 @@ use crate::peer::Handles;
 pub(super) const SEARCH_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// The author of the first catalog, and of those that a peer with `follow_file` applies.
-const SETTINGS_FILE: &str = "settings file";
+pub(super) const SETTINGS_FILE: &str = "settings file";
 
 /// The person or program behind a change.
 pub(super) struct ChangeAuthor {
@@ -49,7 +49,7 @@ impl ChangeAuthor {
     /// Returns true if a change is this author's own work.
     pub(super) fn has_made(&self, entry: &CatalogHistoryEntry) -> bool {
         let other = Self::from_entry(entry);
-        if other.is_anonymous() && other.via != self.via {
+        if is_anonymous(other.person()) && other.via != self.via {
             return false;
         }
         other.person() == self.person()
@@ -62,7 +62,7 @@ impl ChangeAuthor {
 
     /// Returns the name for messages: `ada (as root)`, `root at ams-1`.
     pub(super) fn name(&self) -> String {
-        if self.is_anonymous() {
+        if is_anonymous(self.person()) {
             return format!("{} at {}", self.person(), self.via);
         }
         format_author(self.by.as_str(), self.sudo_user.as_ref().map(Author::as_str))
@@ -71,12 +71,11 @@ impl ChangeAuthor {
     fn person(&self) -> &str {
         self.sudo_user.as_ref().unwrap_or(&self.by).as_str()
     }
+}
 
-    /// Returns true if the name stands for somebody else at each machine.
-    fn is_anonymous(&self) -> bool {
-        let person = self.person();
-        ["root", "unix", SETTINGS_FILE].contains(&person) || person.parse::<IpAddr>().is_ok()
-    }
+/// Returns true if the name stands for somebody else at each machine.
+pub(super) fn is_anonymous(person: &str) -> bool {
+    ["root", "unix", SETTINGS_FILE].contains(&person) || person.parse::<IpAddr>().is_ok()
 }
 
 /// Formats the author of a change together with the user behind `sudo`.

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal, Write};
 
 use axum::http::StatusCode;
 use clap::{Args, Subcommand};
-use evenkeel_cluster::catalog::{CatalogDiff, TEXT_NOT_STORED, WriteReceipt};
+use evenkeel_cluster::catalog::{CatalogDiff, JsonObject, TEXT_NOT_STORED, WriteReceipt};
 use serde_json::{Value, json};
 
 use super::apply_command::{DiffArgs, show_difference};
@@ -149,6 +149,19 @@ pub(super) fn find_text_warning(written: &WriteReceipt) -> Option<&String> {
         .warnings
         .iter()
         .find(|warning| warning.starts_with(TEXT_NOT_STORED))
+}
+
+/// Returns a warning if the `next` catalog ends the API at the last site that has it.
+pub(super) fn describe_token_lockout(current: &JsonObject, next: &JsonObject) -> Option<String> {
+    const WARNING: &str = "This removes the last `dashboard.api = true`, which locks out all shared tokens. To undo \
+        it, you need the machine or the API port of a peer.";
+
+    (has_site_api(current) && !has_site_api(next)).then(|| WARNING.to_owned())
+}
+
+fn has_site_api(desired: &JsonObject) -> bool {
+    let mut routes = desired.get("route").and_then(Value::as_array).into_iter().flatten();
+    routes.any(|route| route["enabled"] != false && route["then"]["dashboard"]["api"] == true)
 }
 
 /// Prints the desired state of the catalog as TOML.

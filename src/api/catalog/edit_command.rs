@@ -13,7 +13,9 @@ use evenkeel_core::sys;
 use serde_json::{Value, json};
 
 use super::GetCatalog;
-use super::command::{confirmation_prompt, fetch_text, find_text_warning, printable_lines, written_text};
+use super::command::{
+    confirmation_prompt, describe_token_lockout, fetch_text, find_text_warning, printable_lines, written_text,
+};
 use super::draft::CatalogDraft;
 use super::editor::TextEditor;
 use super::new_nodes::check_new_nodes;
@@ -190,19 +192,41 @@ async fn preview_edit(api: &ApiConnection, edit: &EditText) -> Result<EditRespon
         ));
     }
 
-    let error = match api.try_call(edit).await {
-        Ok(reply) => return reply.read_verbatim(),
-        Err(error) => error,
+    let mut preview = match api.try_call(edit).await {
+        Ok(reply) => reply.read_verbatim()?,
+        Err(error) => return Err(explain_preview_error(api, error)),
     };
+
+    if !preview.difference.is_empty() {
+        let current = api.call(&GetCatalog {}).await?.read_verbatim()?.desired;
+        preview
+            .warnings
+            .extend(describe_token_lockout(&current, &preview.desired));
+    }
+    Ok(preview)
+}
+
+fn explain_preview_error(api: &ApiConnection, error: ApiCallError) -> CliError {
+    // The usual texts of these errors are about writes, but a dry run changes nothing.
+    if error.may_have_succeeded() {
+        let cause = match &error {
+            ApiCallError::NoResponse(cause) => cause.to_string(),
+            ApiCallError::Rejected(..) => "the cluster did not respond in time".to_owned(),
+        };
+        return CliError::new(
+            format_args!("Nothing was changed, because {api} could not check the edit: {cause}"),
+            "Check `evenkeel health`, and try again.",
+        );
+    }
 
     // `into_cli_error` would replace the line breaks of the message.
     if let ApiCallError::Rejected(_, body) = &error
         && let Some(response) = ErrorResponse::from_json(body)
         && response.code == "invalid"
     {
-        return Err(CliError::Settings(printable_lines(&response.message)));
+        return CliError::Settings(printable_lines(&response.message));
     }
-    Err(error.into_cli_error(api, EditText::ROUTE.path))
+    error.into_cli_error(api, EditText::ROUTE.path)
 }
 
 /// Shows the preview of a valid edit, asks for confirmation, and writes the edit.
@@ -303,4 +327,27 @@ fn print_result(args: &EditArgs, draft: &CatalogDraft, mut result: Value, text: 
         result["draft"] = draft.path.display().to_string().into();
     }
     args.request.print(&result, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::http::StatusCode;
+
+    use super::*;
+    use crate::api::client::transport::ApiRequestError;
+
+    #[test]
+    fn a_dry_run_without_a_result_has_changed_nothing() {
+        let unknown = json!({ "error": { "code": "write_outcome_unknown", "message": "not known", "hint": "" } });
+        for error in [
+            ApiCallError::NoResponse(ApiRequestError::Timeout),
+            ApiCallError::Rejected(StatusCode::SERVICE_UNAVAILABLE, unknown),
+        ] {
+            let message = explain_preview_error(&ApiConnection::default(), error).to_string();
+            assert!(
+                message.starts_with("Nothing was changed") && !message.contains("not known"),
+                "{message}"
+            );
+        }
+    }
 }

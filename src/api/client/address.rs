@@ -117,6 +117,9 @@ impl FromStr for ApiAddress {
             // The text may be only a port, or only a host.
             let guesses = [format!("127.0.0.1:{text}"), format!("{text}:8080")];
             match guesses.iter().find(|guess| guess.parse::<NodeAddress>().is_ok()) {
+                Some(guess) if *guess == guesses[1] => {
+                    format!("{message}; did you mean https://{text} or {guess}?\n  {FORMS}")
+                }
                 Some(guess) => format!("{message}; did you mean {guess}?\n  {FORMS}"),
                 None => format!("{message}\n  {FORMS}"),
             }
@@ -211,7 +214,10 @@ mod tests {
     #[test]
     fn invalid_api_addresses_get_a_hint_with_a_valid_one() {
         for (text, hint) in [
-            ("foo", "did you mean foo:8080?"),
+            (
+                "lb.example.com",
+                "did you mean https://lb.example.com or lb.example.com:8080?",
+            ),
             ("8080", "did you mean 127.0.0.1:8080?"),
             ("ftp://foo", "such as 127.0.0.1:8080"),
         ] {

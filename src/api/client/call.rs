@@ -160,7 +160,7 @@ impl ApiCallError {
     }
 
     /// Returns true if the change may still be made.
-    fn may_have_succeeded(&self) -> bool {
+    pub(crate) fn may_have_succeeded(&self) -> bool {
         let is_unknown = |error: ErrorResponse| ["write_outcome_unknown", "too_slow"].contains(&error.code.as_str());
         matches!(self, Self::NoResponse(error) if error.may_have_succeeded()) || self.response().is_some_and(is_unknown)
     }

@@ -146,6 +146,7 @@ impl ApiConnection {
             (Some(_), None) => SavedContext::default(),
             (_, name) => SavedContexts::read()?.select(name.as_deref())?,
         };
+        let is_token_for_other_address = self.api.is_some() && self.api != context.api && context.has_saved_token();
         let address = self
             .api
             .clone()
@@ -162,6 +163,11 @@ impl ApiConnection {
                 password_file: self.password_file.clone(),
                 token_file: self.token_file.clone(),
             }
+        } else if is_token_for_other_address {
+            return Err(ConnectionOptionsError::new(
+                "Refused to send the saved token of the context to another address",
+                "Leave out --api and EVENKEEL_API, or name a token with --token-file.",
+            ));
         } else {
             LoginOptions {
                 user: context.user,
@@ -217,7 +223,7 @@ fn authorization_header(
         None => None,
     };
     if let Some(token) = token {
-        return Ok(Some(Zeroizing::new(format!("Bearer {}", *token))));
+        return bearer_header(&token, login.token_file.as_deref()).map(Some);
     }
 
     let Some(user) = login.user else { return Ok(None) };
@@ -227,6 +233,19 @@ fn authorization_header(
         "Basic {}",
         STANDARD.encode(credentials.as_bytes())
     ))))
+}
+
+/// Returns the value of the `Authorization` header for a token from `file`, or else from `EVENKEEL_TOKEN`.
+fn bearer_header(token: &str, file: Option<&Path>) -> Result<Zeroizing<String>, ConnectionOptionsError> {
+    let token = token.trim();
+    if !token.is_ascii() || token.contains(char::is_control) {
+        let source = file.map_or("EVENKEEL_TOKEN".to_owned(), |file| file.display().to_string());
+        return Err(ConnectionOptionsError::new(
+            format_args!("The token in {source} contains a line break or another invalid character"),
+            "Copy the token again, without any other text.",
+        ));
+    }
+    Ok(Zeroizing::new(format!("Bearer {token}")))
 }
 
 /// Reads the password of a user from the first available source: `file`, `EVENKEEL_PASSWORD`, or a prompt.
@@ -298,6 +317,19 @@ fn tls_config(ca_file: Option<&Path>) -> Result<Arc<ClientConfig>, ConnectionOpt
 mod tests {
     use super::*;
     use evenkeel_testing::saved_forms;
+
+    #[test]
+    fn a_token_is_trimmed_and_its_error_does_not_show_it() {
+        for token in ["evk_1", "evk_1\n", "evk_1\r\n"] {
+            assert_eq!(*bearer_header(token, None).unwrap(), "Bearer evk_1");
+        }
+        for token in ["evk_1\nevk_2", "evk_1\u{1b}", "evk_1\u{200b}"] {
+            assert_eq!(
+                bearer_header(token, None).unwrap_err().message,
+                "The token in EVENKEEL_TOKEN contains a line break or another invalid character"
+            );
+        }
+    }
 
     #[test]
     fn a_password_or_token_file_may_have_any_common_encoding() {

@@ -13,7 +13,7 @@ use super::address::ApiAddress;
 use super::connection::ConnectionOptionsError;
 use super::error::CliError;
 use super::table::{Column, format_table};
-use crate::api::tokens::saved::{remove_saved_token, save_token_from_stdin};
+use crate::api::tokens::saved::{is_saved_token, remove_saved_token, save_token_from_stdin};
 use crate::config;
 
 #[derive(Clone, Debug, Args)]
@@ -92,6 +92,16 @@ pub(crate) struct SavedContext {
     pub(crate) token_file: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) ca_file: Option<PathBuf>,
+}
+
+impl SavedContext {
+    /// Returns true if the token is from `--token-stdin`, so that the user may have no other copy.
+    pub(super) fn has_saved_token(&self) -> bool {
+        match (config::user_file_path("contexts.toml"), &self.token_file) {
+            (Some(file), Some(token_file)) => is_saved_token(&file, token_file),
+            _ => false,
+        }
+    }
 }
 
 /// All contexts that this user has saved.
@@ -196,12 +206,16 @@ pub(crate) fn context(args: &ContextArgs, color: bool) -> Result<(), CliError> {
         Some(ContextCommand::Set(options)) => {
             let name = &options.name;
             let mut context = build_context(options)?;
+            let note = match before.context.get(name) {
+                Some(old) if old.has_saved_token() => keep_or_replace_token(options, old, &mut context)?,
+                _ => "",
+            };
             if options.token_stdin {
                 context.token_file = Some(save_token_from_stdin(&file)?);
             }
             contexts.context.insert(name.clone(), context);
             contexts.current.get_or_insert_with(|| name.clone());
-            format!("Context {name} saved")
+            format!("Context {name} saved{note}")
         }
         Some(ContextCommand::Use { name }) => {
             contexts.check_exists(name).map_err(to_cli_error)?;
@@ -239,6 +253,38 @@ fn build_context(options: &SetContextArgs) -> io::Result<SavedContext> {
         token_file: absolute(&options.token_file)?,
         ca_file: absolute(&options.ca_file)?,
     })
+}
+
+/// Completes the context that replaces one with a saved token. Returns the end of the command's message.
+fn keep_or_replace_token(
+    options: &SetContextArgs,
+    old: &SavedContext,
+    new: &mut SavedContext,
+) -> Result<&'static str, CliError> {
+    let name = &options.name;
+    let has_other_file = new.token_file.is_some() && new.token_file != old.token_file;
+    if options.token_stdin || new.user.is_some() || has_other_file {
+        if new.api.is_none()
+            && let Some(address) = &old.api
+        {
+            return Err(CliError::new(
+                format_args!("Context {name} was not changed, because the new login has no address"),
+                format_args!("Add --api {address}, and --ca-file if the address needs it."),
+            ));
+        }
+        return Ok("; the new login replaces its saved token");
+    }
+
+    if new.api.is_some() && new.api != old.api {
+        return Err(CliError::new(
+            format_args!("Context {name} was not changed, because its saved token is for another address"),
+            format_args!("Add --token-stdin, or delete the token with `evenkeel context remove {name}`."),
+        ));
+    }
+
+    new.api.clone_from(&old.api);
+    new.token_file.clone_from(&old.token_file);
+    Ok("; it keeps its address and its token")
 }
 
 /// A row in the list of contexts: the name, the context, and whether commands use it by default.

@@ -26,6 +26,8 @@ pub(crate) struct TokensArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 enum TokensCommand {
+    /// List the tokens; this is the default
+    List(RequestArgs),
     /// Create a token at all peers, and print it once
     Create {
         /// Name of the person or program, which the history shows
@@ -62,19 +64,20 @@ const COLUMNS: [Column<SharedTokenResponse>; 7] = [
 
 /// Runs `evenkeel tokens` and its subcommands.
 pub(crate) async fn tokens(args: &TokensArgs, color: bool) -> Result<(), CliError> {
-    match args.command.clone() {
-        None => {
+    let command = args.command.clone();
+    match command.unwrap_or_else(|| TokensCommand::List(args.request.clone())) {
+        TokensCommand::List(request) => {
             let none = "No tokens. Create one with `evenkeel tokens create NAME --role ROLE`.";
-            args.request
+            request
                 .show(&ListTokens {}, |list| format_list(&COLUMNS, &list.items, none, color))
                 .await
         }
-        Some(TokensCommand::Create {
+        TokensCommand::Create {
             name,
             role,
             expires,
             request,
-        }) => {
+        } => {
             // Standard output has only the secret, so that it can go into a pipe.
             let show = |created: CreatedTokenResponse| {
                 report_progress(creation_text(&created).trim_end());
@@ -82,7 +85,7 @@ pub(crate) async fn tokens(args: &TokensArgs, color: bool) -> Result<(), CliErro
             };
             request.show(&CreateToken { name, role, expires }, show).await
         }
-        Some(TokensCommand::Revoke { name, request }) => {
+        TokensCommand::Revoke { name, request } => {
             request
                 .show(&RevokeToken { name }, |revoked| revocation_text(&revoked))
                 .await

@@ -41,9 +41,14 @@ pub(crate) fn save_token_from_stdin(contexts_file: &Path) -> Result<PathBuf, Cli
     Ok(file)
 }
 
+/// Returns true for a file of [`save_token_from_stdin`].
+pub(crate) fn is_saved_token(contexts_file: &Path, token_file: &Path) -> bool {
+    token_file.parent() == Some(contexts_file.with_file_name(FOLDER).as_path())
+}
+
 /// Deletes a file of [`save_token_from_stdin`]. A file in another folder belongs to the user, and stays.
 pub(crate) fn remove_saved_token(contexts_file: &Path, token_file: &Path) -> Result<(), CliError> {
-    if token_file.parent() != Some(contexts_file.with_file_name(FOLDER).as_path()) {
+    if !is_saved_token(contexts_file, token_file) {
         return Ok(());
     }
 
