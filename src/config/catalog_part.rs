@@ -50,6 +50,14 @@ impl FileKind {
     }
 }
 
+/// Selects whether the values in pools and routes are checked, which takes most of the time to read a text.
+#[derive(Clone, Copy)]
+pub(crate) enum LongFormCheck {
+    Run,
+    /// For a catalog that is checked elsewhere. A text with other errors is still checked, so that all are listed.
+    Skip,
+}
+
 /// The catalog in a file.
 #[derive(Debug)]
 pub(crate) struct CatalogSections {
@@ -72,7 +80,7 @@ pub(crate) fn read_catalog_sections(path: &Path) -> Result<CatalogSections, Docu
         (path.display().to_string().into(), read_file(path, CATALOG)?)
     };
 
-    let sections = expand_document(parse_toml(&source_name, &text)?, &text)?;
+    let sections = expand_document(parse_toml(&source_name, &text)?, &text, LongFormCheck::Run)?;
     if sections.desired.is_empty() {
         let origin = ValueOrigin::File {
             path: source_name,
@@ -88,7 +96,11 @@ pub(crate) fn read_catalog_sections(path: &Path) -> Result<CatalogSections, Docu
 }
 
 /// Returns the catalog in the document `root`, which was parsed from `text`.
-pub(super) fn expand_document(mut root: DocumentTable, text: &str) -> Result<CatalogSections, DocumentError> {
+pub(super) fn expand_document(
+    mut root: DocumentTable,
+    text: &str,
+    check: LongFormCheck,
+) -> Result<CatalogSections, DocumentError> {
     check_section_names(&root)?;
     // The conversion serves only as a check: it rejects text without quotes, also in sections that are skipped.
     for (_, value) in &root.0 {
@@ -99,7 +111,10 @@ pub(super) fn expand_document(mut root: DocumentTable, text: &str) -> Result<Cat
     let mut reader = DocumentReader::for_file(None, descriptions());
     let sites = sites::expand(&mut reader, &mut root);
     short_forms::expand(&mut root);
-    let other_faults = check_sites(reader, &root, &sites)?;
+    let other_faults = match check {
+        LongFormCheck::Skip if reader.faults.count() == 0 && has_valid_shared_keys(&root) => Vec::new(),
+        _ => check_sites(reader, &root, &sites)?,
+    };
 
     let desired = catalog_document(&root)?;
     let text = catalog_text::add_implied_pools(&catalog_text::extract(text), &desired);
@@ -136,6 +151,12 @@ fn check_section_names(root: &DocumentTable) -> Result<(), DocumentError> {
     }
 
     if errors.count() > 0 { Err(errors) } else { Ok(()) }
+}
+
+fn has_valid_shared_keys(root: &DocumentTable) -> bool {
+    let mut reader = DocumentReader::default();
+    shared::report_invalid_keys(&mut reader, root);
+    reader.faults.count() == 0
 }
 
 /// Checks the pools, routes and certificates that the sites in `root` were expanded to, and fails with the errors that

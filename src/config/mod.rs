@@ -56,7 +56,7 @@ mod traffic;
 
 pub(crate) use addresses::conflict_reason;
 pub(crate) use api::parse_time_or_date;
-pub(crate) use catalog_part::{CatalogSections, FileKind, read_catalog_sections};
+pub(crate) use catalog_part::{CatalogSections, FileKind, LongFormCheck, read_catalog_sections};
 pub(crate) use catalog_warnings::find_catalog_warnings;
 pub(crate) use cluster::{PORT as CLUSTER_PORT, reread_key_files};
 #[doc(hidden)]

@@ -77,7 +77,7 @@ fn find_missing_pools(text: &str, desired: &JsonObject) -> HashMap<String, Strin
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::catalog_part::expand_document;
+    use crate::config::catalog_part::{LongFormCheck, expand_document};
     use crate::config::catalog_text::read;
 
     #[test]
@@ -99,7 +99,12 @@ mod tests {
             (complete, complete),
         ] {
             let file = format!("{listener}{route}{written}");
-            let sections = expand_document(parse_toml(&Arc::from("file"), &file).unwrap(), &file).unwrap();
+            let sections = expand_document(
+                parse_toml(&Arc::from("file"), &file).unwrap(),
+                &file,
+                LongFormCheck::Run,
+            )
+            .unwrap();
 
             assert_eq!(sections.text, format!("{route}{expected}"));
             assert_eq!(read("text", &sections.text).unwrap().desired, sections.desired);

@@ -28,13 +28,18 @@ pub(crate) use self::implied_pools::add_implied_pools;
 pub(crate) use self::merging::{TextConflict, TextPlace, lines_at, merge};
 #[cfg(feature = "dashboard")]
 pub(crate) use self::site_edit::{KeyEdit, SiteEdit, edit_site, site_keys};
-use super::catalog_part::{CATALOG, CatalogSections, expand_document};
+use super::catalog_part::{CATALOG, CatalogSections, LongFormCheck, expand_document};
 
 /// Expands a text to its catalog, which may be empty. Anything that [`extract`] would leave out is an error. `name`
 /// stands for the text in messages.
 pub(crate) fn read(name: &str, text: &str) -> Result<CatalogSections, DocumentError> {
+    read_with(name, text, LongFormCheck::Run)
+}
+
+/// Expands a text like [`read`], with or without the check of its pools and routes.
+pub(crate) fn read_with(name: &str, text: &str, check: LongFormCheck) -> Result<CatalogSections, DocumentError> {
     let path: Arc<str> = Arc::from(name);
-    let sections = expand_document(parse_toml(&path, text)?, text)?;
+    let sections = expand_document(parse_toml(&path, text)?, text, check)?;
 
     if let Some((line, section)) = extraction::find_foreign_section(text) {
         let origin = ValueOrigin::File { path, line };

@@ -21,6 +21,7 @@ use crate::api::access::Caller;
 use crate::api::catalog::{replace_catalog, review_catalog, shared_changes};
 use crate::api::operation::write::{RETRY_TIME_MAX, WriteHeaders, write_error};
 use crate::api::operation::{Admin, ApiError, ApiRoute, Call, Operation, run_blocking};
+use crate::config::catalog_text;
 use crate::peer::Handles;
 
 /// An edit of the text. It changes only what differs between `base` and `source`.
@@ -157,8 +158,8 @@ impl EditText {
             .plan_edit(&self.base, &self.source)
             .map_err(|errors| invalid_edit(&errors))?;
 
-        let review =
-            review_catalog(handles, caller, applied, &plan.desired).map_err(|error| locate_errors(error, &plan))?;
+        let review = review_catalog(handles, caller, applied, &plan.desired)
+            .map_err(|error| locate_errors(error, &plan, &self.source))?;
         shared_changes::check_version_of_leader(&handles.state(), &plan.desired).map_err(write_error)?;
         for warning in &review.warnings {
             plan.warnings.push(plan.sites.reword(warning));
@@ -198,16 +199,22 @@ async fn confirm_newest(call: &Call, applied: &AppliedCatalog) -> Result<(), Api
     Ok(())
 }
 
-/// Converts the errors in a catalog to errors in the user's text, with its sites and lines.
-fn locate_errors(error: CatalogWriteError, plan: &EditPlan) -> ApiError {
+/// Converts the errors in a catalog to errors in the user's text, with its sites and lines. Blocks.
+fn locate_errors(error: CatalogWriteError, plan: &EditPlan, source: &str) -> ApiError {
     let CatalogWriteError::Invalid { faults } = error else {
         return write_error(error);
+    };
+
+    // The catalog in use may resolve some of the errors that the text has on its own.
+    let possible_faults = match catalog_text::read("text", source) {
+        Ok(sections) => sections.other_faults,
+        Err(errors) => return invalid_edit(&errors),
     };
 
     let mut errors = DocumentError::default();
     for fault in faults {
         let key = plan.sites.reword(&fault.key);
-        let located = plan.possible_faults.iter().find(|located| located.key == key);
+        let located = possible_faults.iter().find(|located| located.key == key);
         errors.push(DocumentFault {
             origin: located.map_or(ValueOrigin::Catalog, |located| located.origin.clone()),
             key,

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use super::merge::CatalogMerge;
 use crate::api::catalog::items::{CatalogItems, ItemPlace};
-use crate::config::SitePlaces;
 use crate::config::catalog_text::{self, TextConflict, TextPlace};
+use crate::config::{LongFormCheck, SitePlaces};
 
 /// The catalog in use, with its text.
 pub(super) struct StoredCatalog<'c> {
@@ -28,8 +28,6 @@ pub(super) struct EditPlan {
     pub(super) conflicts: Vec<PlannedConflict>,
     pub(super) warnings: Vec<String>,
     pub(super) sites: SitePlaces,
-    /// The errors that the user's text has on its own, with their lines. The catalog in use may resolve them.
-    pub(super) possible_faults: Vec<DocumentFault>,
 }
 
 /// A conflict whose authors are not known yet.
@@ -60,8 +58,16 @@ impl StoredCatalog<'_> {
     pub(super) fn plan_edit(&self, base: &str, source: &str) -> Result<EditPlan, DocumentError> {
         // Without a stored text, all that has happened since `base` counts as changes through the API.
         let before = self.text.unwrap_or(base);
-        let mut edited = catalog_text::read("text", source)?;
-        let possible_faults = std::mem::take(&mut edited.other_faults);
+        let expanded = self.expand(before);
+        let is_only_change = before == base && expanded.as_ref().is_ok_and(|expanded| expanded == self.desired);
+
+        // The check of the resulting catalog covers the text, unless the changes of others can hide its errors.
+        let check = if is_only_change {
+            LongFormCheck::Skip
+        } else {
+            LongFormCheck::Run
+        };
+        let mut edited = catalog_text::read_with("text", source, check)?;
 
         let mut conflicts = Vec::new();
         let mut outdated = None;
@@ -84,11 +90,10 @@ impl StoredCatalog<'_> {
             conflicts,
             warnings,
             sites: edited.sites,
-            possible_faults,
         };
 
-        match self.expand(before) {
-            Ok(expanded) if expanded == *self.desired && outdated.is_none() => {}
+        match expanded {
+            Ok(_) if is_only_change => {}
             Ok(expanded) => self.keep_other_changes(&mut plan, expanded, outdated.as_ref()),
             Err(_) if plan.desired == *self.desired => {}
             Err(_) => plan.conflicts.push(PlannedConflict::from_unreadable_text(self.desired)),
@@ -133,9 +138,9 @@ impl StoredCatalog<'_> {
         ))
     }
 
-    /// Returns the catalog that a text stands for in this cluster.
+    /// Returns the catalog that an earlier text stands for in this cluster. It serves only for comparisons.
     fn expand(&self, text: &str) -> Result<JsonObject, DocumentError> {
-        let mut desired = catalog_text::read("text", text)?.desired;
+        let mut desired = catalog_text::read_with("text", text, LongFormCheck::Skip)?.desired;
         self.fit_to_peers(&mut desired);
         Ok(desired)
     }

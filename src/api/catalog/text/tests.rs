@@ -280,6 +280,16 @@ fn an_empty_catalog_and_duplicates_are_errors() {
 }
 
 #[test]
+fn a_change_of_the_api_hides_no_error_of_a_site() {
+    let mut catalog = EditedCatalog::new(WEB);
+    let source = format!("{WEB}[[site]]\nhost = 'a.test'\nhttps = false\npool = 'spare'\n");
+    assert!(catalog.0.check(&catalog.plan(WEB, &source).desired).is_err());
+
+    catalog.put(ResourceKind::Pool, "spare", None, &json!({}));
+    assert!(catalog.with_text(Some(WEB)).plan_edit(WEB, &source).is_err());
+}
+
+#[test]
 fn sections_outside_the_catalog_are_never_stored() {
     let foreign = "[cluster]\nkey = 'secret'\n";
     let mut catalog = EditedCatalog::default();
