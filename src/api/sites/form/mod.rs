@@ -280,7 +280,7 @@ pub(crate) async fn saved_notice(page: &PageContext) -> Markup {
         @if latest() >= saved {
             p.banner.healthy role="status" {
                 "Saved as revision " (saved) ". "
-                a.button href=(format!("/ui/changes/{}", saved.saturating_sub(1))) {
+                a.button href=(format!("/ui/changes/{}?undo=1", saved.saturating_sub(1))) {
                     (if latest() == saved { "Undo" } else { "Undo, with all later changes" })
                 }
             }
