@@ -88,6 +88,12 @@ impl RawClient {
         Self::try_connect(to).unwrap_or_else(|error| panic!("cannot connect to {to}: {error}"))
     }
 
+    /// Allows time for the check of a password, which has a low priority and so gets little of a busy machine.
+    pub fn with_time_for_login(self) -> Self {
+        self.set_timeout(Duration::from_secs(60));
+        self
+    }
+
     /// Connects.
     pub fn try_connect(to: SocketAddr) -> std::io::Result<Self> {
         let stream = TcpStream::connect_timeout(&to, SILENCE_MAX)?;

@@ -8,6 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use cluster_tests::binary;
 use cluster_tests::certificates::Authority;
+use cluster_tests::environment::is_soak;
 use cluster_tests::head::Framing;
 use cluster_tests::http2::{Http2, send_request};
 use cluster_tests::loopback::Loopback;
@@ -134,7 +135,7 @@ impl TeamCluster {
     }
 
     fn connect(&self, peer: usize) -> RawClient {
-        RawClient::connect_tls(self.peers[peer].listener("https"), &self.authority.client(HOST))
+        RawClient::connect_tls(self.peers[peer].listener("https"), &self.authority.client(HOST)).with_time_for_login()
     }
 
     fn send(&self, peer: usize, line: &str, fields: &str) -> Response {
@@ -421,13 +422,14 @@ fn a_command_says_what_an_address_lacks() {
 }
 
 #[test]
-fn commands_work_after_the_death_of_each_peer_until_their_token_is_revoked() {
+fn commands_work_after_the_death_of_a_peer_until_their_token_is_revoked() {
     let mut cluster = TeamCluster::start(3);
     let token = cluster.create_token("admin");
     let address = RotatingAddress::start();
     let first_leader = cluster.wait_for_leader();
 
-    for round in 0..3 {
+    let rounds = if is_soak() { 3 } else { 1 };
+    for round in 0..rounds {
         let dead = (first_leader + round) % 3;
         let living = [(dead + 1) % 3, (dead + 2) % 3];
         *sys::lock(&address.targets) = living.map(|peer| cluster.peers[peer].listener("https")).to_vec();

@@ -114,6 +114,7 @@ impl<'p> FormBrowser<'p> {
 
     fn send(&self, request: &str) -> Response {
         RawClient::connect(self.peer.listener("web"))
+            .with_time_for_login()
             .request(request)
             .expect("the peer responds")
     }

@@ -3,6 +3,7 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use cluster_tests::binary;
+use cluster_tests::environment::is_soak;
 use cluster_tests::loopback::Loopback;
 use cluster_tests::node::{Behavior, TestNode};
 use cluster_tests::peer::{Peer, evenkeel, write_settings};
@@ -75,6 +76,7 @@ fn send_as(peer: &Peer, user: &str, line: &str, form: &str) -> Response {
         form.len()
     );
     RawClient::connect(peer.listener("web"))
+        .with_time_for_login()
         .request(request)
         .expect("the peer responds")
 }
@@ -94,11 +96,13 @@ fn roll_back(peer: &Peer, page: &str, result: &str) {
 }
 
 #[test]
-fn a_thousand_sites_are_listed_in_pages_and_searched() {
+fn many_sites_are_listed_in_pages_and_searched() {
+    let pages = if is_soak() { 10 } else { 2 };
+    let count = pages * 100;
     let node = TestNode::start("shop");
     let address = node.address().to_string();
     let mut catalog = format!("[[site]]\nhost = ['shop.test', 'store.test']\nnodes = ['{address}']\n");
-    for number in 1..1_000 {
+    for number in 1..count {
         catalog.push_str(&format!(
             "[[site]]\nhost = 'site-{number:03}.test'\nredirect = 'http://shop.test/'\n"
         ));
@@ -106,14 +110,20 @@ fn a_thousand_sites_are_listed_in_pages_and_searched() {
     let (_loopback, peers) = start_peers(1, &catalog);
     let peer = &peers[0];
 
-    let first = wait_for_page(peer, "/ui/sites?state=up", ">1000 sites<");
+    let first = wait_for_page(peer, "/ui/sites?state=up", &format!(">{count} sites<"));
     assert_eq!(row_keys(&first).len(), 100);
-    assert!(first.contains("page 1 of 10") && first.len() < 60_000, "{first}");
-    assert_eq!(row_keys(&peer.get("/ui/sites?page=10").text())[99], "site-999.test");
-    assert!(peer.get("/ui/").text().contains("All 1000 sites"));
+    assert!(
+        first.contains(&format!("page 1 of {pages}")) && first.len() < 60_000,
+        "{first}"
+    );
+    assert_eq!(
+        row_keys(&peer.get(&format!("/ui/sites?page={pages}")).text())[99],
+        format!("site-{}.test", count - 1)
+    );
+    assert!(peer.get("/ui/").text().contains(&format!("All {count} sites")));
 
     for (query, expected) in [
-        ("q=SITE-742", &["site-742.test"][..]),
+        ("q=SITE-142", &["site-142.test"][..]),
         ("q=store", &["shop.test"]),
         (format!("q={address}").as_str(), &["shop.test"]),
         ("q=%22%3E%3Cimg%3E", &[]),
