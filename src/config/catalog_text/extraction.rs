@@ -63,8 +63,11 @@ fn section_names(statements: &[Statement<'_>]) -> Vec<Option<String>> {
     let mut is_below_header = false;
     let mut is_below_commented_header = false;
 
-    for statement in statements {
-        let name = if let Some(inner) = statement.commented_out() {
+    for (index, statement) in statements.iter().enumerate() {
+        let name = if let Some(name) = find_annotated_header(statement, statements.get(index + 1)) {
+            is_below_commented_header = true;
+            Some(name)
+        } else if let Some(inner) = statement.commented_out() {
             is_below_commented_header |= inner.is_header();
             let begins_section = inner.is_header() || !(is_below_header || is_below_commented_header);
             // `# [draft]` is an ordinary comment.
@@ -83,6 +86,24 @@ fn section_names(statements: &[Statement<'_>]) -> Vec<Option<String>> {
         names.push(name);
     }
     names
+}
+
+/// Returns the foreign section in a comment such as `# Until May: [[webhook]]`, if the next comment is one of its keys.
+fn find_annotated_header(statement: &Statement<'_>, next: Option<&Statement<'_>>) -> Option<String> {
+    if !statement.is_comment() || !statement.text.contains('[') {
+        return None;
+    }
+    let below = next?.commented_out().filter(|below| !below.is_header())?;
+    let key = below.path.first()?;
+
+    for section in descriptions() {
+        let top_level = section.name.split('.').next()?;
+        let is_named = statement.text.contains(&format!("[{}]", section.name));
+        if is_named && !is_catalog_section(top_level) && section.keys.iter().any(|known| known.name == key) {
+            return Some(top_level.to_owned());
+        }
+    }
+    None
 }
 
 fn is_known_section(name: &str) -> bool {

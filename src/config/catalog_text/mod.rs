@@ -28,6 +28,8 @@ pub(crate) use self::implied_pools::add_implied_pools;
 pub(crate) use self::merging::{TextConflict, TextPlace, lines_at, merge};
 #[cfg(feature = "dashboard")]
 pub(crate) use self::site_edit::{KeyEdit, SiteEdit, edit_site, site_keys};
+#[cfg(feature = "cli")]
+pub(crate) use self::statements::with_complete_lines;
 use super::catalog_part::{CATALOG, CatalogSections, LongFormCheck, expand_document};
 
 /// Expands a text to its catalog, which may be empty. Anything that [`extract`] would leave out is an error. `name`

@@ -115,10 +115,10 @@ impl<'t> Statement<'t> {
         let code = content.split(" #").next().unwrap_or_default().trim_end();
         let is_element =
             code.starts_with(['"', '\'', '[', ']', '{', '}']) && code.ends_with(['"', '\'', ',', ']', '}']);
-        let has_string = ["\"\"\"", "'''", "= \"", "= '", "=\"", "='"]
+        let has_value = ["\"\"\"", "'''", " = ", "= \"", "= '", "=\"", "='"]
             .iter()
             .any(|mark| content.contains(mark));
-        !is_element && !has_string && self.commented_out().is_none()
+        !is_element && !has_value && self.commented_out().is_none()
     }
 
     fn comment_content(&self) -> Option<&'t str> {
@@ -197,7 +197,7 @@ pub(super) fn with_unix_line_ends(text: &str) -> String {
 }
 
 /// Converts a text like [`with_unix_line_ends`] and ends its last line, so that any line can follow any other.
-pub(super) fn with_complete_lines(text: &str) -> String {
+pub(crate) fn with_complete_lines(text: &str) -> String {
     let mut converted = with_unix_line_ends(text);
     if !converted.is_empty() && !converted.ends_with('\n') {
         converted.push('\n');

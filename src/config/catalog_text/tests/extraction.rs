@@ -25,6 +25,7 @@ fn a_catalog_stays_as_it_is() {
         "",
         "# Only a comment",
         "\n# Head\n\n\n  [ 'acme' ]  # here\n# [draft]\n# [api] is elsewhere.\n\n# End\n\n",
+        "[[site]]\n# Needs a [[listener]] on port 443\n# https = true\n",
         "[[route]]\nthen.answer.body = '''\n[api]\n# [api]\n'''\nlist = [\n['api']\n]",
         include_str!("../../../../deploy/debian/catalog.toml"),
     ] {
@@ -47,6 +48,9 @@ fn other_sections_stay_behind_with_their_comments() {
         "[api]\n# [[site]]\n# token = 'SECRET'\n",
         "# SECRET\n# [api]\n# token = 'SECRET'\n",
         "##[[api.user]] # SECRET\n\n# SECRET\n\n",
+        "# [[webhook]]  (off since May)\n# url = 'SECRET'\n",
+        "# Old: [[api.user]]\n# name = 'ada'\n# password_hash = 'SECRET'\n",
+        "[[webhook]]\nurl = 1\n\n# old url = SECRET\n",
     ] {
         let first = sites("a");
         let second = sites("b");
