@@ -13,6 +13,7 @@ use evenkeel_core::sys::{self, ReplaceOptions, Rng, decode_text, read_bounded};
 
 use super::command::printable_lines;
 use crate::api::client::{ApiConnection, CliError};
+use crate::config::catalog_text::with_complete_lines;
 
 const FOLDER_PREFIX: &str = "evenkeel-edit-";
 /// The start of the lines in which the command speaks to the user. They are not part of the text.
@@ -55,11 +56,26 @@ impl CatalogDraft {
     /// Returns the text of the user, without notes.
     pub(super) fn read(&self) -> Result<String, CliError> {
         let content = read_text(&self.path, "Save the draft under this name, as plain text in UTF-8.")?;
-        Ok(without_notes(&content))
+        Ok(self.clean(&content))
     }
 
     pub(super) fn is_base(&self, text: &str) -> bool {
-        without_notes(&self.base) == text
+        self.clean(&self.base) == text
+    }
+
+    /// Removes the notes, and ends each line with LF.
+    fn clean(&self, content: &str) -> String {
+        let text: String = content
+            .split_inclusive('\n')
+            .filter(|line| !line.trim_start().starts_with(NOTE_PREFIX))
+            .collect();
+
+        // A stored text has CRLF only in strings, where it is part of the value. Otherwise the editor has added it.
+        if self.base.contains("\r\n") {
+            with_complete_lines(&text)
+        } else {
+            with_complete_lines(&text.replace("\r\n", "\n"))
+        }
     }
 
     /// Writes an error above the text that it is about. Returns the error with the line numbers of the file.
@@ -187,19 +203,6 @@ fn read_error(path: &Path, reason: &dyn Display, hint: &str) -> CliError {
     CliError::new(format_args!("Cannot read {}: {reason}", path.display()), hint)
 }
 
-/// Removes the notes, and ends each line with LF.
-fn without_notes(content: &str) -> String {
-    let mut text = String::new();
-    for line in content
-        .lines()
-        .filter(|line| !line.trim_start().starts_with(NOTE_PREFIX))
-    {
-        text.push_str(line);
-        text.push('\n');
-    }
-    text
-}
-
 /// Adds `offset` to each "line N" of an error, except where the error quotes the user's text.
 fn shift_line_numbers(error: &str, offset: usize) -> String {
     let mut shifted = String::new();
@@ -257,6 +260,17 @@ mod tests {
         for content in ["\u{feff}# evenkeel> A note\r\na = 1\r\n", "a = 1"] {
             fs::write(&draft.path, content).unwrap();
             assert!(draft.is_base(&draft.read().unwrap()), "{content:?}");
+        }
+    }
+
+    #[test]
+    fn line_ends_in_strings_keep_their_form() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut draft = draft_in(folder.path());
+        for base in ["a = '''1\n2'''\n", "a = '''1\r\n2'''\n"] {
+            draft.base = base.to_owned();
+            fs::write(&draft.path, "# New\r\na = '''1\r\n2'''\r\n").unwrap();
+            assert_eq!(draft.read().unwrap(), format!("# New\n{base}"));
         }
     }
 
