@@ -1,6 +1,6 @@
 //! Merges the changes of an edit into the catalog in use, item by item and key by key. Pure.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 
 use evenkeel_cluster::catalog::JsonObject;
 use evenkeel_core::model::StableSort;
@@ -15,6 +15,8 @@ pub(super) struct CatalogMerge {
     pub(super) current: CatalogItems,
     merged: CatalogItems,
     pub(super) conflicts: Vec<ItemPlace>,
+    /// The new label of each item that others have deleted, and that the edit brings back under another name.
+    new_labels: HashMap<String, String>,
 }
 
 impl CatalogMerge {
@@ -32,6 +34,7 @@ impl CatalogMerge {
             current,
             merged,
             conflicts,
+            new_labels: HashMap::new(),
         }
     }
 
@@ -51,7 +54,7 @@ impl CatalogMerge {
     pub(super) fn finish(&mut self, edited: &JsonObject, current: &JsonObject) -> JsonObject {
         self.empty_removed_pools();
         self.restore_needed_pools();
-        self.report_renamed_nodes();
+        self.report_returning_items();
 
         let is_reordered_by_edit = self.base.find_swapped_routes(&self.edited).is_some();
         let is_reordered_by_others = self.base.find_swapped_routes(&self.current).is_some();
@@ -89,6 +92,14 @@ impl CatalogMerge {
             return ItemPlace::Key(first);
         }
         place.clone()
+    }
+
+    /// Returns the label under which the deleted item at a place comes back.
+    pub(super) fn new_label(&self, place: &ItemPlace) -> Option<&String> {
+        match place {
+            ItemPlace::Key(path) => self.new_labels.get(path.first()?),
+            ItemPlace::Order(..) => None,
+        }
     }
 
     /// Handles the nodes that others have put in a pool which the edit removes.
@@ -133,21 +144,63 @@ impl CatalogMerge {
         }
     }
 
-    /// Reports the nodes that others have deleted, and that come back under a new name, as when a site is renamed.
-    fn report_renamed_nodes(&mut self) {
-        let mut added_addresses = HashSet::new();
+    /// Reports the items that others have deleted, and that come back under a new name, as when a site is renamed.
+    fn report_returning_items(&mut self) {
+        let mut added_by_trait = HashMap::new();
         for (label, item) in &self.merged.0 {
-            if label.starts_with("node ") && !self.current.contains(label) {
-                added_addresses.insert(item["address"].as_str());
+            if !self.current.contains(label) {
+                for item_trait in identifying_traits(label, item) {
+                    added_by_trait.entry(item_trait).or_insert(label);
+                }
             }
         }
 
         for (label, item) in &self.base.0 {
-            let is_gone = !self.current.contains(label) && !self.edited.contains(label);
-            if is_gone && label.starts_with("node ") && added_addresses.contains(&item["address"].as_str()) {
+            if self.current.contains(label) || self.edited.contains(label) {
+                continue;
+            }
+            let traits = identifying_traits(label, item);
+            if let Some(new_label) = traits.iter().find_map(|item_trait| added_by_trait.get(item_trait)) {
                 self.conflicts.push(ItemPlace::Key(vec![label.clone()]));
+                self.new_labels.insert(label.clone(), (*new_label).clone());
             }
         }
+    }
+}
+
+/// A part of an item by which it is recognized under another name.
+#[derive(Eq, Hash, PartialEq)]
+enum ItemTrait<'i> {
+    NodeAddress(&'i Value),
+    RouteActions(&'i Value),
+    /// A host, with the first key of `then`. A site has a route for each kind of action.
+    RouteHost(&'i Value, Option<&'i String>),
+    CertificateName(&'i Value),
+}
+
+/// Returns the traits of an item, the most specific one first.
+fn identifying_traits<'i>(label: &str, item: &'i Value) -> Vec<ItemTrait<'i>> {
+    let mut traits = Vec::new();
+    match label.split(' ').next() {
+        Some("node") => traits.push(ItemTrait::NodeAddress(&item["address"])),
+        Some("route") => {
+            traits.push(ItemTrait::RouteActions(&item["then"]));
+            let action = item["then"].as_object().and_then(|then| then.keys().next());
+            for host in one_or_many(&item["when"]["host"]) {
+                traits.push(ItemTrait::RouteHost(host, action));
+            }
+        }
+        Some("certificate") => traits.extend(one_or_many(&item["names"]).iter().map(ItemTrait::CertificateName)),
+        _ => {}
+    }
+    traits
+}
+
+fn one_or_many(value: &Value) -> &[Value] {
+    match value {
+        Value::Null => &[],
+        Value::Array(values) => values,
+        one => std::slice::from_ref(one),
     }
 }
 

@@ -9,6 +9,8 @@ mod edit;
 mod merge;
 mod plan;
 #[cfg(test)]
+mod renaming_tests;
+#[cfg(test)]
 #[cfg(feature = "dashboard")]
 mod series_tests;
 mod show;

@@ -163,10 +163,14 @@ impl StoredCatalog<'_> {
 
         let describe = |place: &ItemPlace| {
             let key = place.to_string();
+            let result = match merge.new_label(place) {
+                Some(label) => Some(format!("brings it back as {label}")),
+                None => yours.value_at(place).map(|value| value.to_string()),
+            };
             PlannedConflict {
                 id: conflict_id(&key, json!([merge.current.value_at(place)])),
                 key,
-                yours: yours.value_at(place).map(|value| value.to_string()),
+                yours: result,
                 theirs: theirs.value_at(place).map(|value| value.to_string()),
                 cause: ConflictCause::Item(merge.find_cause(place)),
             }

@@ -102,9 +102,14 @@ fn change_model(
         return Ok(after);
     }
 
-    let before = before.ok_or(ModelConflictError)?;
     let after = after.ok_or(ModelConflictError)?;
     let mut current = current.ok_or(ModelConflictError)?;
+    let Some(before) = before else {
+        // Both have added the site. They agree if only its comment differs.
+        let has_same_values = [ADDRESS, STRATEGY].iter().all(|&key| after[key] == current[key]);
+        return has_same_values.then_some(Some(current)).ok_or(ModelConflictError);
+    };
+
     let key = if before[ADDRESS] == after[ADDRESS] {
         STRATEGY
     } else {

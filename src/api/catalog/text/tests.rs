@@ -60,7 +60,7 @@ impl EditedCatalog {
         self.write(&change, TextChange::Keep);
     }
 
-    fn delete(&mut self, kind: ResourceKind, id: &str) {
+    pub(super) fn delete(&mut self, kind: ResourceKind, id: &str) {
         let name = ResourceName {
             kind,
             id: id.to_owned(),
@@ -138,6 +138,33 @@ fn renaming_a_site_conflicts_with_a_weight_and_with_a_deleted_node() {
         panic!("the API has made the change")
     };
     assert_eq!(cause.to_string(), "node \"a.test-10.0.0.1-80\" weight");
+}
+
+#[test]
+fn a_deleted_route_returns_under_a_new_name_only_through_a_conflict() {
+    let base = SITE.replace("'a.test'", "['a.test', 'www.a.test']") + "rate_limit.rate = '5/s'\n";
+    let swapped = base.replace("'a.test', 'www.a.test'", "'www.a.test', 'a.test'");
+    let renamed = base.replace("a.test", "b.test");
+
+    for (deleted, source, new_name) in [
+        ("a.test", &swapped, "www.a.test"),
+        ("a.test__rate_limit", &swapped, "www.a.test__rate_limit"),
+        ("a.test__rate_limit", &renamed, "b.test__rate_limit"),
+    ] {
+        let mut catalog = EditedCatalog::new(&base);
+        catalog.delete(ResourceKind::Route, deleted);
+
+        let plan = catalog.plan(&base, source);
+        assert_eq!(conflict_keys(&plan), [format!("route {deleted:?}")]);
+        assert_eq!(
+            plan.conflicts[0].yours,
+            Some(format!("brings it back as route {new_name:?}"))
+        );
+
+        // Another site in its place has nothing to do with the deleted route.
+        let other = SITE.replace("a.test", "c.test");
+        assert!(catalog.plan(&base, &other).conflicts.is_empty());
+    }
 }
 
 #[test]
