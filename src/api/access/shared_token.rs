@@ -10,6 +10,11 @@ use super::gate::bearer_token;
 use super::{ApiClient, Authenticator, Caller, UserRole};
 use crate::api::operation::{ApiError, Call};
 
+const SEND_TOKEN: &str = "This address accepts only tokens from `evenkeel tokens create`. Set EVENKEEL_TOKEN or \
+    --token-file, or send the header Authorization: Bearer TOKEN.";
+const REPLACE_TOKEN: &str = "This address accepts only tokens from `evenkeel tokens create`. Ask an admin for a new \
+    one, or run that command on the machine of a peer.";
+
 /// A token that was valid at the beginning of its request, and the means to check it again.
 pub(super) struct TokenLogin {
     token: VerifiedToken,
@@ -37,13 +42,13 @@ impl Authenticator {
         fields: &HeaderMap,
         client: ApiClient,
     ) -> Result<Caller, ApiError> {
-        let secret = bearer_token(fields).ok_or_else(|| token_error("A token is required"))?;
+        let secret = bearer_token(fields).ok_or_else(|| token_error("A token is required", SEND_TOKEN))?;
         let token = match tokens.verify(secret, sys::wall_now_ms()) {
             Ok(token) => token,
             Err(rejection) => {
                 // The limit only protects the log. Clients would retry after 429, but stop after 401.
                 let _ = self.record_wrong_token(client);
-                return Err(token_error(&rejection.to_string()));
+                return Err(token_error(&rejection.to_string(), REPLACE_TOKEN));
             }
         };
 
@@ -69,7 +74,7 @@ impl Call {
     /// Returns an error if the caller's token was revoked or has expired while the body of the request arrived.
     pub(crate) fn check_token_again(&self) -> Result<(), ApiError> {
         match self.token_login() {
-            Some(login) if !login.is_valid() => Err(token_error("The token is no longer valid")),
+            Some(login) if !login.is_valid() => Err(token_error("The token is no longer valid", REPLACE_TOKEN)),
             _ => Ok(()),
         }
     }
@@ -88,12 +93,6 @@ impl Call {
     }
 }
 
-fn token_error(message: &str) -> ApiError {
-    ApiError::new(
-        StatusCode::UNAUTHORIZED,
-        "unknown_caller",
-        message,
-        "This address accepts only tokens from `evenkeel tokens create`. Set EVENKEEL_TOKEN or --token-file, or send \
-         the header Authorization: Bearer TOKEN.",
-    )
+fn token_error(message: &str, hint: &str) -> ApiError {
+    ApiError::new(StatusCode::UNAUTHORIZED, "unknown_caller", message, hint)
 }

@@ -114,9 +114,11 @@ pub(super) fn challenge(challenge: &str, reason: &'static str) -> Reply {
 }
 
 /// Returns 401 for a request that cannot begin a login. A browser that has sent a form gets a link that can.
+/// The link opens a new tab, because only this one still has the content of the form.
 pub(super) fn require_login(visit: &Visit<'_>, scheme: &str, reason: &'static str) -> Reply {
     if visit.wants_page() && visit.field("sec-fetch-site").is_some() {
-        let html = "<p>What you have sent has not arrived.</p><p><a href=\"\">Log in</a>, and send it again.</p>";
+        let html = "<p>What you have sent has not arrived.</p>\
+            <p><a href=\"\" target=\"_blank\">Log in</a> in a new tab. Then reload this page to send it again.</p>";
         return page(401, "A login is required", html, &[]);
     }
     challenge(scheme, reason)
