@@ -125,6 +125,7 @@ fn many_sites_are_listed_in_pages_and_searched() {
     for (query, expected) in [
         ("q=SITE-142", &["site-142.test"][..]),
         ("q=store", &["shop.test"]),
+        ("q=https%3A%2F%2Fstore.test%2Fcart", &["shop.test"]),
         (format!("q={address}").as_str(), &["shop.test"]),
         ("q=%22%3E%3Cimg%3E", &[]),
         ("state=maintenance", &[]),

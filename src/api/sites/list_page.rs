@@ -120,6 +120,12 @@ impl SiteFilter {
     }
 }
 
+/// Returns the text to search for. A pasted URL stands for its host.
+fn search_text(typed: &str) -> String {
+    let without_scheme = typed.split_once("://").map_or(typed, |(_, rest)| rest);
+    without_scheme.split('/').next().unwrap_or_default().to_lowercase()
+}
+
 fn node_matches(node: &NodeView, text: &str) -> bool {
     let settings = node.settings();
     settings.id.as_str().contains(text) || settings.address.to_string().to_lowercase().contains(text)
@@ -144,7 +150,7 @@ pub(crate) async fn show(page: PageContext) -> Response {
 
     let PageContext { dashboard, query, .. } = &page;
     let filter = SiteFilter {
-        text: query.get("q").map(str::to_lowercase),
+        text: query.get("q").map(search_text),
         state: query.get("state").map(str::to_owned),
     };
     let (sites, traffic) = tokio::join!(load_sites(dashboard, filter), dashboard.live_traffic_if_loaded());
