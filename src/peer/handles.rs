@@ -147,6 +147,21 @@ impl Handles {
             .collect()
     }
 
+    /// Returns a peer that follows its settings file, if possible this one. A stopped peer counts too, because it
+    /// applies its file when it starts.
+    pub(crate) fn peer_following_file(&self) -> Option<PeerId> {
+        if self.catalog_file.is_followed {
+            return Some(self.id.clone());
+        }
+
+        let state = self.state();
+        let following = state
+            .peers
+            .iter()
+            .find(|row| row.setup.is_some_and(|setup| setup.follows_file));
+        following.map(|row| row.id.clone())
+    }
+
     /// Returns the trunks for traffic through other peers.
     pub(crate) fn trunk_statuses(&self) -> Vec<TrunkStatus> {
         self.cluster

@@ -311,6 +311,13 @@ fn apply_and_the_history_name_the_user_behind_sudo() {
     assert!(applied.ends_with("Saved as catalog revision 4\n"), "{applied}");
     assert!(bob.run("catalog history 3", 0).out.contains("\n+# For the press\n"));
 
+    let rollback = ada.run("catalog rollback 3 --dry-run", 0).out;
+    assert!(
+        rollback.contains("This undoes the work of bob (as root) in revision 4"),
+        "{rollback}"
+    );
+    assert!(!bob.run("catalog rollback 2 --dry-run", 0).out.contains("This undoes"));
+
     let viewer = Colleague::at(&peer, "eve");
     let change = viewer.run("catalog history 3", 0).out;
     assert!(
@@ -348,6 +355,67 @@ fn a_comment_is_stored_without_a_question_and_is_no_difference_for_scripts() {
     }
     assert_eq!(ada.stored_text(), commented);
     assert_eq!(peer.json("/api/v1/catalog")["revision"], 3);
+}
+
+#[test]
+fn the_long_form_replaces_no_site_of_the_text_without_a_warning() {
+    let (peer, ada) = start_with_sites();
+    let long_form = ada.run("catalog show --toml", 0).out;
+
+    for command in ["apply --dry-run", "apply", "apply --yes"] {
+        let output = ada.run_with_file(command, &long_form, 0);
+        assert!(
+            output.contains("The stored text stays") && output.contains("2 sites"),
+            "{output}"
+        );
+    }
+    assert_eq!(ada.stored_text(), SITES);
+    assert_eq!(peer.json("/api/v1/catalog")["revision"], 2);
+
+    let changed = long_form.replace("red.test", "pink.test");
+    let output = ada.run_with_file("apply --yes", &changed, 0);
+    assert!(output.contains("The stored text loses [[site]]"), "{output}");
+    assert_eq!(ada.stored_text(), changed);
+}
+
+#[test]
+fn dry_runs_show_changes_of_only_the_text() {
+    let (_peer, ada) = start_with_sites();
+    let commented = SITES.replace("May", "June");
+    let notice = "would store the text";
+    assert!(!ada.run_with_file("apply --dry-run", SITES, 0).contains(notice));
+    assert!(ada.run_with_file("apply --dry-run", &commented, 0).contains(notice));
+    ada.run_with_file("apply", &commented, 0);
+
+    let rollback = ada.run("catalog rollback 2 --dry-run", 0).out;
+    assert!(
+        rollback.contains("\n+redirect = 'http://red.test/'  # until May\n"),
+        "{rollback}"
+    );
+    let to_first = ada.run("catalog rollback 1 --dry-run", 0).out;
+    assert!(to_first.contains("removes the stored text"), "{to_first}");
+    assert_eq!(ada.stored_text(), commented);
+}
+
+#[test]
+fn every_peer_warns_of_one_that_follows_its_file() {
+    let loopback = Loopback::new(2).with_seeds(1);
+    let following = SETTINGS.replace("false", "true") + "\n" + SITES;
+    let peers = [(0, following.as_str()), (1, SETTINGS)]
+        .map(|(index, sections)| Peer::await_ready_of(loopback.spawn(index, &binary::evenkeel(), sections)));
+    wait_until("the text and the other peer", || {
+        let text = peers[1].json("/api/v1/catalog/source");
+        text["source"] == SITES && text["following_peer"] == "p1"
+    });
+
+    let ada = Colleague::at(&peers[1], "ada");
+    let warning = "Peer p1 has `catalog.follow_file`";
+    for command in ["edit --dry-run", "edit --yes"] {
+        let output = ada.run_with_editor(command, "sed -i s/red.test/pink.test/", 0);
+        assert_eq!(output.out.matches(warning).count(), 1, "{output:?}");
+        assert!(output.err.contains(warning), "{output:?}");
+    }
+    assert!(ada.run_with_file("apply --yes", SITES, 0).contains(warning));
 }
 
 #[test]

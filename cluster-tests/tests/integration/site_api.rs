@@ -1,12 +1,12 @@
 //! The API at the address of the dashboard, for machines that have only this address and a shared token.
 
 use std::net::SocketAddr;
+use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use cluster_tests::binary;
 use cluster_tests::certificates::Authority;
 use cluster_tests::environment::is_soak;
 use cluster_tests::head::Framing;
@@ -16,6 +16,7 @@ use cluster_tests::node::TestNode;
 use cluster_tests::peer::{CommandOutput, Peer, evenkeel};
 use cluster_tests::raw::{RawClient, Response};
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
+use cluster_tests::{binary, need, network};
 use evenkeel_core::sys;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -23,6 +24,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::{Builder, Runtime};
 
 const HOST: &str = "127.0.0.1";
+/// Another host of the same site, which a test can give several addresses.
+const HOST_NAME: &str = "lb.test";
+const ANY_PORT: &str = "127.0.0.1:0";
 const PASSWORD: &str = "correct horse battery";
 
 fn catalog(node: &TestNode, weight: usize) -> String {
@@ -33,7 +37,7 @@ fn catalog(node: &TestNode, weight: usize) -> String {
         node = [{{ id = 'shop-1', address = '{}', weight = {weight} }}]
 
         [[site]]
-        host = '{HOST}'
+        host = ['{HOST}', '{HOST_NAME}']
         https = true
         login.users = '*'
         dashboard = {{ admins = 'ada', api = true }}
@@ -68,7 +72,8 @@ fn catalog(node: &TestNode, weight: usize) -> String {
 struct TeamCluster {
     peers: Vec<Peer>,
     loopback: Loopback,
-    sections: String,
+    /// The settings of each peer.
+    sections: Vec<String>,
     node: TestNode,
     authority: Authority,
     folder: TempDir,
@@ -76,38 +81,50 @@ struct TeamCluster {
 
 impl TeamCluster {
     fn start(count: usize) -> Self {
-        Self::start_with_api_users(count, "")
+        Self::start_with(&vec![ANY_PORT; count], "")
     }
 
-    fn start_with_api_users(count: usize, users: &str) -> Self {
+    /// Starts a peer for each address of a TLS listener.
+    fn start_with(addresses: &[&str], api_users: &str) -> Self {
         let node = TestNode::start("shop");
         let folder = tempfile::tempdir().expect("a temporary folder");
         let authority = Authority::new();
-        let certificate = authority.issue_in_one(folder.path(), &[HOST]);
-        let sections = format!(
-            r"
-            [api]
-            listen = '127.0.0.1:0'
-            {users}
 
-            [[listener]]
-            name = 'web'
-            listen = '127.0.0.1:0'
-            pool = 'shop'
-            trusted_proxies = ['127.0.0.1']
+        // A client that sends no name gets the certificate for the address of the listener.
+        let mut names = vec![HOST, HOST_NAME];
+        names.extend(addresses.iter().filter_map(|address| address.strip_suffix(":443")));
+        let certificate = authority.issue_in_one(folder.path(), &names);
 
-            [[listener]]
-            name = 'https'
-            listen = '127.0.0.1:0'
-            pool = 'shop'
-            tls.certificates.certificate_file = {certificate:?}
-            {}",
-            catalog(&node, 1)
-        );
+        let sections_with = |address: &&str| {
+            format!(
+                r"
+                [api]
+                listen = '{ANY_PORT}'
+                {api_users}
 
-        let loopback = Loopback::new(count);
-        let program = binary::evenkeel();
-        let peers = loopback.start(&vec![program.as_path(); count], &sections);
+                [[listener]]
+                name = 'web'
+                listen = '{ANY_PORT}'
+                pool = 'shop'
+                trusted_proxies = ['127.0.0.1']
+
+                [[listener]]
+                name = 'https'
+                listen = '{address}'
+                pool = 'shop'
+                tls.certificates.certificate_file = {certificate:?}
+                {}",
+                catalog(&node, 1)
+            )
+        };
+        let sections: Vec<String> = addresses.iter().map(sections_with).collect();
+
+        let loopback = Loopback::new(addresses.len());
+        let mut processes = Vec::new();
+        for (index, sections) in sections.iter().enumerate() {
+            processes.push(loopback.spawn(index, &binary::evenkeel(), sections));
+        }
+        let peers: Vec<Peer> = processes.into_iter().map(Peer::await_ready_of).collect();
         for peer in &peers {
             peer.wait_for_first_commit();
         }
@@ -167,6 +184,14 @@ impl TeamCluster {
         let file = self.folder.path().join("catalog.toml");
         std::fs::write(&file, text).expect("can write the catalog");
         file.display().to_string()
+    }
+
+    /// Starts a dead peer again, and waits until the cluster is complete.
+    fn restart(&mut self, peer: usize, token: &str) {
+        let process = self.loopback.spawn(peer, &binary::evenkeel(), &self.sections[peer]);
+        self.peers[peer] = Peer::await_ready_of(process);
+        self.wait_for_leader();
+        wait_until("the token after a restart", || self.all_respond_with(200, token));
     }
 
     /// Waits until all peers name the same leader, and returns it.
@@ -313,7 +338,7 @@ fn a_site_refuses_local_and_expired_tokens_and_banned_clients_but_ignores_mainte
     let file = folder.path().join("local.token").display().to_string();
     let user = output_of(evenkeel(&["token", "local", &file, "--role", "admin"], &[]));
     let local = std::fs::read_to_string(&file).unwrap();
-    let cluster = TeamCluster::start_with_api_users(1, &user);
+    let cluster = TeamCluster::start_with(&[ANY_PORT], &user);
 
     let api = cluster.peers[0].api().to_string();
     let run = |line: &str| output_of(cluster.run(&api, local.trim(), &Vec::from_iter(line.split(' '))));
@@ -419,6 +444,10 @@ fn a_command_says_what_an_address_lacks() {
     let secure = format!("https://{}", cluster.peers[0].listener("https"));
     let error = cluster.run(&secure, &token, &["nodes"]).err;
     assert!(error.contains("Set api = true"), "{error}");
+
+    output_of(evenkeel(&["catalog", "rollback", "1", "--yes"], &variables));
+    let rollback = output_of(evenkeel(&["catalog", "rollback", "2", "--dry-run"], &variables));
+    assert!(rollback.contains("locks out all shared tokens"), "{rollback}");
 }
 
 #[test]
@@ -457,14 +486,61 @@ fn commands_work_after_the_death_of_a_peer_until_their_token_is_revoked() {
             listed.out.contains("/ui/private")
         });
 
-        let process = cluster.loopback.spawn(dead, &binary::evenkeel(), &cluster.sections);
-        cluster.peers[dead] = Peer::await_ready_of(process);
-        cluster.wait_for_leader();
-        wait_until("the token after a restart", || cluster.all_respond_with(200, &token));
+        cluster.restart(dead, &token);
     }
 
     let [refused_after, ended_after] = time_revocation(&cluster, &address.url, &token);
     println!("All peers refuse the token after {refused_after:?}, and end its streams after {ended_after:?}");
+}
+
+#[test]
+#[ignore = "system: needs root"]
+fn commands_pass_over_the_address_of_any_dead_peer() {
+    let _isolation = network::isolate();
+    let mut cluster = TeamCluster::start_with(&["127.0.0.11:443", "127.0.0.12:443", "127.0.0.13:443"], "");
+    let token = cluster.create_token("admin");
+    let roots = cluster.authority.write(cluster.folder.path());
+    let hosts = cluster.folder.path().join("hosts");
+    std::fs::write(
+        &hosts,
+        [11, 12, 13]
+            .map(|last| format!("127.0.0.{last} {HOST_NAME}\n"))
+            .concat(),
+    )
+    .unwrap();
+
+    // Each command has its own /etc/hosts. Without RESOLV_MULTI, the resolver may return only the first address.
+    let run = |arguments: &[&str]| {
+        let output = Command::new(need::program("unshare"))
+            .args(["--mount", "sh", "-c", "mount --bind \"$0\" /etc/hosts && exec \"$@\""])
+            .args([&hosts, &binary::evenkeel()])
+            .args(arguments)
+            .env("RESOLV_MULTI", "on")
+            .env("EVENKEEL_API", format!("https://{HOST_NAME}"))
+            .env("EVENKEEL_TOKEN", &token)
+            .env("SSL_CERT_FILE", &roots)
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+
+    for dead in 0..3 {
+        cluster.peers[dead].process().kill();
+
+        let weight = dead + 2;
+        run(&[
+            "apply",
+            &cluster.write_catalog(&catalog(&cluster.node, weight)),
+            "--yes",
+        ]);
+        run(&["deploy", "shop", "--force", "--", "/bin/true"]);
+        run(&["requests"]);
+
+        cluster.restart(dead, &token);
+        wait_until("the weight at the restarted peer", || {
+            cluster.peers[dead].json("/api/v1/nodes/shop-1")["weight"] == weight
+        });
+    }
 }
 
 /// Revokes a token, and returns the times until all peers refuse it, and until all have ended its streams.

@@ -12,6 +12,7 @@ use cluster_tests::peer::{Peer, evenkeel};
 use cluster_tests::raw::{RawClient, Response};
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
 use evenkeel_core::http_client::percent_encode;
+use evenkeel_core::sys;
 use serde_json::json;
 
 const PASSWORD: &str = "correct horse battery";
@@ -82,6 +83,27 @@ impl EditedCluster {
             });
         }
         cluster
+    }
+
+    #[track_caller]
+    fn apply(&self, text: &str) {
+        let file = tempfile::NamedTempFile::with_suffix(".toml").expect("a temporary file");
+        std::fs::write(file.path(), text).expect("the file is writable");
+
+        let api = self.peers[0].api().to_string();
+        let applied = evenkeel(&["apply", &file.path().to_string_lossy(), "--yes", "--api", &api], &[]);
+        assert!(applied.status.success(), "{}", applied.err);
+    }
+
+    /// Changes the catalog as a program does.
+    #[track_caller]
+    fn write(&self, request: &Request<'_>) {
+        let api = Api {
+            address: self.peers[0].api(),
+            namespace: None,
+        };
+        let response = api.request(request, WAIT_TIMEOUT).expect("the API responds");
+        assert!([200, 201].contains(&response.status), "{response:?}");
     }
 
     fn browser(&self, peer: usize, user: &str) -> FormBrowser<'_> {
@@ -223,6 +245,13 @@ fn forms_move_between_peers_and_two_admins_lose_nothing() {
     let theirs = bob.submit(&bob.get(SHOP), &[("rate_limit", "70/s")]);
     assert_page(&bob.follow(&bob.save(&theirs)), 200, "Undo");
     assert_eq!(cluster.text(), original.replace("50/s", "70/s"));
+    let undo = "/ui/changes/1?undo=1";
+    wait_until("the warning for Ada", || {
+        ada.get(undo)
+            .text()
+            .contains("This undoes the work of bob in revision 2")
+    });
+    assert!(!bob.get(undo).text().contains("This undoes the work"));
 
     let conflict = ada.save(&mine);
     assert_page(&conflict, 409, "Overwrite the other change");
@@ -256,6 +285,9 @@ fn forms_move_between_peers_and_two_admins_lose_nothing() {
     // The same state remains if the first attempt fails between the site and its users.
     assert!(cluster.peers[1].users(&["remove", "cy"], "").status.success());
     assert_page(&ada_elsewhere.save(&new_site), 409, "these users do not exist yet: cy");
+
+    let opened = ada_elsewhere.submit(&ada_elsewhere.get("/ui/site-form?site=wiki.test"), &[("login", "")]);
+    assert_page(&opened, 200, "the site is open to everybody");
 
     let removal = ada.get("/ui/site-form/remove?site=wiki.test");
     assert_page(&ada.follow(&ada.save(&removal)), 200, "Undo");
@@ -298,13 +330,8 @@ fn input_stays_text_and_users_are_set_and_removed() {
         assert!(!page.text().contains("<script>") && !page.text().contains("another secret"));
     }
 
-    let api = Api {
-        address: cluster.peers[0].api(),
-        namespace: None,
-    };
     let without_text = json!({ "desired": cluster.peers[0].json("/api/v1/catalog")["desired"], "source_text": "" });
-    let request = Request::write("PUT", "/api/v1/catalog", without_text);
-    assert_eq!(api.request(&request, WAIT_TIMEOUT).unwrap().status, 200);
+    cluster.write(&Request::write("PUT", "/api/v1/catalog", without_text));
     for path in [SHOP, REMOVE_SHOP] {
         assert_page(&ada.get(path), 400, "only in the long form");
     }
@@ -352,12 +379,8 @@ fn only_admins_on_pages_of_a_site_with_edit_read_or_change_the_text() {
     assert_eq!(from_sibling("Sec-Fetch-Site: same-site").save(&removal).status, 403);
     assert_eq!(cluster.text(), original);
 
-    let file = tempfile::NamedTempFile::with_suffix(".toml").unwrap();
     let without_editing = original.replace(", edit = true", "");
-    std::fs::write(file.path(), &without_editing).unwrap();
-    let api = cluster.peers[0].api().to_string();
-    let applied = evenkeel(&["apply", file.path().to_str().unwrap(), "--yes", "--api", &api], &[]);
-    assert!(applied.status.success(), "{}", applied.err);
+    cluster.apply(&without_editing);
     wait_until("the end of editing", || ada.get(SHOP).status == 403);
     assert_refused(&ada, &token_in(&removal));
 
@@ -377,4 +400,63 @@ fn one_peer_that_follows_its_file_switches_editing_off_at_all_peers() {
         assert_page(&ada.get(NEW_SITE), 403, "peer p1 follows its settings file");
         assert!(!ada.get("/ui/users").text().contains("Add the user"));
     }
+}
+
+#[test]
+fn a_form_cannot_bring_back_the_api_that_a_program_has_removed() {
+    let cluster = EditedCluster::start(&[false], &["ada"]);
+    let site =
+        "[[site]]\nhost = 'ci.test'\nhttps = true\nlogin.users = '*'\ndashboard = { admins = 'ada', api = true }\n";
+    let text = cluster.text() + site;
+    cluster.apply(&text);
+
+    cluster.write(&Request {
+        method: "DELETE",
+        ..Request::get("/api/v1/routes/ci.test__login")
+    });
+
+    let ada = cluster.browser(0, "ada");
+    let form = ada.get("/ui/site-form?site=ci.test");
+    for step in ["preview", "save"] {
+        let page = ada.submit(&form, &[("host", "jobs.test"), ("step", step)]);
+        assert_page(&page, 403, "would switch on");
+    }
+    assert_eq!(cluster.text(), text);
+}
+
+#[test]
+fn a_preview_names_the_node_that_a_program_has_added() {
+    let cluster = EditedCluster::start(&[false], &["ada"]);
+    let node = json!({ "id": "extra", "address": "127.0.0.1:9" });
+    cluster.write(&Request::write("PUT", "/api/v1/nodes/extra?pool=shop.test", node));
+
+    let ada = cluster.browser(0, "ada");
+    let preview = ada.submit(&ada.get(SHOP), &[("nodes", "127.0.0.1:10")]);
+    assert_page(&preview, 200, "changed through the API: node \"extra\".");
+}
+
+#[test]
+#[ignore = "soak: needs an optimized program"]
+fn soak_a_form_changes_one_of_a_thousand_sites() {
+    let cluster = EditedCluster::start(&[false], &["ada"]);
+    let mut text = cluster.text();
+    for number in 2..1000 {
+        let node = cluster.node.address();
+        text += &format!("\n[[site]]\nhost = 'site-{number}.test'\nnodes = ['{node}']\nhttps = false\n");
+    }
+    cluster.apply(&text);
+
+    let ada = cluster.browser(0, "ada");
+    let form = ada.get(SHOP);
+    let began = sys::now();
+    let preview = ada.submit(&form, &[("rate_limit", "70/s"), ("step", "preview")]);
+    let previewed_after = began.elapsed();
+    let saved = ada.save(&preview);
+    println!(
+        "The preview comes after {previewed_after:?}, and the confirmation after {:?}",
+        began.elapsed()
+    );
+
+    assert_page(&ada.follow(&saved), 200, "Saved as revision");
+    assert_eq!(cluster.text(), text.replace("50/s", "70/s"));
 }

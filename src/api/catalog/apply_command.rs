@@ -1,6 +1,5 @@
 //! `evenkeel apply` and `evenkeel catalog diff`: compare a file with the catalog, and replace the catalog by it.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
@@ -10,17 +9,13 @@ use evenkeel_cluster::catalog::{
 };
 use evenkeel_core::settings::CatalogLevel;
 use serde_json::{Value, json};
-use tokio::time::timeout;
-use toml_parser::Source;
-use toml_parser::lexer::TokenKind;
 
-use super::authors::{SEARCH_TIME_MAX, SETTINGS_FILE, is_anonymous};
-use super::command::{
-    add_warnings, confirmation_prompt, describe_token_lockout, fetch_text, find_text_warning, written_text,
-};
+use super::command::{add_warnings, confirmation_prompt, fetch_text, find_text_warning, written_text};
 use super::new_nodes::check_new_nodes;
+use super::remote_access::describe_lockouts;
 use super::text::TextResponse;
-use super::{CatalogRequest, ChangeResponse, DiffCatalog, GetCatalog, ListRevisions, PutCatalog};
+use super::text_losses::{describe_dropped_comments, describe_expanded_sites};
+use super::{CatalogRequest, DiffCatalog, GetCatalog, PutCatalog};
 use crate::api::client::{ApiConnection, CliError, RequestArgs, confirm, describe_revision, format_warnings};
 use crate::api::health::GetDetailedHealth;
 use crate::api::settings::rollout::PeerSurvey;
@@ -98,9 +93,19 @@ pub(crate) async fn apply(args: &ApplyArgs) -> Result<(), CliError> {
     let mut compared = request.api.call(&DiffCatalog { body }).await?.read_verbatim()?;
     let difference = compared.difference;
     file.warnings.extend(compared.warnings);
-    compared
-        .undoes
-        .extend(describe_dropped_comments(&request.api, &file).await);
+
+    // Other roles than admin, and peers before version 0.3, give no text.
+    let stored = fetch_text(&request.api, None)
+        .await
+        .and_then(|reply| reply.read_verbatim());
+    let stored_text = stored.as_ref().ok().and_then(TextResponse::stored_source);
+    if let Some(stored_text) = stored_text {
+        file.spare_short_form(stored_text, &difference);
+        if let Some(text) = &file.text {
+            let dropped = describe_dropped_comments(&request.api, stored_text, text).await;
+            compared.undoes.extend(dropped);
+        }
+    }
 
     let mut result = json!({
         "changed": false,
@@ -115,11 +120,16 @@ pub(crate) async fn apply(args: &ApplyArgs) -> Result<(), CliError> {
     preview += &format_warnings(&compared.undoes);
 
     if args.dry_run {
-        let summary = if difference.is_empty() { NO_CHANGES } else { "" };
-        return request.print(&result, &(preview + summary));
+        if difference.is_empty() {
+            if stored.is_ok_and(|stored| stored.can_store && file.has_other_text_than(&stored)) {
+                preview += "Only comments or layout differ. `apply` would store the text of the file.\n";
+            }
+            preview += NO_CHANGES;
+        }
+        return request.print(&result, &preview);
     }
     if difference.is_empty() {
-        preview += &apply_only_text(&request.api, &file, &mut result).await;
+        preview += &apply_only_text(&request.api, &file, stored, &mut result).await;
         preview += NO_CHANGES;
 
         // Applying the same file again is the way to open a shared port that was busy.
@@ -135,7 +145,7 @@ pub(crate) async fn apply(args: &ApplyArgs) -> Result<(), CliError> {
         confirm(request, &confirmation_prompt(&difference))?;
     }
 
-    let written = write_catalog(&request.api, &file, &mut result).await?;
+    let written = write_catalog(&request.api, &file, stored_text, &mut result).await?;
     let mut text = check_new_nodes(&request.api, &difference, &mut result).await;
     text += &file.sites.reword(&written_text(&written));
 
@@ -145,31 +155,35 @@ pub(crate) async fn apply(args: &ApplyArgs) -> Result<(), CliError> {
 }
 
 /// Replaces the catalog, and records that in `result`. The receipt has only the warnings that the preview lacked.
-async fn write_catalog(api: &ApiConnection, file: &PreparedFile, result: &mut Value) -> Result<WriteReceipt, CliError> {
-    let before = fetch_text(api, None).await.and_then(|reply| reply.read_verbatim());
-    let previous_text = before
-        .ok()
-        .filter(|before| before.is_stored)
-        .map(|before| before.source);
-
+async fn write_catalog(
+    api: &ApiConnection,
+    file: &PreparedFile,
+    previous_text: Option<&str>,
+    result: &mut Value,
+) -> Result<WriteReceipt, CliError> {
     let reply = api.call_if_match(&file.to_operation(), file.etag).await?;
     let mut written = reply.read_verbatim()?;
     written.warnings.retain(|warning| !file.warnings.contains(warning));
 
     let stored_text = match find_text_warning(&written) {
-        None => file.text.as_ref(),
+        None => file.text.as_deref(),
         Some(_) => None,
     };
     result["changed"] = true.into();
-    result["source_changed"] = (stored_text != previous_text.as_ref()).into();
+    result["source_changed"] = (stored_text != previous_text).into();
     result["written"] = reply.json;
     Ok(written)
 }
 
 /// Stores the text of a file that matches the catalog, records that in `result`, and returns the output. The catalog is
 /// already as the user wants it, so a failure is only a warning.
-async fn apply_only_text(api: &ApiConnection, file: &PreparedFile, result: &mut Value) -> String {
-    let written = match write_changed_text(api, file).await {
+async fn apply_only_text(
+    api: &ApiConnection,
+    file: &PreparedFile,
+    stored: Result<TextResponse, CliError>,
+    result: &mut Value,
+) -> String {
+    let written = match write_changed_text(api, file, stored).await {
         Ok(Some(written)) => written,
         Ok(None) => return String::new(),
         Err(error) => return add_warnings(result, &[format!("{TEXT_NOT_STORED}: {error}")]),
@@ -188,14 +202,20 @@ async fn apply_only_text(api: &ApiConnection, file: &PreparedFile, result: &mut 
 }
 
 /// Writes the catalog if the file has another text than the cluster.
-async fn write_changed_text(api: &ApiConnection, file: &PreparedFile) -> Result<Option<WriteReceipt>, CliError> {
-    let Some(text) = &file.text else { return Ok(None) };
-    let TextResponse { source, can_store, .. } = fetch_text(api, None).await?.read_verbatim()?;
-    if catalog_text::extract(&source) == *text {
+async fn write_changed_text(
+    api: &ApiConnection,
+    file: &PreparedFile,
+    stored: Result<TextResponse, CliError>,
+) -> Result<Option<WriteReceipt>, CliError> {
+    if file.text.is_none() {
+        return Ok(None);
+    }
+    let stored = stored?;
+    if !file.has_other_text_than(&stored) {
         return Ok(None);
     }
 
-    if !can_store {
+    if !stored.can_store {
         return Err(CliError::new(
             "not all peers are known to run version 0.3; apply the file again when they do",
             "",
@@ -230,7 +250,7 @@ fn difference_text(difference: &CatalogDiff, sites: &SitePlaces) -> String {
 /// The catalog of a file, as the cluster can take it.
 struct PreparedFile {
     desired: JsonObject,
-    /// The catalog's sections as they are written; `None` if the peer cannot take them.
+    /// The catalog's sections as they are written; `None` if they are not to be stored.
     text: Option<String>,
     /// False for a peer before version 0.3, which rejects the key for the text.
     peer_knows_text: bool,
@@ -241,6 +261,29 @@ struct PreparedFile {
 }
 
 impl PreparedFile {
+    fn has_other_text_than(&self, stored: &TextResponse) -> bool {
+        self.text
+            .as_ref()
+            .is_some_and(|text| *text != catalog_text::extract(&stored.source))
+    }
+
+    /// Warns if the file would replace each `[[site]]` of the stored text by its long form, as the output of
+    /// `catalog show --toml` does. If the file changes nothing else, the stored text stays.
+    fn spare_short_form(&mut self, stored_text: &str, difference: &CatalogDiff) {
+        let Some(cause) = describe_expanded_sites(stored_text, &self.desired, &self.sites) else {
+            return;
+        };
+
+        if difference.is_empty() {
+            self.text = None;
+            self.warnings.push(format!("The stored text stays, because {cause}."));
+        } else {
+            self.warnings.push(format!(
+                "The stored text loses [[site]] sections, because {cause}. To keep them, use `evenkeel edit`."
+            ));
+        }
+    }
+
     fn to_operation(&self) -> PutCatalog {
         let mut body = CatalogRequest::new(self.desired.clone());
         if self.peer_knows_text {
@@ -266,7 +309,7 @@ async fn prepare_file(file: &Path, request: &RequestArgs) -> Result<PreparedFile
         warnings.extend(site_checks::leave_out_new_keys(&mut desired, &stored.desired));
     }
     warnings.extend(site_checks::describe_changed_checks(&desired, &stored.desired));
-    warnings.extend(describe_token_lockout(&stored.desired, &desired));
+    warnings.extend(describe_lockouts(&stored.desired, &desired));
 
     let peer_knows_text = stored.level.is_some();
     let text = if !peer_knows_text {
@@ -310,103 +353,4 @@ async fn describe_skipped(skipped: &[SkippedSection], request: &RequestArgs) -> 
         .iter()
         .filter(|section| !section.unless_listener.as_deref().is_some_and(is_open));
     missing.map(|section| section.warning.to_string()).collect()
-}
-
-/// The comments of a text. Equal comments are numbered, so that each of them counts.
-type NumberedComments = BTreeSet<(String, usize)>;
-
-/// Returns a sentence about the stored comments that a file lacks, if several people change the catalog.
-async fn describe_dropped_comments(api: &ApiConnection, file: &PreparedFile) -> Option<String> {
-    let text = file.text.as_ref()?;
-    let history = api.list_if_supported(&ListRevisions {}).await;
-    if !has_several_authors(&history) {
-        return None;
-    }
-
-    let mut dropped = &fetch_comments(api, None).await? - &find_comments(text);
-    let count = match dropped.len() {
-        0 => return None,
-        1 => "1 comment".to_owned(),
-        count => format!("{count} comments"),
-    };
-
-    let mut origins = Vec::new();
-    let search = async {
-        for (position, change) in history.iter().enumerate() {
-            let earlier = match history.get(position + 1) {
-                Some(earlier) => fetch_comments(api, Some(earlier.revision)).await,
-                None if change.revision == 1 => Some(NumberedComments::new()),
-                None => None,
-            };
-            let Some(earlier) = earlier else { break };
-
-            let added = dropped.difference(&earlier).count();
-            if added > 0 {
-                origins.push(format!(
-                    "{added} by {} in revision {} ({})",
-                    change.author(),
-                    change.revision,
-                    change.at
-                ));
-            }
-            dropped.retain(|comment| earlier.contains(comment));
-            if dropped.is_empty() {
-                break;
-            }
-        }
-    };
-    let _ = timeout(SEARCH_TIME_MAX, search).await;
-
-    if !dropped.is_empty() {
-        origins.push(format!("{} whose author is unknown", dropped.len()));
-    }
-    Some(format!(
-        "This removes {count} of the stored text: {}.",
-        origins.join(", ")
-    ))
-}
-
-/// Returns true if several people or programs have made these changes. Settings files do not count.
-fn has_several_authors(history: &[ChangeResponse]) -> bool {
-    let mut authors = BTreeSet::new();
-    for change in history.iter().filter(|change| change.by != SETTINGS_FILE) {
-        let person = change.sudo_user.as_ref().unwrap_or(&change.by);
-        authors.insert((person, is_anonymous(person).then_some(&change.via)));
-    }
-    authors.len() > 1
-}
-
-/// Returns the comments of a revision; `None` if this user cannot get its text.
-async fn fetch_comments(api: &ApiConnection, revision: Option<u64>) -> Option<NumberedComments> {
-    let text = fetch_text(api, revision).await.ok()?.read_verbatim().ok()?;
-    Some(find_comments(if text.is_stored { &text.source } else { "" }))
-}
-
-fn find_comments(text: &str) -> NumberedComments {
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut comments = NumberedComments::new();
-    for token in Source::new(text)
-        .lex()
-        .filter(|token| token.kind() == TokenKind::Comment)
-    {
-        let span = token.span();
-        let words = text[span.start()..span.end()].trim_start_matches('#').trim();
-        if !words.is_empty() {
-            let count = counts.entry(words).or_default();
-            *count += 1;
-            comments.insert((words.to_owned(), *count));
-        }
-    }
-    comments
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn equal_comments_count_and_strings_do_not() {
-        let expected = NumberedComments::from([("keep".to_owned(), 1), ("keep".to_owned(), 2)]);
-        assert_eq!(find_comments("# keep\n#\na = '# text' #keep \n"), expected);
-    }
 }

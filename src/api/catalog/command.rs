@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal, Write};
 
 use axum::http::StatusCode;
 use clap::{Args, Subcommand};
-use evenkeel_cluster::catalog::{CatalogDiff, JsonObject, TEXT_NOT_STORED, WriteReceipt};
+use evenkeel_cluster::catalog::{CatalogDiff, TEXT_NOT_STORED, WriteReceipt};
 use serde_json::{Value, json};
 
 use super::apply_command::{DiffArgs, show_difference};
@@ -15,6 +15,7 @@ use crate::api::client::{
     format_table, format_warnings, with_warnings,
 };
 use crate::api::operation::Operation;
+use crate::config::catalog_text;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum CatalogCommand {
@@ -151,19 +152,6 @@ pub(super) fn find_text_warning(written: &WriteReceipt) -> Option<&String> {
         .find(|warning| warning.starts_with(TEXT_NOT_STORED))
 }
 
-/// Returns a warning if the `next` catalog ends the API at the last site that has it.
-pub(super) fn describe_token_lockout(current: &JsonObject, next: &JsonObject) -> Option<String> {
-    const WARNING: &str = "This removes the last `dashboard.api = true`, which locks out all shared tokens. To undo \
-        it, you need the machine or the API port of a peer.";
-
-    (has_site_api(current) && !has_site_api(next)).then(|| WARNING.to_owned())
-}
-
-fn has_site_api(desired: &JsonObject) -> bool {
-    let mut routes = desired.get("route").and_then(Value::as_array).into_iter().flatten();
-    routes.any(|route| route["enabled"] != false && route["then"]["dashboard"]["api"] == true)
-}
-
 /// Prints the desired state of the catalog as TOML.
 async fn show_as_toml(request: &RequestArgs) -> Result<(), CliError> {
     let catalog = request.api.call(&GetCatalog {}).await?.read_verbatim()?;
@@ -254,15 +242,23 @@ async fn roll_back(
         .rollback_difference
         .ok_or_else(|| CliError::new("The difference is unknown", hint))?;
 
+    let text_change = describe_restored_text(&request.api, *revision).await;
+    let warnings = earlier.rollback_warnings;
+    let preview = format!(
+        "{}{difference}{}",
+        text_change.unwrap_or_default(),
+        format_warnings(&warnings)
+    );
+
     if *dry_run {
         return request.print(
-            &json!({ "changed": false, "difference": difference }),
-            &difference.to_string(),
+            &json!({ "changed": false, "difference": difference, "warnings": warnings }),
+            &preview,
         );
     }
 
     if !request.json {
-        write!(io::stdout(), "{difference}")?;
+        write!(io::stdout(), "{preview}")?;
     }
     if !difference.is_empty() && !yes {
         confirm(request, &confirmation_prompt(&difference))?;
@@ -273,9 +269,23 @@ async fn roll_back(
         .call_if_match(&RollBack { revision: *revision }, etag)
         .await?;
     request.print(
-        &json!({ "difference": difference, "written": written.json }),
+        &json!({ "difference": difference, "warnings": warnings, "written": written.json }),
         &written_text(&written.read()?),
     )
+}
+
+/// Returns the effect of a rollback on the stored text; `None` if it has none, or if this user cannot read the text.
+async fn describe_restored_text(api: &ApiConnection, revision: u64) -> Option<String> {
+    let current = fetch_text(api, None).await.ok()?.read_verbatim().ok()?;
+    let current = current.stored_source()?;
+    let restored = fetch_text(api, Some(revision)).await.ok()?.read_verbatim().ok()?;
+
+    let Some(restored) = restored.stored_source() else {
+        let warning = format!("Revision {revision} has no text, so this removes the stored text with its comments.");
+        return Some(format_warnings(&[warning]));
+    };
+    let lines = catalog_text::changed_lines(current, restored);
+    (!lines.is_empty()).then(|| printable_lines(&lines) + "\n")
 }
 
 /// Returns the question with which a command asks for confirmation before it changes the catalog.

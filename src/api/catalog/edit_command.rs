@@ -13,12 +13,11 @@ use evenkeel_core::sys;
 use serde_json::{Value, json};
 
 use super::GetCatalog;
-use super::command::{
-    confirmation_prompt, describe_token_lockout, fetch_text, find_text_warning, printable_lines, written_text,
-};
+use super::command::{confirmation_prompt, fetch_text, find_text_warning, printable_lines, written_text};
 use super::draft::CatalogDraft;
 use super::editor::TextEditor;
 use super::new_nodes::check_new_nodes;
+use super::remote_access::describe_lockouts;
 use super::text::{EditResponse, EditText, TextResponse};
 use crate::api::client::transport::ApiRequest;
 use crate::api::client::{
@@ -61,11 +60,10 @@ pub(crate) struct EditArgs {
 pub(crate) async fn edit(args: &EditArgs) -> Result<(), CliError> {
     let api = &args.request.api;
     let stored = fetch_text(api, None).await?.read_verbatim()?;
-    let follows_file = api.call(&GetCatalog {}).await?.read()?.file.follow;
     let cluster_id = api.call(&GetLeader {}).await?.read()?.cluster_id;
     let editor = TextEditor::from_environment()?;
 
-    let notes = describe_text(&stored, follows_file);
+    let notes = describe_text(&stored);
     let draft = match &args.resume {
         Some(path) => CatalogDraft::resume(path)?,
         None => CatalogDraft::create(stored.source, &notes)?,
@@ -95,10 +93,12 @@ pub(crate) async fn edit(args: &EditArgs) -> Result<(), CliError> {
 }
 
 /// Returns the lines that the user should read before editing this text.
-fn describe_text(stored: &TextResponse, follows_file: bool) -> String {
+fn describe_text(stored: &TextResponse) -> String {
     let mut notes = String::new();
-    if follows_file {
-        notes += "This peer has `catalog.follow_file`: its next reload undoes this edit. Edit its file too.\n";
+    if let Some(peer) = &stored.following_peer {
+        let peer = printable_lines(peer);
+        notes +=
+            &format!("Peer {peer} has `catalog.follow_file`: its next reload undoes this edit. Edit its file too.\n");
     }
     if !stored.can_store {
         notes += "Not all peers are known to run version 0.3: your changes apply, but the text is not stored.\n";
@@ -199,9 +199,7 @@ async fn preview_edit(api: &ApiConnection, edit: &EditText) -> Result<EditRespon
 
     if !preview.difference.is_empty() {
         let current = api.call(&GetCatalog {}).await?.read_verbatim()?.desired;
-        preview
-            .warnings
-            .extend(describe_token_lockout(&current, &preview.desired));
+        preview.warnings.extend(describe_lockouts(&current, &preview.desired));
     }
     Ok(preview)
 }

@@ -19,12 +19,15 @@ mod items;
 mod new_nodes;
 #[cfg(feature = "dashboard")]
 pub(crate) mod page;
+pub(crate) mod remote_access;
 mod renames;
 pub(crate) mod resources;
 mod shared_changes;
 #[cfg(feature = "dashboard")]
 mod summary;
 pub(crate) mod text;
+#[cfg(feature = "cli")]
+mod text_losses;
 mod undone_work;
 pub(crate) mod visible;
 
@@ -451,6 +454,9 @@ struct RevisionResponse {
     /// The changes that a rollback to this revision would make.
     #[schemars(with = "CatalogDiff")]
     rollback_difference: Option<CatalogDiff>,
+    /// For admins: whose changes that rollback would undo, and whom it would lock out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    rollback_warnings: Vec<String>,
     desired: JsonObject,
 }
 
@@ -482,10 +488,18 @@ impl Operation for GetRevision {
             compare_documents(&visible_previous, &visible_desired, &ManagedState::default())
         });
 
+        let applied = catalog.applied();
+        let mut rollback_warnings = Vec::new();
+        if call.sees_secrets() {
+            rollback_warnings.extend(undone_work::describe_later_revisions(call, &applied, &record));
+            rollback_warnings.extend(remote_access::describe_lockouts(applied.desired(), &desired));
+        }
+
         Ok(RevisionResponse {
             change: ChangeResponse::new(&record, Some(Etag::of(&visible_desired))),
             difference,
-            rollback_difference: Some(difference_to_current(&catalog.applied(), caller, &desired)),
+            rollback_difference: Some(difference_to_current(&applied, caller, &desired)),
+            rollback_warnings,
             desired: visible_desired.into_owned(),
         })
     }

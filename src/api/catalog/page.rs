@@ -20,7 +20,7 @@ use crate::api::dashboard::cache::EventList;
 use crate::api::dashboard::editing::check_rollback;
 use crate::api::dashboard::{
     Action, ActionInput, ActionOutcome, Dashboard, PageContext, PageError, RangeLength, SubjectKind, TimeRange,
-    TimeStyle, capitalized, pending_notice, table_head, time_element,
+    TimeStyle, capitalized, pending_notice, table_head, time_element, with_code,
 };
 use crate::api::events::page::missing_peers_notice;
 use crate::api::history::page::range_links;
@@ -239,6 +239,7 @@ pub(crate) async fn show_revision(page: PageContext, Path(revision): Path<String
         change,
         difference,
         rollback_difference: rollback,
+        rollback_warnings,
         ..
     } = dashboard.call(visitor, get_revision, None).await?;
 
@@ -283,6 +284,7 @@ pub(crate) async fn show_revision(page: PageContext, Path(revision): Path<String
             Some(rollback) => (render_difference(rollback)),
         }
         @if can_roll_back {
+            @for warning in &rollback_warnings { p.warning { "! " (with_code(warning)) } }
             p { (ROLLBACK.effect) }
             form.action method="post" action="/ui/actions/rollback" {
                 (hidden_fields(visitor, &ROLLBACK, &revision, etag))

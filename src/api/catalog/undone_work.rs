@@ -1,4 +1,4 @@
-//! Says whose work a new catalog would undo.
+//! Says whose work a new catalog or a rollback would undo.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -66,6 +66,42 @@ pub(super) async fn describe_undone_work(
     };
     let found = search.run(&call.handles, history, deadline).await;
     format_sentences(&changed, &found, history, &is_own)
+}
+
+/// Returns a sentence for each other author whose revisions a rollback to `restored` would undo.
+pub(super) fn describe_later_revisions(
+    call: &Call,
+    applied: &AppliedCatalog,
+    restored: &CatalogHistoryEntry,
+) -> Vec<String> {
+    let Ok(author) = ChangeAuthor::from_call(call) else {
+        return Vec::new();
+    };
+
+    // A later revision with the same content has undone all that came between the two.
+    let is_same = |entry: &CatalogHistoryEntry| entry.etag == restored.etag && entry.text == restored.text;
+    let later = history_of(applied).iter().rev().take_while(|entry| !is_same(entry));
+
+    let mut revisions_by_author: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for entry in later.filter(|entry| !author.has_made(entry)) {
+        let revisions = revisions_by_author
+            .entry(ChangeAuthor::from_entry(entry).name())
+            .or_default();
+        revisions.push(format!(
+            "revision {} ({})",
+            entry.change_number(),
+            rfc3339_from_ms(entry.at_ms)
+        ));
+    }
+
+    let mut sentences = Vec::new();
+    for (name, revisions) in revisions_by_author {
+        sentences.push(format!(
+            "This undoes the work of {name} in {}.",
+            join_values(&revisions)
+        ));
+    }
+    sentences
 }
 
 fn find_changed_places(current: &CatalogItems, next: &CatalogItems) -> Vec<ChangedPlace> {

@@ -1,17 +1,18 @@
 //! Decides who may change sites and users in the browser.
 
-use std::collections::BTreeSet;
-
 use axum::http::StatusCode;
 use evenkeel_cluster::catalog::JsonObject;
 use evenkeel_core::model::PeerId;
-use serde_json::Value;
 
 use super::layout::PageError;
 use super::visitor::{LoginKind, Visitor};
 use crate::api::access::UserRole;
+use crate::api::catalog::remote_access::routes_with;
 use crate::api::operation::ApiError;
 use crate::peer::Handles;
+
+/// The keys of a dashboard that nobody can switch on in the browser.
+const GUARDED_KEYS: [&str; 2] = ["edit", "api"];
 
 /// The reason why a visitor cannot edit.
 #[derive(Debug, thiserror::Error)]
@@ -50,25 +51,15 @@ pub(crate) fn check_editing(visitor: &Visitor, handles: &Handles) -> Result<(), 
     if !visitor.may_edit {
         return Err(EditingOffError::NotEnabled);
     }
-    if handles.catalog_file.is_followed {
-        return Err(EditingOffError::FollowsFile(handles.id.clone()));
+    if let Some(peer) = handles.peer_following_file() {
+        return Err(EditingOffError::FollowsFile(peer));
     }
-
-    // A stopped peer counts too, because it applies its file when it starts.
-    let state = handles.state();
-    let following = state
-        .peers
-        .iter()
-        .find(|row| row.setup.is_some_and(|setup| setup.follows_file));
-    match following {
-        Some(row) => Err(EditingOffError::FollowsFile(row.id.clone())),
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 /// Rejects a rollback that switches `edit` or `api` on for any dashboard.
 pub(crate) fn check_rollback(current: &JsonObject, restored: &JsonObject) -> Result<(), ApiError> {
-    for key in ["edit", "api"] {
+    for key in GUARDED_KEYS {
         if !routes_with(key, restored).is_subset(&routes_with(key, current)) {
             return Err(ApiError::new(
                 StatusCode::FORBIDDEN,
@@ -81,13 +72,19 @@ pub(crate) fn check_rollback(current: &JsonObject, restored: &JsonObject) -> Res
     Ok(())
 }
 
-/// Returns the names of the enabled routes whose `dashboard` has this key switched on.
-fn routes_with<'d>(key: &str, desired: &'d JsonObject) -> BTreeSet<&'d str> {
-    let routes = desired.get("route").and_then(Value::as_array).into_iter().flatten();
-    routes
-        .filter(|route| route["enabled"] != false && route["then"]["dashboard"][key] == true)
-        .filter_map(|route| route["name"].as_str())
-        .collect()
+/// Rejects the result of a form if more dashboards have `edit` or `api` in it. The text of a renamed site could bring
+/// back what a program has switched off.
+pub(crate) fn check_form_result(current: &JsonObject, edited: &JsonObject) -> Result<(), PageError> {
+    for key in GUARDED_KEYS {
+        if routes_with(key, edited).len() > routes_with(key, current).len() {
+            return Err(PageError {
+                status: StatusCode::FORBIDDEN,
+                message: format!("This would switch on `{key}` of a dashboard, which is not possible in the browser"),
+                hint: "Use `evenkeel edit`.".to_owned(),
+            });
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -97,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rollback_may_keep_or_end_editing_and_the_api_but_not_begin_them() {
+    fn a_rollback_or_a_form_may_keep_or_end_editing_and_the_api_but_not_begin_them() {
         for key in ["edit", "api"] {
             let catalog = |name: &str, is_on: bool, enabled: bool| {
                 let route = json!({ "name": name, "enabled": enabled, "then": { "dashboard": { key: is_on } } });
@@ -106,6 +103,7 @@ mod tests {
             let on = catalog("lb", true, true);
             assert!(check_rollback(&on, &on).is_ok());
             assert!(check_rollback(&on, &catalog("other", true, true)).is_err());
+            assert!(check_form_result(&on, &catalog("renamed", true, true)).is_ok());
 
             for off in [
                 catalog("lb", false, true),
@@ -114,6 +112,8 @@ mod tests {
             ] {
                 assert!(check_rollback(&on, &off).is_ok());
                 assert!(check_rollback(&off, &on).is_err());
+                assert!(check_form_result(&on, &off).is_ok());
+                assert!(check_form_result(&off, &on).is_err());
             }
         }
     }

@@ -30,10 +30,6 @@ pub(crate) const USER: &str = "evenkeel-user";
 /// Header with the user who ran a command with `sudo`. Only the command socket accepts it.
 pub(crate) const SUDO_USER: &str = "evenkeel-sudo-user";
 
-/// Warning for writes at a peer that follows its settings file.
-const FOLLOWS_FILE: &str = "This peer has `catalog.follow_file` enabled: the next start or reload replaces the \
-    catalog with its settings file. To keep this change, make it in the file too.";
-
 /// Hint for changes of traffic shifts that are not possible.
 const SHIFTS_HINT: &str = "`evenkeel failover` or GET /api/v1/failover lists the shifted regions. `evenkeel failover \
     restore REGION` or DELETE /api/v1/regions/{region}/shift ends a shift.";
@@ -298,12 +294,21 @@ impl WriteHeaders {
             let warnings = handles.catalog_warnings(&applied.catalog);
             receipt.warnings.extend(warnings.iter().map(ToString::to_string));
         }
-        if handles.catalog_file.is_followed && changes_desired_state && receipt.changed {
-            receipt.warnings.push(FOLLOWS_FILE.to_owned());
+        if changes_desired_state && receipt.changed {
+            receipt.warnings.extend(describe_followed_file(handles));
         }
 
         receipt
     }
+}
+
+/// Returns the warning for a change of the catalog while a peer follows its settings file.
+pub(crate) fn describe_followed_file(handles: &Handles) -> Option<String> {
+    let following = handles.peer_following_file()?;
+    Some(format!(
+        "Peer {following} has `catalog.follow_file` enabled: its next start or reload replaces the catalog with its \
+         settings file. To keep this change, make it in that file too."
+    ))
 }
 
 /// The facts about a write on which the code and the hint of its error depend.

@@ -19,7 +19,7 @@ use super::plan::{EditPlan, StoredCatalog};
 use super::store::{PreparedText, are_peers_current};
 use crate::api::access::Caller;
 use crate::api::catalog::{replace_catalog, review_catalog, shared_changes};
-use crate::api::operation::write::{RETRY_TIME_MAX, WriteHeaders, write_error};
+use crate::api::operation::write::{RETRY_TIME_MAX, WriteHeaders, describe_followed_file, write_error};
 use crate::api::operation::{Admin, ApiError, ApiRoute, Call, Operation, run_blocking};
 use crate::config::catalog_text;
 use crate::peer::Handles;
@@ -171,6 +171,7 @@ impl EditText {
             PreparedText::from_sections(&plan.text)
         };
         plan.warnings.extend(text.warning.clone());
+        plan.warnings.extend(describe_followed_file(handles));
         Ok(CheckedEdit {
             plan,
             difference: review.difference,

@@ -1,7 +1,6 @@
 //! Returns the text of a revision, and how the catalog differs from it.
 
 use evenkeel_cluster::catalog::{CatalogDiff, CatalogHistoryEntry, CatalogText, JsonObject, can_store_text};
-use evenkeel_cluster::state::State;
 use evenkeel_core::model::Revision;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -33,6 +32,8 @@ pub(crate) struct TextResponse {
     pub(crate) is_stored: bool,
     /// False while a peer runs version 0.2.
     pub(crate) can_store: bool,
+    /// A peer that replaces the catalog with its settings file at each start and reload.
+    pub(crate) following_peer: Option<String>,
     /// The changes that applying `source` would make in this revision, because the API has changed the catalog.
     pub(crate) difference: CatalogDiff,
     /// The reason why the text cannot be read. Then the difference is unknown.
@@ -50,25 +51,25 @@ impl Operation for GetText {
     type Response = TextResponse;
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
-        let handles = &call.handles;
-        let state = handles.state();
+        let handles = call.handles.clone();
         let Some(revision) = self.revision else {
             let applied = handles.catalog.applied();
             let revision = applied.last_change_number().map(Revision::get);
-            return run_blocking(move || TextResponse::new(revision, applied.desired(), applied.text(), &state)).await;
+            return run_blocking(move || TextResponse::new(revision, applied.desired(), applied.text(), &handles))
+                .await;
         };
 
-        let (entry, desired) = desired_at(handles, &revision.to_string()).await?;
+        let (entry, desired) = desired_at(&handles, &revision.to_string()).await?;
         let mut text = None;
         let mut previous = None;
         if let Some(hash) = entry.text {
             let fetched = handles.catalog.fetch_text(hash).await;
             text = Some(fetched.ok_or_else(|| ApiError::revision_not_stored(revision))?);
-            previous = fetch_source_before(handles, &entry).await;
+            previous = fetch_source_before(&handles, &entry).await;
         }
 
         run_blocking(move || {
-            let mut response = TextResponse::new(Some(revision), &desired, text.as_ref(), &state);
+            let mut response = TextResponse::new(Some(revision), &desired, text.as_ref(), &handles);
             response.lines = previous.map(|previous| catalog_text::changed_lines(&previous, &response.source));
             response
         })
@@ -77,18 +78,26 @@ impl Operation for GetText {
 }
 
 impl TextResponse {
+    /// Returns the text that people wrote, if the revision has one.
+    #[cfg(feature = "cli")]
+    pub(crate) fn stored_source(&self) -> Option<&str> {
+        self.is_stored.then_some(&self.source)
+    }
+
     /// Reads the text of a revision, and compares it with the catalog. Blocks.
-    fn new(revision: Option<u64>, desired: &JsonObject, text: Option<&CatalogText>, state: &State) -> Self {
+    fn new(revision: Option<u64>, desired: &JsonObject, text: Option<&CatalogText>, handles: &Handles) -> Self {
+        let state = handles.state();
         let text = text.and_then(CatalogText::read);
         let stored = StoredCatalog {
             desired,
             text: text.as_deref(),
-            are_peers_current: are_peers_current(state),
+            are_peers_current: are_peers_current(&state),
         };
         let mut response = Self {
             revision,
             is_stored: text.is_some(),
-            can_store: can_store_text(state),
+            can_store: can_store_text(&state),
+            following_peer: handles.peer_following_file().map(|peer| peer.to_string()),
             ..Self::default()
         };
 

@@ -1,5 +1,6 @@
 //! The content of the form, and the edit of the catalog's text that it stands for.
 
+use evenkeel_cluster::catalog::CatalogDiff;
 use evenkeel_core::model::{Catalog, parse_typed_host};
 use evenkeel_core::route::matches_pattern;
 use toml::{Table, Value};
@@ -117,6 +118,35 @@ impl SiteDraft {
         names.sort();
         names.dedup();
         names
+    }
+
+    /// Returns the effects that the changed lines do not make obvious. `drift` leads from the catalog to its text.
+    pub(super) fn warnings(&self, drift: &CatalogDiff) -> Vec<String> {
+        let DraftKind::Change(site) = &self.kind else {
+            return Vec::new();
+        };
+
+        let mut warnings = Vec::new();
+        if self
+            .changed(SiteField::Users)
+            .is_some_and(|users| users.typed.is_empty())
+        {
+            warnings.push("Without its login, the site is open to everybody.".to_owned());
+        }
+
+        let mut changed_by_api = drift.changes.iter().filter(|change| change.site.as_ref() == Some(site));
+        if let Some(change) = changed_by_api.next() {
+            let more = match changed_by_api.count() {
+                0 => String::new(),
+                count => format!(" and {count} more"),
+            };
+            warnings.push(format!(
+                "This form does not show what was changed through the API: {}{more}. `evenkeel catalog show --source` \
+                 lists it.",
+                change.name
+            ));
+        }
+        warnings
     }
 
     /// Applies the form to the stored text. Returns `None` if the text already has the result, as it does when a form

@@ -18,7 +18,7 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Redirect, Response};
 use evenkeel_cluster::catalog::{TEXT_NOT_STORED, WriteReceipt};
-use evenkeel_core::model::Catalog;
+use evenkeel_core::model::{Catalog, Verdict};
 use evenkeel_core::sys;
 use maud::{Markup, html};
 use tokio::time::sleep;
@@ -26,8 +26,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::draft::{DraftKind, DraftTexts, OwnAccess, SiteDraft};
 use self::markup::{respond_with_fields, respond_with_preview, site_path};
-use crate::api::catalog::text::{EditResponse, EditText, GetText};
-use crate::api::dashboard::editing::check_editing;
+use crate::api::catalog::text::{EditResponse, EditText, GetText, TextResponse};
+use crate::api::dashboard::editing::{check_editing, check_form_result};
 use crate::api::dashboard::visitor::ConfirmedForm;
 use crate::api::dashboard::{PageContext, PageError, link};
 use crate::api::operation::run_blocking;
@@ -70,7 +70,7 @@ pub(crate) async fn show(page: PageContext) -> Result<Response, PageError> {
     };
 
     let (text, catalog) = load_text(&page).await?;
-    let draft = run_blocking(move || SiteDraft::open(kind, &text, &catalog)).await??;
+    let draft = run_blocking(move || SiteDraft::open(kind, &text.source, &catalog)).await??;
     Ok(respond_with_fields(&page, &draft, None))
 }
 
@@ -143,7 +143,7 @@ fn missing_users(page: &PageContext, draft: &SiteDraft) -> Vec<String> {
 }
 
 /// Returns the stored text, and the catalog in use.
-async fn load_text(page: &PageContext) -> Result<(String, Arc<Catalog>), PageError> {
+async fn load_text(page: &PageContext) -> Result<(TextResponse, Arc<Catalog>), PageError> {
     let text = page
         .dashboard
         .call(&page.visitor, GetText { revision: None }, None)
@@ -154,14 +154,11 @@ async fn load_text(page: &PageContext) -> Result<(String, Arc<Catalog>), PageErr
             "Upgrade all peers. Until then, change your file and run `evenkeel apply`.",
         ));
     }
-    if let Some(error) = text.error {
+    if let Some(error) = &text.error {
         let message = format!("The text of the catalog cannot be read: {error}");
         return Err(PageError::bad_request(&message, "Run `evenkeel apply` with your file."));
     }
-    Ok((
-        text.source,
-        Arc::clone(&page.dashboard.handles.catalog.applied().catalog),
-    ))
+    Ok((text, Arc::clone(&page.dashboard.handles.catalog.applied().catalog)))
 }
 
 /// Checks a form, and returns its effect; `None` if it has none.
@@ -171,8 +168,9 @@ async fn preview(page: &PageContext, headers: &HeaderMap, draft: &SiteDraft) -> 
         host: requested_host(headers).unwrap_or_default(),
         user: page.visitor.name(),
     };
+    let warnings = draft.warnings(&text.difference);
     let copy = draft.clone();
-    let Some(texts) = run_blocking(move || copy.apply(&text, &catalog, &own)).await?? else {
+    let Some(texts) = run_blocking(move || copy.apply(&text.source, &catalog, &own)).await?? else {
         return Ok(None);
     };
 
@@ -182,7 +180,9 @@ async fn preview(page: &PageContext, headers: &HeaderMap, draft: &SiteDraft) -> 
         dry_run: true,
         overwrite: Vec::new(),
     };
-    let result = page.dashboard.call(&page.visitor, dry_run, None).await?;
+    let mut result = page.dashboard.call(&page.visitor, dry_run, None).await?;
+    result.warnings.extend(warnings);
+    check_form_result(page.dashboard.handles.catalog.applied().desired(), &result.desired)?;
 
     let new_users = missing_users(page, draft);
     if new_users.len() > NEW_USERS_MAX {
@@ -274,12 +274,15 @@ pub(crate) async fn saved_notice(page: &PageContext) -> Markup {
     while latest() < saved && sys::now() < deadline {
         sleep(REVISION_CHECK_INTERVAL).await;
     }
-    wait_for_current_view(handles).await;
+    let (view, _) = wait_for_current_view(handles).await;
+    let mut nodes = view.pools().flat_map(|pool| &pool.nodes);
+    let has_unchecked_nodes = nodes.any(|node| node.state.verdict == Verdict::Unknown);
 
     html! {
         @if latest() >= saved {
             p.banner.healthy role="status" {
                 "Saved as revision " (saved) ". "
+                @if has_unchecked_nodes { "The first checks of new nodes take a few seconds. " }
                 a.button href=(format!("/ui/changes/{}?undo=1", saved.saturating_sub(1))) {
                     (if latest() == saved { "Undo" } else { "Undo, with all later changes" })
                 }
