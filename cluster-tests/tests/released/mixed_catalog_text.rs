@@ -92,7 +92,9 @@ fn soak_the_text_is_stored_once_the_last_peer_is_upgraded() {
         wait_until("the token at the release", || {
             has_token_file(&loopback.data_folder(old))
         });
-        let backup = sudo(&released, &mut peers[old], &["backup", "-"]);
+        let file = peers[old].process().folder().join("evenkeel.backup");
+        sudo(&released, &mut peers[old], &["backup", &file.to_string_lossy()]);
+        let backup = fs::read_to_string(file).unwrap();
         assert!(backup.starts_with("evenkeel-backup-1"));
         assert!(!backup.contains("pipeline") && !backup.contains("\"token."));
 
