@@ -43,13 +43,18 @@ const WITH_SITES_ONLY: [&str; 6] = [
 ];
 
 /// The beginnings of commands that are not run, each with the reason.
-const NOT_RUN: [(&str, &str); 9] = [
+const NOT_RUN: [(&str, &str); 11] = [
     ("evenkeel addresses allow", "it changes the service; `packages/` has it"),
     ("evenkeel deploy", "it needs machines with an app; `every_day/` has it"),
     (
         "evenkeel restore",
         "it needs the backup of another cluster; `packages/three_machines.rs` has it",
     ),
+    (
+        "evenkeel context",
+        "it needs a token as its input; `shared_tokens.rs` has it",
+    ),
+    ("evenkeel edit", "it needs an editor; `catalog_edits.rs` has it"),
     ("evenkeel leave", "it restarts the peer; `membership/` has it"),
     ("evenkeel certificates check", "it needs an authority and public names"),
     ("evenkeel electors forget", "it needs machines that are lost"),
@@ -59,7 +64,7 @@ const NOT_RUN: [(&str, &str); 9] = [
 ];
 
 /// The commands that print a section, which the reader adds to the settings.
-const PRINTING_SETTINGS: [&str; 3] = ["evenkeel token", "evenkeel passwd", "evenkeel dashboard-setup"];
+const PRINTING_SETTINGS: [&str; 3] = ["evenkeel token ", "evenkeel passwd", "evenkeel dashboard-setup"];
 /// The commands that ask before they change something.
 const ASKING: [&str; 2] = ["evenkeel apply", "evenkeel catalog rollback"];
 
