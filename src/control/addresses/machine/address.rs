@@ -299,6 +299,11 @@ impl AddressMachine {
 
     /// Returns true if new connections wait for the next holder. A command takes too long for that.
     pub(super) fn is_paused(&self, now: Instant) -> bool {
+        // A connection that is accepted after the resets would never learn that the address has left.
+        if self.is_released() {
+            return true;
+        }
+
         !self.has_command()
             && self
                 .held()

@@ -571,3 +571,21 @@ fn a_late_poll_does_not_shorten_the_pause_of_a_handover() {
     assert_eq!(network.apply(&[Wait(1_000)]).holders(), [(0, MoveCause::Start)]);
     assert_eq!(network.apply(&[Wait(200)]).holders(), [(1, MoveCause::Operator)]);
 }
+
+#[test]
+fn the_pause_of_a_handover_lasts_until_the_address_has_left_the_interface() {
+    let mut network = Network::new(1, None, None);
+    let address = network.addresses[0].ip();
+    network.apply(&START_ALL).apply(&[Move(1), Wait(1_500)]);
+
+    let mut has_reset = false;
+    for _ in 0..40 {
+        let now = network.now.at;
+        let vacating = network.machine(0).vacating(now);
+        has_reset |= vacating.moved == [address];
+        assert_eq!(vacating.paused == [address], network.interfaces().contains(&0));
+        network.step();
+    }
+    assert!(has_reset);
+    assert_eq!(network.interfaces(), [1]);
+}
