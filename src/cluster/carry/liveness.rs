@@ -1,7 +1,8 @@
 //! Decides when a trunk is silent, and when it asks the other end for a sign of life. Pure.
 //!
 //! Only an acknowledgment shows that packets pass in both directions. The entry has to know that, so it sends the
-//! keep-alives. The carrier only listens, until the keep-alives stop.
+//! keep-alives. The carrier only listens, until the keep-alives stop, or until it cannot acknowledge them: with a
+//! window full of lost packets, quinn sends nothing before its timer ends, and a stall makes that timer many seconds long.
 
 use std::time::{Duration, Instant};
 
@@ -13,11 +14,12 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of acknowledgments between two looks that only other traffic explains. Then no keep-alive is needed.
 const BUSY_ACKS: u64 = 4;
 
-/// The totals that have arrived on a trunk.
+/// The totals that have arrived on a trunk, and the packets that have left.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Arrivals {
     pub(super) packets: u64,
     pub(super) acks: u64,
+    pub(super) sent_packets: u64,
 }
 
 /// Counts the acknowledgments that confirm a new packet. The number of ACK frames alone proves nothing, because an end
@@ -63,6 +65,8 @@ pub(super) struct TrunkLiveness {
     /// True if this end sends probes, so that only acknowledgments count.
     is_probing: bool,
     is_silent: bool,
+    /// True if packets have arrived since this end last sent one.
+    owes_reply: bool,
     heard_at: Instant,
     probed_at: Instant,
     next_look: Instant,
@@ -75,6 +79,7 @@ impl TrunkLiveness {
             arrivals: Arrivals::default(),
             is_probing: is_entry,
             is_silent: false,
+            owes_reply: false,
             heard_at: now,
             probed_at: now,
             next_look: now,
@@ -86,7 +91,11 @@ impl TrunkLiveness {
         let half_look = TRUNK_LOOK_INTERVAL / 2;
         let new_acks = arrivals.acks.saturating_sub(self.arrivals.acks);
         let has_new_packets = arrivals.packets != self.arrivals.packets;
+        let has_sent = arrivals.sent_packets != self.arrivals.sent_packets;
         self.arrivals = arrivals;
+
+        let is_blocked = self.owes_reply && !has_sent;
+        self.owes_reply = !has_sent && (self.owes_reply || has_new_packets);
 
         let lateness = now.saturating_duration_since(self.next_look);
         if new_acks > 0 || (has_new_packets && !self.is_probing) {
@@ -109,7 +118,7 @@ impl TrunkLiveness {
             TRUNK_KEEP_ALIVE
         };
         let is_due = now + half_look > self.probed_at + interval;
-        let sends_probe = self.is_probing && is_due && new_acks < BUSY_ACKS;
+        let sends_probe = (self.is_probing || is_blocked) && is_due && new_acks < BUSY_ACKS;
         if sends_probe {
             self.probed_at = now;
         }
@@ -162,12 +171,19 @@ mod tests {
         let entry = run(true, 20, |ms| Arrivals {
             packets: ms / 500,
             acks: ms / 500,
+            sent_packets: ms / 500,
         });
         let carrier = run(false, 20, |ms| Arrivals {
             packets: ms / 500,
             acks: 0,
+            // The acknowledgment leaves just after a look.
+            sent_packets: ms.saturating_sub(25) / 500,
         });
-        let busy = run(true, 20, |ms| Arrivals { packets: ms, acks: ms });
+        let busy = run(true, 20, |ms| Arrivals {
+            packets: ms,
+            acks: ms,
+            sent_packets: ms,
+        });
         for (steps, count) in [(entry, 20), (carrier, 0), (busy, 0)] {
             assert_eq!(probes(&steps).len(), count);
             assert_eq!(silent_at(&steps), None);
@@ -177,7 +193,11 @@ mod tests {
     #[test]
     fn an_entry_without_acknowledgments_is_silent_after_a_time_that_grows_with_the_round_trip() {
         for (round_trip_ms, expected) in [(1, 1_250), (250, 1_250), (600, 2_300), (2_000, 6_500), (9_000, 6_500)] {
-            let steps = run(true, round_trip_ms, |ms| Arrivals { packets: ms, acks: 0 });
+            let steps = run(true, round_trip_ms, |ms| Arrivals {
+                packets: ms,
+                acks: 0,
+                sent_packets: ms,
+            });
             assert_eq!(silent_at(&steps), Some(expected));
         }
     }
@@ -187,11 +207,22 @@ mod tests {
         let steps = run(false, 20, |ms| Arrivals {
             packets: ms.saturating_sub(2_000),
             acks: u64::from(ms >= 5_000),
+            sent_packets: ms,
         });
         assert_eq!(probes(&steps), [750, 1_750, 2_750, 3_750, 4_750]);
         for (ms, step) in steps {
             assert_eq!(step.silence.is_some(), (1_250..5_000).contains(&ms), "{ms}");
         }
+    }
+
+    #[test]
+    fn a_carrier_that_hears_keep_alives_but_cannot_acknowledge_them_probes() {
+        let steps = run(false, 20, |ms| Arrivals {
+            packets: ms / 500,
+            acks: 0,
+            sent_packets: if (2_000..4_000).contains(&ms) { 3 } else { ms / 500 },
+        });
+        assert_eq!(probes(&steps), [2_250, 2_750, 3_250, 3_750]);
     }
 
     #[test]

@@ -264,6 +264,7 @@ impl Trunk {
             let arrivals = Arrivals {
                 packets: stats.udp_rx.datagrams,
                 acks: self.acks_received(),
+                sent_packets: stats.udp_tx.datagrams,
             };
             let step = liveness.look(arrivals, stats.path.rtt, sys::now());
             if self.publish_silence(step.silence) {
