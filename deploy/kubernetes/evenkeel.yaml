@@ -26,6 +26,7 @@ data:
     [[listener]]
     name = "web"
     listen = "[::]:8000"
+    buffer_responses = true
     protocol = "http"
     pool = "web"
     health_path = "/-/health"       # for the readinessProbe: 200 while this peer has a usable node

@@ -5,9 +5,7 @@ use std::collections::HashSet;
 use std::{iter, ptr};
 
 use evenkeel_control::discovery::is_route_of_label;
-use evenkeel_core::model::{
-    Catalog, Conditions, FinalAction, Forward, ForwardTarget, HostPattern, PoolName, Route, Scheme,
-};
+use evenkeel_core::model::{Catalog, Conditions, FinalAction, HostPattern, PoolName, Route, Scheme};
 use evenkeel_core::route::{EndSearch, Table, matches_pattern};
 use evenkeel_core::settings::DocumentReader;
 use evenkeel_proxy::{ListenerSettings, Protocol};
@@ -303,17 +301,13 @@ impl<'p> Hosts<'p> {
 
     /// Returns the pool to which a route forwards.
     fn pool_of(&self, route: &'p Route) -> Option<&'p PoolName> {
-        let Some(FinalAction::Forward(Forward { to, .. })) = &route.then.end else {
-            return None;
+        let Some(node) = route.then.node() else {
+            return route.then.destination_pool();
         };
-        match to {
-            ForwardTarget::Pool(pool) => Some(pool),
-            ForwardTarget::Node { node, .. } => self
-                .catalog
-                .nodes()
-                .find(|(_, candidate)| candidate.id == *node)
-                .map(|(pool, _)| &pool.name),
-        }
+        let mut nodes = self.catalog.nodes();
+        nodes
+            .find(|(_, candidate)| candidate.id == *node)
+            .map(|(pool, _)| &pool.name)
     }
 
     /// Returns the final routes that the requests for a host may reach at an entrance.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use evenkeel_core::model::{FinalAction, ListenerName, Route, StaticFiles};
+use evenkeel_core::model::{FinalAction, ListenerName, Route, RouteCompression, StaticFiles};
 use evenkeel_proxy::{HttpSettings, ListenerSettings, Protocol};
 
 use super::finding::MissingPart;
@@ -33,7 +33,11 @@ pub(super) fn find_missing_fallbacks(peer: &PeerSettings) -> impl Iterator<Item 
         Some(MissingPart::new(
             "route",
             route.name.as_str(),
-            "then.files.fallback",
+            if files.not_found.is_some() {
+                "then.files.not_found"
+            } else {
+                "then.files.fallback"
+            },
             message,
         ))
     })
@@ -105,7 +109,9 @@ fn find_health_paths_without_nodes(peer: &PeerSettings) -> Vec<MissingPart> {
 /// Finds actions of a route that need a feature which no listener has.
 fn find_missing_features(peer: &PeerSettings, route: &Route) -> Vec<MissingPart> {
     let mut found = Vec::new();
-    if route.then.compression == Some(true) && http_listeners(peer).all(|(_, http)| http.compression.is_none()) {
+    if route.then.compression == Some(RouteCompression::ByListener)
+        && http_listeners(peer).all(|(_, http)| http.compression.is_none())
+    {
         let message = "it has no effect, because no listener has `compression`; add [listener.compression]";
         found.push(MissingPart::new(
             "route",
@@ -165,7 +171,7 @@ fn find_http_actions_for_tcp(peer: &PeerSettings, route: &Route) -> Vec<MissingP
 /// Describes a missing file that a route sends in place of others; `None` if it exists, or if its folder is missing.
 fn describe_missing_fallback(peer: &PeerSettings, files: &StaticFiles) -> Option<String> {
     // The path is percent-encoded.
-    let path = files.fallback.as_deref().filter(|path| !path.contains('%'))?;
+    let path = files.substitute().filter(|path| !path.contains('%'))?;
     let (_, http) = http_listeners(peer).next()?;
     let root: &Path = http
         .folders

@@ -3,9 +3,7 @@
 
 use std::path::Path;
 
-use evenkeel_core::model::{
-    Catalog, Conditions, FinalAction, Forward, ForwardTarget, Route, Scheme, SharedItem, SharedKind,
-};
+use evenkeel_core::model::{Catalog, Conditions, FinalAction, Route, Scheme, SharedItem, SharedKind};
 use evenkeel_core::route::{EndSearch, Table};
 
 use super::hosts::{OTHER_HOST, is_protecting};
@@ -47,11 +45,7 @@ fn warn_of_listeners(
     login: &Route,
     end: &Route,
 ) {
-    let Some(FinalAction::Forward(Forward {
-        to: ForwardTarget::Pool(pool),
-        ..
-    })) = &end.then.end
-    else {
+    let Some(pool) = end.then.destination_pool() else {
         return;
     };
 

@@ -136,6 +136,7 @@ impl DataPlane {
             phase: plane.phase.subscribe(),
             has_floating_addresses: Arc::clone(&plane.has_floating_addresses),
             moved_addresses: plane.moved_addresses.subscribe(),
+            buffer_space: Arc::new(evenkeel_proxy::BufferSpace::new(&settings.data_dir)),
             limiter: Arc::clone(&plane.limiter),
             cap: Arc::new(ProcessConnectionLimit::new(plane.settings.connections_max)),
             running: Arc::clone(&plane.running),

@@ -24,6 +24,7 @@ mod connect;
 mod copy;
 mod dashboard_request;
 mod deadline_timer;
+mod disk_threads;
 mod drains;
 pub mod explain;
 mod first_bytes;
@@ -58,6 +59,7 @@ mod worker_thread;
 pub use dashboard_request::{DashboardQueue, DashboardRequest, DashboardRole, DashboardSenders, DashboardUser};
 pub use http::compress::{Compression, CompressionAlgorithm, MediaPattern};
 pub use http::error_pages::{ErrorPage, ErrorPages};
+pub use http::response::read_ahead::BufferSpace;
 pub use listen::{BindError, Listeners, ListenersError, OpenListener, bind, bind_inherited, retire};
 pub use listener_counters::{FailureCounts, ListenerCounts};
 pub use settings::{

@@ -62,6 +62,8 @@ counts! {
         upgrades_total,
         /// Copies of requests sent to other pools.
         mirrors_total,
+        /// Responses that were read ahead, because their client was slower than their node.
+        responses_buffered,
     }
     /// gRPC calls that have ended, by the code of their status.
     pub grpc_calls: [AtomicU64; GrpcStatus::COUNT],
@@ -134,6 +136,8 @@ counts! {
         connections_moved,
         /// Responses ended because their client did not read them, and their node or their memory was needed.
         stalled_readers_cut,
+        /// Responses whose node had to wait for a slow client, because a limit of the buffers or the disk was reached.
+        buffers_full,
         /// Clients that disconnected before their response was complete.
         clients_gone,
     }

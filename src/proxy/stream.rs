@@ -4,6 +4,7 @@
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use evenkeel_core::peer_trunk::CarriedStream;
@@ -70,6 +71,13 @@ impl Stream {
             // Best effort: a Unix socket has no such option.
             let _ = SockRef::from(tcp).set_tcp_quickack(true);
         }
+    }
+
+    /// Returns the certificate that the other side has presented in the TLS handshake, as DER.
+    pub(crate) fn peer_certificate(&self) -> Option<Arc<[u8]>> {
+        let Self::Tls(stream) = self else { return None };
+        let certificate = stream.session().peer_certificates()?.first()?;
+        Some(Arc::from(certificate.as_ref()))
     }
 
     /// Returns the version in which HTTP messages are written to this stream.

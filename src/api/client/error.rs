@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use evenkeel_core::telemetry::log;
 
 /// Exit code of a failed command.
-const FAILED: u8 = 1;
+pub(crate) const FAILED: u8 = 1;
 /// Exit code for wrong usage or settings (`EX_USAGE` in sysexits.h).
 pub(crate) const USAGE: u8 = 64;
 

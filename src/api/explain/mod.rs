@@ -110,7 +110,9 @@ impl Operation for Explain {
             && answer.rejection().is_none()
         {
             let finding = request.look_up().await;
-            response.end.status = Some(finding.status);
+            // If a pool gets the request in place of the folder, its node decides the status.
+            let pool = request.files.pool_after(finding.status);
+            response.end.status = pool.is_none().then_some(finding.status);
             response.end.file = finding.file;
             response.end.reason = finding.reason;
         }

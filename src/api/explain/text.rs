@@ -161,6 +161,12 @@ fn describe_result(explanation: &ExplainResponse) -> String {
                 or_dash(end.folder.as_ref())
             )
         }
+        ("file", _) if end.reason.is_some() && end.status.is_none() => {
+            format!(
+                "{by} finds no file in folder {}, and forwards to its fallback",
+                or_dash(end.folder.as_ref())
+            )
+        }
         ("file", _) => format!("{by} serves a file from folder {}", or_dash(end.folder.as_ref())),
         (_, Some(forward)) => {
             let picked = explanation.candidates.iter().find(|candidate| candidate.picked);

@@ -26,6 +26,8 @@ const PACKAGE_LISTENERS: [PackageListener; 2] = [
     },
 ];
 
+const BUFFERS_KEY: &str = "buffer_responses";
+
 /// A listener in `deploy/debian/evenkeel.toml`.
 struct PackageListener {
     name: &'static str,
@@ -46,17 +48,23 @@ impl PackageListener {
         has("name", self.name)
             && has("listen", &self.address())
             && has_default_tls == self.has_tls
-            && table.len() == 2 + usize::from(self.has_tls)
+            && table.len() == 2 + usize::from(self.has_tls) + usize::from(buffers_responses(table))
     }
 
-    fn to_toml(&self) -> String {
+    fn to_toml(&self, has_buffers: bool) -> String {
+        let buffers = if has_buffers { "buffer_responses = true\n" } else { "" };
         let tls = if self.has_tls { "tls = {}\n" } else { "" };
         format!(
-            "\n[[listener]]\nname = \"{}\"\nlisten = \"{}\"\n{tls}",
+            "\n[[listener]]\nname = \"{}\"\nlisten = \"{}\"\n{buffers}{tls}",
             self.name,
             self.address()
         )
     }
+}
+
+/// Returns true if a listener has `buffer_responses = true`, which only new installations get from the package.
+fn buffers_responses(listener: &Table) -> bool {
+    listener.get(BUFFERS_KEY).and_then(Item::as_bool) == Some(true)
 }
 
 /// Makes `file` that of a carrier, without saving it. Fails if it has a listener that the user has written or changed.
@@ -74,6 +82,10 @@ pub(super) fn write(file: &mut SettingsFile, region: &RegionName, rules: &[Carry
     if record.is_empty() {
         let mut previous = DocumentMut::new();
         previous.insert("listeners", value(listeners));
+        let tables = file.item("listener").and_then(Item::as_array_of_tables);
+        if tables.is_some_and(|tables| tables.iter().any(buffers_responses)) {
+            previous.insert(BUFFERS_KEY, value(true));
+        }
         for (section, key) in CHANGED_KEYS {
             if let Some(old) = file.value(section, key) {
                 previous.insert(key, value(old.clone().decorated(" ", "")));
@@ -154,7 +166,7 @@ pub(super) fn restore(file: &mut SettingsFile, is_port_taken: impl Fn(u16) -> bo
                 listener.name, listener.port
             ));
         } else {
-            file.append(&listener.to_toml())?;
+            file.append(&listener.to_toml(record.contains_key(BUFFERS_KEY)))?;
         }
     }
     Ok(warnings)

@@ -14,9 +14,7 @@ mod state_sections;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evenkeel_core::model::{
-    FinalAction, Forward, ForwardTarget, HostPattern, PeerId, PoolName, Route, SharedItem, SharedKind,
-};
+use evenkeel_core::model::{FinalAction, HostPattern, PeerId, PoolName, Route, SharedItem, SharedKind};
 use evenkeel_core::view::View;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -63,15 +61,11 @@ pub(crate) struct SiteResponse {
 impl SiteResponse {
     /// Describes a site by its routes, without certificate and maintenance.
     fn from_routes(name: &HostPattern, routes: &[&Route], view: &View, roots: &BTreeMap<&str, &str>) -> Self {
-        let serves = routes.iter().copied().filter_map(Self::destination_kind);
+        let serves = routes.iter().copied().flat_map(Self::destination_kinds);
+        let named_hosts = routes.iter().flat_map(|route| &route.when.hosts);
+        let is_default = routes.iter().any(|route| route.when.hosts.is_empty());
 
-        let pools = routes.iter().filter_map(|route| match &route.then.end {
-            Some(FinalAction::Forward(Forward {
-                to: ForwardTarget::Pool(pool),
-                ..
-            })) => Some(pool.clone()),
-            _ => None,
-        });
+        let pools = routes.iter().filter_map(|route| route.then.destination_pool().cloned());
         let pools: BTreeSet<PoolName> = pools.collect();
         let nodes = pools
             .iter()
@@ -90,10 +84,9 @@ impl SiteResponse {
 
         Self {
             name: name.to_string(),
-            hosts: routes
-                .iter()
-                .flat_map(|route| &route.when.hosts)
+            hosts: named_hosts
                 .map(ToString::to_string)
+                .chain(is_default.then(|| "*".to_owned()))
                 .collect(),
             serves: serves.map(str::to_owned).collect(),
             folders,
@@ -123,15 +116,17 @@ impl SiteResponse {
         destinations.join(", ")
     }
 
-    /// Returns the word for what a route serves, or `None` if the route is no destination of its site.
-    fn destination_kind(route: &Route) -> Option<&'static str> {
+    /// Returns the words for what a route serves; none if the route is no destination of its site.
+    fn destination_kinds(route: &Route) -> Vec<&'static str> {
+        let only_leads_to_https = route.is_redirect_to_https() && route.when.scheme.is_some();
         match &route.then.end {
-            Some(FinalAction::Forward(_)) => Some("nodes"),
-            Some(FinalAction::Files(_)) => Some("files"),
-            // The redirect with priority 0 only leads from HTTP to HTTPS.
-            Some(FinalAction::Redirect(_)) if route.priority > 0 => Some("redirect"),
-            _ if route.then.dashboard.is_some() => Some("dashboard"),
-            _ => None,
+            Some(FinalAction::Forward(_)) => vec!["nodes"],
+            Some(FinalAction::Files(files)) if files.otherwise.is_some() => vec!["files", "nodes"],
+            Some(FinalAction::Files(_)) => vec!["files"],
+            Some(FinalAction::Redirect(_)) if !only_leads_to_https => vec!["redirect"],
+            Some(FinalAction::Answer(_)) => vec!["answer"],
+            _ if route.then.dashboard.is_some() => vec!["dashboard"],
+            _ => Vec::new(),
         }
     }
 }

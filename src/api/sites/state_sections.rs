@@ -26,6 +26,10 @@ pub(super) fn state_sections(handles: &Handles, site: &SiteResponse, traffic: &N
 
     let mut routes: Vec<&Route> = applied.catalog.routes().iter().collect();
     routes.retain(|route| route.enabled && route.site.as_ref().is_some_and(|name| name.as_str() == site.name));
+    // A default site with named hosts has each of its routes twice.
+    if routes.iter().any(|route| !route.when.hosts.is_empty()) {
+        routes.retain(|route| !route.when.hosts.is_empty());
+    }
     routes.stable_sort_by_key(|route| describe_paths(&route.when));
 
     let mut destinations = Vec::new();
@@ -147,10 +151,17 @@ fn describe_destination(route: &Route, roots: &BTreeMap<&str, &str>) -> Option<M
         },
         FinalAction::Files(files) => {
             let name = files.folder.as_str();
-            html! { "Files in " (roots.get(name).copied().unwrap_or(name)) }
+            html! {
+                "Files in " (roots.get(name).copied().unwrap_or(name))
+                @if let Some(fallback) = &files.otherwise { ", or else pool " (pool_link(fallback.pool.as_str())) }
+            }
         }
         FinalAction::Redirect(redirect) => html! { "Redirect to " (redirect.to) },
         FinalAction::Answer(response) => html! { "Fixed response with status " (response.status) },
+        FinalAction::Refuse(status) if route.when.not.iter().any(|not| !not.clients.is_empty()) => {
+            let clients = join_values(route.when.not.iter().flat_map(|not| &not.clients));
+            html! { "Refused with status " (status) ", except for " (clients) }
+        }
         FinalAction::Refuse(status) => html! { "Refused with status " (status) },
         FinalAction::Direct(_) => html! { "The address that the client names" },
     };

@@ -7,6 +7,7 @@ use evenkeel_core::model::{SharedKind, parse_typed_host};
 
 use super::formatting::{format_path, format_string};
 use super::statements::{Statement, StatementKind, split_statements, start_of_prose};
+use crate::config::sites::PathScope;
 
 /// A header with the lines that belong to it.
 pub(super) struct TextSection<'s, 't> {
@@ -35,7 +36,7 @@ impl TextSection<'_, '_> {
 
         Some(match list.as_str() {
             "site" | "certificate" => normalize_host(written),
-            "site.path" => written.trim_end_matches("/*").trim_end_matches('/').to_owned(),
+            "site.path" => PathScope::normalize(written),
             "shared.address" => SharedKind::Address.item_name(written),
             _ => written.to_owned(),
         })

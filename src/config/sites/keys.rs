@@ -3,18 +3,19 @@
 use std::collections::HashMap;
 
 use evenkeel_core::model::bounds::{PATHS_PER_SITE_MAX, ROUTE_VALUES_MAX};
-use evenkeel_core::model::{HostPattern, PathPattern, RegionName, SiteName, parse_typed_host};
+use evenkeel_core::model::{ClientPattern, HostPattern, RegionName, SiteName, parse_typed_host};
 use evenkeel_core::settings::{
     Bool, Custom, Declaration, DocumentTable, DocumentValue, Field, OneOrMore, SectionReader, SettingType, Text,
-    ValueContent, ValueError, ValueOrigin, inline, integer, list, parse_text, quote, section,
+    ValueContent, ValueError, ValueOrigin, inline, integer, list, quote, section,
 };
 
-use self::KeyUse::{Destination, Headers, Pool, Protection, Rewrite};
+use self::KeyUse::{Destination, Pool, Protection, Rewrite, Setting};
+use super::paths::PathScope;
 
 /// The place to which the value of a key is passed on.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub(super) enum KeyUse {
-    /// The final action of a route. There can be only one.
+    /// The final action of a route. There can be only one, but `files` can have a pool beside it.
     Destination,
     /// The route of the destination, which may then have none.
     Rewrite,
@@ -22,12 +23,12 @@ pub(super) enum KeyUse {
     Pool,
     /// A route before all written ones. A longer path replaces the value.
     Protection,
-    /// A route before all written ones. A longer path adds its own value.
-    Headers,
+    /// A route before all written ones. A longer path adds its own value, which has the last word.
+    Setting,
 }
 
 /// The keys that a site and a path both have, with their texts in the reference.
-const KEYS: [(&str, KeyUse, &str); 16] = [
+const KEYS: [(&str, KeyUse, &str); 29] = [
     (
         "nodes",
         Destination,
@@ -42,18 +43,32 @@ const KEYS: [(&str, KeyUse, &str); 16] = [
         "files",
         Destination,
         "Responds with files. A text is short for `{ folder = TEXT }`. The folder is the name of a `[[files]]`, or an \
-         absolute path, for which the catalog gets a `[[shared.files]]`.",
+         absolute path, for which the catalog gets a `[[shared.files]]`. Beside `nodes` or `pool`, these get the \
+         requests for which there is no file.",
     ),
     (
         "redirect",
         Destination,
         "Redirects the client. A URL is short for `{ to = URL }`.",
     ),
-    ("rewrite", Rewrite, "Changes the beginning of the path."),
+    ("answer", Destination, "Responds with a fixed text."),
+    (
+        "refuse",
+        Destination,
+        "Rejects requests with this status, before any written route can serve them.",
+    ),
+    ("rewrite", Rewrite, "Changes the path."),
     ("health", Pool, "Health checks of the nodes."),
     ("sticky", Pool, "Keeps a session on its node."),
     ("strategy", Pool, "Strategy that selects a node."),
     ("http2", Pool, "Sends requests to the nodes over HTTP/2."),
+    ("connect_timeout", Pool, "Timeout for connections to the nodes."),
+    ("tls", Pool, "The `[[tls]]` profile for connections to the nodes."),
+    (
+        "clients",
+        Protection,
+        "Lets only these clients pass. All others get 403.",
+    ),
     (
         "login",
         Protection,
@@ -67,26 +82,74 @@ const KEYS: [(&str, KeyUse, &str); 16] = [
         "Limits the number of concurrent requests.",
     ),
     ("max_body", Protection, "Maximum size of a request body."),
-    ("request_headers", Headers, "Changes headers of the request."),
-    ("answer_headers", Headers, "Changes headers of the response."),
+    ("request_headers", Setting, "Changes headers of the request."),
+    ("answer_headers", Setting, "Changes headers of the response."),
+    (
+        "success_headers",
+        Setting,
+        "Changes headers of responses with a status below 400.",
+    ),
+    (
+        "security_headers",
+        Setting,
+        "Adds a set of security headers to responses.",
+    ),
+    ("cookies", Setting, "Adds flags to the cookies that nodes set."),
+    (
+        "map_location",
+        Setting,
+        "Corrects a `Location` header that names the address of a node.",
+    ),
+    (
+        "response_timeout",
+        Setting,
+        "Time that a node may take for the headers of its response.",
+    ),
+    ("buffer_responses", Setting, "Reads responses ahead of slow clients."),
+    (
+        "compression",
+        Setting,
+        "Compresses responses. `true` also works at listeners without `compression`.",
+    ),
+    (
+        "access_log",
+        Setting,
+        "Logs requests, if the listener has an access log.",
+    ),
 ];
-const DESTINATIONS: &[&str] = &["nodes", "pool", "files", "redirect"];
+const DESTINATIONS: &[&str] = &["nodes", "pool", "files", "redirect", "answer", "refuse"];
+
+const CLIENTS: Custom<()> = Custom {
+    allowed: || {
+        format!(
+            "{}; or false",
+            OneOrMore(ClientPattern::SETTING, ROUTE_VALUES_MAX).allowed()
+        )
+    },
+    parse: |content| match content {
+        ValueContent::Boolean(false) => Ok(()),
+        _ => OneOrMore(ClientPattern::SETTING, ROUTE_VALUES_MAX)
+            .parse_value(content)
+            .map(drop),
+    },
+    show: |()| "...".to_owned(),
+};
+
+const TLS_PROFILE: Custom<()> = Custom {
+    allowed: || "as in `[[pool]]`".to_owned(),
+    parse: |content| {
+        match content {
+        ValueContent::Text(_) => Ok(()),
+        _ => Err(ValueError::new("it is not the name of a [[tls]] profile for connections to nodes")
+            .with_hint("for TLS to the nodes, write https:// before their addresses; for clients, write https = true in the [[site]]")),
+    }
+    },
+    show: |()| "...".to_owned(),
+};
 
 const HOST: Text<HostPattern> = Text::new(
-    "host names, \"shop.example.com\", and wildcards, \"*.example.com\"",
+    "host names, \"shop.example.com\", wildcards, \"*.example.com\", and \"*\" for all other hosts",
     parse_typed_host,
-    quote,
-);
-
-const PATH: Text<PathPattern> = Text::new(
-    "the beginning of a path, \"/api\"",
-    |text| match text.trim_end_matches("/*").trim_end_matches('/') {
-        "" => Err(ValueError::new("it is the whole site").with_hint("write these keys in [[site]] itself")),
-        path if path.contains('*') => {
-            Err(ValueError::new("it has a wildcard").with_hint("use a [[route]] for patterns"))
-        }
-        path => parse_text(path),
-    },
     quote,
 );
 
@@ -101,7 +164,12 @@ impl PassedKeys {
     fn read(s: &mut SectionReader<'_>) -> Option<Self> {
         Self::declare_keys(s);
 
-        let destinations: Vec<_> = DESTINATIONS.iter().filter(|key| s.is_set(key)).collect();
+        let has_pool = s.is_set("nodes") || s.is_set("pool");
+        let is_beside_pool = |key: &str| key == "files" && has_pool;
+        let destinations: Vec<_> = DESTINATIONS
+            .iter()
+            .filter(|key| s.is_set(key) && !is_beside_pool(key))
+            .collect();
         if let [first, second, ..] = destinations[..] {
             let hint = "keep one of them, or give the other one a [[site.path]]";
             return s.reject(second, format!("it cannot be combined with {first}"), hint);
@@ -125,7 +193,12 @@ impl PassedKeys {
                 (_, Protection) => || "as in `[route.then]`, or false".to_owned(),
                 _ => || "as in `[route.then]`".to_owned(),
             };
-            let field = unchecked_value(allowed).optional("none");
+            let setting_type = match name {
+                "clients" => CLIENTS,
+                "tls" => TLS_PROFILE,
+                _ => unchecked_value(allowed),
+            };
+            let field = setting_type.optional("none");
             let field = if key_use == Pool {
                 field.only_with_keys("`nodes`", &["nodes"])
             } else {
@@ -168,8 +241,9 @@ fn read_dashboard(s: &mut SectionReader<'_>) -> Option<Option<DocumentValue>> {
 section! {
     /// A part of a site.
     pub(super) struct SitePath {
-        /// The path with everything below it: `/api` is for `/api` and `/api/users`, but not for `/apis`.
-        path: PathPattern = PATH.required("/api"),
+        /// The path with everything below it: `/api` is for `/api` and `/api/users`, but not for `/apis`. `= /api` is
+        /// only for `/api`, and `/api*` for all three.
+        path: PathScope = PathScope::SETTING.required("/api"),
         keys: PassedKeys = inline(PassedKeys::read),
     }
 }
@@ -178,14 +252,18 @@ section! {
     /// A site, as it is written.
     pub(super) struct Site(has_acme: bool) {
         /// Hosts of the site. The first one is its name. Each host may be in one site only, and a wildcard leaves out
-        /// the hosts of other sites. An international name is converted to its ASCII form.
+        /// the hosts of other sites. An international name is converted to its ASCII form. With `"*"`, it is the default
+        /// site: it also gets the requests that no other site and no route takes.
         hosts: Vec<HostPattern> = OneOrMore(HOST, ROUTE_VALUES_MAX)
             .required("shop.example.com")
             .unique_by(|hosts| hosts[0].clone())
             .named("host"),
         /// Redirects from HTTP to HTTPS. With `[acme]`, the site also gets a certificate for the hosts that no
         /// `[[certificate]]` covers. Without `[acme]`, set it if the listener has certificate files.
-        https: bool = Bool.derived_default(has_acme, "true with `[acme]`, else false"),
+        https: bool = Bool.derived_default(
+            has_acme && hosts.as_ref().is_none_or(|hosts| !hosts.iter().all(HostPattern::is_any)),
+            "true with `[acme]`, unless the only host is `\"*\"`; else false",
+        ),
         /// Port in the redirect to HTTPS: the one that clients connect to, which a router may forward to another one.
         https_port: Option<u16> = integer(1, 65_535).optional("443").only_with("https = true", https),
         /// Gives the HTTP checks of the site and its paths the headers `Host` and `X-Forwarded-Proto` of the site's
@@ -209,6 +287,16 @@ impl Site {
         self.hosts[0].as_str()
     }
 
+    /// Returns true if the site gets the requests for all other hosts.
+    pub(super) fn is_default(&self) -> bool {
+        self.hosts.iter().any(HostPattern::is_any)
+    }
+
+    /// Returns the hosts other than `*`.
+    pub(super) fn named_hosts(&self) -> impl Iterator<Item = &HostPattern> {
+        self.hosts.iter().filter(|host| !host.is_any())
+    }
+
     fn check(&self, s: &mut SectionReader<'_>) {
         self.check_destination(s);
         self.check_region_has_nodes(s);
@@ -227,6 +315,12 @@ impl Site {
                 "it takes the whole host",
                 "give the paths or the destination another site",
             );
+        } else if self.dashboard.is_some() && self.is_default() {
+            s.error(
+                "dashboard",
+                "the default site cannot show it",
+                "give the dashboard a host of its own",
+            );
         } else if self.dashboard.is_some() && !self.keys.has_login() {
             s.error(
                 "dashboard",
@@ -234,7 +328,7 @@ impl Site {
                 "add login = { users = \"*\" }, or login = { oidc = \"NAME\" }",
             );
         } else if self.dashboard.is_none() && !serves {
-            let hint = "add nodes = [\"10.0.1.10:8000\"], or one of pool, files and redirect";
+            let hint = "add nodes = [\"10.0.1.10:8000\"], or one of pool, files, redirect, answer and refuse";
             s.error("", "it does not say where its requests go", hint);
         }
     }
@@ -260,7 +354,7 @@ impl Site {
     }
 
     fn check_certificate_names(&self, s: &mut SectionReader<'_>) {
-        for host in &self.hosts {
+        for host in self.named_hosts() {
             if host.as_str().parse::<SiteName>().is_err() {
                 s.error(
                     "host",

@@ -1,5 +1,6 @@
 //! Decides whether a request for `/api` gets a last slash, so that it meets the rewrite of `/api/`.
 
+use evenkeel_core::model::PathRegex;
 use evenkeel_core::route::{matches_pattern, path};
 use evenkeel_core::settings::{DocumentTable, DocumentValue};
 
@@ -43,9 +44,11 @@ fn matches_only_one(when: &DocumentTable, one: &str, other: &str) -> bool {
         let mut patterns = values(when, "path").filter_map(|pattern| pattern.content.as_text());
         patterns.any(|pattern| matches_pattern(pattern.as_bytes(), path.as_bytes(), false))
     };
+    let regex = when.text("path_regex").and_then(|text| text.parse::<PathRegex>().ok());
+    let regex_differs = regex.is_some_and(|regex| regex.is_match(one.as_bytes()) != regex.is_match(other.as_bytes()));
     let mut nested = tables(when, "any").chain(tables(when, "not"));
 
-    matches(one) != matches(other) || nested.any(|when| matches_only_one(when, one, other))
+    matches(one) != matches(other) || regex_differs || nested.any(|when| matches_only_one(when, one, other))
 }
 
 fn values<'t>(table: &'t DocumentTable, key: &str) -> impl Iterator<Item = &'t DocumentValue> {

@@ -8,9 +8,10 @@ use evenkeel_core::model::{HostPattern, Route, SiteName, StableSort};
 use evenkeel_core::settings::{DocumentValue, ValueContent};
 
 use super::checks::complete_checks;
-use super::conditions::{PathCondition, SiteConditions, SiteHost};
+use super::conditions::{SiteConditions, SiteHosts};
 use super::keys::{KeyUse, PassedKeys, Site};
 use super::last_slash::prefix_to_complete;
+use super::paths::{PathExtent, PathScope};
 use super::table_builder::TableBuilder;
 use crate::config::short_forms::generated_name;
 
@@ -21,6 +22,8 @@ pub(super) struct LongForm {
     /// The routes that come before all written ones.
     pub(super) first_routes: Vec<DocumentValue>,
     pub(super) last_routes: Vec<DocumentValue>,
+    /// The routes of the default site for all other hosts, which come after those of containers too.
+    pub(super) default_routes: Vec<DocumentValue>,
     pub(super) certificates: Vec<DocumentValue>,
     /// The elements of `[[shared.files]]`.
     pub(super) folders: Vec<DocumentValue>,
@@ -39,6 +42,7 @@ enum Purpose {
     Https,
     /// Applies the login or the limit with this key.
     Protection(&'static str),
+    /// Applies headers and other settings.
     Headers,
 }
 
@@ -58,49 +62,70 @@ impl Purpose {
 /// A whole site, or one of its paths.
 struct Scope<'s> {
     site: &'s Site,
-    hosts: &'s [SiteHost],
-    /// Empty for the whole site.
-    path: &'s str,
+    hosts: &'s SiteHosts,
+    path: &'s PathScope,
     keys: &'s PassedKeys,
 }
 
 impl<'s> Scope<'s> {
     fn is_whole_site(&self) -> bool {
-        self.path.is_empty()
+        self.path.is_whole_site()
     }
 
-    fn is_below(&self, outer: &Scope<'_>) -> bool {
-        self.path
-            .strip_prefix(outer.path)
-            .is_some_and(|rest| rest.starts_with('/'))
+    /// Returns true if the site has this scope a second time, because it is also the default site. The first one adds
+    /// the pool, the folder and the certificate.
+    fn is_copy(&self) -> bool {
+        matches!(self.hosts, SiteHosts::Others { .. }) && self.site.named_hosts().next().is_some()
     }
 
     /// Returns the conditions for its requests, including those for longer paths.
     fn conditions(&self) -> SiteConditions<'s> {
-        let path = if self.is_whole_site() {
-            PathCondition::Any
-        } else {
-            PathCondition::Subtree(self.path)
-        };
-
         SiteConditions {
             hosts: self.hosts,
-            path,
+            path: self.path,
             only_http: false,
             excluded_paths: Vec::new(),
+            excluded_clients: None,
+        }
+    }
+
+    /// Returns the conditions for its requests, without those for the longer paths whose keys replace its own.
+    fn conditions_without(&self, all_scopes: &[Self], replaces: impl Fn(&PassedKeys) -> bool) -> SiteConditions<'s> {
+        let inner_scopes = all_scopes.iter().filter(|inner| self.path.includes(inner.path));
+        SiteConditions {
+            excluded_paths: inner_scopes
+                .filter(|inner| replaces(inner.keys))
+                .map(|inner| inner.path)
+                .collect(),
+            ..self.conditions()
         }
     }
 
     /// Returns the name of a pool, route or folder: `shop.example.com_admin__login`. It must never change, because
     /// drains, cookies and histories are known by it.
     fn name(&self, purpose: Purpose) -> String {
+        self.name_with_suffix(purpose.suffix())
+    }
+
+    fn route_name(&self, purpose: Purpose) -> String {
+        match purpose.suffix() {
+            suffix if !self.is_copy() => self.name_with_suffix(suffix),
+            "" => self.name_with_suffix("default"),
+            suffix => self.name_with_suffix(&format!("default_{suffix}")),
+        }
+    }
+
+    fn name_with_suffix(&self, suffix: &str) -> String {
         let place = format!("{}{}", self.site.name(), self.path);
         let is_plain = place
             .bytes()
             .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-' | b'/'));
-        let readable = place.replace('*', "any").replace('/', "_").replace(['[', ']'], "0");
+        let readable = place
+            .replace('*', "any")
+            .replace("= ", "")
+            .replace('/', "_")
+            .replace(['[', ']'], "0");
 
-        let suffix = purpose.suffix();
         let separator = if suffix.is_empty() { "" } else { "__" };
         generated_name(
             &format!("{readable}{separator}{suffix}"),
@@ -166,29 +191,27 @@ impl LongForm {
         certified_names: &BTreeSet<SiteName>,
         written_routes: &[DocumentValue],
     ) {
-        let hosts: Vec<SiteHost> = site
-            .hosts
-            .iter()
-            .map(|host| SiteHost::new(host, site, all_sites))
-            .collect();
-        let scopes = scopes_longest_first(site, &hosts);
+        for hosts in SiteHosts::of_site(site, all_sites) {
+            let scopes = scopes_longest_first(site, &hosts);
 
-        if site.dashboard.is_none() {
-            // The first matching destination takes a request, so `/api/v2` must come before `/api`.
-            for scope in &scopes {
-                self.add_last_slash(scope, written_routes);
-                self.add_destination(scope, &scopes);
+            // Logins, limits and headers apply to the whole site first, then to longer and longer paths.
+            for scope in scopes.iter().rev() {
+                if scope.is_whole_site() && site.https {
+                    self.add_https_redirect(scope);
+                    self.add_certificate(scope, certified_names);
+                }
+                self.add_protections(scope, &scopes);
+                self.add_settings(scope);
+                self.add_refusals(scope, &scopes);
             }
-        }
 
-        // Logins, limits and headers apply in the opposite order: the whole site first, then longer and longer paths.
-        for scope in scopes.iter().rev() {
-            if scope.is_whole_site() && site.https {
-                self.add_https_redirect(scope);
-                self.add_certificate(scope, certified_names);
+            if site.dashboard.is_none() {
+                // The first matching destination takes a request, so `/api/v2` must come before `/api`.
+                for scope in &scopes {
+                    self.add_last_slash(scope, &scopes, written_routes);
+                    self.add_destination(scope, &scopes);
+                }
             }
-            self.add_protections(scope, &scopes);
-            self.add_headers(scope);
         }
     }
 
@@ -207,13 +230,13 @@ impl LongForm {
 
     /// Adds a certificate for the hosts that no written one covers.
     fn add_certificate(&mut self, whole: &Scope<'_>, covered: &BTreeSet<SiteName>) {
-        let hosts = whole.site.hosts.iter().map(HostPattern::as_str);
+        let hosts = whole.site.named_hosts().map(HostPattern::as_str);
         let names: Vec<String> = hosts
             .filter(|host| !is_covered(host, covered))
             .map(str::to_owned)
             .collect();
 
-        if whole.site.orders_certificate && !names.is_empty() {
+        if whole.site.orders_certificate && !whole.is_copy() && !names.is_empty() {
             let certificate = whole.table().texts("names", &names).text("site", whole.site.name());
             self.certificates.push(certificate.build());
         }
@@ -221,17 +244,13 @@ impl LongForm {
 
     /// Adds a route for each login and limit of `scope`. A path below it can override them: if `/admin` has its own
     /// `login`, the route for the login of the whole site excludes `/admin`.
-    fn add_protections(&mut self, scope: &Scope<'_>, all_scopes: &[Scope<'_>]) {
-        for (key, value) in scope.keys.used_for(KeyUse::Protection) {
-            let excluded_paths = all_scopes
-                .iter()
-                .filter(|inner| inner.is_below(scope) && inner.keys.table.get(key).is_some())
-                .map(|inner| inner.path)
-                .collect();
-            let when = SiteConditions {
-                excluded_paths,
-                ..scope.conditions()
-            };
+    fn add_protections<'s>(&mut self, scope: &Scope<'s>, all_scopes: &[Scope<'s>]) {
+        for (key, value) in scope
+            .keys
+            .used_for(KeyUse::Protection)
+            .filter(|(key, _)| *key != "clients")
+        {
+            let when = scope.conditions_without(all_scopes, |inner| inner.table.get(key).is_some());
 
             let mut then = scope.table().value(key, value);
             if key == "login"
@@ -244,8 +263,38 @@ impl LongForm {
         }
     }
 
-    fn add_headers(&mut self, scope: &Scope<'_>) {
-        let actions: Vec<_> = scope.keys.used_for(KeyUse::Headers).collect();
+    /// Adds the routes for `clients` and `refuse`. Like a login, they come before all written routes.
+    fn add_refusals<'s>(&mut self, scope: &Scope<'s>, all_scopes: &[Scope<'s>]) {
+        if let Some((key, clients)) = scope
+            .keys
+            .used_for(KeyUse::Protection)
+            .find(|(key, _)| *key == "clients")
+        {
+            let when = SiteConditions {
+                excluded_clients: Some(clients),
+                ..scope.conditions_without(all_scopes, |inner| inner.table.get(key).is_some())
+            };
+            let then = scope.table().number("refuse", 403).build();
+            self.add_route(scope, Purpose::Protection(key), &when, then);
+        }
+
+        if let Some(status) = scope.keys.table.get("refuse") {
+            let when =
+                scope.conditions_without(all_scopes, |inner| inner.used_for(KeyUse::Destination).next().is_some());
+            let then = scope.table().value("refuse", status.clone()).build();
+            self.add_route(scope, Purpose::Protection("refuse"), &when, then);
+        }
+    }
+
+    fn add_settings(&mut self, scope: &Scope<'_>) {
+        let mut actions: Vec<_> = scope.keys.used_for(KeyUse::Setting).collect();
+        for (key, value) in &mut actions {
+            // In a route, `true` only leaves the decision to the listener.
+            if *key == "compression" && matches!(value.content, ValueContent::Boolean(true)) {
+                value.content = ValueContent::from("always");
+            }
+        }
+
         if !actions.is_empty() {
             let then = scope.table().values(actions).build();
             self.add_route(scope, Purpose::Headers, &scope.conditions(), then);
@@ -255,28 +304,28 @@ impl LongForm {
     /// Adds the route that serves the requests of `scope`, and a pool if the scope has `nodes`.
     fn add_destination(&mut self, scope: &Scope<'_>, all_scopes: &[Scope<'_>]) {
         let origin = &scope.keys.origin;
-        // Translates the key and value in the site to a key and value of `[route.then]`.
-        let destination = match scope.keys.used_for(KeyUse::Destination).next() {
-            Some(("nodes", nodes)) => {
-                let pool_name = self.add_pool(scope, nodes);
-                Some(("pool", ValueContent::Text(pool_name).at(origin)))
+        let has_files = scope.keys.table.get("files").is_some();
+
+        // Translates the keys and values in the site to those of `[route.then]`.
+        let mut destination = Vec::new();
+        for (key, value) in scope.keys.used_for(KeyUse::Destination) {
+            let (key, value) = match key {
+                "nodes" => ("pool", ValueContent::Text(self.add_pool(scope, value)).at(origin)),
+                "files" => (key, self.complete_files(scope, all_scopes, value)),
+                "redirect" => (key, scope.expand_to_table("to", value)),
+                "refuse" => return,
+                _ => (key, value),
+            };
+            if key == "pool" && has_files {
+                destination.push(("fallback", scope.table().value(key, value).build()));
+            } else {
+                destination.push((key, value));
             }
-            Some(("files", written)) => {
-                let mut files = scope.expand_to_table("folder", written);
-                if let ValueContent::Table(table) = &mut files.content
-                    && let Some(folder) = table.get_mut("folder")
-                    && scope.folder_root().is_some()
-                {
-                    folder.content = ValueContent::Text(self.add_folder(scope, all_scopes, folder.clone()));
-                }
-                Some(("files", files))
-            }
-            Some(("redirect", url)) => Some(("redirect", scope.expand_to_table("to", url))),
-            Some(same_as_in_route) => Some(same_as_in_route),
-            // Only the paths of this site have destinations. Other requests must not reach the listener's pool.
-            None if scope.is_whole_site() => Some(("refuse", ValueContent::from(404).at(origin))),
-            None => None,
-        };
+        }
+        // Only the paths of this site have destinations. Other requests must not reach the listener's pool.
+        if destination.is_empty() && scope.is_whole_site() {
+            destination.push(("refuse", ValueContent::from(404).at(origin)));
+        }
 
         let rewrite = scope.keys.used_for(KeyUse::Rewrite);
         let actions: Vec<_> = destination.into_iter().chain(rewrite).collect();
@@ -284,6 +333,18 @@ impl LongForm {
             let then = scope.table().values(actions).build();
             self.add_route(scope, Purpose::Destination, &scope.conditions(), then);
         }
+    }
+
+    /// Returns `files` of a route for `files` of a site or path.
+    fn complete_files(&mut self, scope: &Scope<'_>, all_scopes: &[Scope<'_>], written: DocumentValue) -> DocumentValue {
+        let mut files = scope.expand_to_table("folder", written);
+        if let ValueContent::Table(table) = &mut files.content
+            && let Some(folder) = table.get_mut("folder")
+            && scope.folder_root().is_some()
+        {
+            folder.content = ValueContent::Text(self.add_folder(scope, all_scopes, folder.clone()));
+        }
+        files
     }
 
     /// Adds the shared folder for the absolute path in `files` of a site or path, and returns its name.
@@ -295,7 +356,7 @@ impl LongForm {
         let owner = shortest.unwrap_or(scope);
         let name = owner.name(Purpose::Destination);
 
-        if owner.path == scope.path {
+        if owner.path == scope.path && !scope.is_copy() {
             self.labels
                 .push((format!("shared.files \"{name}\""), format!("{} files", scope.label())));
             self.folders
@@ -307,6 +368,9 @@ impl LongForm {
     /// Adds the pool for the `nodes` of a site or path, and returns its name.
     fn add_pool(&mut self, scope: &Scope<'_>, nodes: DocumentValue) -> String {
         let name = scope.name(Purpose::Destination);
+        if scope.is_copy() {
+            return name;
+        }
         self.labels.push((format!("pool \"{name}\""), scope.label()));
 
         let mut pool = scope
@@ -325,15 +389,26 @@ impl LongForm {
     }
 
     /// Lets a request for `/api` meet the rewrite of `/api/`, because both belong to the path `/api`.
-    fn add_last_slash(&mut self, scope: &Scope<'_>, written_routes: &[DocumentValue]) {
-        let Some(prefix) = prefix_to_complete(scope.path, scope.keys, written_routes) else {
+    fn add_last_slash(&mut self, scope: &Scope<'_>, all_scopes: &[Scope<'_>], written_routes: &[DocumentValue]) {
+        // A single path with or without the slash may have a login that the other form lacks.
+        let is_one_form = |other: &Scope<'_>| {
+            other.path.extent == PathExtent::Exact && other.path.text.trim_end_matches('/') == scope.path.text
+        };
+        if scope.path.extent != PathExtent::Subtree || all_scopes.iter().any(is_one_form) {
+            return;
+        }
+        let Some(prefix) = prefix_to_complete(&scope.path.text, scope.keys, written_routes) else {
             return;
         };
         let without_slash = prefix.trim_end_matches('/');
         let rewrite = scope.table().text("prefix", without_slash).text("to", prefix).build();
 
+        let exact_path = PathScope {
+            extent: PathExtent::Exact,
+            ..scope.path.clone()
+        };
         let when = SiteConditions {
-            path: PathCondition::Exact(scope.path),
+            path: &exact_path,
             ..scope.conditions()
         };
         let then = scope.table().value("rewrite", rewrite).build();
@@ -342,10 +417,11 @@ impl LongForm {
 
     /// Adds a route. Destinations and their rewrites come after the written routes, and the others before them.
     fn add_route(&mut self, scope: &Scope<'_>, purpose: Purpose, when: &SiteConditions<'_>, then: DocumentValue) {
-        let name = scope.name(purpose);
+        let name = scope.route_name(purpose);
         self.labels.push((format!("route \"{name}\""), scope.label()));
 
         let (priority, routes) = match purpose {
+            _ if matches!(scope.hosts, SiteHosts::Others { .. }) => (u16::MAX, &mut self.default_routes),
             Purpose::Destination | Purpose::LastSlash => (Route::PRIORITY_OF_HOSTS, &mut self.last_routes),
             Purpose::Https | Purpose::Protection(_) | Purpose::Headers => (0, &mut self.first_routes),
         };
@@ -361,22 +437,23 @@ impl LongForm {
 }
 
 /// Returns the paths of a site, the longest first, followed by the whole site.
-fn scopes_longest_first<'s>(site: &'s Site, hosts: &'s [SiteHost]) -> Vec<Scope<'s>> {
+fn scopes_longest_first<'s>(site: &'s Site, hosts: &'s SiteHosts) -> Vec<Scope<'s>> {
+    static WHOLE_SITE: PathScope = PathScope::WHOLE_SITE;
     let whole = Scope {
         site,
         hosts,
-        path: "",
+        path: &WHOLE_SITE,
         keys: &site.keys,
     };
     let paths = site.paths.iter().map(|part| Scope {
         site,
         hosts,
-        path: part.path.as_str(),
+        path: &part.path,
         keys: &part.keys,
     });
 
     let mut scopes: Vec<Scope<'s>> = paths.chain([whole]).collect();
-    scopes.stable_sort_by_key(|scope| (Reverse(scope.path.len()), scope.path));
+    scopes.stable_sort_by_key(|scope| (Reverse(scope.path.text.len()), &scope.path.text, scope.path.extent));
     scopes
 }
 

@@ -9,6 +9,7 @@ mod conditions;
 mod keys;
 mod last_slash;
 mod long_form;
+mod paths;
 mod table_builder;
 #[cfg(test)]
 mod tests;
@@ -23,6 +24,7 @@ use evenkeel_core::settings::{DocumentError, DocumentReader, DocumentTable, Docu
 
 use self::keys::{Site, Sites};
 use self::long_form::LongForm;
+pub(super) use self::paths::PathScope;
 pub(super) use self::warnings::warn_of_sites;
 
 /// The places of the sites in a file.
@@ -58,7 +60,8 @@ pub(super) fn expand(reader: &mut DocumentReader, root: &mut DocumentTable) -> S
     }
 
     add_to_list(root, "pool", Vec::new(), long_form.pools, &origin);
-    add_to_list(root, "route", long_form.first_routes, long_form.last_routes, &origin);
+    let last_routes = [long_form.last_routes, long_form.default_routes].concat();
+    add_to_list(root, "route", long_form.first_routes, last_routes, &origin);
     add_to_list(root, "certificate", Vec::new(), long_form.certificates, &origin);
     if !long_form.folders.is_empty()
         && let Some(shared) = root.tables_at(&["shared"], &origin).pop()
@@ -128,7 +131,7 @@ fn add_to_list(
 
 /// Reports the first limit of a catalog that its sites exceed. Returns true if there is none.
 fn check_limits(reader: &mut DocumentReader, root: &DocumentTable, long_form: &LongForm, sites: usize) -> bool {
-    let routes = long_form.first_routes.len() + long_form.last_routes.len();
+    let routes = long_form.first_routes.len() + long_form.last_routes.len() + long_form.default_routes.len();
     let shared = root.get("shared").and_then(DocumentValue::as_table);
     let limits = [
         (

@@ -180,7 +180,7 @@ fn the_sample_file_gives_a_valid_document() {
         .map(|line| format!("{}\n", line.trim_start_matches(['#', ' '])))
         .collect();
     let loaded = of_text(&format!("{}{examples}", &text[..start])).unwrap_or_else(|error| panic!("{error}"));
-    assert_eq!(desired(&loaded)["route"].as_array().map(Vec::len), Some(10));
+    assert_eq!(desired(&loaded)["route"].as_array().map(Vec::len), Some(12));
     // The sample shows these parts before the text that is used here.
     let expected = [
         "no [[files]] with the name \"site\"",

@@ -145,6 +145,8 @@ enum PickAlgorithm {
         scope: ComparisonScope,
     },
     Hash(MaglevTable),
+    /// The first candidate that may be used.
+    InOrder,
 }
 
 /// The candidates that are compared.
@@ -228,6 +230,17 @@ impl Picker {
         self
     }
 
+    /// Makes the order of the candidates decide, in place of the strategy.
+    pub fn in_order(mut self) -> Self {
+        self.algorithm = PickAlgorithm::InOrder;
+        self
+    }
+
+    /// Returns true if the order of the candidates decides.
+    pub fn is_in_order(&self) -> bool {
+        matches!(self.algorithm, PickAlgorithm::InOrder)
+    }
+
     /// Returns the strategy.
     pub fn strategy(&self) -> Strategy {
         self.strategy
@@ -279,6 +292,7 @@ impl Picker {
                 }
             }),
             PickAlgorithm::Hash(maglev) => pick.pick_not_overloaded(maglev.candidates_for(hash).take(WALK_MAX)),
+            PickAlgorithm::InOrder => return pick.pick_first_allowed(),
         };
         if let Some(index) = quick_pick {
             return Ok(index);
@@ -286,11 +300,9 @@ impl Picker {
 
         // The quick attempt has not taken a slot, so compare all candidates.
         let cost = match self.algorithm {
-            PickAlgorithm::RoundRobin(_) | PickAlgorithm::WeightedRandom(_) | PickAlgorithm::RandomUnlessBusy(_) => {
-                PickCost::Nothing
-            }
             PickAlgorithm::LeastCost { cost, .. } => cost,
             PickAlgorithm::Hash(_) => PickCost::Hash(hash),
+            _ => PickCost::Nothing,
         };
         pick.pick_least_of_all(cost, rng)
     }
@@ -319,6 +331,7 @@ impl Picker {
                 }
             }
             PickAlgorithm::Hash(maglev) => maglev.candidates_for(hash).next(),
+            PickAlgorithm::InOrder => Some(0),
         }
     }
 }
@@ -340,6 +353,17 @@ impl<May: Fn(u64, &NodeActivity) -> bool> Pick<'_, May> {
     fn try_take_slot(&self, index: usize) -> bool {
         let candidate = &self.stats[index];
         self.is_allowed(index) && self.pool.try_take_slot(&candidate.live, candidate.max_in_flight)
+    }
+
+    /// Takes a slot at the first candidate that may be used. If it is full, no other one takes its place: two databases
+    /// must not get writes at the same time.
+    fn pick_first_allowed(&self) -> Result<usize, PickError> {
+        let first = (0..self.stats.len()).find(|&index| self.is_allowed(index));
+        match first {
+            Some(index) if self.try_take_slot(index) => Ok(index),
+            Some(_) => Err(PickError::Full),
+            None => Err(PickError::NoCandidate),
+        }
     }
 
     fn pick_first_free(&self, mut proposals: impl Iterator<Item = usize>) -> Option<usize> {

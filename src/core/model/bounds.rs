@@ -111,6 +111,12 @@ pub const PATHS_PER_SITE_MAX: usize = 256;
 pub const CONDITIONS_DEPTH_MAX: usize = 3;
 /// Maximum number of wildcards (`*`) in a pattern of a route.
 pub const PATTERN_STARS_MAX: usize = 8;
+/// Maximum number of regular expressions in a catalog.
+pub const REGEXES_MAX: usize = 1_000;
+/// Maximum length of a regular expression.
+pub const REGEX_BYTES_MAX: usize = 1_024;
+/// Maximum size of a compiled regular expression, and of the cache that a worker has for it.
+pub const REGEX_MEMORY_BYTES_MAX: usize = 64 * 1024;
 /// Maximum length of a pattern for the value of a header, cookie or query parameter, in bytes.
 pub const TEXT_PATTERN_BYTES_MAX: usize = 1_024;
 /// Maximum number of headers that a route removes, of those that it sets, and of those that it adds.
@@ -224,6 +230,14 @@ pub const PROXY_HEADER_BYTES_MAX: usize = 8 * 1024;
 pub const BODY_BUFFERS_BYTES_MAX: u64 = 64 * 1024 * 1024;
 /// Maximum memory of all responses together that a process holds for clients that do not read them, in bytes.
 pub const STALLED_RESPONSES_BYTES_MAX: u64 = 128 * 1024 * 1024;
+/// Maximum size of the part of one response that a peer reads ahead of its client.
+pub const RESPONSE_BUFFER_BYTES_MAX: u64 = 64 * 1024 * 1024;
+/// The same for all responses to one client.
+pub const CLIENT_BUFFERS_BYTES_MAX: u64 = 128 * 1024 * 1024;
+/// The same for all responses of a peer.
+pub const PEER_BUFFERS_BYTES_MAX: u64 = 1024 * 1024 * 1024;
+/// The free space that responses leave on the disk of the data folder, for votes and the catalog.
+pub const DISK_RESERVE_BYTES: u64 = 1024 * 1024 * 1024;
 /// Maximum size of a request body that is kept for a retry of an idempotent request, in bytes.
 pub const REPLAY_BYTES_MAX: usize = 64 * 1024;
 /// Maximum number of peers in a cluster.

@@ -89,6 +89,9 @@ section! {
         /// With `health_score`: selects the best node instead of the better of two random nodes. Several peers with the
         /// same scores then select the same node at the same time.
         exact: bool = Bool.default(false),
+        /// Sends all traffic for backup nodes to the first usable one, in the order in which they are written. If that
+        /// node is full, requests wait for it. With `false`, the strategy selects among all backups.
+        ordered_backups: bool = Bool.default(false).since(CatalogLevel::V0_3),
         /// Session persistence: keeps a session on its node. Without this section, the strategy selects a node for each
         /// request.
         sticky: Option<StickySettings> = optional_table(|s| StickySettings::read(s, name.as_ref())),

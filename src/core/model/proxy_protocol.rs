@@ -32,6 +32,8 @@ pub struct ConnectionInfo {
     pub destination: SocketAddr,
     /// Name that the client has requested in its TLS handshake (SNI), if it is known.
     pub server_name: Option<Arc<str>>,
+    /// The certificate with which the client has proved its identity to this peer, as DER.
+    pub client_certificate: Option<Arc<[u8]>>,
 }
 
 impl ConnectionInfo {
@@ -42,6 +44,7 @@ impl ConnectionInfo {
             client: canonical(client),
             destination: canonical(destination),
             server_name: None,
+            client_certificate: None,
         }
     }
 }

@@ -43,9 +43,11 @@ pub fn parse_typed_host(text: &str) -> Result<HostPattern, ValueError> {
 }
 
 fn parse_name(name: &str) -> Result<HostPattern, ValueError> {
-    if matches!(name, "" | "*") {
-        let hint = "write a host name; the `pool` of a listener gets the requests for all other hosts";
-        return Err(ValueError::new("it names no host").with_hint(hint));
+    if name.is_empty() {
+        return Err(ValueError::new("it names no host").with_hint("write a host name, or \"*\" for all other hosts"));
+    }
+    if name == "*" {
+        return HostPattern::parse_or_any(name);
     }
     if name.strip_prefix("*.").unwrap_or(name).contains('*') {
         let hint = "write it like \"*.example.com\", or use a [[route]] for other patterns";

@@ -16,7 +16,7 @@ use super::glob;
 use super::query::{decode_form_value, find_cookie, parameter_values};
 use crate::model::{
     ClientPattern, Conditions, DomainPattern, FieldName, HostPattern, ListenerName, Method, NamedMatcher, PathPattern,
-    RegionName, Scheme, ShareBasis, TextPattern, TimeWindow, TrafficShare,
+    PathRegex, RegionName, Scheme, ShareBasis, TextPattern, TimeWindow, TrafficShare,
 };
 use crate::sys::Rng;
 
@@ -43,6 +43,7 @@ enum ConditionCheck {
     ServerName(ListRange),
     Host(ListRange),
     Path(ListRange),
+    PathRegex(ListRange),
     Method(ListRange),
     Header(ListRange),
     Cookie(ListRange),
@@ -73,6 +74,7 @@ pub(super) struct ConditionChecks {
     /// Hosts and server names.
     hosts: Box<[HostPattern]>,
     paths: Box<[PathPattern]>,
+    path_regexes: Box<[PathRegex]>,
     methods: Box<[Method]>,
     headers: Box<[NamedMatcher<FieldName>]>,
     /// Cookies, query parameters and claims.
@@ -95,6 +97,7 @@ pub(super) struct ChecksBuilder {
     listeners: InternedLists<ListenerName>,
     hosts: InternedLists<HostPattern>,
     paths: InternedLists<PathPattern>,
+    path_regexes: InternedLists<PathRegex>,
     methods: InternedLists<Method>,
     headers: InternedLists<NamedMatcher<FieldName>>,
     names: InternedLists<NamedMatcher<Arc<str>>>,
@@ -162,6 +165,7 @@ impl ChecksBuilder {
             server_names,
             hosts,
             paths,
+            path_regex,
             methods,
             headers,
             cookies,
@@ -198,6 +202,9 @@ impl ChecksBuilder {
                 .add_unless_indexed(paths, indexed.path)
                 .map(ConditionCheck::Path),
             self.methods.add(methods).map(ConditionCheck::Method),
+            self.path_regexes
+                .add(path_regex.as_slice())
+                .map(ConditionCheck::PathRegex),
             self.headers.add(headers).map(ConditionCheck::Header),
             self.names.add(cookies).map(ConditionCheck::Cookie),
             self.names.add(queries).map(ConditionCheck::Query),
@@ -235,6 +242,7 @@ impl ChecksBuilder {
             listeners: self.listeners.all.into(),
             hosts: self.hosts.all.into(),
             paths: self.paths.all.into(),
+            path_regexes: self.path_regexes.all.into(),
             methods: self.methods.all.into(),
             headers: self.headers.all.into(),
             names: self.names.all.into(),
@@ -270,6 +278,7 @@ impl ConditionChecks {
             ConditionCheck::ServerName(list) => facts.server_name().is_some_and(|name| self.has_host(list, name)),
             ConditionCheck::Host(list) => facts.head().is_some_and(|head| self.has_host(list, head.host())),
             ConditionCheck::Path(list) => facts.head().is_some_and(|head| self.has_path(list, head.path)),
+            ConditionCheck::PathRegex(list) => facts.head().is_some_and(|head| self.has_path_regex(list, head.path)),
             ConditionCheck::Method(list) => facts.head().is_some_and(|head| self.has_method(list, head.method)),
             ConditionCheck::Header(list) => facts.head().is_some() && self.has_header(list, facts),
             ConditionCheck::Cookie(list) => facts.head().is_some() && self.has_cookie(list, facts),
@@ -311,6 +320,12 @@ impl ConditionChecks {
         list_items(&self.paths, list)
             .iter()
             .any(|pattern| glob::matches_pattern(pattern.as_str().as_bytes(), path, false))
+    }
+
+    fn has_path_regex(&self, list: ListRange, path: &[u8]) -> bool {
+        list_items(&self.path_regexes, list)
+            .iter()
+            .any(|regex| regex.is_match(path))
     }
 
     fn has_method(&self, list: ListRange, method: &[u8]) -> bool {

@@ -47,6 +47,22 @@ pub trait RequestFacts {
     fn head(&self) -> Option<RequestTarget<'_>>;
     /// Returns whether a header field with this name, in lower case, has a value for which `is_it` returns true.
     fn has_field(&self, name: &str, is_it: &mut dyn FnMut(&[u8]) -> bool) -> bool;
+    /// Returns the first value of the header field with this name that a node would get.
+    fn field_value(&self, _name: &str) -> Option<&[u8]> {
+        None
+    }
+    /// Returns the port to which the client has connected.
+    fn port(&self) -> u16 {
+        0
+    }
+    /// Returns the random number that identifies the request.
+    fn request_id(&self) -> u128 {
+        0
+    }
+    /// Returns the verified certificate of the client, as DER.
+    fn client_certificate(&self) -> Option<&[u8]> {
+        None
+    }
 }
 
 /// Returns whether one of the patterns matches the client of a request.

@@ -28,7 +28,7 @@ pub use facts::{Destination, RequestFacts, RequestTarget, Undecrypted};
 pub use glob::matches_pattern;
 pub use maintenance::{Maintenance, MaintenanceCell};
 pub use ranges::{ClientLists, ClientRanges};
-pub use render::render;
+pub use render::{CaptureError, lacks_value, render, render_path, render_url};
 pub use table::{
     EndSearch, LimitRejections, MatchedRoutes, RouteDecision, RouteEntry, SiteCounts, Table, UnreachableReason,
     is_only_for_health_path,

@@ -59,6 +59,8 @@ fn explain_other_format(origin: ValueOrigin, format: &str) -> DocumentFault {
     let hint = if format == JSON {
         "send an exported catalog with `evenkeel api /api/v1/catalog --method PUT --body - < FILE`; for \
          other settings see docs/manual/README.md"
+    } else if format.ends_with("nginx") || format.ends_with("HAProxy") {
+        "translate it with `evenkeel import FILE`; see docs/manual/README.md"
     } else {
         "see docs/manual/README.md for the equivalent settings; the Debian package installs it in \
          /usr/share/doc/evenkeel"

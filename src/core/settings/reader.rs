@@ -140,6 +140,8 @@ pub struct DocumentReader {
     pub kept_keys: BTreeSet<String>,
     /// The keys that were read so far and that not every version understands.
     pub levels: KeyLevels,
+    /// Number of the regular expressions that were read so far.
+    pub regexes: usize,
     /// The bounds for paths that come from the catalog.
     pub permitted_folders: PermittedFolders,
 }

@@ -291,6 +291,8 @@ metrics! {
             or the memory for buffers, or it had trailers.";
     LISTENER_MIRRORS = Counter "evenkeel_listener_mirrors_total" ["listener"]
         "Copies of requests sent to other pools (mirroring).";
+    LISTENER_RESPONSES_BUFFERED = Counter "evenkeel_listener_responses_buffered_total" ["listener"]
+        "Responses that were read ahead, because their client was slower than their node.";
     LISTENER_GRPC_CALLS = Counter "evenkeel_listener_grpc_calls_total" ["listener", "status"]
         "gRPC calls that have ended, by their status, such as OK or UNAVAILABLE. Only for listeners that had a call.";
     LISTENER_HTTP2_CONNECTIONS = Counter "evenkeel_listener_http2_connections_total" ["listener"]
@@ -340,6 +342,7 @@ pub const OF_LISTENER: &[(&str, Metric)] = &[
     ("upgrades_open", LISTENER_UPGRADES_OPEN),
     ("upgrades_total", LISTENER_UPGRADES),
     ("mirrors_total", LISTENER_MIRRORS),
+    ("responses_buffered", LISTENER_RESPONSES_BUFFERED),
 ];
 
 #[cfg(test)]

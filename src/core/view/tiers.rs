@@ -12,7 +12,9 @@ use super::region_strategy::{RegionChooser, RegionStats, median, nearer_regions}
 use super::regions::Regions;
 use super::session_hash::{HashCandidate, SessionTables};
 use crate::balance::{CachePadded, PickCandidate, Picker, hash};
-use crate::model::{AdminState, NodeId, NodeOrigin, Pool, RegionName, RegionStrategy, RunState, Sticky, Strategy};
+use crate::model::{
+    AdminState, NodeId, NodeOrigin, Pool, RegionName, RegionStrategy, RunState, StableSort, Sticky, Strategy,
+};
 use crate::sys::Rng;
 
 /// Nodes of a pool by priority. Nodes that are draining, disabled or without an address are in no tier.
@@ -156,7 +158,8 @@ impl Tiers {
             .as_ref()
             .map_or(pool.strategy, |region| pool.strategy_in(region));
         let tier = |rank: NodeRank, previous: Option<&Arc<Tier>>| {
-            builder.build_tier(strategy, &|node| (rules.rank)(node) == rank, previous)
+            let is_in_order = rank == NodeRank::Backup && pool.ordered_backups;
+            builder.build_tier(strategy, is_in_order, &|node| (rules.rank)(node) == rank, previous)
         };
         Self {
             homes: session_tables,
@@ -211,28 +214,40 @@ impl TierBuilder<'_> {
     fn build_tier(
         &self,
         strategy: Strategy,
+        is_in_order: bool,
         belongs: &dyn Fn(&NodeView) -> bool,
         previous: Option<&Arc<Tier>>,
     ) -> Arc<Tier> {
         let exact = self.pool.exact;
-        let members = || {
-            self.nodes
-                .with_positions()
-                .filter(|(_, node)| belongs(node) && (self.rules.may)(node))
-        };
-        let positions: Vec<u32> = members()
-            .map(|(position, _)| u32::try_from(position).unwrap_or(u32::MAX))
+        let mut members: Vec<(usize, &Arc<NodeView>)> = self
+            .nodes
+            .with_positions()
+            .filter(|(_, node)| belongs(node) && (self.rules.may)(node))
             .collect();
-        let candidates: Vec<PickCandidate> = members().map(|(_, node)| new_candidate(node)).collect();
+        if is_in_order {
+            // The instances behind host names come after all nodes, and not at the place of their node.
+            let written_position = |node: &NodeView| self.pool.nodes.iter().position(|of| of.id == node.settings().id);
+            members.stable_sort_by_key(|(_, node)| written_position(node));
+        }
+
+        let positions: Vec<u32> = members
+            .iter()
+            .map(|(position, _)| u32::try_from(*position).unwrap_or(u32::MAX))
+            .collect();
+        let candidates: Vec<PickCandidate> = members.iter().map(|(_, node)| new_candidate(node)).collect();
 
         if let Some(previous) = previous
             && previous.positions == positions
+            && previous.picker.is_in_order() == is_in_order
             && previous.picker.is_prepared_for(strategy, exact, &candidates)
         {
             return Arc::clone(previous);
         }
 
         let mut picker = Picker::new(strategy, exact, candidates);
+        if is_in_order {
+            picker = picker.in_order();
+        }
         if let Some(previous) = previous {
             picker = picker.with_turns_of(&previous.picker);
         }
@@ -296,7 +311,8 @@ impl TierBuilder<'_> {
     fn build_tier_of_region(&self, name: &RegionName, previous: Option<&Arc<RegionTiers>>) -> Arc<Tier> {
         let belongs = |node: &NodeView| (self.rules.rank)(node) == NodeRank::Usable && self.region_of(node) == name;
         let previous_tier = previous.and_then(|by_region| by_region.tiers.get(name));
-        self.build_tier(self.pool.strategy_in(name), &belongs, previous_tier)
+        let is_in_order = false;
+        self.build_tier(self.pool.strategy_in(name), is_in_order, &belongs, previous_tier)
     }
 
     /// Returns the regions that have a node other than a backup, usable or not, sorted by name.

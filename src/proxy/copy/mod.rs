@@ -58,6 +58,8 @@ pub(crate) struct Pump {
     has_read: bool,
     /// Bytes written to the sink connection, including framing.
     bytes_written: u64,
+    /// Bytes that the sink has accepted, but not yet passed on to its connection.
+    bytes_buffered: u64,
     /// Number of consecutive reads that filled the buffer and whose bytes the sink accepted immediately.
     full_reads: u8,
     /// The connection for which the pump last had to wait.
@@ -120,6 +122,7 @@ impl Pump {
             bytes_moved: 0,
             has_read: false,
             bytes_written: 0,
+            bytes_buffered: 0,
             full_reads: 0,
             waits_for: PumpSide::Source,
             codec: None,
@@ -208,17 +211,35 @@ impl Pump {
 
     /// Returns the number of data bytes that the pump has passed on, after compression.
     pub(crate) fn body_bytes_sent(&self) -> u64 {
-        self.bytes_packed.unwrap_or(self.bytes_moved)
+        self.bytes_packed
+            .unwrap_or(self.bytes_moved)
+            .saturating_sub(self.bytes_buffered)
     }
 
     /// Returns the number of bytes that the pump has written, including framing.
     pub(crate) fn bytes_written(&self) -> u64 {
-        self.bytes_written
+        self.bytes_written - self.bytes_buffered
+    }
+
+    /// Records that this many of the written bytes still wait in a buffer of the sink.
+    pub(crate) fn set_bytes_buffered(&mut self, bytes: u64) {
+        self.bytes_buffered = bytes;
+    }
+
+    /// Returns the number of bytes that the pump has yet to write, if the length of the body is known.
+    pub(crate) fn bytes_left(&self) -> Option<u64> {
+        let unwritten = (self.out.len() + self.direct) as u64;
+        Some(self.decoder.remaining()?.saturating_add(unwritten))
+    }
+
+    /// Returns true if the body has ended, so that the pump needs its source no longer.
+    pub(crate) fn has_read_all(&self) -> bool {
+        self.state != State::Moving
     }
 
     /// Returns a number that grows whenever the pump moves bytes.
     pub(crate) fn progress(&self) -> u64 {
-        self.bytes_moved + self.bytes_written
+        self.bytes_moved + self.bytes_written()
     }
 
     /// Returns the framing error of the body that was tolerated.
@@ -364,12 +385,7 @@ impl Pump {
 
     /// Returns true if the rest of the body may be so short that [`Pump::read_short_rest`] takes it.
     pub(crate) fn may_have_short_rest(&self) -> bool {
-        let unwritten = (self.out.len() + self.direct) as u64;
-        let estimate = match self.decoder.remaining() {
-            Some(unread) => unread.saturating_add(unwritten),
-            None => self.bytes_moved,
-        };
-        estimate <= SHORT_REST_BYTES_MAX
+        self.bytes_left().unwrap_or(self.bytes_moved) <= SHORT_REST_BYTES_MAX
     }
 
     /// Reads what has arrived of a short body, although the sink accepts nothing. Returns true if the body has ended,
@@ -393,7 +409,7 @@ impl Pump {
                 break;
             }
         }
-        Ok(self.state != State::Moving)
+        Ok(self.has_read_all())
     }
 
     /// Returns the memory for output that waits for the sink, in bytes.

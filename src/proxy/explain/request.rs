@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use evenkeel_core::model::bounds::REPLAY_BYTES_MAX;
 use evenkeel_core::model::{FieldName, Pool, Redirect, RegionName, StaticFiles};
-use evenkeel_core::route::render;
 use evenkeel_core::sys::{self, Rng};
 use evenkeel_core::view::{PickContext, View};
 
@@ -47,7 +46,8 @@ pub(super) fn explain_request(
         origin,
         geo: &context.geo,
     };
-    let routed = RoutingResult::match_routes(routing, listener, &request, None, rng);
+    let mut routed = RoutingResult::match_routes(routing, listener, &request, None, rng);
+    routed.values.port = listener.settings().address.port();
     let client = routed.client;
     let client_region = routed.region(routing, &request).cloned();
 
@@ -130,7 +130,7 @@ impl RoutedRequest<'_> {
             Some(RouteAction::Forward(upstream)) => self.explain_upstream(&upstream, rng),
             Some(RouteAction::Redirect(redirect)) => self.explain_redirect(redirect),
             Some(RouteAction::Answer(response)) => ExplainedAction::Answer(response.status),
-            Some(RouteAction::Files(files)) => self.explain_files(files),
+            Some(RouteAction::Files(files)) => self.explain_files(files, rng),
             Some(RouteAction::Refuse(status)) => ExplainedAction::Refuse(status),
             Some(RouteAction::Direct(_)) => ExplainedAction::Refuse(403),
             None => ExplainedAction::Refuse(503),
@@ -164,21 +164,18 @@ impl RoutedRequest<'_> {
     }
 
     fn explain_redirect(&self, redirect: &Redirect) -> ExplainedAction {
-        if !redirect.can_build_location(&self.request.authority) {
-            return ExplainedAction::Refuse(StatusReply::NO_HOST.status);
+        match self.routed.final_redirect_url(redirect, self.listener, self.request) {
+            Ok(url) => ExplainedAction::Redirect(redirect.status, String::from_utf8_lossy(&url).into_owned()),
+            Err(reply) => ExplainedAction::Refuse(reply.status),
         }
-
-        let mut location = Vec::new();
-        if let Some(entry) = &self.routed.decision.end {
-            let facts = self.routed.facts(self.listener, self.request);
-            render(&redirect.to, &facts, &entry.route.name, &mut location);
-        }
-        ExplainedAction::Redirect(redirect.status, String::from_utf8_lossy(&location).into_owned())
     }
 
-    fn explain_files(&self, files: &StaticFiles) -> ExplainedAction {
+    fn explain_files(&self, files: &StaticFiles, rng: &mut Rng) -> ExplainedAction {
         if !static_files::supports_method(&self.request.method) {
-            return ExplainedAction::Answer(405);
+            return match files.pool_after(405) {
+                Some(pool) => self.explain_upstream(&UpstreamTarget::new(pool), rng),
+                None => ExplainedAction::Answer(405),
+            };
         }
 
         // Only the file system can tell which file it is.

@@ -108,6 +108,7 @@ impl Arrival {
         }
 
         let stream = handshake::accept(worker, listener, tls, self.client, &self.info, began).await?;
+        self.info.client_certificate = stream.peer_certificate();
         Some(Self {
             client: BufferedStream::new(stream),
             ..self

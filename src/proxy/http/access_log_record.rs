@@ -100,6 +100,12 @@ pub(super) fn record_request(context: &ConnectionContext<'_>, exchange: &mut Exc
         return;
     }
 
+    // The log has the id that the node has got, and not one that the client has chosen.
+    if let Some(id) = exchange.routed.sent_request_id() {
+        exchange.request.fields.remove_field_and_variants(b"x-request-id");
+        exchange.request.fields.push(b"X-Request-Id", id.as_bytes());
+    }
+
     let log = match context.listener.log.as_deref() {
         Some(log) if routes_permit_logging(exchange) => Some(log),
         _ => None,

@@ -38,6 +38,7 @@ pub(crate) struct ConnectionContext<'a> {
     pub(crate) listener: &'a Arc<OpenListener>,
     pub(crate) settings: &'a HttpSettings,
     pub(crate) origin: RequestOrigin,
+    pub(super) info: &'a ConnectionInfo,
     pub(super) own_connections: OwnConnections<'a>,
     /// The IP address of the sender as text, which nodes get with each request.
     pub(crate) sender: Box<str>,
@@ -57,6 +58,7 @@ impl<'a> ConnectionContext<'a> {
             listener,
             settings,
             origin,
+            info,
             own_connections,
             sender: origin.client.ip().to_string().into(),
         }

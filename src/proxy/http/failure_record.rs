@@ -168,7 +168,11 @@ fn add_to_failed_requests(
     // The list calls the closure only if it keeps the request, so no other request gets an id.
     let mut kept_id = None;
     failed_requests.keep(failure_kind, (client, path), now, || {
-        let id = FailedRequest::format_id(context.worker.rng.borrow_mut().bits());
+        // It is the beginning of `{request_id}`, if the request has that.
+        let id = FailedRequest::format_id(match routed.values.request_id {
+            [0, _] => context.worker.rng.borrow_mut().bits(),
+            [bits, _] => bits,
+        });
         kept_id = Some(id.clone());
 
         let printable = |bytes: &[u8]| printable_request_part(exchange, bytes);

@@ -159,13 +159,16 @@ pub(super) fn write_forwarded_fields(
     edits: Option<&FieldEdits<'_>>,
     out: &mut HeadWriter<'_>,
 ) {
-    out.field_with(b"X-Forwarded-For", |out| {
-        write_trusted_chain(head, origin, KnownField::XForwardedFor, out);
-        out.extend_from_slice(sender.as_bytes());
-    });
-
     // A route that sets a field also removes the received one.
     let is_set_by_route = |name: &[u8]| edits.is_some_and(|edits| edits.removes(name));
+    let route_sets_client = is_set_by_route(b"x-forwarded-for");
+    if !route_sets_client {
+        out.field_with(b"X-Forwarded-For", |out| {
+            write_trusted_chain(head, origin, KnownField::XForwardedFor, out);
+            out.extend_from_slice(sender.as_bytes());
+        });
+    }
+
     let route_sets_scheme = is_set_by_route(b"x-forwarded-proto");
     let route_sets_host = is_set_by_route(b"x-forwarded-host");
     let has_trusted_field = |known| origin.trusted && head.fields.values(known).next().is_some();
@@ -177,7 +180,7 @@ pub(super) fn write_forwarded_fields(
         out.field(b"X-Forwarded-Host", &head.authority);
     }
     // Programs that prefer `Forwarded` would not see what the route has set.
-    if route_sets_scheme || route_sets_host {
+    if route_sets_client || route_sets_scheme || route_sets_host {
         return;
     }
 

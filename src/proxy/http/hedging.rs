@@ -16,6 +16,7 @@ use super::exchange::{Exchange, UpstreamRequest};
 use super::invalid_responses::log_tolerated_response;
 use super::message::{RequestHead, ResponseHead};
 use super::retry::{AttemptError, RetryTarget};
+use super::routing::RoutingResult;
 use crate::attempts::{Attempts, is_healthy};
 use crate::pick::pick_next_now;
 use crate::stream::{BufferedStream, Stream};
@@ -59,10 +60,10 @@ impl HedgedRequests {
     }
 
     /// Returns the time at which the last silent node has used up its response timeout. `None`: there is no such node.
-    pub(super) fn last_deadline(&self) -> Option<Instant> {
+    pub(super) fn last_deadline(&self, routed: &RoutingResult) -> Option<Instant> {
         self.0
             .iter()
-            .map(|hedged| hedged.sent_at + hedged.upstream.picked.pool().settings().response_timeout)
+            .map(|hedged| hedged.sent_at + routed.response_timeout(&hedged.upstream.picked))
             .max()
     }
 

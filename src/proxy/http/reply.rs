@@ -15,6 +15,7 @@ use super::h2::websocket;
 use super::local_reply::LocalReply;
 use super::message::Length;
 use super::response::forward_response;
+use super::response_head::adapt_node_response;
 use super::site_api::{ApiStream, send_stream};
 use super::static_files::{FoundFile, send_file};
 use super::status_reply::StatusReply;
@@ -211,7 +212,7 @@ fn encode_local_reply(
     let Exchange { request, routed, .. } = exchange;
     let settings = context.settings;
     context.worker.with_date(sys::now(), |date| {
-        let edits = routed.local_reply_edits(context.listener, request, settings);
+        let edits = routed.local_reply_edits(context.listener, request, settings, reply.status());
         reply.encode(request, stays_open, &settings.error_pages, id, date, edits.as_ref())
     })
 }
@@ -236,13 +237,15 @@ fn short_unread_body(exchange: &Exchange) -> Option<Decoder> {
 
 /// Sends the response that changes the protocol to the client.
 async fn switch_protocols(connection: &mut ClientConnection<'_>, upstream: UpstreamRequest) -> ConnectionAction {
+    adapt_node_response(&connection.context, &mut connection.exchange, &upstream.picked);
+
     let Exchange {
         request,
         response,
         routed,
         ..
     } = &connection.exchange;
-    let edits = routed.response_edits(connection.context.listener, request);
+    let edits = routed.response_edits(connection.context.listener, request, response.status);
     let head = |out: &mut Vec<u8>| forward::write_upgrade_head(request, response, edits.as_ref(), out);
     let message = EncodedMessage::new(head, &[], Encoder::Plain);
 

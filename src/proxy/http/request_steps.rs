@@ -5,16 +5,16 @@
 use std::ops::ControlFlow;
 use std::ops::ControlFlow::{Break, Continue};
 
-use evenkeel_core::model::FixedResponse;
+use evenkeel_core::model::{FixedResponse, StaticFiles};
 
 use super::access::{Destination, Permit, admit, authorize, reject};
-use super::body_buffer::read_body_ahead;
+use super::body_buffer::{exceeds_max_body, read_body_ahead};
 use super::client_connection::{ClientConnection, ConnectionContext};
 use super::exchange::Exchange;
 use super::local_reply::LocalReply;
 use super::reply::Reply;
 use super::retry::{AttemptError, RetryTarget};
-use super::route_request::{redirect_location, route_request};
+use super::route_request::route_request;
 use super::status_reply::StatusReply;
 use super::upstream::{PoolOutcome, forward_with_retries};
 use super::{dashboard, forward, health_endpoint, login, site_api, static_files};
@@ -105,19 +105,42 @@ async fn answer_without_node<'r>(
     let ClientConnection { context, exchange, .. } = &*connection;
     let reply = match action {
         RouteAction::Forward(target) => return Continue(target),
-        RouteAction::Redirect(redirect) => match redirect_location(redirect, context.listener, exchange) {
-            Some(location) => Reply::Local(LocalReply::Redirect(redirect.status, location)),
-            None => return reject(context, StatusReply::NO_HOST),
-        },
+        RouteAction::Redirect(redirect) => {
+            match exchange
+                .routed
+                .final_redirect_url(redirect, context.listener, &exchange.request)
+            {
+                Ok(location) => Reply::Local(LocalReply::Redirect(redirect.status, location)),
+                Err(reply) => return reject(context, reply),
+            }
+        }
         RouteAction::Answer(response) => Reply::Local(LocalReply::Fixed(response.clone())),
         RouteAction::Files(files) => match Box::pin(static_files::find_file(context, exchange, files)).await {
             Ok(file) => Reply::File(Box::new(file)),
-            Err(reply) => reply.into(),
+            Err(reply) => return pass_to_pool(connection, files, reply),
         },
         RouteAction::Direct(_) => return reject(context, StatusReply::for_blocked_request(403)),
         RouteAction::Refuse(_) => StatusReply::NO_NODE.into(),
     };
     Break(reply)
+}
+
+/// Returns the pool for a request that has got `reply` in place of a file, or that reply if there is no such pool.
+fn pass_to_pool<'r>(
+    connection: &mut ClientConnection<'_>,
+    files: &'r StaticFiles,
+    reply: StatusReply,
+) -> ControlFlow<Reply, UpstreamTarget<'r>> {
+    let Some(pool) = files.pool_after(reply.status) else {
+        return Break(reply.into());
+    };
+
+    let ClientConnection { context, exchange, .. } = connection;
+    let target = UpstreamTarget::new(pool);
+    if exceeds_max_body(context.worker, exchange, &target) {
+        return reject(context, StatusReply::BODY_TOO_LARGE);
+    }
+    Continue(target)
 }
 
 /// Forwards a request to its pool and, if that fails, to the fallback pool. Breaks with the reply. Returns `Continue`

@@ -1,12 +1,35 @@
 //! The start of a response with a body, from a node or a file: its head for the client, and its compression.
 
+use std::sync::LazyLock;
 use std::time::Instant;
+
+use evenkeel_core::model::RouteCompression;
+use evenkeel_core::view::PickedNode;
 
 use super::body::Decoder;
 use super::client_connection::ConnectionContext;
-use super::compress::{self, Codec};
+use super::compress::{self, Codec, Compression};
 use super::exchange::Exchange;
 use super::forward::{self, ResponsePlan};
+
+/// The settings for routes that compress at a listener without settings for that.
+static DEFAULT_COMPRESSION: LazyLock<Compression> = LazyLock::new(Compression::default);
+
+/// Makes the changes that only the response of a node gets: to its `Location` and to its cookies.
+pub(super) fn adapt_node_response(context: &ConnectionContext<'_>, exchange: &mut Exchange, picked: &PickedNode) {
+    let Exchange {
+        request,
+        response,
+        routed,
+        ..
+    } = exchange;
+
+    if matches!(response.status, 201 | 300..400) {
+        let node = &picked.node().settings().address;
+        routed.map_location(request, routed.scheme(context.listener), node, response);
+    }
+    routed.add_cookie_flags(&mut response.fields);
+}
 
 /// Writes the head of a response for the client, and prepares the download of its body, which `decoder` reads.
 /// `may_persist` is true if client and peer both want to keep the connection open.
@@ -27,7 +50,7 @@ pub(super) fn start_response(
     } = exchange;
 
     let plan = ResponsePlan::new(request, response, may_persist);
-    let edits = routed.response_edits(context.listener, request);
+    let edits = routed.response_edits(context.listener, request, response.status);
     download.restart(decoder, plan.encoder, |out| {
         context.worker.with_date(now, |date| {
             forward::write_response_head(request, response, plan, date, edits.as_ref(), out);
@@ -68,10 +91,10 @@ fn apply_response_settings(context: &ConnectionContext<'_>, exchange: &mut Excha
         return None;
     }
 
-    let compression = settings.compression.as_ref()?;
-    let route_settings = routed.decision.routes().filter_map(|route| route.then.compression);
-    if route_settings.last() == Some(false) {
-        return None;
-    }
+    let compression = match routed.last_setting(|then| then.compression) {
+        Some(RouteCompression::Off) => return None,
+        Some(RouteCompression::Always) => settings.compression.as_ref().unwrap_or(&DEFAULT_COMPRESSION),
+        Some(RouteCompression::ByListener) | None => settings.compression.as_ref()?,
+    };
     compress::start_compression(compression, &worker.codecs, request, response)
 }

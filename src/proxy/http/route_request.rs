@@ -1,13 +1,15 @@
 //! Routes the current request of a connection, and finds the URL to which a route redirects it.
 
 use evenkeel_core::login::Claims;
-use evenkeel_core::model::Redirect;
-use evenkeel_core::route::render;
+use evenkeel_core::model::TemplateVariable::RequestId;
+use evenkeel_core::model::{FieldValue, Redirect, Route, Template, TemplateSegment};
+use evenkeel_core::route::render_url;
 
 use super::client_connection::ConnectionContext;
 use super::exchange::Exchange;
 use super::message::RequestHead;
-use super::routing::{RoutingContext, RoutingResult};
+use super::routing::{RoutingContext, RoutingResult, TemplateValues};
+use super::status_reply::StatusReply;
 use crate::listen::OpenListener;
 
 impl RoutingResult {
@@ -41,27 +43,54 @@ impl RoutingResult {
 /// Matches the request of `exchange` against the current routes, with the claims of its token if they are known. If it
 /// was routed before, it keeps its concurrency permits.
 pub(super) fn route_request(context: &ConnectionContext<'_>, exchange: &mut Exchange, claims: Option<&Claims>) {
-    let permits = std::mem::take(&mut exchange.routed.permits);
-    exchange.routed = RoutingResult::from_request(context, &mut exchange.request, claims);
-    exchange.routed.permits = permits;
+    let mut routed = RoutingResult::from_request(context, &mut exchange.request, claims);
+    routed.permits = std::mem::take(&mut exchange.routed.permits);
+
+    if routed.decision.entries().next().is_some() {
+        let mut rng = context.worker.rng.borrow_mut();
+        routed.values = TemplateValues {
+            request_id: [rng.bits(), rng.bits()],
+            port: context.info.destination.port(),
+            client_certificate: context.info.client_certificate.clone(),
+        };
+    }
+    exchange.routed = routed;
 }
 
-/// Returns the URL to which a route redirects a request. Returns `None` if it contains the host, and the request has
-/// none.
-pub(super) fn redirect_location(redirect: &Redirect, listener: &OpenListener, exchange: &Exchange) -> Option<Vec<u8>> {
-    let Exchange { request, routed, .. } = exchange;
-    if !redirect.can_build_location(&request.authority) {
-        return None;
+impl RoutingResult {
+    /// Returns the URL to which a route redirects a request, or the reply if there can be none.
+    pub(crate) fn redirect_url(
+        &self,
+        to: &Template,
+        route: &Route,
+        listener: &OpenListener,
+        request: &RequestHead,
+    ) -> Result<Vec<u8>, StatusReply> {
+        // HTTP/1.0 requests can lack a host.
+        if request.authority.is_empty() && to.names_host() {
+            return Err(StatusReply::NO_HOST);
+        }
+        render_url(to, &self.facts(listener, request), route).map_err(|_| StatusReply::AMBIGUOUS)
     }
 
-    let mut location = Vec::with_capacity(128);
-    if let Some(entry) = &routed.decision.end {
-        render(
-            &redirect.to,
-            &routed.facts(listener, request),
-            &entry.route.name,
-            &mut location,
-        );
+    /// Returns the same for the route with the final action.
+    pub(crate) fn final_redirect_url(
+        &self,
+        redirect: &Redirect,
+        listener: &OpenListener,
+        request: &RequestHead,
+    ) -> Result<Vec<u8>, StatusReply> {
+        let entry = self.decision.end.as_ref().ok_or(StatusReply::NO_SITE)?;
+        self.redirect_url(&redirect.to, &entry.route, listener, request)
     }
-    Some(location)
+
+    /// Returns the value of `{request_id}` if a route sends it to the node.
+    pub(crate) fn sent_request_id(&self) -> Option<String> {
+        let has_id = |field: &FieldValue| field.value.pieces().contains(&TemplateSegment::Variable(RequestId));
+        let mut changes = self.decision.routes().map(|route| &route.then.request_fields);
+        let [high, low] = self.values.request_id;
+        changes
+            .any(|changes| changes.set.iter().any(has_id))
+            .then(|| format!("{high:016x}{low:016x}"))
+    }
 }

@@ -232,7 +232,9 @@ pub(super) async fn send_stream(connection: &mut ClientConnection<'_>, stream: A
 
     let plan = ResponsePlan::new(&exchange.request, &head, false);
     let message = context.worker.with_date(sys::now(), |date| {
-        let edits = exchange.routed.response_edits(context.listener, &exchange.request);
+        let edits = exchange
+            .routed
+            .response_edits(context.listener, &exchange.request, head.status);
         let write = |out: &mut Vec<u8>| write_response_head(&exchange.request, &head, plan, date, edits.as_ref(), out);
         EncodedMessage::new(write, &[], Encoder::Plain)
     });

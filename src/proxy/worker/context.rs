@@ -14,6 +14,7 @@ use evenkeel_core::tls::{NodeTlsCell, SharedTls};
 use evenkeel_core::view::ViewCell;
 use tokio::sync::{mpsc, watch};
 
+use crate::BufferSpace;
 use crate::dashboard_request::DashboardQueue;
 use crate::listen::Listeners;
 use crate::request_limits::ProcessConnectionLimit;
@@ -60,6 +61,8 @@ pub struct WorkerContext {
     pub has_floating_addresses: Arc<AtomicBool>,
     /// The floating addresses that this peer has just released.
     pub moved_addresses: watch::Receiver<Vec<IpAddr>>,
+    /// The space for responses that are read ahead of their clients.
+    pub buffer_space: Arc<BufferSpace>,
     /// The counters of rate and concurrency limits.
     pub limiter: Arc<Limiter>,
     /// The limit of client connections of the process.

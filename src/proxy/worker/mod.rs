@@ -36,6 +36,7 @@ use super::relay::RelayEnd;
 use super::settings::IDLE_CONNECTIONS_DEFAULT;
 use super::tls_stream::ScratchBuffer;
 use super::upstream_pool::{ConnectionPool, NodeConnection};
+use crate::http::response::read_ahead::BufferDisk;
 use crate::pick_source::PickSource;
 
 pub(crate) use main_loop::run;
@@ -51,6 +52,7 @@ pub(crate) struct Worker {
     pub(crate) idle: RefCell<ConnectionPool>,
     pub(crate) codecs: CodecLimiter,
     pub(crate) files: Rc<FileCache>,
+    pub(crate) buffer_disk: Rc<BufferDisk>,
     pub(crate) rng: RefCell<Rng>,
     /// Resolves the destinations that the clients of proxy listeners reach directly.
     pub(crate) names: NameResolver,
@@ -107,6 +109,7 @@ impl Worker {
             idle: RefCell::default(),
             codecs: CodecLimiter::default(),
             files: FileCache::new(shared.settings.workers),
+            buffer_disk: BufferDisk::new(&shared.buffer_space),
             rng: RefCell::new(Rng::new()),
             names: NameResolver::from_system_files(),
             connects_failed: LogThrottle::default(),

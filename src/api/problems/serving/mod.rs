@@ -130,7 +130,13 @@ impl OutageSearch<'_> {
     fn destination_cause(&mut self, route: &Route) -> Option<Cause> {
         match route.then.end.as_ref()? {
             FinalAction::Forward(forward) => self.forward_cause(forward),
-            FinalAction::Files(files) => self.folder_cause(&files.folder),
+            FinalAction::Files(files) => {
+                let of_pool = files
+                    .otherwise
+                    .as_ref()
+                    .and_then(|fallback| self.pool_cause(&fallback.pool));
+                of_pool.or_else(|| self.folder_cause(&files.folder))
+            }
             FinalAction::Redirect(_) | FinalAction::Answer(_) | FinalAction::Refuse(_) | FinalAction::Direct(_) => None,
         }
     }

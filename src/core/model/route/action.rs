@@ -1,19 +1,24 @@
 //! Actions of routes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use super::cookie_flags::CookieFlags;
 use super::dashboard::DashboardRoles;
 use super::destination::{FinalAction, Forward, ForwardTarget};
 use super::field_changes::FieldChanges;
 use super::limit::{ConnectionLimit, LimitPolicy, RateLimit};
 use super::local_response::FixedResponse;
 use super::login::Login;
+use super::rewrite::Rewrite;
 use super::subrequest::{ExternalAuth, Mirror};
+use crate::model::bounds::ROUTE_VALUES_MAX;
 use crate::model::http_check::parse_target;
 use crate::model::pool::warn_of_zero_max_body;
 use crate::model::{NodeId, PoolName, SecurityHeaders};
 use crate::settings::{
-    BYTES, Bool, CatalogLevel, SectionReader, SettingType, Text, ValueError, inline, optional_table, quote, section,
+    BYTES, Bool, CatalogLevel, Custom, SectionReader, SettingType, Text, duration, inline, one_or_more, optional_table,
+    quote, section,
 };
 
 /// Setting type for the path of a request, without its query.
@@ -23,19 +28,30 @@ pub(super) const REQUEST_PATH: Text<Arc<str>> = Text::new(
     quote,
 );
 
-/// Setting type for the beginning of a path, which is not a pattern.
-const PREFIX: Text<Arc<str>> = Text::new(
-    REQUEST_PATH.allowed,
-    |text| {
-        if text.starts_with('^') {
-            Err(ValueError::new("it is a regular expression")
-                .with_hint("write the beginning of the path as plain text"))
-        } else {
-            (REQUEST_PATH.parse)(text)
-        }
+/// The setting of a route for the compression of responses.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum RouteCompression {
+    /// Responses are not compressed.
+    Off,
+    /// Responses are compressed if the listener has `compression`.
+    ByListener,
+    /// Responses are compressed, with the default settings if the listener has none.
+    Always,
+}
+
+const COMPRESSION: Custom<RouteCompression> = Custom {
+    allowed: || "true, false or \"always\"".to_owned(),
+    parse: |content| match content.as_text() {
+        Some("always") => Ok(RouteCompression::Always),
+        _ if Bool.parse_value(content)? => Ok(RouteCompression::ByListener),
+        _ => Ok(RouteCompression::Off),
     },
-    quote,
-);
+    show: |compression| match compression {
+        RouteCompression::Off => "false".to_owned(),
+        RouteCompression::ByListener => "true".to_owned(),
+        RouteCompression::Always => quote(&"always"),
+    },
+};
 
 section! {
     /// The actions of a route. A route without a final action only adds settings, and the next routes are evaluated
@@ -50,6 +66,19 @@ section! {
         /// Changes headers of the response before the client gets it, also if the peer itself responds.
         answer_fields: FieldChanges =
             optional_table(FieldChanges::read).map(Option::unwrap_or_default).named("answer_headers"),
+        /// Changes headers like `answer_headers`, and after them, but only in responses with a status below 400. Use it
+        /// for `Cache-Control`, so that errors are not cached.
+        success_fields: FieldChanges = optional_table(FieldChanges::read)
+            .since(CatalogLevel::V0_3)
+            .map(Option::unwrap_or_default)
+            .named("success_headers"),
+        /// Adds flags to the cookies that nodes set. Can also be a list, for cookies with different flags.
+        cookies: Vec<CookieFlags> = one_or_more(ROUTE_VALUES_MAX, CookieFlags::read).since(CatalogLevel::V0_3),
+        /// Corrects a `Location` header that names the address of the node: it gets the scheme and the host that the
+        /// client has used, and a `rewrite` with `prefix` is reversed.
+        map_location: Option<bool> = Bool
+            .optional("as in the routes before, or true for nodes with a loopback address")
+            .since(CatalogLevel::V0_3),
         /// Changes the path before a node gets the request.
         rewrite: Option<Rewrite> = optional_table(Rewrite::read),
         /// Limits the number of requests in a period.
@@ -58,6 +87,12 @@ section! {
         connection_limit: Option<ConnectionLimit> = optional_table(ConnectionLimit::read),
         /// Maximum size of a request body, see `max_body` of a pool.
         max_body: Option<u64> = BYTES.optional("as in the routes before, or of the pool"),
+        /// Time that a node may take from the end of the request to the response headers.
+        response_timeout: Option<Duration> =
+            duration("10ms", "24h").optional("as in the routes before, or of the pool").since(CatalogLevel::V0_3),
+        /// Reads responses ahead of slow clients, see `buffer_responses` of a listener.
+        buffer_responses: Option<bool> =
+            Bool.optional("as in the routes before, or of the listener").since(CatalogLevel::V0_3),
         /// Lets only users pass who have logged in: with a password, at an OpenID provider, or with a JSON Web Token.
         /// If several matching routes have a login, each applies. See docs/manual/login.md.
         login: Option<Login> = optional_table(Login::read).since(CatalogLevel::LOGINS),
@@ -77,8 +112,11 @@ section! {
         /// Logs requests, if the listener has an access log.
         access_log: Option<bool> = Bool.optional("as in the routes before, or `true`"),
         /// Compresses responses, if the listener has `compression`. Use `false` for responses that contain both a
-        /// secret and a text that others can choose (BREACH attack).
-        compression: Option<bool> = Bool.optional("as in the routes before, or `true`"),
+        /// secret and a text that others can choose (BREACH attack). `"always"` also compresses them at other
+        /// listeners, with the default settings, and needs version 0.3 at all peers.
+        compression: Option<RouteCompression> = COMPRESSION
+            .optional("as in the routes before, or `true`")
+            .since_if(CatalogLevel::V0_3, |value| *value == Some(RouteCompression::Always)),
         /// Security headers of responses, see `security_headers` of a listener.
         security_headers: Option<SecurityHeaders> =
             SecurityHeaders::SETTING.optional("as in the routes before, or of the listener"),
@@ -119,19 +157,25 @@ impl Actions {
         }
     }
 
+    /// Returns the pool that gets the requests. With static files, it gets those for which there is no file.
+    pub fn destination_pool(&self) -> Option<&PoolName> {
+        match self.end.as_ref()? {
+            FinalAction::Forward(Forward {
+                to: ForwardTarget::Pool(pool),
+                ..
+            }) => Some(pool),
+            FinalAction::Files(files) => Some(&files.otherwise.as_ref()?.pool),
+            _ => None,
+        }
+    }
+
     /// Returns all pools in the action: those that get the request, and those for external authorization and mirroring.
     pub fn pools(&self) -> impl Iterator<Item = &PoolName> {
-        let forward = match &self.end {
-            Some(FinalAction::Forward(forward)) => Some(forward),
+        let pool = self.destination_pool();
+        let fallback = match &self.end {
+            Some(FinalAction::Forward(forward)) => forward.fallback.as_ref().map(|fallback| &fallback.pool),
             _ => None,
         };
-        let pool = forward.and_then(|forward| match &forward.to {
-            ForwardTarget::Pool(pool) => Some(pool),
-            ForwardTarget::Node { .. } => None,
-        });
-        let fallback = forward
-            .and_then(|forward| forward.fallback.as_ref())
-            .map(|fallback| &fallback.pool);
         let check = self.check.as_ref().map(|check| &check.pool);
         let mirror = self.mirror.as_ref().map(|mirror| &mirror.pool);
         pool.into_iter().chain(fallback).chain(check).chain(mirror)
@@ -168,6 +212,11 @@ impl Actions {
         let keys = [
             ("then.request_headers", !self.request_fields.is_empty()),
             ("then.answer_headers", !self.answer_fields.is_empty()),
+            ("then.success_headers", !self.success_fields.is_empty()),
+            ("then.cookies", !self.cookies.is_empty()),
+            ("then.map_location", self.map_location.is_some()),
+            ("then.response_timeout", self.response_timeout.is_some()),
+            ("then.buffer_responses", self.buffer_responses.is_some()),
             ("then.rewrite", self.rewrite.is_some()),
             ("then.max_body", self.max_body.is_some()),
             ("then.login", self.login.is_some()),
@@ -187,31 +236,6 @@ impl Actions {
                 ..
             })) => Some(node),
             _ => None,
-        }
-    }
-}
-
-section! {
-    /// A change of the path before the request is sent to a node: it replaces the beginning of the path. Paths with
-    /// another beginning are not changed.
-    #[derive(Clone, Debug, Eq, PartialEq)]
-    pub struct Rewrite {
-        /// Beginning of the path to replace. Other paths stay unchanged.
-        prefix: Arc<str> = PREFIX.required("/api/"),
-        /// New beginning of the path. If it ends with a slash, slashes at the beginning of the rest are removed.
-        to: Arc<str> = REQUEST_PATH.required("/"),
-    }
-    check: Self::check
-}
-
-impl Rewrite {
-    fn check(&self, s: &mut SectionReader<'_>) {
-        if self.prefix.ends_with(['*', '$']) || self.prefix.ends_with("(.*)") {
-            let cure = "write only the beginning of the path; the rest is kept";
-            s.warn(
-                "prefix",
-                format!("it is not a pattern, so only paths that begin with exactly this match; {cure}"),
-            );
         }
     }
 }

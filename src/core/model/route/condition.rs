@@ -5,6 +5,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use super::mistaken_regex::error_if_regex;
+use super::path_regex::PathRegex;
 use super::share::{ShareBasis, TrafficShare};
 use super::text_matchers::{NamedMatcher, PLAIN_NAME, USER_AGENT};
 use crate::model::bounds::{CONDITIONS_DEPTH_MAX, ROUTE_VALUES_MAX};
@@ -19,13 +20,7 @@ const HOST: Text<HostPattern> = Text::parsed(
 );
 const SERVER_NAME: Text<HostPattern> = Text::new(
     "host names; * matches any characters: \"mail.example.com\", \"*.example.com\", \"*\"",
-    |text| {
-        if text == "*" {
-            Ok(HostPattern::any())
-        } else {
-            parse_text(text)
-        }
-    },
+    HostPattern::parse_or_any,
     quote,
 );
 const PATH: Text<PathPattern> = Text::new(
@@ -33,7 +28,6 @@ const PATH: Text<PathPattern> = Text::new(
     |text| parse_text(text).map_err(|error| error_if_regex(text).unwrap_or(error)),
     quote,
 );
-const CLIENT: Text<ClientPattern> = Text::parsed("IP addresses, ranges or lists: \"10.0.0.0/8\", \"@banned\"");
 const DOMAIN: Text<DomainPattern> =
     Text::parsed("host names or lists; * matches any characters: \"example.com\", \"*.example.com\", \"@direct\"");
 const METHOD: Text<Method> = Text::parsed("methods in upper case, \"GET\"");
@@ -58,6 +52,9 @@ section! {
         /// Path of the request without the query. It is decoded, and empty and dot segments are removed, before it is
         /// compared: `//a/../%61dmin` is `/admin`.
         paths: Vec<PathPattern> = any_of(PATH).named("path"),
+        /// Regular expression that must match somewhere in that path; `^` and `$` are its beginning and its end. With
+        /// `(?i)` at the start, upper and lower case are the same. `redirect` can use its groups as `{1}` to `{9}`.
+        path_regex: Option<PathRegex> = PathRegex::key("path_regex", "any"),
         /// Method of the request.
         methods: Vec<Method> = any_of(METHOD).named("method"),
         /// Header of the request.
@@ -78,7 +75,7 @@ section! {
         user_agents: Vec<Arc<str>> = any_of(USER_AGENT).named("user_agent"),
         /// Address of the client, or `"@name"` for those in a `[[list]]`. Behind `trusted_proxies`, it is the address
         /// that the proxy reports.
-        clients: Vec<ClientPattern> = any_of(CLIENT).named("client"),
+        clients: Vec<ClientPattern> = any_of(ClientPattern::SETTING).named("client"),
         /// Region of the client.
         regions: Vec<RegionName> = any_of(RegionName::SETTING).named("region"),
         /// Host that the client of a proxy listener wants to reach, as it names it, or `"@name"` for those in a
@@ -136,6 +133,7 @@ impl Conditions {
     pub fn needs_http(&self) -> bool {
         !(self.hosts.is_empty()
             && self.paths.is_empty()
+            && self.path_regex.is_none()
             && self.methods.is_empty()
             && self.headers.is_empty()
             && self.cookies.is_empty()
@@ -200,6 +198,11 @@ pub enum ClientPattern {
     Range(Cidr),
     /// The clients in a list, which changes without the catalog.
     List(ListName),
+}
+
+impl ClientPattern {
+    /// Setting type for an address, a range or a list.
+    pub const SETTING: Text<Self> = Text::parsed("IP addresses, ranges or lists: \"10.0.0.0/8\", \"@banned\"");
 }
 
 impl FromStr for ClientPattern {

@@ -3,7 +3,10 @@
 use super::local_response::{FixedResponse, Redirect, StaticFiles};
 use crate::model::bounds::{REGIONS_MAX, ROUTE_VALUES_MAX};
 use crate::model::{Cidr, NodeId, PoolName, RegionName, StatusRange};
-use crate::settings::{Bool, OneOrMore, SectionReader, SettingType, integer, optional_table, section};
+use crate::settings::{
+    Bool, CatalogLevel, Declaration, Field, OneOrMore, SectionReader, SettingType, ValueContent, integer,
+    optional_table, section,
+};
 
 /// The final action of a route, which decides where the request goes.
 #[derive(Clone, Debug, PartialEq)]
@@ -72,9 +75,10 @@ section! {
         /// Sends the requests only to the given node or regions. If none of those given can take a request, the
         /// response is 503. Nodes that are down are still tried, unless `panic` of the pool is `closed`.
         strict: bool = Bool.default(false).only_with_keys("`node` or `region`", &["node", "region"]),
-        /// Another pool for requests that fail, if they can be sent again.
+        /// Another pool for requests that fail, if they can be sent again. Beside `files`, the pool gets the requests
+        /// for which there is no file, which needs version 0.3 at all peers.
         fallback: Option<Fallback> =
-            optional_table(Fallback::read).only_with_keys("`pool` or `node`", &["pool", "node"]),
+            Field::new(Fallback::read_key).only_with_keys("`pool`, `node` or `files`", &["pool", "node", "files"]),
         /// Forwards TLS connections without decrypting them, so that the node does the handshake. Needs `server_name`
         /// in `when`, and no condition or action for HTTP requests. A request for such a name on another connection
         /// gets 421.
@@ -110,7 +114,19 @@ impl FinalAction {
             return s.reject(second, format!("it cannot be combined with {first}"), hint);
         }
 
-        keys.map(Self::from_keys)
+        let action = Self::from_keys(keys?);
+        if let Some(Self::Files(files)) = &action
+            && files.otherwise.is_some()
+            && files.substitute().is_some()
+        {
+            let why = "a request for a missing file can get another file or go to a pool, but not both";
+            return s.reject(
+                "files",
+                why,
+                "remove `fallback` and `not_found` from it, or remove the pool",
+            );
+        }
+        Some(action)
     }
 
     /// Returns the action that the keys select; `None` if they select no action.
@@ -145,7 +161,10 @@ impl FinalAction {
         } else if let Some(answer) = answer {
             Self::Answer(answer)
         } else if let Some(files) = files {
-            Self::Files(files)
+            Self::Files(StaticFiles {
+                otherwise: fallback,
+                ..files
+            })
         } else if let Some(status) = refuse {
             Self::Refuse(status)
         } else if direct {
@@ -159,18 +178,29 @@ impl FinalAction {
 
 section! {
     /// A pool to which a request is sent again if the first pool fails.
-    #[derive(Clone, Debug, PartialEq)]
-    pub struct Fallback {
+    #[derive(Clone, Debug, Eq, PartialEq)]
+    pub struct Fallback(is_for_files: bool) {
         /// Pool that gets the requests.
         pool: PoolName = PoolName::SETTING.required("spare").refers_to(&["pool"]),
         /// Statuses that count as a failure, in the response of a node or, if no node responded, in the response of the
-        /// peer.
-        statuses: Vec<StatusRange> =
-            OneOrMore(StatusRange::SETTING, ROUTE_VALUES_MAX).default([502, 503, 504]).named("on"),
+        /// peer. Beside `files`, the default is `[404, 405]`: a missing file, or a method such as POST.
+        statuses: Vec<StatusRange> = OneOrMore(StatusRange::SETTING, ROUTE_VALUES_MAX)
+            .default(if is_for_files { ValueContent::from([404, 405]) } else { ValueContent::from([502, 503, 504]) })
+            .named("on"),
     }
 }
 
 impl Fallback {
+    fn read_key(s: &mut SectionReader<'_>, key: Declaration) -> Option<Option<Self>> {
+        let is_for_files = s.is_set("files");
+        let field = optional_table(|s| Self::read(s, is_for_files));
+        if is_for_files {
+            field.since_if(CatalogLevel::V0_3, |_| true).read(s, key)
+        } else {
+            field.read(s, key)
+        }
+    }
+
     /// Returns whether a response with this status counts as a failure.
     pub fn is_for(&self, status: u16) -> bool {
         self.statuses.iter().any(|range| range.contains(status))

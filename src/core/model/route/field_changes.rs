@@ -12,7 +12,7 @@ use crate::settings::{
 
 /// Headers that only the proxy writes, because they control the length of a message, its destination or the
 /// connection.
-const OF_THE_PROXY: [&str; 15] = [
+const OF_THE_PROXY: [&str; 14] = [
     "connection",
     "content-length",
     "date",
@@ -27,16 +27,18 @@ const OF_THE_PROXY: [&str; 15] = [
     "trailer",
     "transfer-encoding",
     "upgrade",
-    "x-forwarded-for",
 ];
 
+/// The header with the addresses of the client and of the proxies before this one.
+pub(super) const FORWARDED_FOR: &str = "x-forwarded-for";
+
 /// Parses the name of a header that a route may change.
-pub(super) fn parse_changeable_header(text: &str) -> Result<FieldName, ValueError> {
+pub fn parse_changeable_header(text: &str) -> Result<FieldName, ValueError> {
     let name: FieldName = parse_text(text)?;
     match name.as_str() {
         "host" => Err(ValueError::new("the proxy sets this header itself")
             .with_hint("to choose the value for nodes, set `host` of the pool")),
-        "forwarded" | "x-forwarded-for" => Err(ValueError::new("the proxy sets this header itself")
+        "forwarded" => Err(ValueError::new("the proxy sets this header itself")
             .with_hint("to pass on the header of another proxy, add its address to `trusted_proxies` of the listener")),
         known if OF_THE_PROXY.contains(&known) => Err(ValueError::new(
             "the proxy sets this header itself, because it controls the connection or the length of a message",
@@ -45,7 +47,49 @@ pub(super) fn parse_changeable_header(text: &str) -> Result<FieldName, ValueErro
     }
 }
 
-const REMOVED: Text<FieldName> = Text::new(FieldName::SETTING.allowed, parse_changeable_header, quote);
+/// The headers that a route removes.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum RemovedField {
+    /// Those with this name.
+    Named(FieldName),
+    /// Those whose names begin with this text.
+    Prefixed(FieldName),
+}
+
+impl RemovedField {
+    const SETTING: Text<Self> = Text::new(
+        "a header name, \"x-tier\", or its beginning with a *, \"x-b3-*\"",
+        Self::parse,
+        |removed| match removed {
+            Self::Named(name) => quote(name),
+            Self::Prefixed(prefix) => format!("\"{prefix}*\""),
+        },
+    );
+
+    /// Parses the name of a header, or a pattern such as `x-b3-*`.
+    pub fn parse(text: &str) -> Result<Self, ValueError> {
+        let Some(prefix) = text.strip_suffix('*') else {
+            return parse_changeable_header(text).map(Self::Named);
+        };
+
+        let prefix: FieldName = parse_text(prefix)?;
+        let with_hyphens = prefix.as_str().replace(['_', '.'], "-");
+        if let Some(name) = OF_THE_PROXY.iter().find(|name| name.starts_with(&with_hyphens)) {
+            let why = format!("it includes {name}, which the proxy sets itself");
+            return Err(ValueError::new(why).with_hint("write more of the name before the *"));
+        }
+        Ok(Self::Prefixed(prefix))
+    }
+
+    /// Returns the lowest level of the catalog that can remove these headers.
+    fn level(&self) -> CatalogLevel {
+        match self {
+            Self::Named(name) if is_forwarded_origin(name.as_str()) => CatalogLevel::V0_2,
+            Self::Named(name) if name.as_str() != FORWARDED_FOR => CatalogLevel::FIRST,
+            Self::Named(_) | Self::Prefixed(_) => CatalogLevel::V0_3,
+        }
+    }
+}
 
 /// Setting type for a table with the names and values of headers.
 const HEADERS: Custom<Vec<FieldValue>> = Custom {
@@ -83,9 +127,16 @@ pub(super) fn is_forwarded_origin(name: &str) -> bool {
 
 /// Declares a key with the names and values of headers.
 fn headers<'f>() -> Field<'f, Vec<FieldValue>> {
-    HEADERS.default_empty().since_if(CatalogLevel::V0_2, |fields| {
-        fields.iter().any(|field| is_forwarded_origin(&field.name))
-    })
+    HEADERS
+        .default_empty()
+        .since_if(CatalogLevel::V0_2, |fields| {
+            fields.iter().any(|field| is_forwarded_origin(&field.name))
+        })
+        .since_if(CatalogLevel::V0_3, |fields| {
+            fields
+                .iter()
+                .any(|field| field.is_forwarded_for() || field.value.is_since_v0_3())
+        })
 }
 
 section! {
@@ -93,10 +144,12 @@ section! {
     #[derive(Clone, Debug, Default, Eq, PartialEq)]
     pub struct FieldChanges {
         /// Headers to remove.
-        remove: Vec<FieldName> = ListOf(REMOVED, FIELD_CHANGES_MAX)
+        remove: Vec<RemovedField> = ListOf(RemovedField::SETTING, FIELD_CHANGES_MAX)
             .default_empty()
-            .since_if(CatalogLevel::V0_2, |names| names.iter().any(|name| is_forwarded_origin(name.as_str()))),
-        /// Headers to set. They replace all headers of the same name.
+            .since_if(CatalogLevel::V0_2, |all| all.iter().any(|removed| removed.level() == CatalogLevel::V0_2))
+            .since_if(CatalogLevel::V0_3, |all| all.iter().any(|removed| removed.level() == CatalogLevel::V0_3)),
+        /// Headers to set. They replace all headers of the same name. If the request lacks a header or a certificate
+        /// that a value names, that header is only removed.
         set: Vec<FieldValue> = headers(),
         /// Headers to add. Headers of the same name are kept.
         add: Vec<FieldValue> = headers(),
@@ -109,7 +162,13 @@ impl FieldChanges {
         for (key, fields) in [("set", &self.set), ("add", &self.add)] {
             for field in fields {
                 field.value.warn_of_foreign_variable(s, key);
+                field.value.reject_captures(s, key);
             }
+        }
+
+        if self.add.iter().any(FieldValue::is_forwarded_for) {
+            let hint = "to send only the client, write set = { X-Forwarded-For = \"{client}\" }";
+            s.error("add", "the proxy adds to X-Forwarded-For itself", hint);
         }
     }
 
@@ -126,4 +185,10 @@ pub struct FieldValue {
     pub name: Arc<str>,
     /// Value of the header, with placeholders.
     pub value: Template,
+}
+
+impl FieldValue {
+    fn is_forwarded_for(&self) -> bool {
+        self.name.eq_ignore_ascii_case(FORWARDED_FOR)
+    }
 }

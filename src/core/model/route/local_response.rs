@@ -4,19 +4,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::action::REQUEST_PATH;
-use super::template::{Template, TemplateSegment};
-use crate::model::FolderName;
+use super::destination::Fallback;
+use super::template::Template;
 use crate::model::bounds::FIXED_ANSWER_BYTES_MAX;
+use crate::model::{FolderName, PoolName};
 use crate::settings::{
-    Bool, SectionReader, SettingType, Text, ValueError, check_length, duration, integer, quote, section,
+    Bool, CatalogLevel, Field, SectionReader, SettingType, Text, ValueError, check_length, duration, integer, quote,
+    section,
 };
 
 section! {
     /// A redirect of the client to another URL.
     #[derive(Clone, Debug, Eq, PartialEq)]
     pub struct Redirect {
-        /// URL to redirect to. `https://{host}{target}` is the same URL over TLS.
-        to: Template = Template::SETTING.required("https://{host}{target}"),
+        /// URL to redirect to. `https://{host}{target}` is the same URL over TLS. After the host, `{1}` to `{9}` stand
+        /// for the groups of `when.path_regex`.
+        to: Template = Template::SETTING
+            .required("https://{host}{target}")
+            .since_if(CatalogLevel::V0_3, Template::is_since_v0_3),
         /// Status of the redirect. Clients remember 301 and 308, but not 302, 303 and 307. 307 and 308 keep the method.
         status: u16 = integer(301, 308).default(302),
     }
@@ -33,25 +38,7 @@ impl Redirect {
             );
         }
 
-        let is_allowed_in_url = |piece: &TemplateSegment| match piece {
-            TemplateSegment::Text(text) => text
-                .bytes()
-                .all(|byte| byte.is_ascii_graphic() && !b"\"<>\\".contains(&byte)),
-            TemplateSegment::Variable(_) => true,
-        };
-        if self.to.pieces().is_empty() {
-            s.error("to", "it is empty", "write to = \"https://{host}{target}\"");
-        } else if !self.to.pieces().iter().all(is_allowed_in_url) {
-            let hint = "write it percent-encoded: %20 for a space";
-            s.error("to", "it contains a character that is not allowed in a URL", hint);
-        }
-        self.to.warn_of_foreign_variable(s, "to");
-    }
-
-    /// Returns whether a target URL can be created for a request with this host and port. The target may contain the
-    /// host, which HTTP/1.0 requests can lack.
-    pub fn can_build_location(&self, authority: &[u8]) -> bool {
-        !authority.is_empty() || !self.to.names_host()
+        self.to.check_as_url(s, "to");
     }
 }
 
@@ -125,5 +112,40 @@ section! {
         /// File to send if the requested one does not exist, such as `/index.html` for a single-page application. It
         /// has `Cache-Control: no-cache`, and keeps the login of its own path.
         fallback: Option<Arc<str>> = REQUEST_PATH.optional("404"),
+        /// File to send with status 404 if the requested one does not exist, such as `/404.html`. It keeps the login of
+        /// its own path.
+        not_found: Option<Arc<str>> = REQUEST_PATH
+            .optional("the error page of the listener")
+            .since(CatalogLevel::V0_3)
+            .only_with("no `fallback`", fallback.as_ref().map(Option::is_none)),
+        /// Ending that is added to a path for which there is no file. With `".html"`, `/about` gets `about.html`, and
+        /// the logins of both paths apply.
+        extension: Option<Arc<str>> = EXTENSION.optional("none").since(CatalogLevel::V0_3),
+        /// The pool for requests without a file, which is `fallback` of the route.
+        otherwise: Option<Fallback> = Field::fixed(None),
+    }
+}
+
+const EXTENSION: Text<Arc<str>> = Text::new(
+    "a dot and up to 16 letters and digits, \".html\"",
+    |text| match text.strip_prefix('.') {
+        Some(name) if (1..=16).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_alphanumeric()) => {
+            Ok(text.into())
+        }
+        _ => Err(ValueError::new("it is not the ending of a file name").with_hint("write it like \".html\"")),
+    },
+    quote,
+);
+
+impl StaticFiles {
+    /// Returns the pool that gets a request to which the folder would respond with this status.
+    pub fn pool_after(&self, status: u16) -> Option<&PoolName> {
+        let fallback = self.otherwise.as_ref()?;
+        fallback.is_for(status).then_some(&fallback.pool)
+    }
+
+    /// Returns the path of the file that is sent in place of a missing one: `fallback` or `not_found`.
+    pub fn substitute(&self) -> Option<&str> {
+        self.fallback.as_deref().or(self.not_found.as_deref())
     }
 }

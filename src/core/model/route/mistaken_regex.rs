@@ -5,11 +5,13 @@ use crate::model::{PathPattern, TextPattern};
 use crate::settings::ValueError;
 
 /// Hint for a regular expression in place of a pattern.
-pub(super) const REGEX_HINT: &str = "only * matches any characters, as in \"/api/*\"; write a list for alternatives";
+const REGEX_HINT: &str = "only * matches any characters, as in \"/api/*\"; write a list for alternatives";
+/// The same for a path.
+const PATH_REGEX_HINT: &str = "only * matches any characters, as in \"/api/*\"; for an expression, use `path_regex`";
 
 /// Returns the error for an invalid path that is probably a regular expression.
 pub(super) fn error_if_regex(text: &str) -> Option<ValueError> {
-    looks_like_regex(text).then(|| ValueError::new("it is a regular expression").with_hint(REGEX_HINT))
+    looks_like_regex(text).then(|| ValueError::new("it is a regular expression").with_hint(PATH_REGEX_HINT))
 }
 
 /// Returns true if a text is probably a regular expression for paths, or a path of nginx with `^~`. Other paths can
@@ -56,7 +58,12 @@ pub(super) fn explain_regexes(conditions: &Conditions, is_refused: bool) -> Vec<
         .filter(|text| text.starts_with('^') || text.starts_with(".*") || text.contains("(.*)"));
 
     let mut warnings = Vec::new();
-    for text in regex_paths.chain(regex_values) {
+    for text in regex_paths {
+        warnings.push(format!(
+            "\"{text}\" looks like a regular expression, but {PATH_REGEX_HINT}"
+        ));
+    }
+    for text in regex_values {
         warnings.push(format!("\"{text}\" looks like a regular expression, but {REGEX_HINT}"));
     }
     for text in user_agents

@@ -2,6 +2,7 @@
 
 mod action;
 mod condition;
+mod cookie_flags;
 mod dashboard;
 mod destination;
 mod field_changes;
@@ -9,27 +10,32 @@ mod limit;
 mod local_response;
 mod login;
 mod mistaken_regex;
+mod path_regex;
 mod pattern;
+mod rewrite;
 mod share;
 mod subrequest;
 mod template;
 mod text_matchers;
 
-pub use action::{Actions, Rewrite};
+pub use action::{Actions, RouteCompression};
 pub use condition::{ClientPattern, Conditions, DomainPattern, Scheme};
+pub use cookie_flags::CookieFlags;
 pub use dashboard::DashboardRoles;
 pub use destination::{Fallback, FinalAction, Forward, ForwardTarget, RegionChoice};
-pub use field_changes::{FieldChanges, FieldValue};
+pub use field_changes::{FieldChanges, FieldValue, RemovedField, parse_changeable_header};
 pub use limit::{
     ConnectionLimit, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitError, LimitKeySource, LimitPolicy, Rate, RateLimit,
     RatePeriod,
 };
 pub use local_response::{FixedResponse, Redirect, StaticFiles};
 pub use login::{IdentityFields, Login};
+pub use path_regex::{PathCaptures, PathRegex, RegexError};
 pub(super) use pattern::site_key;
 pub use pattern::{FieldName, HostPattern, Method, PathPattern, PatternError, TextPattern};
+pub use rewrite::{PrefixRewrite, RegexRewrite, Rewrite};
 pub use share::{Percent, ShareBasis, TrafficShare};
-pub use subrequest::{ExternalAuth, Mirror};
+pub use subrequest::{CopiedField, ExternalAuth, Mirror};
 pub use template::{Template, TemplateError, TemplateSegment, TemplateVariable};
 pub use text_matchers::NamedMatcher;
 
@@ -70,6 +76,20 @@ impl Route {
         }
         if self.then.is_passthrough() {
             self.check_passthrough(s);
+        }
+        if let Some(FinalAction::Redirect(redirect)) = &self.then.end {
+            self.check_captures(&redirect.to, s);
+        }
+    }
+
+    fn check_captures(&self, template: &Template, s: &mut SectionReader<'_>) {
+        let group_count = self.when.path_regex.as_ref().map_or(0, PathRegex::group_count);
+        if let Some(group) = template.last_group().filter(|group| usize::from(*group) > group_count) {
+            s.error(
+                "then.redirect",
+                format!("it has {{{group}}}, but `when.path_regex` has no such group"),
+                "write a [[route]] with an expression such as when.path_regex = '^/old/(.*)$'",
+            );
         }
     }
 

@@ -3,10 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::field_changes::{is_forwarded_origin, parse_changeable_header};
+use super::field_changes::{FORWARDED_FOR, is_forwarded_origin, parse_changeable_header};
+use super::template::Template;
 use crate::model::bounds::EXTERNAL_CHECK_FIELDS_MAX;
 use crate::model::{FieldName, PoolName, http_check};
-use crate::settings::{CatalogLevel, ListOf, SettingType, Text, ValueError, duration, quote, section};
+use crate::settings::{
+    CatalogLevel, Custom, ListOf, SectionReader, SettingType, Text, ValueError, duration, format_entries,
+    parse_entries, quote, section,
+};
 
 pub(super) const COPIED: Text<FieldName> = Text::new(FieldName::SETTING.allowed, parse_copied_header, quote);
 
@@ -17,7 +21,7 @@ fn parse_copied_header(text: &str) -> Result<FieldName, ValueError> {
     let real = name.as_str().replace('_', "-");
     if matches!(
         &*real,
-        "proxy-authenticate" | "proxy-authorization" | "via" | "x-real-ip"
+        "proxy-authenticate" | "proxy-authorization" | "via" | FORWARDED_FOR | "x-real-ip"
     ) || is_forwarded_origin(&real)
         || parse_changeable_header(&real).is_err()
     {
@@ -40,8 +44,59 @@ section! {
         /// Headers to copy from the response of the check to the request. Values that the client sent in these headers
         /// are always removed.
         copy: Vec<FieldName> = ListOf(COPIED, EXTERNAL_CHECK_FIELDS_MAX).default_empty(),
+        /// Like `copy`, but the request gets each header under another name. The key is that name, and the value is the
+        /// header of the check.
+        copy_as: Vec<CopiedField> = RENAMED.default_empty().since(CatalogLevel::V0_3),
+        /// URL to which clients are redirected if the check responds with 401, such as `/oauth2/sign_in?rd={url}`.
+        sign_in: Option<Template> = Template::SETTING.optional("the client gets the 401").since(CatalogLevel::V0_3),
+    }
+    check: Self::check
+}
+
+impl ExternalAuth {
+    fn check(&self, s: &mut SectionReader<'_>) {
+        if let Some(url) = &self.sign_in {
+            url.check_as_url(s, "sign_in");
+            url.reject_captures(s, "sign_in");
+        }
+    }
+
+    /// Returns the headers to copy, each with its name in the request and its name in the response of the check.
+    pub fn copied_fields(&self) -> impl Iterator<Item = (&FieldName, &FieldName)> {
+        let renamed = self.copy_as.iter().map(|field| (&field.name, &field.source));
+        self.copy.iter().map(|name| (name, name)).chain(renamed)
     }
 }
+
+/// A header of the response of a check, which the request gets under another name.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct CopiedField {
+    /// Name in the request.
+    pub name: FieldName,
+    /// Name in the response of the check.
+    pub source: FieldName,
+}
+
+const RENAMED: Custom<Vec<CopiedField>> = Custom {
+    allowed: || {
+        format!("a table of at most {EXTERNAL_CHECK_FIELDS_MAX} headers, {{ X-User = \"X-Auth-Request-User\" }}")
+    },
+    parse: |content| {
+        parse_entries(content, EXTERNAL_CHECK_FIELDS_MAX, |name, source| {
+            Ok(CopiedField {
+                name: parse_copied_header(name)?,
+                source: FieldName::SETTING.parse_value(source)?,
+            })
+        })
+    },
+    show: |fields| {
+        format_entries(
+            fields
+                .iter()
+                .map(|field| format!("\"{}\" = \"{}\"", field.name, field.source)),
+        )
+    },
+};
 
 section! {
     /// Mirroring: a copy of each request is sent to another pool. Responses to the copies are ignored.

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use crate::model::FieldName;
 use crate::model::bounds::TEMPLATE_BYTES_MAX;
 use crate::settings::{SectionReader, Text, parse_text, shorten};
 
@@ -25,11 +26,23 @@ pub enum TemplateVariable {
     Listener,
     /// The name of the route.
     Route,
+    /// The query with its question mark; empty if there is none.
+    Query,
+    /// The whole URL, percent-encoded for use in a query.
+    Url,
+    /// The port to which the client has connected.
+    Port,
+    /// 32 random hexadecimal digits, which are the same in a request and its response.
+    RequestId,
+    /// The verified certificate of the client, as DER in Base64.
+    ClientCertificate,
+    /// The same as PEM, percent-encoded.
+    ClientCertificatePem,
 }
 
 impl TemplateVariable {
     /// All placeholders with their names.
-    pub const ALL: [(&'static str, Self); 8] = [
+    pub const ALL: [(&'static str, Self); 14] = [
         ("client", Self::Client),
         ("host", Self::Host),
         ("authority", Self::Authority),
@@ -38,7 +51,25 @@ impl TemplateVariable {
         ("scheme", Self::Scheme),
         ("listener", Self::Listener),
         ("route", Self::Route),
+        ("query", Self::Query),
+        ("url", Self::Url),
+        ("port", Self::Port),
+        ("request_id", Self::RequestId),
+        ("client_certificate", Self::ClientCertificate),
+        ("client_certificate_pem", Self::ClientCertificatePem),
     ];
+
+    fn is_since_v0_3(self) -> bool {
+        matches!(
+            self,
+            Self::Query
+                | Self::Url
+                | Self::Port
+                | Self::RequestId
+                | Self::ClientCertificate
+                | Self::ClientCertificatePem
+        )
+    }
 }
 
 /// A part of a [`Template`].
@@ -48,6 +79,10 @@ pub enum TemplateSegment {
     Text(Box<str>),
     /// A placeholder.
     Variable(TemplateVariable),
+    /// The first value of this header of the request: `{header:origin}`.
+    Header(FieldName),
+    /// The part of the path that a group of a regular expression matches: `{1}` to `{9}`.
+    Capture(u8),
 }
 
 /// A text with placeholders, such as `https://{host}{target}`. `{{` and `}}` are literal braces.
@@ -81,8 +116,7 @@ fn placeholder_list() -> String {
 impl Template {
     /// Setting type for a text with placeholders.
     pub(super) const SETTING: Text<Self> = Text::new(
-        "a string with the placeholders {host}, {authority}, {path}, {target}, {scheme}, {client}, {listener} and \
-         {route}",
+        "a string with placeholders such as {host}, {target} and {client}, which docs/reference/routing.md lists",
         parse_text,
         |template| format!("{:?}", template.to_string()),
     );
@@ -105,6 +139,80 @@ impl Template {
         }
     }
 
+    /// Reports what the template in the setting `key` cannot have as the URL of a redirect.
+    pub(super) fn check_as_url(&self, s: &mut SectionReader<'_>, key: &str) {
+        let is_allowed_in_url = |piece: &TemplateSegment| match piece {
+            TemplateSegment::Text(text) => text
+                .bytes()
+                .all(|byte| byte.is_ascii_graphic() && !b"\"<>\\".contains(&byte)),
+            _ => true,
+        };
+
+        if self.0.is_empty() {
+            s.error(
+                key,
+                "it is empty",
+                &format!("write {key} = \"https://{{host}}{{target}}\""),
+            );
+        } else if !self.0.iter().all(is_allowed_in_url) {
+            let hint = "write it percent-encoded: %20 for a space";
+            s.error(key, "it contains a character that is not allowed in a URL", hint);
+        } else if self.0.iter().any(|piece| matches!(piece, TemplateSegment::Header(_))) {
+            s.error(
+                key,
+                "with a header in it, others could choose the URL",
+                "use {host} and {scheme}",
+            );
+        } else if !self.has_captures_only_after_host() {
+            let hint = "write the groups after the host, as in \"https://example.com/{1}\" or \"/new/{1}\"";
+            s.error(key, "with a group at this place, others could choose the host", hint);
+        }
+        self.warn_of_foreign_variable(s, key);
+    }
+
+    /// Returns true if no capture of a URL can become a part of its scheme or its host.
+    pub fn has_captures_only_after_host(&self) -> bool {
+        let mut before = String::new();
+        for piece in &self.0 {
+            match piece {
+                TemplateSegment::Text(text) => before += text,
+                TemplateSegment::Variable(_) | TemplateSegment::Header(_) => before += "x",
+                TemplateSegment::Capture(_) => {
+                    let is_relative = before.is_empty() || (before.starts_with('/') && !before.starts_with("//"));
+                    let host = before.split_once("://").map_or("", |(_, rest)| rest);
+                    return is_relative || host.starts_with(|first| first != '/');
+                }
+            }
+        }
+        true
+    }
+
+    /// Reports captures in the setting `key`, which cannot have any.
+    pub(super) fn reject_captures(&self, s: &mut SectionReader<'_>, key: &str) {
+        if let Some(group) = self.last_group() {
+            let why = format!("only `redirect` and `rewrite` can have {{{group}}}");
+            s.error(key, why, "use {path}, or write {{ and }} for literal braces");
+        }
+    }
+
+    /// Returns the highest number of a capture; `None` if there is no capture.
+    pub fn last_group(&self) -> Option<u8> {
+        let groups = self.0.iter().filter_map(|piece| match piece {
+            TemplateSegment::Capture(group) => Some(*group),
+            _ => None,
+        });
+        groups.max()
+    }
+
+    /// Returns true if peers before version 0.3 do not know one of the placeholders.
+    pub(super) fn is_since_v0_3(&self) -> bool {
+        self.0.iter().any(|piece| match piece {
+            TemplateSegment::Text(_) => false,
+            TemplateSegment::Variable(variable) => variable.is_since_v0_3(),
+            TemplateSegment::Header(_) | TemplateSegment::Capture(_) => true,
+        })
+    }
+
     /// Returns the literal texts and placeholders of the template, in order.
     pub fn pieces(&self) -> &[TemplateSegment] {
         &self.0
@@ -115,7 +223,7 @@ impl Template {
         self.0.iter().any(|piece| {
             matches!(
                 piece,
-                TemplateSegment::Variable(TemplateVariable::Host | TemplateVariable::Authority)
+                TemplateSegment::Variable(TemplateVariable::Host | TemplateVariable::Authority | TemplateVariable::Url)
             )
         })
     }
@@ -151,11 +259,11 @@ impl FromStr for Template {
             }
 
             let (word, after_variable) = after_brace.split_once('}').ok_or(TemplateError::Brace)?;
-            let variable = parse_variable(word)?;
+            let placeholder = parse_placeholder(word)?;
             if !plain.is_empty() {
                 pieces.push(TemplateSegment::Text(std::mem::take(&mut plain).into()));
             }
-            pieces.push(TemplateSegment::Variable(variable));
+            pieces.push(placeholder);
             rest = after_variable;
         }
 
@@ -167,10 +275,17 @@ impl FromStr for Template {
     }
 }
 
-/// Returns the variable that a word in braces names.
-fn parse_variable(word: &str) -> Result<TemplateVariable, TemplateError> {
+/// Returns the placeholder that a word in braces names.
+fn parse_placeholder(word: &str) -> Result<TemplateSegment, TemplateError> {
+    if let [digit @ b'1'..=b'9'] = word.as_bytes() {
+        return Ok(TemplateSegment::Capture(digit - b'0'));
+    }
+    if let Some(name) = word.strip_prefix("header:").and_then(|name| name.parse().ok()) {
+        return Ok(TemplateSegment::Header(name));
+    }
+
     match TemplateVariable::ALL.iter().find(|(name, _)| *name == word) {
-        Some((_, variable)) => Ok(*variable),
+        Some((_, variable)) => Ok(TemplateSegment::Variable(*variable)),
         None => Err(TemplateError::Unknown { word: word.to_owned() }),
     }
 }
@@ -180,6 +295,8 @@ impl fmt::Display for Template {
         for piece in &self.0 {
             match piece {
                 TemplateSegment::Text(text) => f.write_str(&text.replace('{', "{{").replace('}', "}}"))?,
+                TemplateSegment::Header(name) => write!(f, "{{header:{name}}}")?,
+                TemplateSegment::Capture(group) => write!(f, "{{{group}}}")?,
                 TemplateSegment::Variable(variable) => {
                     let word = TemplateVariable::ALL
                         .iter()
@@ -208,7 +325,13 @@ mod tests {
                 TemplateSegment::Variable(TemplateVariable::Target)
             ]
         );
-        for text in ["", "plain", "{client}", "a {{literal}} {scheme} b"] {
+        for text in [
+            "",
+            "plain",
+            "{client}",
+            "a {{literal}} {scheme} b",
+            "/{2}{header:origin}",
+        ] {
             assert_eq!(text.parse::<Template>().unwrap().to_string(), text);
         }
         assert_eq!(

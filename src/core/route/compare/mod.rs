@@ -44,6 +44,7 @@ impl Comparison {
             server_names,
             hosts,
             paths,
+            path_regex,
             methods,
             headers,
             cookies,
@@ -75,6 +76,7 @@ impl Comparison {
             && always_holds(&|when| are_within(&when.server_names, server_names, is_host_within))
             && always_holds(&|when| are_within(&when.hosts, hosts, is_host_within))
             && (is_any_path || always_holds(&|when| are_within(&when.paths, paths, is_path_within)))
+            && always_holds(&|when| path_regex.is_none() || when.path_regex == *path_regex)
             && always_holds(&|when| are_within(&when.methods, methods, |a, b| a == b))
             && always_holds(&|when| are_within(&when.headers, headers, is_value_within))
             && always_holds(&|when| are_within(&when.cookies, cookies, is_value_within))

@@ -18,7 +18,7 @@ use super::earlier::MatchFrequency;
 use super::facts::{RequestFacts, Undecrypted};
 use super::trie::{ForestBuilder, NodeValues, RadixForest, TreeId, TrieTexts};
 use crate::model::bounds::HOST_BYTES_MAX;
-use crate::model::{FieldName, FinalAction, HostPattern, ListenerName, PathPattern, Rewrite, Route, StaticFiles};
+use crate::model::{FieldName, FinalAction, HostPattern, ListenerName, PathPattern, PrefixRewrite, Route, StaticFiles};
 use crate::sys::Rng;
 
 /// Maximum number of index entries for one route. If its listeners, hosts and paths have more combinations, the index
@@ -483,8 +483,9 @@ impl Table {
             .find_map(|route| route.site.as_ref())
     }
 
-    /// Returns the rewrites through which requests for a host may get static files. Other conditions are not checked.
-    pub fn file_rewrites(&self, host: &[u8]) -> Vec<&Rewrite> {
+    /// Returns the rewrites of prefixes through which requests for a host may get static files. Other conditions are
+    /// not checked.
+    pub fn file_rewrites(&self, host: &[u8]) -> Vec<&PrefixRewrite> {
         let mut buffer = [0; HOST_BYTES_MAX];
         let host = reverse_host(host, &mut buffer);
         let mut lists = CandidateLists::default();
@@ -493,7 +494,7 @@ impl Table {
 
         let route_indexes = std::iter::from_fn(|| lists.next());
         route_indexes
-            .filter_map(|index| self.entries[index as usize].route.then.rewrite.as_ref())
+            .filter_map(|index| self.entries[index as usize].route.then.rewrite.as_ref()?.as_prefix())
             .collect()
     }
 

@@ -67,6 +67,7 @@ impl<'t> EndSearch<'t> {
         let groups = earlier.any.iter().chain([earlier]);
         let earlier_paths = Conditions {
             paths: groups.flat_map(|group| group.paths.clone()).collect(),
+            path_regex: earlier.path_regex.clone(),
             ..Conditions::default()
         };
         !earlier.clients.is_empty()

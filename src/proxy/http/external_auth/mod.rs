@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use evenkeel_core::model::bounds::EXTERNAL_CHECK_ANSWER_BYTES_MAX;
-use evenkeel_core::model::{ExternalAuth, FieldName};
+use evenkeel_core::model::{ExternalAuth, FieldName, Route};
 use evenkeel_core::route::RouteEntry;
 use evenkeel_core::sys;
 use evenkeel_core::view::{PickRequest, PickedNode};
@@ -66,14 +66,33 @@ pub(super) async fn authorize(connection: &mut ClientConnection<'_>) -> ControlF
 
         if response.head.status >= 300 {
             increment(&connection.context.listener.counts.requests_refused);
-            return Break(reply_for_rejection(response));
+            return Break(reply_for_check(connection, &entry.route, check, response));
         }
 
         let Exchange { request, routed, .. } = &mut connection.exchange;
-        replace_fields(&mut request.fields, &check.copy, &response.head.fields);
+        replace_fields(&mut request.fields, check.copied_fields(), &response.head.fields);
         copy_cookies(&response.head.fields, &mut routed.authorization_cookies);
     }
     Continue(())
+}
+
+/// Returns the reply for a request that a check has rejected: the way to its sign-in page, or its response.
+fn reply_for_check(
+    connection: &mut ClientConnection<'_>,
+    route: &Route,
+    check: &ExternalAuth,
+    response: SubrequestResponse,
+) -> Reply {
+    let (401, Some(sign_in)) = (response.head.status, &check.sign_in) else {
+        return reply_for_rejection(response);
+    };
+
+    let Exchange { request, routed, .. } = &mut connection.exchange;
+    copy_cookies(&response.head.fields, &mut routed.authorization_cookies);
+    match routed.redirect_url(sign_in, route, connection.context.listener, request) {
+        Ok(location) => Reply::Local(LocalReply::Redirect(302, location)),
+        Err(reply) => reply.into(),
+    }
 }
 
 /// Converts the response with which an authorization server rejects a request to the reply for the client.
@@ -96,14 +115,21 @@ fn reply_for_rejection(response: SubrequestResponse) -> Reply {
     }))
 }
 
-/// Replaces the named fields of the request by those of the response.
-fn replace_fields(request: &mut Fields, names: &[FieldName], response: &Fields) {
-    for name in names {
+/// Replaces fields of the request by those of the response. Each pair has the name in the request, and that in the
+/// response.
+fn replace_fields<'n>(
+    request: &mut Fields,
+    names: impl Iterator<Item = (&'n FieldName, &'n FieldName)>,
+    response: &Fields,
+) {
+    for (name, source) in names {
+        let is_renamed = name != source;
         let name = name.as_str().as_bytes();
         request.drop_field_and_variants(name);
+
         for field in response.iter() {
-            if !field.dropped && field.name.eq_ignore_ascii_case(name) {
-                request.push_own(field.name, field.value);
+            if !field.dropped && field.name.eq_ignore_ascii_case(source.as_str().as_bytes()) {
+                request.push_own(if is_renamed { name } else { field.name }, field.value);
             }
         }
     }
@@ -233,7 +259,8 @@ mod tests {
         for name in ["X-Forwarded-User", "x_forwarded_user", "X-Forwarded-Groups"] {
             head.fields.push(name.as_bytes(), b"forged");
         }
-        replace_fields(&mut head.fields, &["x-forwarded-user".parse().unwrap()], &response);
+        let name = "x-forwarded-user".parse().unwrap();
+        replace_fields(&mut head.fields, [(&name, &name)].into_iter(), &response);
         let origin = RequestOrigin::new(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 5_000), false, &[]);
         let mut out = Vec::new();
         write_client_fields(&head, origin, None, &mut HeadWriter::new(HttpVersion::Http1, &mut out));

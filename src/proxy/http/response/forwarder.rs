@@ -9,6 +9,7 @@ use evenkeel_core::sys;
 use evenkeel_core::view::PickedNode;
 use tokio::io::empty;
 
+use super::read_ahead::ReadAhead;
 use crate::access_log::ExchangeEnd;
 use crate::client_disconnect::{ClientPresence, HALF_CLOSED_TIMEOUT, LOOK_INTERVAL};
 use crate::copy::{PumpError, PumpSide};
@@ -110,6 +111,7 @@ pub(super) struct ResponseForwarder<'s, 'a> {
     checked_at: Instant,
     /// `None` unless the response waits for the client.
     stall: Option<Stall>,
+    read_ahead: ReadAhead,
     pub(super) client_ended: bool,
     /// True if the client connection must be reset when this value is dropped early, because the peer stops and drops
     /// its tasks. Otherwise the client could take an incomplete response for a complete one.
@@ -138,6 +140,7 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
             last_progress_at: now,
             checked_at: now,
             stall: None,
+            read_ahead: ReadAhead::new(now),
             client_ended: false,
             must_reset,
         }
@@ -199,25 +202,21 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
             exchange,
             ..
         } = &mut *self.connection;
-        let Exchange {
-            request,
-            upload,
-            download,
-            ..
-        } = exchange;
-        let buffers = &context.worker.buffers;
+        let read_ahead = &mut self.read_ahead;
+        let download = &mut exchange.download;
 
         let Some(UpstreamConnection { stream, .. }) = self.upstream.connection.as_deref_mut() else {
             // The whole response was read, so only its rest has to be written.
-            let written = download.poll(cx, &mut BufferedStream::new(empty()), &mut client.io, buffers, 0);
+            let nothing = &mut BufferedStream::new(empty());
+            let written = read_ahead.poll_download(cx, context, download, nothing, &mut client.io);
             return written.map(ForwardingResult::from_download);
         };
-        let mut downloaded = download.poll(cx, stream, &mut client.io, buffers, 0);
+        let mut downloaded = read_ahead.poll_download(cx, context, download, stream, &mut client.io);
 
         // If the rest of the response can be read to its end, the node need not wait for a slow client.
         let waits_for_client = downloaded.is_pending() && download.waits_for() == PumpSide::Sink;
-        if waits_for_client && upload.is_done() && download.may_have_short_rest() && STALLED_RESPONSES.has_room() {
-            match download.read_short_rest(cx, stream, buffers) {
+        if waits_for_client && exchange.upload.is_done() {
+            match take_rest(cx, context, exchange, stream, read_ahead) {
                 Ok(has_ended) if has_ended => {
                     self.upstream.release(context, exchange, sys::now());
                     return Poll::Pending;
@@ -231,12 +230,12 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
         // delimited by the end of the connection, the reset counts as its regular end.
         if let Poll::Ready(Err(PumpError::Read(error))) = &downloaded
             && matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)
-            && request.length != Length::None
+            && exchange.request.length != Length::None
             && !stream.io.is_http2()
         {
-            let is_complete = download.end_input().is_ok();
+            let is_complete = exchange.download.end_input().is_ok();
             if is_complete {
-                downloaded = download.poll(cx, stream, &mut client.io, buffers, 0);
+                downloaded = read_ahead.poll_download(cx, context, &mut exchange.download, stream, &mut client.io);
             }
         }
         downloaded.map(ForwardingResult::from_download)
@@ -338,7 +337,10 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
             self.record_progress();
             let deadline = self.last_progress_at + self.idle_timeout();
             let next_check = match &self.stall {
-                Some(stall) => stall.next_check(self.checked_at),
+                Some(stall) => self
+                    .read_ahead
+                    .decides_at()
+                    .unwrap_or(stall.next_check(self.checked_at)),
                 None if node_blocks_upload => self.last_progress_at.max(self.checked_at) + LOOK_INTERVAL,
                 None => deadline,
             };
@@ -354,6 +356,16 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
                 } else {
                     ForwardingResult::Idle
                 });
+            }
+
+            if self.read_ahead.decides_at().is_some_and(|time| now >= time) {
+                let ClientConnection { context, exchange, .. } = &*self.connection;
+                if self
+                    .read_ahead
+                    .decide(context, exchange, self.upstream.connection.as_deref())
+                {
+                    cx.waker().wake_by_ref();
+                }
             }
 
             self.checked_at = now;
@@ -391,6 +403,32 @@ impl<'s, 'a> ResponseForwarder<'s, 'a> {
             timeout
         }
     }
+}
+
+/// Reads as much of a response as the limits permit, although its client accepts nothing. Returns true if the response
+/// has ended, so that its node is free.
+fn take_rest(
+    cx: &mut Context<'_>,
+    context: &ConnectionContext<'_>,
+    exchange: &mut Exchange,
+    node: &mut BufferedStream<Stream>,
+    read_ahead: &mut ReadAhead,
+) -> Result<bool, PumpError> {
+    let download = &mut exchange.download;
+    if read_ahead.is_active() {
+        return Ok(download.has_read_all());
+    }
+
+    let may_be_short = download.may_have_short_rest() && STALLED_RESPONSES.has_room();
+    if may_be_short && download.read_short_rest(cx, node, &context.worker.buffers)? {
+        return Ok(true);
+    }
+
+    if read_ahead.try_start(context, exchange) {
+        // The next poll fills the buffer.
+        cx.waker().wake_by_ref();
+    }
+    Ok(false)
 }
 
 /// Memory of a request apart from the buffers of its response, in bytes.

@@ -1,6 +1,7 @@
 //! Forwards the response of a node to the client, while the rest of the request may still be on its way to the node.
 
 mod forwarder;
+pub(crate) mod read_ahead;
 
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -19,7 +20,7 @@ use super::h1::error::ProtocolError;
 use super::invalid_responses::log_rejected_response;
 use super::message::Length;
 use super::reply::Reply;
-use super::response_head::start_response;
+use super::response_head::{adapt_node_response, start_response};
 use super::status_reply::StatusReply;
 use super::upstream_connection::UpstreamConnection;
 use crate::copy::PumpError;
@@ -38,6 +39,8 @@ pub(super) async fn forward_response(
 ) -> Result<ConnectionAction, Reply> {
     let ClientConnection { context, exchange, .. } = &mut *connection;
     record_response(context, exchange, &picked);
+
+    adapt_node_response(context, exchange, &picked);
 
     let may_persist = may_keep_client_connection(context, exchange);
     let decoder = node.body_decoder(&picked, &exchange.response, exchange.request.client_version.is_http2());

@@ -6,7 +6,7 @@ use evenkeel_core::model::{Actions, FinalAction, Route};
 use evenkeel_core::route::{RouteDecision, Table, host_of, path, readings};
 use evenkeel_core::sys::Rng;
 
-use super::rewrites::{AppliedRewrites, adds_slash};
+use super::rewrites::{AppliedRewrites, may_add_slash};
 use super::{HttpRequestFacts, resolve_dot_segments};
 
 /// Returns true if the node could interpret a request so that it bypasses a protection: a rejection, a login or an
@@ -36,7 +36,7 @@ pub(super) fn is_ambiguous(
     }
 
     let rewrites = || decision.routes().filter_map(|route| route.then.rewrite.as_ref());
-    let has_other_readings = readings::has_readings(&facts.path, target) || rewrites().any(adds_slash);
+    let has_other_readings = readings::has_readings(&facts.path, target) || rewrites().any(may_add_slash);
     if !has_other_readings {
         return false;
     }

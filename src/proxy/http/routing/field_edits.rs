@@ -1,7 +1,7 @@
 //! The fields that routes add to a message head and remove from it.
 
-use evenkeel_core::model::{Actions, FieldChanges, FieldValue, Route, SecurityHeaders};
-use evenkeel_core::route::{RouteDecision, render};
+use evenkeel_core::model::{FieldChanges, FieldValue, RemovedField, Route, SecurityHeaders};
+use evenkeel_core::route::{RouteDecision, lacks_value, render};
 
 use super::{HttpRequestFacts, RoutingResult};
 use crate::http::fields::eq_ignore_case_and_separator;
@@ -14,12 +14,26 @@ use crate::settings::HttpSettings;
 /// earlier one set.
 pub(crate) struct FieldEdits<'a> {
     decision: &'a RouteDecision,
-    changes_of: fn(&Actions) -> &FieldChanges,
+    head: EditedHead,
     facts: HttpRequestFacts<'a>,
     /// Values of `Set-Cookie` fields that are always added.
     cookies: [&'a [Vec<u8>]; 2],
     /// Security headers to add unless a route changes them, and true if the client uses TLS.
     security_headers: (SecurityHeaders, bool),
+}
+
+/// The kind of head that is changed.
+#[derive(Clone, Copy)]
+enum EditedHead {
+    Request,
+    Success,
+    Error,
+}
+
+impl EditedHead {
+    fn from_status(status: u16) -> Self {
+        if status < 400 { Self::Success } else { Self::Error }
+    }
 }
 
 const NO_COOKIES: [&[Vec<u8>]; 2] = [&[], &[]];
@@ -34,7 +48,7 @@ impl RoutingResult {
     ) -> Option<FieldEdits<'a>> {
         self.edits_request.then(|| FieldEdits {
             decision: &self.decision,
-            changes_of: |then| &then.request_fields,
+            head: EditedHead::Request,
             facts: self.facts(listener, request),
             cookies: NO_COOKIES,
             security_headers: NO_SECURITY_HEADERS,
@@ -48,15 +62,16 @@ impl RoutingResult {
         listener: &'a OpenListener,
         request: &'a RequestHead,
         settings: &HttpSettings,
+        status: u16,
     ) -> Option<FieldEdits<'a>> {
         let security_headers = self.security_headers(settings);
         if security_headers == SecurityHeaders::Off {
-            return self.response_edits(listener, request);
+            return self.response_edits(listener, request, status);
         }
 
         Some(FieldEdits {
             decision: &self.decision,
-            changes_of: |then| &then.answer_fields,
+            head: EditedHead::from_status(status),
             facts: self.facts(listener, request),
             cookies: self.cookies(),
             security_headers: (security_headers, self.scheme(listener).is_secure()),
@@ -68,10 +83,11 @@ impl RoutingResult {
         &'a self,
         listener: &'a OpenListener,
         request: &'a RequestHead,
+        status: u16,
     ) -> Option<FieldEdits<'a>> {
         (self.edits_response || self.cookies() != NO_COOKIES).then(|| FieldEdits {
             decision: &self.decision,
-            changes_of: |then| &then.answer_fields,
+            head: EditedHead::from_status(status),
             facts: self.facts(listener, request),
             cookies: self.cookies(),
             security_headers: NO_SECURITY_HEADERS,
@@ -87,9 +103,22 @@ impl RoutingResult {
 impl FieldEdits<'_> {
     /// Returns true if routes remove fields with this name.
     pub(crate) fn removes(&self, name: &[u8]) -> bool {
-        self.decision
-            .routes()
-            .any(|route| removes_field((self.changes_of)(&route.then), name))
+        self.changes().any(|(_, changes)| removes_field(changes, name))
+    }
+
+    /// Returns the changes in the order in which they apply, each with its route.
+    fn changes(&self) -> impl Iterator<Item = (&Route, &FieldChanges)> {
+        self.decision.routes().flat_map(|route| {
+            let then = &route.then;
+            let (always, on_success) = match self.head {
+                EditedHead::Request => (&then.request_fields, None),
+                EditedHead::Success => (&then.answer_fields, Some(&then.success_fields)),
+                EditedHead::Error => (&then.answer_fields, None),
+            };
+            std::iter::once(always)
+                .chain(on_success)
+                .map(move |changes| (route, changes))
+        })
     }
 
     /// Writes the fields that routes add to a message head.
@@ -109,35 +138,33 @@ impl FieldEdits<'_> {
             }
         }
 
-        for route in self.decision.routes() {
-            let changes = (self.changes_of)(&route.then);
+        for (position, (route, changes)) in self.changes().enumerate() {
             for FieldValue { name, value } in changes.set.iter().chain(&changes.add) {
-                if !self.is_removed_after(route, name.as_bytes()) {
+                let mut later_changes = self.changes().skip(position + 1);
+                let is_removed_later = later_changes.any(|(_, later)| removes_field(later, name.as_bytes()));
+                if !is_removed_later && !lacks_value(value, &self.facts) {
                     out.field_with(name.as_bytes(), |out| render(value, &self.facts, &route.name, out));
                 }
             }
         }
     }
-
-    /// Returns true if a later route than this one removes or replaces fields with this name.
-    fn is_removed_after(&self, route: &Route, name: &[u8]) -> bool {
-        let routes = self.decision.routes();
-        let mut later = routes.skip_while(|other| other.name != route.name).skip(1);
-        later.any(|other| removes_field((self.changes_of)(&other.then), name))
-    }
 }
 
 fn removes_field(changes: &FieldChanges, name: &[u8]) -> bool {
-    let removed = changes.remove.iter().map(|field| field.as_str().as_bytes());
-    let replaced = changes.set.iter().map(|field| field.name.as_bytes());
-    removed
-        .chain(replaced)
-        .any(|changed| eq_ignore_case_and_separator(changed, name))
+    let is_removed = |removed: &RemovedField| match removed {
+        RemovedField::Named(named) => eq_ignore_case_and_separator(named.as_str().as_bytes(), name),
+        RemovedField::Prefixed(prefix) => name
+            .get(..prefix.as_str().len())
+            .is_some_and(|start| eq_ignore_case_and_separator(prefix.as_str().as_bytes(), start)),
+    };
+    let is_replaced = |field: &FieldValue| eq_ignore_case_and_separator(field.name.as_bytes(), name);
+
+    changes.remove.iter().any(is_removed) || changes.set.iter().any(is_replaced)
 }
 
 #[cfg(test)]
 mod tests {
-    use evenkeel_core::model::{Conditions, Route};
+    use evenkeel_core::model::{Actions, Conditions};
     use evenkeel_core::route::Table;
     use evenkeel_core::sys::Rng;
 
@@ -190,7 +217,7 @@ mod tests {
         let decision = Table::of(&[route]).find(&facts, &mut Rng::from_seed(1)).decision();
         let edits = FieldEdits {
             decision: &decision,
-            changes_of: |then| &then.answer_fields,
+            head: EditedHead::Error,
             facts,
             cookies: NO_COOKIES,
             security_headers: NO_SECURITY_HEADERS,

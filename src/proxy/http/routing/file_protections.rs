@@ -1,15 +1,16 @@
 //! Finds the protections of the static file that a request gets under another path: `/docs/` is `/docs/index.html`,
-//! `/a.csv.gz` has the content of `/a.csv`, any path may lead to the `fallback`, and a rewrite gives a second path.
+//! `/a.csv.gz` has the content of `/a.csv`, any path may lead to the `fallback`, `/about` may be `/about.html`,
+//! and a rewrite gives a second path.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use evenkeel_core::model::{Rewrite, StaticFiles};
+use evenkeel_core::model::{PrefixRewrite, StaticFiles};
 use evenkeel_core::route::{MatchedRoutes, RouteDecision, RouteEntry, Table, host_of, path};
 use evenkeel_core::sys::Rng;
 
 use super::ambiguity::lacks_protection;
-use super::rewrites::{AppliedRewrites, rewrite_target, undo_rewrite};
+use super::rewrites::{AppliedRewrites, rewrite_target, undo_prefix};
 use super::{HttpRequestFacts, resolve_dot_segments};
 use crate::http::static_files::names::{file_path, original_of};
 
@@ -54,7 +55,7 @@ impl FileProtections {
         };
 
         let of_file = search.find_for_requested_file(target);
-        let of_fallback = match &files.fallback {
+        let of_fallback = match files.substitute() {
             Some(fallback) => search.find_at_all_paths(&file_path(fallback.as_bytes())),
             None => Vec::new(),
         };
@@ -70,8 +71,8 @@ struct Search<'s, 'r> {
     files: &'s StaticFiles,
     /// The rewrites of this request.
     applied: AppliedRewrites<'s>,
-    /// The rewrites of all requests for the same host.
-    rewrites: &'s [&'s Rewrite],
+    /// The rewrites of all requests for the same host that can be reversed.
+    rewrites: &'s [&'s PrefixRewrite],
     facts: &'s mut HttpRequestFacts<'r>,
     rng: &'s Rng,
 }
@@ -86,8 +87,12 @@ impl<'s> Search<'s, '_> {
         } else {
             let mut missing = self.find_at_other_paths(&requested);
             // `/a.csv.gz` reveals the content of `/a.csv`.
-            if let Some(uncompressed) = original_of(&requested) {
+            let uncompressed = original_of(&requested);
+            if let Some(uncompressed) = uncompressed {
                 missing.extend(self.find_at_all_paths(uncompressed));
+            }
+            for file in [&*requested].into_iter().chain(uncompressed) {
+                missing.extend(self.find_with_other_extension(file));
             }
             missing
         };
@@ -96,8 +101,21 @@ impl<'s> Search<'s, '_> {
         missing
     }
 
+    /// Looks at `/about.html` for `/about`, and at `/about` for `/about.html`, if the route adds that extension.
+    fn find_with_other_extension(&mut self, file: &[u8]) -> Vec<FileProtection> {
+        let Some(extension) = self.files.extension.as_deref().map(str::as_bytes) else {
+            return Vec::new();
+        };
+
+        let mut missing = self.find_at_all_paths(&[file, extension].concat());
+        if let Some(without_extension) = file.strip_suffix(extension) {
+            missing.extend(self.find_at_all_paths(without_extension));
+        }
+        missing
+    }
+
     fn find_at_all_paths(&mut self, file: &[u8]) -> Vec<FileProtection> {
-        if self.rewrites.is_empty() {
+        if self.rewrites.is_empty() && self.applied.original_target().is_none() {
             return self.find_at(file, file);
         }
 
@@ -131,7 +149,8 @@ impl<'s> Search<'s, '_> {
             .decision
             .routes()
             .any(|route| route.then.login.is_some() || route.then.check.is_some());
-        if self.rewrites.is_empty() || has_own_login {
+        let has_one_way = self.rewrites.is_empty() && self.applied.original_target().is_none();
+        if has_one_way || has_own_login {
             return Vec::new();
         }
 
@@ -176,7 +195,7 @@ impl<'s> Search<'s, '_> {
     }
 
     /// Returns `None` for the way without a rewrite, and then each rewrite of the host.
-    fn ways_to_folder(&self) -> impl Iterator<Item = Option<&'s Rewrite>> + use<'s> {
+    fn ways_to_folder(&self) -> impl Iterator<Item = Option<&'s PrefixRewrite>> + use<'s> {
         std::iter::once(None).chain(self.rewrites.iter().copied().map(Some))
     }
 
@@ -190,8 +209,10 @@ impl<'s> Search<'s, '_> {
 
         let mut target = Vec::new();
         path::encode(client_path, &mut target);
-        let target = rewrite_target(&other, &target).unwrap_or(target);
-        *file_path(&target) == *file
+        match rewrite_target(&other, &target) {
+            Ok(rewritten) => *file_path(&rewritten.unwrap_or(target)) == *file,
+            Err(_) => false,
+        }
     }
 
     /// Returns true if a protection leaves out just the path of the request, and still covers longer names. Whoever
@@ -216,9 +237,9 @@ impl<'s> Search<'s, '_> {
 }
 
 /// Returns the path at which clients reach a file through this rewrite, or without one.
-fn path_through(rewrite: Option<&Rewrite>, file: &[u8]) -> Option<Vec<u8>> {
+fn path_through(rewrite: Option<&PrefixRewrite>, file: &[u8]) -> Option<Vec<u8>> {
     match rewrite {
-        Some(rewrite) => undo_rewrite(rewrite, b"/", file),
+        Some(rewrite) => undo_prefix(rewrite, b"/", file),
         None => Some(file.to_vec()),
     }
 }

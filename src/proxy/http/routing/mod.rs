@@ -2,22 +2,25 @@
 //! written.
 
 mod ambiguity;
+mod cookie_flags;
 mod field_edits;
 mod file_protections;
+mod locations;
 mod rewrites;
 
 use std::borrow::Cow;
 use std::cell::{Cell, OnceCell};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use evenkeel_core::geo::GeoCell;
 use evenkeel_core::login::Claims;
 use evenkeel_core::model::{Actions, ListName, ListenerName, PoolName, RegionName, Scheme, SecurityHeaders};
 use evenkeel_core::rate_limit::ConcurrencyPermit;
-use evenkeel_core::route::{RequestFacts, RequestTarget, RouteDecision, RouteEntry, host_of, path};
+use evenkeel_core::route::{CaptureError, RequestFacts, RequestTarget, RouteDecision, RouteEntry, host_of, path};
 use evenkeel_core::sys::{self, Rng};
-use evenkeel_core::view::View;
+use evenkeel_core::view::{PickedNode, View};
 use jiff::Timestamp;
 
 use self::file_protections::{FileProtection, FileProtections};
@@ -71,6 +74,16 @@ pub(crate) struct RoutingResult {
     region: OnceCell<Option<RegionName>>,
     /// Concurrency permits, which are held while the request is active.
     pub(crate) permits: Vec<ConcurrencyPermit>,
+    pub(crate) values: TemplateValues,
+}
+
+/// The values for placeholders that are not in the head of a request.
+#[derive(Debug, Default)]
+pub(crate) struct TemplateValues {
+    /// Random bits; 0 if no route matches.
+    pub(crate) request_id: [u64; 2],
+    pub(crate) port: u16,
+    pub(crate) client_certificate: Option<Arc<[u8]>>,
 }
 
 impl Default for RoutingResult {
@@ -96,6 +109,7 @@ impl Default for RoutingResult {
             authorization_cookies: Vec::new(),
             region: OnceCell::new(),
             permits: Vec::new(),
+            values: TemplateValues::default(),
         }
     }
 }
@@ -104,6 +118,18 @@ impl RoutingResult {
     /// Returns the maximum size of the request body at a pool: that of the routes, or else that of the pool.
     pub(crate) fn max_body_at(&self, view: &View, pool: &PoolName) -> Option<u64> {
         self.max_body.or_else(|| view.pool(pool)?.settings().max_body)
+    }
+
+    /// Returns the value of a setting in the last matching route that has it.
+    pub(crate) fn last_setting<T>(&self, setting: impl Fn(&Actions) -> Option<T>) -> Option<T> {
+        let mut last_first = self.decision.entries().rev();
+        last_first.find_map(|entry| setting(&entry.route.then))
+    }
+
+    /// Returns the time that a node may take for the head of its response.
+    pub(crate) fn response_timeout(&self, picked: &PickedNode) -> Duration {
+        let route_setting = self.last_setting(|then| then.response_timeout);
+        route_setting.unwrap_or(picked.pool().settings().response_timeout)
     }
 
     /// Matches a request, with the claims of its token if they are known, against the routes of a view.
@@ -141,6 +167,8 @@ impl RoutingResult {
         let decision = passed_through.unwrap_or_else(|| view.routes().find(&facts, rng).decision());
 
         let target = find_changed_target(&decision, &request.target);
+        let leaves_folder = target.is_err();
+        let target = target.unwrap_or_default();
         let sent_target = target.as_deref().unwrap_or(&request.target);
         let protections = match decision.files() {
             Some(files) if view.routes().has_protections() => {
@@ -148,8 +176,9 @@ impl RoutingResult {
             }
             _ => FileProtections::default(),
         };
-        let is_ambiguous = view.routes().has_protections()
-            && ambiguity::is_ambiguous(view.routes(), &decision, &mut facts, sent_target, &rng_before);
+        let is_ambiguous = leaves_folder
+            || (view.routes().has_protections()
+                && ambiguity::is_ambiguous(view.routes(), &decision, &mut facts, sent_target, &rng_before));
 
         let mut routed = Self {
             client,
@@ -174,7 +203,7 @@ impl RoutingResult {
         let any_route = |has_action: fn(&Actions) -> bool| decision.routes().any(|route| has_action(&route.then));
         Self {
             edits_request: any_route(|then| !then.request_fields.is_empty()),
-            edits_response: any_route(|then| !then.answer_fields.is_empty()),
+            edits_response: any_route(|then| !then.answer_fields.is_empty() || !then.success_fields.is_empty()),
             requires_authorization: any_route(|then| then.check.is_some() || then.login.is_some()),
             is_mirrored: any_route(|then| then.mirror.is_some()),
             max_body: find_max_body(&decision),
@@ -217,8 +246,11 @@ impl RoutingResult {
     }
 
     /// Returns the properties of the request for the templates of routes.
-    pub(crate) fn facts<'a>(&self, listener: &'a OpenListener, request: &'a RequestHead) -> HttpRequestFacts<'a> {
-        HttpRequestFacts::new(listener, request, self.client, self.scheme(listener))
+    pub(crate) fn facts<'a>(&'a self, listener: &'a OpenListener, request: &'a RequestHead) -> HttpRequestFacts<'a> {
+        HttpRequestFacts {
+            values: Some(&self.values),
+            ..HttpRequestFacts::new(listener, request, self.client, self.scheme(listener))
+        }
     }
 
     /// Returns the region of the client. `None` means that it is unknown, and the client counts as being in the region
@@ -241,11 +273,7 @@ impl RoutingResult {
 
     /// Returns the security headers for the response.
     pub(crate) fn security_headers(&self, settings: &HttpSettings) -> SecurityHeaders {
-        let route_setting = self
-            .decision
-            .routes()
-            .filter_map(|route| route.then.security_headers)
-            .last();
+        let route_setting = self.last_setting(|then| then.security_headers);
         route_setting.unwrap_or(settings.security_headers)
     }
 }
@@ -259,15 +287,15 @@ fn find_max_body(decision: &RouteDecision) -> Option<u64> {
 }
 
 /// Returns the path and query for the node, if rewrites or dot segments make them differ from those of the client.
-fn find_changed_target(decision: &RouteDecision, client_target: &[u8]) -> Option<Vec<u8>> {
+fn find_changed_target(decision: &RouteDecision, client_target: &[u8]) -> Result<Option<Vec<u8>>, CaptureError> {
     let resolved = resolve_dot_segments(client_target);
-    if let Some(rewritten) = rewrite_target(decision, &resolved) {
-        return Some(rewritten);
+    if let Some(rewritten) = rewrite_target(decision, &resolved)? {
+        return Ok(Some(rewritten));
     }
 
     match resolved {
-        Cow::Borrowed(_) => None,
-        Cow::Owned(target) => Some(target),
+        Cow::Borrowed(_) => Ok(None),
+        Cow::Owned(target) => Ok(Some(target)),
     }
 }
 
@@ -304,6 +332,8 @@ pub(crate) struct HttpRequestFacts<'a> {
     lacks_claims: Cell<bool>,
     /// Sources for the region of the client. Only set while routes are matched.
     context: Option<RoutingContext<'a>>,
+    /// Only set after that.
+    values: Option<&'a TemplateValues>,
     region: OnceCell<Option<RegionName>>,
 }
 
@@ -346,6 +376,7 @@ impl<'a> HttpRequestFacts<'a> {
             claims: None,
             lacks_claims: Cell::new(false),
             context: None,
+            values: None,
             region: OnceCell::new(),
         }
     }
@@ -399,6 +430,23 @@ impl RequestFacts for HttpRequestFacts<'_> {
             target,
             path: &self.path,
         })
+    }
+
+    fn field_value(&self, name: &str) -> Option<&[u8]> {
+        self.request.fields.first_value(name.as_bytes())
+    }
+
+    fn port(&self) -> u16 {
+        self.values.map_or(0, |values| values.port)
+    }
+
+    fn request_id(&self) -> u128 {
+        let [high, low] = self.values.map_or([0; 2], |values| values.request_id);
+        u128::from(high) << 64 | u128::from(low)
+    }
+
+    fn client_certificate(&self) -> Option<&[u8]> {
+        self.values?.client_certificate.as_deref()
     }
 
     fn has_field(&self, name: &str, matches: &mut dyn FnMut(&[u8]) -> bool) -> bool {

@@ -2,26 +2,39 @@
 
 use std::borrow::Cow;
 
-use evenkeel_core::model::Rewrite;
-use evenkeel_core::route::{RouteDecision, path, readings};
+use evenkeel_core::model::{PrefixRewrite, RegexRewrite, Rewrite, TemplateSegment};
+use evenkeel_core::route::{CaptureError, RouteDecision, path, readings, render_path};
 
-/// Applies the rewrites of the routes to the start of the request path, one after the other. Returns `None` if the
-/// target does not change.
-pub(super) fn rewrite_target(decision: &RouteDecision, target: &[u8]) -> Option<Vec<u8>> {
+/// Applies the rewrites of the routes to the request path, one after the other. Returns `None` if the target does not
+/// change.
+pub(super) fn rewrite_target(decision: &RouteDecision, target: &[u8]) -> Result<Option<Vec<u8>>, CaptureError> {
     let mut rewritten: Option<Vec<u8>> = None;
     for rewrite in decision.routes().filter_map(|route| route.then.rewrite.as_ref()) {
         let current = rewritten.as_deref().unwrap_or(target);
-        if let Some(next) = apply_rewrite(rewrite, current) {
+        if let Some(next) = apply_rewrite(rewrite, current)? {
             rewritten = Some(next);
         }
     }
-    rewritten
+    Ok(rewritten)
 }
 
 /// Returns the target after one rewrite; `None` if the rewrite does not apply to it.
-fn apply_rewrite(rewrite: &Rewrite, target: &[u8]) -> Option<Vec<u8>> {
+fn apply_rewrite(rewrite: &Rewrite, target: &[u8]) -> Result<Option<Vec<u8>>, CaptureError> {
     let (path, query) = target.split_at(path::without_query(target).len());
 
+    match rewrite {
+        Rewrite::Prefix(rewrite) => Ok(replace_prefix(rewrite, path, query)),
+        Rewrite::Regex(rewrite) => {
+            let normalized = path::normalize(path);
+            let Some(captures) = rewrite.regex.captures(&normalized) else {
+                return Ok(None);
+            };
+            Ok(Some([&render_path(rewrite, &captures)?, query].concat()))
+        }
+    }
+}
+
+fn replace_prefix(rewrite: &PrefixRewrite, path: &[u8], query: &[u8]) -> Option<Vec<u8>> {
     let rewritten = match path.strip_prefix(rewrite.prefix.as_bytes()) {
         Some(rest) => join_target(&rewrite.to, rest, query),
         // The route matched the normalized path, so the prefix may be written differently in this one.
@@ -61,7 +74,7 @@ impl<'a> AppliedRewrites<'a> {
     pub(super) fn new(decision: &'a RouteDecision, mut target: Cow<'a, [u8]>) -> Self {
         let mut applied = Vec::new();
         for rewrite in decision.routes().filter_map(|route| route.then.rewrite.as_ref()) {
-            if let Some(next) = apply_rewrite(rewrite, &target) {
+            if let Ok(Some(next)) = apply_rewrite(rewrite, &target) {
                 applied.push((rewrite, target));
                 target = Cow::Owned(next);
             }
@@ -77,27 +90,56 @@ impl<'a> AppliedRewrites<'a> {
     /// Returns the decoded beginning of all paths to which these rewrites lead.
     pub(super) fn destination(&self) -> Cow<'a, [u8]> {
         match self.0.last() {
-            Some((rewrite, _)) => path::normalize(rewrite.to.as_bytes()),
+            Some((rewrite, _)) => path::normalize(rewrite.new_beginning().as_bytes()),
             None => Cow::Borrowed(b"/"),
         }
     }
 
-    /// Returns the decoded path that these rewrites change to `path`; `None` if there is none.
+    /// Returns the decoded path that these rewrites change to `path`; `None` if none is found.
     pub(super) fn undo(&self, mut path: Vec<u8>) -> Option<Vec<u8>> {
         for (rewrite, old) in self.0.iter().rev() {
-            path = undo_rewrite(rewrite, old, &path)?;
+            path = match rewrite {
+                Rewrite::Prefix(rewrite) => undo_prefix(rewrite, old, &path)?,
+                Rewrite::Regex(rewrite) => undo_regex(rewrite, old, &path)?,
+            };
         }
         Some(path)
     }
+
+    /// Returns the target that a client has to request so that the node gets `target`. It stays as it is if that is
+    /// unknown.
+    pub(super) fn undo_in_url<'t>(&self, target: &'t [u8]) -> Cow<'t, [u8]> {
+        let mut undone = Cow::Borrowed(target);
+        for (rewrite, _) in self.0.iter().rev() {
+            let Some(PrefixRewrite { prefix, to }) = rewrite.as_prefix() else {
+                return Cow::Borrowed(target);
+            };
+            let Some(rest) = undone.strip_prefix(to.as_bytes()) else {
+                return Cow::Borrowed(target);
+            };
+
+            let slash: &[u8] = if to.ends_with('/') && !prefix.ends_with('/') {
+                b"/"
+            } else {
+                b""
+            };
+            undone = Cow::Owned(join_target(prefix, &[slash, rest].concat(), b""));
+        }
+        undone
+    }
 }
 
-/// Returns true if a rewrite gives one path for two: from `/app` to `/`, `/appadmin` is the same as `/app/admin`.
-pub(super) fn adds_slash(rewrite: &Rewrite) -> bool {
+/// Returns true if a rewrite may give one path for two: from `/app` to `/`, `/appadmin` is the same as `/app/admin`.
+pub(super) fn may_add_slash(rewrite: &Rewrite) -> bool {
+    rewrite.as_prefix().is_none_or(adds_slash)
+}
+
+fn adds_slash(rewrite: &PrefixRewrite) -> bool {
     rewrite.to.ends_with('/') && !rewrite.prefix.ends_with('/')
 }
 
 /// Returns the path that a rewrite changes to `read`; `None` if there is none. `old` is the target that it was given.
-pub(super) fn undo_rewrite(rewrite: &Rewrite, old: &[u8], read: &[u8]) -> Option<Vec<u8>> {
+pub(super) fn undo_prefix(rewrite: &PrefixRewrite, old: &[u8], read: &[u8]) -> Option<Vec<u8>> {
     let prefix = path::normalize(rewrite.prefix.as_bytes());
     let to = path::normalize(rewrite.to.as_bytes());
     let rest = read
@@ -107,4 +149,55 @@ pub(super) fn undo_rewrite(rewrite: &Rewrite, old: &[u8], read: &[u8]) -> Option
     let is_bare = rest.is_empty() && path::normalize(path::without_query(old)) == prefix;
     let slash: &[u8] = if adds_slash(rewrite) && !is_bare { b"/" } else { b"" };
     Some(readings::merge_slashes(&[&*prefix, slash, rest].concat()))
+}
+
+/// Returns a path near `old` that a rewrite changes to `read`; `None` if there is none.
+///
+/// An expression cannot be reversed. So this tries the paths that differ from `old` as `read` differs from its result:
+/// by the way in which a server reads them, or by their end, as `a.css` differs from `a.css.gz`.
+fn undo_regex(rewrite: &RegexRewrite, old: &[u8], read: &[u8]) -> Option<Vec<u8>> {
+    let forward = |path: &[u8]| {
+        let rendered = render_path(rewrite, &rewrite.regex.captures(path)?).ok()?;
+        Some(readings::merge_slashes(&path::decode(&rendered)))
+    };
+    let old = path::normalize(path::without_query(old));
+    let new = forward(&old)?;
+
+    let mut candidates = Vec::new();
+    // The usual spelling comes first, because that is the one which routes protect.
+    for spelling in with_slash_before_capture(rewrite, &old)
+        .into_iter()
+        .chain([old.into_owned()])
+    {
+        let shared_length = new.iter().zip(read).take_while(|(one, other)| one == other).count();
+        if let Some(start) = spelling.strip_suffix(&new[shared_length..]) {
+            candidates.push([start, &read[shared_length..]].concat());
+        }
+
+        if new != read {
+            let mut encoded = Vec::new();
+            path::encode(&spelling, &mut encoded);
+            candidates.extend(readings::find_paths(&encoded)?);
+        }
+    }
+    candidates
+        .into_iter()
+        .find(|candidate| forward(candidate).as_deref() == Some(read))
+}
+
+/// Returns `path` with the slash that a rewrite puts before one of its captures: `/app/admin` for `/appadmin`, from
+/// `^/app(.*)$` to `/{1}`. Returns `None` if it adds no slash.
+fn with_slash_before_capture(rewrite: &RegexRewrite, path: &[u8]) -> Option<Vec<u8>> {
+    let captures = rewrite.regex.captures(path)?;
+    let lacks_slash = |start: &usize| {
+        let (before, after) = path.split_at(*start);
+        !before.ends_with(b"/") && after.first().is_some_and(|first| *first != b'/')
+    };
+
+    let mut starts = rewrite.to.pieces().windows(2).filter_map(|pair| match pair {
+        [TemplateSegment::Text(text), TemplateSegment::Capture(group)] if text.ends_with('/') => captures.start(*group),
+        _ => None,
+    });
+    let (before, after) = path.split_at(starts.find(lacks_slash)?);
+    Some([before, b"/", after].concat())
 }

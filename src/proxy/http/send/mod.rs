@@ -69,7 +69,7 @@ pub(super) async fn send_request(
     prepare_upload(&connection.context, &mut connection.exchange, upstream);
     upstream.picked.count_request();
 
-    let response_timeout = upstream.picked.pool().settings().response_timeout;
+    let response_timeout = connection.exchange.routed.response_timeout(&upstream.picked);
     let expects_continue = connection.exchange.request.expects_continue;
     let continue_by = expects_continue.then(|| started + CONTINUE_WAIT);
     let carrier = upstream.connection.setup.carrier.as_deref();

@@ -18,8 +18,8 @@ use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
 use super::folder::FolderEntry;
-use super::reader::on_disk_thread;
 use crate::StaticFolder;
+use crate::disk_threads::on_disk_thread;
 use crate::log_limit::LogThrottle;
 
 /// Time after which the cache is emptied, and so a changed file is served.

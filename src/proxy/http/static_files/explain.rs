@@ -12,7 +12,8 @@ use tokio::time::timeout;
 
 use super::folder::{FolderEntry, path_in_folder};
 use super::missing::show_path;
-use super::reader::on_disk_thread;
+use super::names::find_entry;
+use crate::disk_threads::on_disk_thread;
 
 /// Maximum time for which an explanation waits for a disk.
 const DISK_TIME_MAX: Duration = Duration::from_secs(3);
@@ -55,14 +56,22 @@ impl FileRequest {
             };
         };
 
-        let requested = look_up(root, &self.target).await;
-        if requested.status != 404 {
-            return requested;
+        let requested = look_up(root, &self.files, &self.target).await;
+        if let Some(pool) = self.files.pool_after(requested.status) {
+            let why = requested.reason.unwrap_or_default();
+            return FileFinding {
+                reason: Some(format!("{why}. So pool {pool} gets the request")),
+                ..requested
+            };
         }
-        let Some(fallback_path) = &self.files.fallback else {
+
+        let (404, Some(fallback_path)) = (requested.status, self.files.substitute()) else {
             return requested;
         };
-        let fallback = look_up(root, fallback_path.as_bytes()).await;
+        let mut fallback = look_up(root, &self.files, fallback_path.as_bytes()).await;
+        if self.files.not_found.is_some() {
+            fallback.status = 404;
+        }
 
         let mut reasons: Vec<String> = requested.reason.into_iter().chain(fallback.reason).collect();
         reasons.dedup();
@@ -76,17 +85,13 @@ impl FileRequest {
     }
 }
 
-async fn look_up(root: &SettingPath, target: &[u8]) -> FileFinding {
-    let requested = path::without_query(target).to_vec();
-    let file = show_path(&root.as_written().join(path_in_folder(&path::decode(&requested))));
+async fn look_up(root: &SettingPath, files: &StaticFiles, target: &[u8]) -> FileFinding {
+    let requested = path::without_query(target);
+    let (other_path, entry) = find_entry(files, requested, |path| open(root.clone(), path)).await;
+    let inside = path_in_folder(&path::decode(other_path.as_deref().unwrap_or(requested)));
+    let file = show_path(&root.as_written().join(inside));
 
-    let root = root.clone();
-    let opening = on_disk_thread(Arc::clone(&THREADS), move || Ok(FolderEntry::open(&root, &requested)));
-    let opened = timeout(DISK_TIME_MAX, opening)
-        .await
-        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-
-    let (status, reason) = match opened.unwrap_or_else(FolderEntry::Broken) {
+    let (status, reason) = match *entry {
         FolderEntry::Files { .. } => {
             return FileFinding {
                 status: 200,
@@ -106,4 +111,12 @@ async fn look_up(root: &SettingPath, target: &[u8]) -> FileFinding {
         file: None,
         reason: Some(reason),
     }
+}
+
+async fn open(root: SettingPath, path: Vec<u8>) -> Box<FolderEntry> {
+    let opening = on_disk_thread(Arc::clone(&THREADS), move || Ok(FolderEntry::open(&root, &path)));
+    let opened = timeout(DISK_TIME_MAX, opening)
+        .await
+        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    Box::new(opened.unwrap_or_else(FolderEntry::Broken))
 }

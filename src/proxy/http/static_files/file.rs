@@ -3,16 +3,14 @@
 use std::fs::{File, Metadata};
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
-use std::sync::LazyLock;
-use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::{Duration, UNIX_EPOCH};
 
 use evenkeel_core::balance::hash::hash_bytes;
 use evenkeel_core::model::bounds::RELAY_BUFFER_BYTES;
-use evenkeel_core::sys;
 use httpdate::HttpDate;
 use rustix::fs::{AtFlags, FsWord, StatxFlags, fstatfs, statx};
 
+use crate::disk_threads::close_later;
 use crate::http::compress::CompressionAlgorithm;
 
 /// Maximum size of a file that is read completely when it is opened.
@@ -21,21 +19,6 @@ const SMALL_BYTES_MAX: usize = RELAY_BUFFER_BYTES;
 const DATES_END: Duration = Duration::from_secs(253_402_300_800);
 /// The type of the file system tmpfs (statfs(2)).
 const TMPFS_MAGIC: FsWord = 0x0102_1994;
-/// Maximum number of files that wait to be closed.
-const CLOSING_MAX: usize = 4_096;
-
-/// The queue of a thread that closes files. That waits for the disk if a file was deleted, and for the server of a
-/// network file system.
-static CLOSING: LazyLock<SyncSender<File>> = LazyLock::new(|| {
-    let (queue, files) = sync_channel(CLOSING_MAX);
-    // Without the thread, the queue accepts nothing.
-    let _ = sys::spawn_thread("close-files", move || {
-        for file in files {
-            drop(file);
-        }
-    });
-    queue
-});
 
 /// A static file.
 #[derive(Debug)]
@@ -151,8 +134,7 @@ impl StaticFile {
 impl Drop for StaticFile {
     fn drop(&mut self) {
         if let FileContent::Open { file, .. } = std::mem::replace(&mut self.content, FileContent::Memory(Vec::new())) {
-            // If the queue does not accept the file, it is closed here.
-            let _ = CLOSING.try_send(file);
+            close_later(file);
         }
     }
 }

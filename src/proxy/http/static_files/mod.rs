@@ -34,7 +34,7 @@ use tokio::sync::Semaphore;
 use self::file::StaticFile;
 use self::folder::FolderEntry;
 use self::missing::MissingFile;
-use self::names::file_path;
+use self::names::{file_path, find_entry};
 use self::ranges::Multipart;
 use self::reader::FileReader;
 use self::selection::Selection;
@@ -64,12 +64,17 @@ pub(crate) struct FoundFile {
     multipart: Option<Multipart>,
     /// Value of `Cache-Control`, if the response has one.
     cache_control: Option<String>,
+    /// True if the file is the page for missing files.
+    is_not_found_page: bool,
     threads: Arc<Semaphore>,
 }
 
 impl FoundFile {
     /// Returns the status of the response.
     pub(super) fn status(&self) -> u16 {
+        if self.is_not_found_page {
+            return 404;
+        }
         self.selected.as_ref().map_or(307, |(_, selection)| selection.status())
     }
 
@@ -101,7 +106,7 @@ pub(super) async fn find_file(
     }
 
     let target = routed.target_for_node(request);
-    let mut entry = look_up(context, folder, target).await;
+    let mut entry = look_up_requested(context, folder, files, target).await;
 
     // The fallback file may need a login that the requested file does not. Access control checks and clears
     // `fallback_protections` only if it finds the requested file missing. If that file was deleted just afterwards,
@@ -110,7 +115,7 @@ pub(super) async fn find_file(
     let mut is_fallback = false;
     if may_fall_back
         && let FolderEntry::Missing(missing) = &*entry
-        && let Some(fallback) = files.fallback.as_deref()
+        && let Some(fallback) = files.substitute()
     {
         if missing.cause.is_fault_of_folder() {
             log_missing(context, missing);
@@ -119,13 +124,21 @@ pub(super) async fn find_file(
         is_fallback = true;
     }
 
+    let is_not_found_page = is_fallback && files.not_found.is_some();
     // `Range` is ignored for the fallback file: the client would join its bytes with those of the missing file.
     let allows_ranges = request.method == Method::Get && !is_fallback;
     let selected = match &*entry {
+        // Conditions apply only to successful responses (RFC 9110 section 13.2.1).
+        FolderEntry::Files { plain, .. } if is_not_found_page => {
+            Some((Arc::clone(plain), Selection::Whole(plain.length)))
+        }
         FolderEntry::Files { plain, compressed } => Some(select(request, allows_ranges, plain, compressed)),
+        FolderEntry::Folder if is_not_found_page => return Err(StatusReply::NO_FILE),
         FolderEntry::Folder => None,
         FolderEntry::Missing(missing) => {
-            log_missing(context, missing);
+            if files.pool_after(404).is_none() || missing.cause.is_fault_of_folder() {
+                log_missing(context, missing);
+            }
             return Err(StatusReply::NO_FILE);
         }
         FolderEntry::Broken(error) => {
@@ -144,6 +157,7 @@ pub(super) async fn find_file(
         selected,
         multipart,
         cache_control,
+        is_not_found_page,
         threads: worker.files.threads(folder),
     })
 }
@@ -158,13 +172,29 @@ pub(super) async fn is_missing(context: &ConnectionContext<'_>, exchange: &Excha
         return false;
     };
 
-    let entry = look_up(context, folder, routed.target_for_node(request)).await;
+    let entry = look_up_requested(context, folder, files, routed.target_for_node(request)).await;
     matches!(*entry, FolderEntry::Missing(_))
 }
 
 /// Returns true if static files support this HTTP method.
 pub(crate) fn supports_method(method: &Method) -> bool {
     matches!(method, Method::Get | Method::Head)
+}
+
+/// Returns what a route has for a request target: the content at its path, or else a better one.
+async fn look_up_requested(
+    context: &ConnectionContext<'_>,
+    folder: &StaticFolder,
+    files: &StaticFiles,
+    target: &[u8],
+) -> Rc<FolderEntry> {
+    if files.extension.is_none() && files.otherwise.is_none() {
+        return look_up(context, folder, target).await;
+    }
+
+    let look_up_path = |path: Vec<u8>| async move { look_up(context, folder, &path).await };
+    let (_, entry) = Box::pin(find_entry(files, path::without_query(target), look_up_path)).await;
+    entry
 }
 
 /// Returns the content of a folder for a request target.
@@ -306,7 +336,7 @@ fn set_response_head(request: &RequestHead, found: &FoundFile, response: &mut Re
     if let Some(length) = response.declared_length {
         fields.push(b"Content-Length", length.to_string().as_bytes());
     }
-    if matches!(response.status, 200 | 206 | 304)
+    if matches!(response.status, 200 | 206 | 304 | 404)
         && let Some(value) = &found.cache_control
     {
         fields.push(b"Cache-Control", value.as_bytes());

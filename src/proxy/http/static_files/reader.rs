@@ -9,27 +9,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use evenkeel_core::sys;
 use rustix::io::{ReadWriteFlags, preadv2};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::Semaphore;
 
 use super::file::{FileContent, StaticFile};
 use super::ranges::BodyPart;
+use crate::disk_threads::on_disk_thread;
 use crate::stream::Framed;
-
-/// Runs work that may wait for a disk on a blocking thread, as soon as `threads` has a permit for it.
-pub(super) async fn on_disk_thread<T: Send + 'static>(
-    threads: Arc<Semaphore>,
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    let permit = threads.acquire_owned().await.map_err(io::Error::other)?;
-    let with_permit = move || {
-        let _permit = permit;
-        work()
-    };
-    sys::spawn_blocking(with_permit).await.map_err(io::Error::other)?
-}
 
 /// A reader for parts of a static file.
 pub(super) struct FileReader {

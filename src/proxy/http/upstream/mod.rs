@@ -295,7 +295,9 @@ async fn await_silent_nodes(
     hedged: &mut HedgedRequests,
     failed: Option<&UpstreamRequest>,
 ) -> Option<PoolOutcome> {
-    let deadline = hedged.last_deadline()?.min(sys::now() + WAIT_AFTER_ERROR_MAX);
+    let deadline = hedged
+        .last_deadline(&connection.exchange.routed)?
+        .min(sys::now() + WAIT_AFTER_ERROR_MAX);
     let mut response = ResponseHead::default();
     let waited = wait_for_hedged_response(connection, hedged, &mut response, deadline).await;
     hedged.cancel_all();
