@@ -23,7 +23,8 @@ pub fn run(name: &str, bytes: &[u8]) {
         .chain(&evenkeel_proxy::fuzzing::TARGETS)
         .chain(&evenkeel_control::fuzzing::TARGETS)
         .chain(&evenkeel_cluster::fuzzing::TARGETS)
-        .chain(&evenkeel_driver::fuzzing::TARGETS);
+        .chain(&evenkeel_driver::fuzzing::TARGETS)
+        .chain(&evenkeel_import::fuzzing::TARGETS);
     let target = targets
         .find(|target| target.name == name)
         .expect("fuzz/fuzz_targets names what stands in TARGETS");

@@ -137,7 +137,7 @@ fn values_table(values: &[Setting], color: bool) -> String {
 }
 
 /// Escapes control characters in a text from a settings file, because they could move the cursor of the terminal.
-fn escape_control(text: &str) -> String {
+pub(super) fn escape_control(text: &str) -> String {
     text.chars()
         .map(|c| {
             if c.is_control() {

@@ -6,6 +6,7 @@ use super::check::{self, CheckArgs};
 use super::completions::{self, CompletionsArgs};
 use super::dashboard_setup::{self, DashboardSetupArgs};
 use super::demo::{self, DemoArgs};
+use super::import::{self, ImportArgs};
 use super::keygen::{self, KeygenArgs};
 use super::man::{self, ManualArgs};
 use super::passwd::{self, PasswdArgs};
@@ -36,6 +37,8 @@ Not for containers: replace the container instead.")]
     Restart(OperationArgs<restart::Restart>),
     /// Check a settings file and list its errors, with line and key
     Check(CheckArgs),
+    /// Translate a configuration of nginx or HAProxy, and list what will differ
+    Import(ImportArgs),
     /// Show the settings in effect at each peer, with the source of each value
     Settings(settings::command::PeerSettingsArgs),
     /// Show the status of a peer: listeners, pools and internal components
@@ -151,6 +154,7 @@ impl Command {
             Self::Reload(args) => block_on(reload::command::reload(args)),
             Self::Restart(args) => block_on(restart::command::restart(args)),
             Self::Check(args) => check::check(args, color),
+            Self::Import(args) => import::import(args),
             Self::Settings(args) => block_on(settings::command::settings(args)),
             Self::Status(args) => block_on(health::command::status(args, color)),
             Self::Pools(args) => block_on(pools::command::pools(args, color)),

@@ -22,7 +22,7 @@ const GROUPS: [(&str, &str); 6] = [
     ),
     (
         "Set up",
-        "demo run check keygen passwd token dashboard-setup context completions man",
+        "demo run check import keygen passwd token dashboard-setup context completions man",
     ),
     ("Programs", "api tokens register endpoints forecast"),
 ];

@@ -9,6 +9,7 @@ mod completions;
 mod dashboard_setup;
 mod demo;
 mod help;
+mod import;
 mod keygen;
 mod man;
 mod passwd;

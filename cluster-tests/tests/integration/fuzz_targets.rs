@@ -23,6 +23,7 @@ fn each_decoder_has_a_fuzz_target_and_each_target_a_decoder() {
         "src/cluster/fuzzing.rs",
         "src/control/fuzzing.rs",
         "src/driver/fuzzing.rs",
+        "src/import/fuzzing.rs",
         "src/proxy/fuzzing.rs",
     ]
     .iter()

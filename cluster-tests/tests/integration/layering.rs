@@ -46,7 +46,7 @@ const LAYERS: &[(u8, &[&str])] = &[
             "supervise",
         ],
     ),
-    (5, &["driver", "link"]),
+    (5, &["driver", "import", "link"]),
     (4, &["login", "probe", "readiness", "view"]),
     (3, &["balance", "http_client", "rate_limit", "report", "route"]),
     (2, &["geo", "keys", "peer_trunk", "sys", "telemetry", "tls", "wire"]),
@@ -144,8 +144,8 @@ fn violations_of(file: &str, text: &str) -> Vec<String> {
                     "src/{file}:{line}: {folder}/ of layer {layer} names {target}/ of layer {upper}"
                 ));
             }
-            // An item of lib.rs itself, or a module of `driver/` or `proxy/`, which are crates of their own.
-            None if layer == TOP || matches!(folder, "driver" | "proxy") => {}
+            // An item of lib.rs itself, or a module of `driver/`, `import/` or `proxy/`, which are crates of their own.
+            None if layer == TOP || matches!(folder, "driver" | "import" | "proxy") => {}
             None => {
                 violations.push(format!(
                     "src/{file}:{line}: {folder}/ of layer {layer} names crate::{target}, of the top"
@@ -214,7 +214,7 @@ fn imports_of(file: &[String], tokens: &[Token<'_>]) -> Vec<Import> {
             "evenkeel_core" | "evenkeel_cluster" | "evenkeel_control" if word(at + 1) == "::" => {
                 imports.extend(first_names(tokens, at + 2));
             }
-            name @ ("evenkeel_driver" | "evenkeel_proxy") => {
+            name @ ("evenkeel_driver" | "evenkeel_import" | "evenkeel_proxy") => {
                 imports.push(Import {
                     line: tokens[at].line,
                     target: name.replace("evenkeel_", ""),

@@ -43,7 +43,7 @@ const WITH_SITES_ONLY: [&str; 6] = [
 ];
 
 /// The beginnings of commands that are not run, each with the reason.
-const NOT_RUN: [(&str, &str); 11] = [
+const NOT_RUN: [(&str, &str); 12] = [
     ("evenkeel addresses allow", "it changes the service; `packages/` has it"),
     ("evenkeel deploy", "it needs machines with an app; `every_day/` has it"),
     (
@@ -55,6 +55,10 @@ const NOT_RUN: [(&str, &str); 11] = [
         "it needs a token as its input; `shared_tokens.rs` has it",
     ),
     ("evenkeel edit", "it needs an editor; `catalog_edits.rs` has it"),
+    (
+        "evenkeel import",
+        "it needs the files of another program; `import/` has it",
+    ),
     ("evenkeel leave", "it restarts the peer; `membership/` has it"),
     ("evenkeel certificates check", "it needs an authority and public names"),
     ("evenkeel electors forget", "it needs machines that are lost"),

@@ -1,0 +1,181 @@
+//! The translation of HAProxy.
+//!
+//! `frontend.rs` makes one list of rules for each frontend and its backends. `sites.rs` splits it by host if it can.
+
+mod acl;
+mod backend;
+mod checks;
+mod format;
+mod frontend;
+mod headers;
+mod listeners;
+mod parse;
+mod rules;
+mod section;
+mod sites;
+
+use std::path::Path;
+
+use frontend::Frontend;
+pub(crate) use parse::begins_with_section;
+use section::ProxySection;
+
+use crate::ImportError;
+use crate::findings::{ImportReport, Note, RequestGroup};
+use crate::output::{Output, When, report_shared_defaults};
+use crate::source::{Directive, SourceFiles};
+
+/// Maximum number of sections.
+const SECTIONS_MAX: usize = 2_000;
+/// Maximum number of lines in one section.
+const SECTION_LINES_MAX: usize = 5_000;
+/// Maximum number of lines in `defaults`, which all sections repeat.
+const DEFAULT_LINES_MAX: usize = 500;
+
+/// What the translation of all sections shares.
+struct Context<'c, 'd> {
+    output: &'c mut Output,
+    report: &'c mut ImportReport,
+    files: &'c mut SourceFiles,
+    /// The folder against which relative paths are resolved.
+    folder: &'c Path,
+    blocks: &'d [Directive],
+    sections: &'d [ProxySection<'d>],
+}
+
+impl<'d> Context<'_, 'd> {
+    fn global(&self, name: &'d str) -> Option<&'d Directive> {
+        let globals = self.blocks.iter().filter(|block| block.name == "global");
+        globals.flat_map(|global| global.children_named(name)).next_back()
+    }
+
+    /// Returns the path of a file as a peer needs it. `base` is the global setting with its folder.
+    fn file_path(&self, base: &'d str, path: &str) -> String {
+        let joined = self
+            .folder
+            .join(self.global(base).map_or("", |folder| folder.arg(0)))
+            .join(path);
+        std::path::absolute(&joined).unwrap_or(joined).display().to_string()
+    }
+}
+
+/// Translates a configuration, and returns its sections.
+pub(crate) fn translate(
+    path: &Path,
+    text: &str,
+    files: &mut SourceFiles,
+    output: &mut Output,
+    report: &mut ImportReport,
+) -> Result<Vec<Directive>, ImportError> {
+    let blocks = parse::parse(path, text)?;
+    check_counts(&blocks)?;
+
+    let sections = ProxySection::collect(&blocks);
+    let mut context = Context {
+        output,
+        report,
+        files,
+        folder: path.parent().unwrap_or(Path::new("")),
+        blocks: &blocks,
+        sections: &sections,
+    };
+    report_other_sections(&mut context);
+
+    let with_listeners = sections.iter().filter(|section| section.block.name != "backend");
+    let frontends: Vec<Frontend<'_>> = with_listeners
+        .filter_map(|section| frontend::translate(section, &mut context))
+        .collect();
+    let for_http: Vec<&Frontend<'_>> = frontends.iter().filter(|frontend| frontend.is_http).collect();
+    let has_sites = sites::add_sites(&for_http, &mut context).is_some();
+
+    for frontend in frontends.iter().filter(|frontend| !frontend.is_http || !has_sites) {
+        context.report.requests = frontend.requests();
+        let when = When::one_of("listener", frontend.listeners.iter().map(|(_, name, _)| name.clone()));
+        let mut rules = frontend.rules.clone();
+        frontend::join_settings(&mut rules);
+
+        // At the usual ports, the sites of an existing catalog must come first.
+        let is_last = frontend.is_standard && frontend.is_http;
+        context
+            .output
+            .add_routes(frontend.block.arg(0), rules, &when, is_last, context.report);
+    }
+
+    report_defaults(&for_http, report);
+    Ok(blocks)
+}
+
+fn check_counts(blocks: &[Directive]) -> Result<(), ImportError> {
+    let lines = blocks.iter().map(|block| block.children.len());
+    let default_lines = blocks
+        .iter()
+        .filter(|block| block.name == "defaults")
+        .map(|block| block.children.len());
+    for (kind, count, max) in [
+        ("sections", blocks.len(), SECTIONS_MAX),
+        (
+            "lines in one section",
+            lines.max().unwrap_or_default(),
+            SECTION_LINES_MAX,
+        ),
+        ("lines in defaults", default_lines.sum(), DEFAULT_LINES_MAX),
+    ] {
+        if count > max {
+            return Err(ImportError::TooMany { kind, max });
+        }
+    }
+
+    let has_frontend = blocks
+        .iter()
+        .any(|block| matches!(block.name.as_str(), "frontend" | "listen"));
+    if has_frontend { Ok(()) } else { Err(ImportError::Empty) }
+}
+
+fn report_other_sections(context: &mut Context<'_, '_>) {
+    for block in context.blocks {
+        match block.name.as_str() {
+            "resolvers" => context.report.add(Note::different(
+                block,
+                "Host names are resolved by the name servers in /etc/resolv.conf.",
+            )),
+            "log-forward" | "program" => context
+                .report
+                .add(Note::unsupported(block, "Evenkeel does not do this job.")),
+            _ => {}
+        }
+    }
+
+    for name in ["ssl-default-bind-ciphers", "ssl-default-bind-ciphersuites"] {
+        if let Some(line) = context.global(name) {
+            let message = "The ciphers are fixed: those with forward secrecy and authenticated encryption.";
+            context.report.add(Note::different(line, message));
+        }
+    }
+}
+
+fn report_defaults(for_http: &[&Frontend<'_>], report: &mut ImportReport) {
+    report.requests = RequestGroup::default();
+    report.add(Note::of_default(
+        "Servers without check are checked every 5 seconds with a TCP connection.",
+    ));
+    if for_http.is_empty() {
+        return;
+    }
+
+    let has_tls = for_http
+        .iter()
+        .flat_map(|frontend| &frontend.listeners)
+        .any(|(_, _, has_tls)| *has_tls);
+    report_shared_defaults(has_tls, report);
+
+    let note = Note::of_default("Rules compare the decoded path with merged slashes.");
+    report.add(note.for_targets(r"%|//|/\.").any_change("*"));
+    report.add(Note::of_default(
+        "Rules compare a host without its port and its case, and a header as a whole.",
+    ));
+
+    let note = Note::of_default("A Location with the loopback address of a node gets the host of the request.");
+    report.add(note.change("response_header:location", "*://127.*", "*"));
+    let note = Note::of_default("A node that cannot be reached gives 502.");
+    report.add(note.change("status", 503, 502));
+}

@@ -1,0 +1,352 @@
+//! Limits, lists of addresses, passwords and `auth_request`. Whatever cannot be translated here closes its block.
+
+use std::rc::Rc;
+
+use evenkeel_core::model::bounds::{LOGIN_NAMES_MAX, RATE_MAX};
+
+use super::scope::Scope;
+use super::server::{PathChange, ServerTranslator, Visit};
+use super::variables::header_name;
+use crate::findings::{Closed, ImportReport, Note};
+use crate::output::{Rule, Table, When};
+use crate::source::Directive;
+
+/// The headers that an authorization server gets from Evenkeel, or that do not describe the request.
+const HEADERS_OF_CHECKS: [&str; 13] = [
+    "host",
+    "connection",
+    "upgrade",
+    "content-length",
+    "cookie",
+    "authorization",
+    "x-real-ip",
+    "x-original-url",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-method",
+    "x-forwarded-proto",
+    "x-forwarded-uri",
+];
+
+/// The access rules of a location.
+#[derive(Default)]
+pub(super) struct Access {
+    /// The rules that come before the destination.
+    pub(super) rules: Vec<Rule>,
+    /// The keys that apply to all requests.
+    keys: Table,
+    /// The `check` for all requests, which the destination completes.
+    pub(super) check: Option<Table>,
+}
+
+impl Access {
+    pub(super) fn refuses_all(&self) -> bool {
+        self.rules
+            .last()
+            .is_some_and(|rule| rule.is_final() && rule.when.is_always())
+    }
+
+    /// Returns the rules of the destination, behind these.
+    pub(super) fn guard(mut self, mut content: Vec<Rule>) -> Vec<Rule> {
+        let has_own_check = content.iter().any(|rule| rule.then.has("check"));
+        if let Some(check) = self.check.filter(|_| !has_own_check || content.len() > 1) {
+            self.keys.set("check", check);
+        }
+
+        match &mut content[..] {
+            [] => {}
+            [only] if self.keys.0.iter().all(|(key, _)| !only.then.has(key)) => only.then.extend(self.keys),
+            [first, ..] if !self.keys.is_empty() => self.rules.push(Rule {
+                when: When::default(),
+                then: self.keys,
+                ..first.clone()
+            }),
+            _ => {}
+        }
+        self.rules.extend(content);
+        self.rules
+    }
+}
+
+impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
+    pub(super) fn access_rules(&mut self, visit: &mut Visit<'s, 'd>) -> Result<Access, Closed> {
+        let mut access = Access::default();
+        for limit in visit
+            .scope
+            .all(&["limit_req"])
+            .into_iter()
+            .chain(visit.scope.all(&["limit_conn"]))
+        {
+            let (key, keys) = self.limit_keys(limit, &visit.scope)?;
+            if access.keys.has(key) {
+                access.rules.push(Rule::new(limit, Table::with_key(key, keys)));
+            } else {
+                access.keys.set(key, keys);
+            }
+        }
+
+        let Some(except) = visit.location.scope.own("limit_except") else {
+            self.add_guards(&mut access, visit, &When::default())?;
+            return Ok(access);
+        };
+
+        let mut methods: Vec<String> = except.args.iter().map(|method| method.to_ascii_uppercase()).collect();
+        if methods.iter().any(|method| method == "GET") && !methods.iter().any(|method| method == "HEAD") {
+            methods.push("HEAD".to_owned());
+        }
+        let listed = When::methods(&methods).ok_or_else(|| self.close(except, "A method is not valid."))?;
+        self.add_guards(&mut access, visit, &listed)?;
+
+        let mut other = visit.clone();
+        other.scope = Scope::enter(Some(&visit.scope), except, self.context.report);
+        other.scope.closed.map_or(Ok(()), Err)?;
+        self.add_guards(&mut access, &mut other, &listed.negated())?;
+        Ok(access)
+    }
+
+    /// Adds the rules for addresses and users, for the requests in `when`.
+    fn add_guards(&mut self, access: &mut Access, visit: &mut Visit<'s, 'd>, when: &When) -> Result<(), Closed> {
+        let scope = Rc::clone(&visit.scope);
+        let list = scope.all(&["allow", "deny"]);
+        let denied = clients_with(&list, "deny", self.context.report)?;
+
+        let mut keys = Table::default();
+        if !denied.is_always() || scope.value("satisfy") == Some("any") {
+            if let Some(basic) = scope.get("auth_basic").filter(|basic| basic.arg(0) != "off") {
+                keys.set("login", self.login_keys(basic, &scope)?);
+            }
+            if let Some(request) = scope.get("auth_request").filter(|request| request.arg(0) != "off") {
+                keys.set("check", self.check_keys(request, visit)?);
+            }
+        }
+
+        let mut needs_user = when.clone();
+        if let Some(satisfy) = scope
+            .get("satisfy")
+            .filter(|satisfy| satisfy.arg(0) == "any" && !keys.is_empty())
+        {
+            if keys.0.len() > 1 {
+                return Err(self.close(satisfy, "A route cannot accept either a password or a check."));
+            }
+            needs_user = needs_user.and_not(clients_with(&list, "allow", self.context.report)?);
+        } else if let Some(first) = list.first().filter(|_| !denied.is_never()) {
+            let mut refusal = Rule::refusal(first, 403).only(&denied).only(when);
+            self.add_response_keys(visit, &mut refusal.then);
+            access.rules.push(refusal);
+        }
+
+        if needs_user.is_always() {
+            access.check = keys.remove("check").and_then(|check| check.as_table().cloned());
+            access.keys.extend(keys);
+        } else if !keys.is_empty() {
+            access.rules.push(Rule::new(scope.block, keys).only(&needs_user));
+        }
+        Ok(())
+    }
+
+    fn login_keys(&mut self, basic: &Directive, scope: &Scope<'d>) -> Result<Table, Closed> {
+        let file = scope
+            .get("auth_basic_user_file")
+            .filter(|_| !basic.arg(0).contains('$'));
+        let text = file.and_then(|file| self.context.files.read_list(&self.context.folder.join(file.arg(0))));
+
+        let entries = text
+            .iter()
+            .flat_map(|text| text.lines())
+            .filter(|line| !line.starts_with('#'));
+        let users: Vec<String> = entries
+            .filter_map(|line| Some(line.split_once(':')?.0.to_owned()))
+            .collect();
+        let are_valid = users
+            .iter()
+            .all(|user| user.parse::<evenkeel_core::model::UserName>().is_ok());
+        let Some(file) = file.filter(|_| (1..=LOGIN_NAMES_MAX).contains(&users.len()) && are_valid) else {
+            let message = "The users are not known. Import as a user who can read auth_basic_user_file, which may have \
+                           up to 256 users. Or write a login for this path.";
+            return Err(self.close(basic, message));
+        };
+
+        let message = format!(
+            "Run `evenkeel users import {}`. A user has one password for all sites, and nodes get the name instead of it.",
+            self.context.absolute(file.arg(0))
+        );
+        let note = Note::different(file, message)
+            .request_header("authorization")
+            .request_header("remote-user");
+        self.note(
+            note.response_header("www-authenticate")
+                .response_header("cache-control"),
+        );
+        if self.facts.has_plain_listener {
+            let note = Note::different(
+                basic,
+                "A login needs HTTPS, at the peer or at one of its trusted_proxies.",
+            );
+            self.note(note.for_statuses(&[403]).change("status", "*", 403));
+        }
+        Ok(Table::with_key("users", users))
+    }
+
+    fn check_keys(&mut self, request: &Directive, visit: &mut Visit<'s, 'd>) -> Result<Table, Closed> {
+        let path = request.arg(0);
+        let (location, _) = self.root.find(path);
+        let is_simple =
+            |child: &Directive| !matches!(child.name.as_str(), "if" | "rewrite" | "return" | "limit_except");
+        let pass = location.scope.own("proxy_pass");
+        let Some(pass) =
+            pass.filter(|_| !path.contains(['$', '?']) && location.scope.block.children.iter().all(is_simple))
+        else {
+            return Err(self.close(
+                request,
+                "A check needs a fixed path, whose location only has a proxy_pass.",
+            ));
+        };
+        location.scope.closed.map_or(Ok(()), Err)?;
+
+        for header in location.scope.all(&["proxy_set_header"]) {
+            if !HEADERS_OF_CHECKS.contains(&header.arg(0).to_ascii_lowercase().as_str()) {
+                let message = "The authorization server would not get this header, or the client's. Let it use \
+                               X-Forwarded-Method, -Proto, -Host and -Uri, or X-Original-URL, and remove this line.";
+                return Err(self.close(header, message));
+            }
+        }
+
+        let mut subrequest = Visit {
+            location,
+            scope: Rc::clone(&location.scope),
+            path: PathChange::fixed(path),
+            is_rewritten_here: false,
+            ..visit.clone()
+        };
+        self.run_script(&mut subrequest);
+        let destination = self.destination(&subrequest, pass)?;
+        let Some((path, true)) = destination.path.beginning() else {
+            return Err(self.close(pass, "A check needs a fixed path."));
+        };
+
+        for set in visit.scope.all(&["auth_request_set"]) {
+            visit.variables.set(set.arg(0), set.arg(1));
+        }
+        let note = Note::different(
+            request,
+            "If the check fails, or takes over 10 seconds, the client gets 503. It also gets its redirects.",
+        );
+        self.note(note.for_statuses(&[302, 303, 404, 503]).change("status", 500, "*"));
+
+        let mut check = Table::with_key("pool", destination.pool)
+            .with("path", path)
+            .with("timeout", "10s");
+        if let Some(url) = self.sign_in_url(visit)? {
+            check.set("sign_in", url);
+        }
+        Ok(check)
+    }
+
+    /// Returns the URL to which `error_page 401` redirects.
+    fn sign_in_url(&mut self, visit: &Visit<'s, 'd>) -> Result<Option<String>, Closed> {
+        let Some((page, url)) = super::response::sign_in_redirect(&visit.scope, self.root) else {
+            return Ok(None);
+        };
+        self.redirect_template(page, &visit.variables.resolve(url), visit, None)
+            .map(Some)
+    }
+
+    /// Returns the key of a route for `limit_req` or `limit_conn`, and its value.
+    fn limit_keys(&mut self, limit: &Directive, scope: &Scope<'d>) -> Result<(&'static str, Table), Closed> {
+        let is_rate = limit.name == "limit_req";
+        let zone_name = limit.parameter("zone").unwrap_or(limit.arg(0));
+        let zones = self.context.scope.all(&[&format!("{}_zone", limit.name)]);
+        let has_name =
+            |zone: &&Directive| zone.parameter("zone").and_then(|zone| zone.split(':').next()) == Some(zone_name);
+        let zone = zones
+            .into_iter()
+            .find(has_name)
+            .ok_or_else(|| self.close(limit, "Its zone is not defined."))?;
+
+        let mut keys = Table::default();
+        match zone.arg(0).trim_start_matches('$') {
+            "binary_remote_addr" | "remote_addr" => {}
+            "server_name" | "host" => keys.set("per", "route"),
+            variable => match header_name(variable).filter(|name| !name.contains('$')) {
+                Some(name) => keys.set("per", format!("header:{name}")),
+                None => self.note(
+                    Note::different(zone, "All requests are counted, by the address of their client.")
+                        .any_change("status"),
+                ),
+            },
+        }
+
+        let number = |text: &str| {
+            text.parse::<u64>()
+                .ok()
+                .filter(|number| (1..=RATE_MAX.into()).contains(number))
+        };
+        if is_rate {
+            let rate = zone
+                .parameter("rate")
+                .and_then(|rate| rate.split_once("r/"))
+                .filter(|(_, unit)| ["s", "m"].contains(unit));
+            let rate = rate.and_then(|(count, unit)| Some(format!("{}/{unit}", number(count)?)));
+            keys.set(
+                "rate",
+                rate.ok_or_else(|| self.close(zone, "The rate is not between 1 and 1,000,000."))?,
+            );
+            keys.set(
+                "burst",
+                limit
+                    .parameter("burst")
+                    .and_then(number)
+                    .map_or(1, |burst| (burst + 1).min(RATE_MAX.into())),
+            );
+        } else {
+            keys.set(
+                "max",
+                number(limit.arg(1)).ok_or_else(|| self.close(limit, "The number is not between 1 and 1,000,000."))?,
+            );
+        }
+
+        let status = scope
+            .value(&format!("{}_status", limit.name))
+            .and_then(|status| status.parse::<u16>().ok());
+        let status = status.filter(|status| (400..600).contains(status)).unwrap_or(503);
+        if status != 429 {
+            keys.set("status", status);
+        }
+        let note = Note::different(
+            limit,
+            "Each route counts by itself, for the whole cluster, and no request is delayed.",
+        );
+        self.note(note.change("status", status, "*").change("status", "*", status));
+        Ok((if is_rate { "rate_limit" } else { "connection_limit" }, keys))
+    }
+}
+
+/// Returns the clients whose first matching entry in a list has this name.
+pub(super) fn clients_with(list: &[&Directive], name: &str, report: &mut ImportReport) -> Result<When, Closed> {
+    let mut clients = When::never();
+    for group in list.chunk_by(|one, next| one.name == next.name).rev() {
+        let ranges = group
+            .iter()
+            .map(|entry| entry.arg(0).to_owned())
+            .filter(|range| range != "unix:");
+        let ranges: Vec<String> = ranges.collect();
+        let listed = if ranges.iter().any(|range| range == "all") {
+            When::default()
+        } else {
+            When::clients(&ranges).ok_or_else(|| report.close(group[0], "An address or a range is not valid."))?
+        };
+
+        clients = if group[0].name == name {
+            When::any_of([listed, clients])
+        } else {
+            clients.and_not(listed)
+        };
+        if !clients.fits_route() {
+            return Err(report.close(
+                group[0],
+                "The list changes between allow and deny too often for a route.",
+            ));
+        }
+    }
+    Ok(clients)
+}

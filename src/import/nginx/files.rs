@@ -1,0 +1,409 @@
+//! `root`, `alias`, `index` and `try_files`.
+
+use super::locations::LocationKind;
+use super::response::error_page_for;
+use super::script::path_change;
+use super::server::{PathChange, ServerTranslator, Visit};
+use crate::findings::{Closed, Note};
+use crate::output::{HeaderChanges, Rule, Table, When, is_plain_path};
+use crate::source::Directive;
+
+const INDEX: &str = "index.html";
+/// The folder against which Debian's nginx resolves a relative `root`.
+const PREFIX_FOLDER: &str = "/usr/share/nginx";
+/// The keys that keep requests away.
+const GUARD_KEYS: [&str; 4] = ["login", "check", "rate_limit", "connection_limit"];
+
+/// What `try_files` tries before its last argument.
+#[derive(Default)]
+struct TriedFiles<'t> {
+    has_path: bool,
+    has_folder: bool,
+    extension: Option<&'t str>,
+    fixed_paths: Vec<&'t str>,
+}
+
+impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
+    /// Returns the rules for a location that forwards nothing by itself.
+    pub(super) fn file_rules(&mut self, visit: &Visit<'s, 'd>) -> Result<Vec<Rule>, Closed> {
+        let block = visit.scope.block;
+        let try_files = visit.scope.own("try_files");
+        let tried = try_files
+            .map(|directive| self.read_tried_files(directive))
+            .transpose()?;
+        let has_folder = !visit.scope.all(&["root", "alias"]).is_empty();
+
+        let mut visit = visit.clone();
+        if let (Some(directive), Some(tried)) = (try_files, &tried) {
+            match (&tried.fixed_paths[..], tried.has_path) {
+                ([path], false) if has_folder && directive.args.last().is_some_and(|last| last.starts_with('=')) => {
+                    visit.path = PathChange::fixed(path);
+                }
+                ([], true) if has_folder => {}
+                (paths, has_path) => {
+                    if paths.iter().any(|path| !["/dev/null", "/nonexistent"].contains(path)) {
+                        let message = "Files with a fixed name are not tried. For a maintenance page, use `evenkeel maintenance`.";
+                        self.note(Note::different(directive, message).any_change("*"));
+                    }
+                    if !has_path || !has_folder {
+                        return self.last_try_rules(directive, &visit);
+                    }
+                }
+            }
+        }
+
+        if !has_folder {
+            let note = Note::of_default("Without a root, requests get 404, and not the welcome page of nginx.");
+            self.note(
+                note.for_statuses(&[404])
+                    .change("status", "200", 404)
+                    .change("status", "40*", 404),
+            );
+            let mut rule = Rule::refusal(block, 404);
+            self.add_response_keys(&visit, &mut rule.then);
+            return Ok(vec![rule]);
+        }
+
+        let (root, path) = self.folder_and_path(&visit)?;
+        let mut files = Table::with_key("folder", self.context.output.folder(&root));
+        if let Some(extension) = tried.as_ref().and_then(|tried| tried.extension) {
+            files.set("extension", extension);
+        }
+        let mut then = Table::with_key("files", files);
+        path.write_key(&mut then);
+        self.add_response_keys(&visit, &mut then);
+        self.report_file_differences(
+            &visit,
+            &root,
+            try_files.filter(|_| tried.is_some_and(|tried| !tried.has_folder)),
+        );
+
+        let mut rules = self.index_rules(&visit, &then);
+        let mut rule = Rule::new(block, then);
+        rules.extend(self.add_substitute(&visit, try_files, &mut rule)?);
+        rules.push(rule);
+        Ok(rules)
+    }
+
+    fn read_tried_files<'t>(&mut self, try_files: &'t Directive) -> Result<TriedFiles<'t>, Closed> {
+        let is_extension = |rest: &str| {
+            let name = rest.strip_prefix('.').unwrap_or_default();
+            (1..=16).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_alphanumeric())
+        };
+
+        let mut tried = TriedFiles::default();
+        for item in &try_files.args[..try_files.args.len().saturating_sub(1)] {
+            match item.trim_start_matches('/').strip_prefix("$uri") {
+                Some("") => tried.has_path = true,
+                Some("/" | "/index.html") => tried.has_folder = true,
+                Some(rest) if is_extension(rest) && tried.extension.is_none() => tried.extension = Some(rest),
+                None if !item.contains('$') && is_plain_path(item) => tried.fixed_paths.push(item),
+                _ => {
+                    return Err(self.close(
+                        try_files,
+                        "Routes try only the path, its index.html, and one extension.",
+                    ));
+                }
+            }
+        }
+
+        // The folder would serve files that nginx does not.
+        if !tried.has_path && (tried.has_folder || tried.extension.is_some()) {
+            return Err(self.close(
+                try_files,
+                "Routes always try the path itself. Add $uri if its files may be served.",
+            ));
+        }
+        Ok(tried)
+    }
+
+    /// Returns the rules for the last argument of `try_files`.
+    fn last_try_rules(&mut self, try_files: &Directive, visit: &Visit<'s, 'd>) -> Result<Vec<Rule>, Closed> {
+        let last = try_files.args.last().map_or("", String::as_str);
+        if let Some(status) = last
+            .strip_prefix('=')
+            .and_then(|status| status.parse().ok())
+            .filter(|status| (400..600).contains(status))
+        {
+            let mut rule = Rule::refusal(try_files, status);
+            self.add_response_keys(visit, &mut rule.then);
+            return Ok(vec![rule]);
+        }
+        if let Some(named) = self.root.find_named(last) {
+            return Ok(self.jump(try_files, visit, named, visit.path.clone()));
+        }
+
+        let Some(path) = fixed_path(last) else {
+            return Err(self.close(
+                try_files,
+                "Its last argument must be a status, a named location or a fixed path.",
+            ));
+        };
+        Ok(self.jump(try_files, visit, self.root.find(path).0, PathChange::fixed(path)))
+    }
+
+    /// Returns the folder of a location, and the change that leads to the path inside it.
+    fn folder_and_path(&mut self, visit: &Visit<'s, 'd>) -> Result<(String, PathChange), Closed> {
+        let directive = visit.scope.all(&["root", "alias"]).pop().unwrap_or(visit.scope.block);
+        let found = find_folder_and_path(directive, visit);
+        let (folder, path) =
+            found.ok_or_else(|| self.close(directive, "A folder has a fixed path, and a route changes paths once."))?;
+
+        if folder.starts_with('/') {
+            return Ok((folder, path));
+        }
+        self.note(
+            Note::different(
+                directive,
+                format!("The relative path is taken to be in {PREFIX_FOLDER}."),
+            )
+            .any_change("*"),
+        );
+        Ok((format!("{PREFIX_FOLDER}/{folder}"), path))
+    }
+
+    fn report_file_differences(&mut self, visit: &Visit<'s, 'd>, root: &str, without_folders: Option<&Directive>) {
+        super::defaults::report_for_files(self.context.report);
+
+        if let Some(try_files) = without_folders {
+            let note = Note::different(try_files, "The path of a folder gets its index.html, if it has one.");
+            self.note(
+                note.for_targets(r"^[^?.]*(\?|$)")
+                    .for_statuses(&[200, 301, 308])
+                    .any_change("*"),
+            );
+        }
+        if let Some(index) = visit
+            .scope
+            .get("index")
+            .filter(|index| !index.args.iter().all(|name| name.contains(".htm")) || !index.has_arg(INDEX))
+        {
+            let note = Note::different(index, "The only index is index.html.");
+            self.note(note.for_targets(r"^[^?]*/(\?|$)").any_change("*"));
+        }
+
+        let Some(directive) = visit.scope.all(&["root", "alias"]).pop() else {
+            return;
+        };
+        if root.starts_with("/home/") || root.starts_with("/tmp/") {
+            self.note(Note::different(
+                directive,
+                "The service of the package sees neither /home nor the shared /tmp.",
+            ));
+        }
+        let prefix = &visit.location.text;
+        if directive.name == "alias"
+            && matches!(visit.location.kind, LocationKind::Prefix { .. })
+            && !prefix.ends_with('/')
+        {
+            let note = Note::different(
+                directive,
+                format!("All paths that begin with {prefix} stay inside the folder."),
+            );
+            self.note(
+                note.for_targets(&format!(r"^{}([^/]|$)", crate::patterns::escape(prefix)))
+                    .any_change("*"),
+            );
+        }
+    }
+
+    /// Returns the rules for folders whose `index.html` belongs to another location, which nginx then uses.
+    fn index_rules(&mut self, visit: &Visit<'s, 'd>, own: &Table) -> Vec<Rule> {
+        if visit.jumps > 0 {
+            return Vec::new();
+        }
+
+        let mut rules = Vec::new();
+        let folder = if visit.location.text.starts_with('/') {
+            visit.location.text.trim_end_matches('/')
+        } else {
+            ""
+        };
+        for other in self.root.descendants() {
+            let when = match &other.kind {
+                LocationKind::Exact | LocationKind::Prefix { .. } => match other.text.strip_suffix(INDEX) {
+                    Some(path) if path.ends_with('/') && std::ptr::eq(self.root.find(path).0, visit.location) => {
+                        When::path(path, false)
+                    }
+                    _ => None,
+                },
+                LocationKind::Regex(_) => {
+                    let takes_index = std::ptr::eq(self.root.find(&format!("{folder}/{INDEX}")).0, other);
+                    takes_index.then(|| When::path_regex("/$"))
+                }
+                _ => None,
+            };
+            let Some(when) = when.filter(|_| !std::ptr::eq(other, visit.location)) else {
+                continue;
+            };
+
+            let path = PathChange::Regex {
+                regex: "^(.*/)$".to_owned(),
+                to: format!("/{{1}}{INDEX}"),
+            };
+            let path = when
+                .texts("path")
+                .pop()
+                .map_or(path, |folder| PathChange::fixed(&format!("{folder}{INDEX}")));
+            for mut rule in self.jump(visit.scope.block, visit, other, path) {
+                if rule.then.get("files").is_some() && rule.then.get("files") == own.get("files") && !own.has("rewrite")
+                {
+                    rule.then.remove("rewrite");
+                }
+                rules.push(rule.only(&when));
+            }
+        }
+        rules
+    }
+
+    /// Adds what happens if there is no file. Returns the rules that must come before this one.
+    fn add_substitute(
+        &mut self,
+        visit: &Visit<'s, 'd>,
+        try_files: Option<&Directive>,
+        rule: &mut Rule,
+    ) -> Result<Vec<Rule>, Closed> {
+        let last_try = try_files.filter(|try_files| try_files.args.last().is_some_and(|last| last != "=404"));
+        let Some(directive) = last_try
+            .or(error_page_for(&visit.scope, 404))
+            .filter(|_| visit.jumps == 0 || last_try.is_some())
+        else {
+            return Ok(Vec::new());
+        };
+        let last = directive.args.last().map_or("", String::as_str);
+
+        // The location of the substitute is often this one.
+        let own_path = fixed_path(last).filter(|path| std::ptr::eq(self.root.find(path).0, visit.location));
+        let mut target_rules = match own_path {
+            Some(path) => self.own_file_rule(visit, rule, path)?,
+            None if last_try.is_none() && !last.starts_with('@') && fixed_path(last).is_none() => Vec::new(),
+            None => self.last_try_rules(directive, visit)?,
+        };
+
+        let key = if last_try.is_some() || directive.has_arg("=200") || directive.has_arg("=") {
+            "fallback"
+        } else {
+            "not_found"
+        };
+        let target = target_rules.pop().filter(|target| target.when.is_always());
+        let is_added = target.as_ref().is_some_and(|target| match target.then.text("pool") {
+            Some(_) if key == "not_found" => false,
+            Some(pool) => self.add_fallback_pool(directive, rule, pool, target),
+            None => target_rules.is_empty() && self.add_substitute_file(directive, rule, key, target),
+        });
+        if is_added {
+            return Ok(target_rules);
+        }
+
+        let message = "Without a file, a route uses a pool or another file of its folder. These requests get 404.";
+        let note = if key == "fallback" {
+            Note::unsupported(directive, message)
+        } else {
+            Note::different(directive, message)
+        };
+        self.note(note.for_statuses(&[404, 405]).any_change("*"));
+        Ok(Vec::new())
+    }
+
+    /// Returns the rule for one file of the same location.
+    fn own_file_rule(&mut self, visit: &Visit<'s, 'd>, rule: &Rule, path: &str) -> Result<Vec<Rule>, Closed> {
+        let mut for_file = visit.clone();
+        for_file.path = PathChange::fixed(path);
+
+        let mut own = rule.clone();
+        self.folder_and_path(&for_file)?.1.write_key(&mut own.then);
+        Ok(vec![own])
+    }
+
+    /// Sends the requests without a file to the pool of another rule. Returns false if that is not possible.
+    fn add_fallback_pool(&mut self, directive: &Directive, rule: &mut Rule, pool: &str, target: &Rule) -> bool {
+        if target.then.get("rewrite") != rule.then.get("rewrite") {
+            return false;
+        }
+
+        self.report_other_headers(directive, rule, target);
+        if GUARD_KEYS.iter().any(|key| target.then.has(key)) {
+            let note = Note::different(
+                directive,
+                "The logins and limits of the named location also apply to the files.",
+            );
+            self.note(note.any_change("*"));
+        }
+
+        let files = rule.then.get("files").cloned();
+        rule.then = target.then.clone();
+        rule.then.remove("pool");
+        rule.then.0.splice(0..0, files.map(|files| ("files".to_owned(), files)));
+        rule.then.set("fallback", Table::with_key("pool", pool));
+        true
+    }
+
+    /// Sets `fallback` or `not_found` to the file of another rule. Returns false if that is not possible.
+    fn add_substitute_file(&mut self, directive: &Directive, rule: &mut Rule, key: &str, target: &Rule) -> bool {
+        let folder_of = |rule: &Rule| rule.then.table("files")?.get("folder").cloned();
+        let path = target.then.table("rewrite").and_then(|rewrite| rewrite.text("to"));
+        let is_guarded = GUARD_KEYS.iter().any(|key| target.then.has(key));
+        let (Some(path), Some(files)) = (path, rule.then.table("files")) else {
+            return false;
+        };
+        if folder_of(rule) != folder_of(target) || is_guarded {
+            return false;
+        }
+
+        rule.then.set("files", files.clone().with(key, path));
+        self.report_other_headers(directive, rule, target);
+        let note = Note::of_default("The file in place of a missing one has Cache-Control: no-cache.");
+        self.note(note.change("response_header:cache-control", "*", "*no-cache*"));
+        true
+    }
+
+    fn report_other_headers(&mut self, directive: &Directive, own: &Rule, target: &Rule) {
+        for key in ["answer_headers", "success_headers"] {
+            let [own, other] = [own, target].map(|rule| HeaderChanges::from_key(&rule.then, key));
+            if own != other {
+                let note = Note::different(directive, "Files and their substitute get the same headers.");
+                self.note(own.names().chain(other.names()).fold(note, Note::response_header));
+            }
+        }
+    }
+}
+
+/// Returns the path of a file that a text such as `/index.html?$args` names.
+fn fixed_path(text: &str) -> Option<&str> {
+    let path = text.split('?').next()?.trim_end_matches("$is_args$args");
+    (is_plain_path(path) && !path.contains(['$', '{'])).then_some(path)
+}
+
+fn find_folder_and_path(directive: &Directive, visit: &Visit<'_, '_>) -> Option<(String, PathChange)> {
+    let value = visit.variables.resolve(directive.arg(0));
+    if directive.name == "root" {
+        return Some((value.as_literal()?.to_owned(), visit.path.clone()));
+    }
+
+    let (parent, name) = value.beginning().rsplit_once('/')?;
+    let owner = visit.scope.owner_of("alias")?;
+    if owner.args.first().is_some_and(|first| first.starts_with('~')) {
+        let own_regex = visit
+            .regex()
+            .filter(|_| std::ptr::eq(owner, visit.location.scope.block))?;
+        return Some((
+            format!("{parent}/"),
+            path_change(&value.without_beginning(parent.len()), own_regex)?,
+        ));
+    }
+
+    let prefix = owner.args.last()?.trim_start_matches('=');
+    let folder = value.as_literal()?;
+    if owner.arg(0).starts_with('=') || (name.contains('.') && prefix.contains('.')) {
+        return Some((
+            format!("{parent}/"),
+            visit.path.then_prefix(prefix, &format!("/{name}"))?,
+        ));
+    }
+    // With a slash only in the prefix, nginx would put the rest of the path into the name of the folder.
+    let has_slashes = name.is_empty() || !prefix.ends_with('/');
+    Some((
+        folder.to_owned(),
+        visit.path.then_prefix(prefix, "/").filter(|_| has_slashes)?,
+    ))
+}

@@ -1,0 +1,306 @@
+//! The listeners for the `listen` directives of all servers. nginx has some settings for each server that Evenkeel has
+//! for each listener.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use super::Context;
+use super::scope::Scope;
+use crate::findings::{Closed, Note};
+use crate::output::{
+    IDLE_TIME_MAX, RESPONSE_TIME_MAX, Table, Value, is_hidden_by, joined_address, parse_listen_address,
+};
+use crate::source::Directive;
+
+/// A listener with the servers that have it.
+pub(super) struct SharedListener<'d> {
+    pub(super) name: String,
+    pub(super) address: SocketAddr,
+    /// Its `listen` directives, each with the position of its server.
+    listens: Vec<(usize, Option<&'d Directive>)>,
+}
+
+impl SharedListener<'_> {
+    pub(super) fn has_flag(&self, flag: &str) -> bool {
+        self.listens
+            .iter()
+            .any(|(_, listen)| listen.is_some_and(|listen| listen.has_arg(flag)))
+    }
+
+    /// Returns the positions of its servers, in their order.
+    pub(super) fn servers(&self) -> Vec<usize> {
+        let mut servers: Vec<usize> = self.listens.iter().map(|(server, _)| *server).collect();
+        servers.sort_unstable();
+        servers.dedup();
+        servers
+    }
+
+    pub(super) fn has_server(&self, server: usize) -> bool {
+        self.listens.iter().any(|(own, _)| *own == server)
+    }
+
+    /// Returns the server that has `default_server`.
+    pub(super) fn marked_default(&self) -> Option<usize> {
+        let is_marked = |listen: &Directive| listen.has_arg("default_server") || listen.has_arg("default");
+        let (server, _) = self.listens.iter().find(|(_, listen)| listen.is_some_and(is_marked))?;
+        Some(*server)
+    }
+
+    /// Returns the server that nginx uses for unknown hosts.
+    pub(super) fn default_server(&self) -> usize {
+        self.marked_default()
+            .or(self.servers().first().copied())
+            .unwrap_or_default()
+    }
+}
+
+/// Returns the listeners for these `server` blocks.
+pub(super) fn collect<'d>(servers: &[&'d Directive], context: &mut Context<'_, 'd>) -> Vec<SharedListener<'d>> {
+    let mut listeners: Vec<SharedListener<'d>> = Vec::new();
+    for (position, server) in servers.iter().enumerate() {
+        let mut listens: Vec<Option<&Directive>> = server.children_named("listen").map(Some).collect();
+        if listens.is_empty() {
+            listens.push(None);
+        }
+
+        for listen in listens {
+            let Some(address) = listen.map_or(parse_address("80"), |listen| read_address(listen, context)) else {
+                continue;
+            };
+            let joined = listeners
+                .iter_mut()
+                .find_map(|known| Some((joined_address(known.address, address)?, known)));
+            match joined {
+                Some((joined, known)) => {
+                    known.address = joined;
+                    known.listens.push((position, listen));
+                }
+                None => listeners.push(SharedListener {
+                    name: String::new(),
+                    address,
+                    listens: vec![(position, listen)],
+                }),
+            }
+        }
+    }
+
+    let addresses: Vec<SocketAddr> = listeners.iter().map(|listener| listener.address).collect();
+    listeners.retain(|listener| {
+        let is_hidden = addresses
+            .iter()
+            .any(|wildcard| is_hidden_by(listener.address, *wildcard));
+        for listen in listener
+            .listens
+            .iter()
+            .filter_map(|(_, listen)| *listen)
+            .filter(|_| is_hidden)
+        {
+            let message = "Another listen has all addresses of this port, and its servers get the requests. Give this \
+                           server a port of its own, or list the other addresses there.";
+            context.report.add(Note::unsupported(listen, message).any_change("*"));
+        }
+        !is_hidden
+    });
+
+    for listener in &mut listeners {
+        listener.name = context.output.name_listener(listener.address);
+    }
+    listeners
+}
+
+fn read_address(listen: &Directive, context: &mut Context<'_, '_>) -> Option<SocketAddr> {
+    if listen.has_arg("quic") {
+        context
+            .report
+            .add(Note::different(listen, "There is no HTTP/3, so clients use HTTP/2."));
+        return None;
+    }
+
+    let address = parse_address(listen.arg(0)).filter(|_| !listen.has_arg("udp"));
+    if address.is_none() {
+        let message = "A listener needs an IP address and one TCP port. This one is left out.";
+        context.report.add(Note::unsupported(listen, message));
+    }
+    address
+}
+
+fn parse_address(text: &str) -> Option<SocketAddr> {
+    if let Ok(address) = text.trim_matches(['[', ']']).parse::<IpAddr>() {
+        return Some(SocketAddr::new(address, 80));
+    }
+    parse_listen_address(&if text.contains(':') {
+        text.to_owned()
+    } else {
+        format!(":{text}")
+    })
+}
+
+pub(super) fn has_tls(listener: &SharedListener<'_>, scopes: &[&Scope<'_>]) -> bool {
+    listener.has_flag("ssl") || scopes.iter().any(|scope| scope.value("ssl") == Some("on"))
+}
+
+/// Returns the `tls` of a listener with these servers.
+pub(super) fn tls_keys(scopes: &[&Scope<'_>], context: &mut Context<'_, '_>) -> Table {
+    let mut certificates: Vec<Table> = Vec::new();
+    for scope in scopes {
+        let keys = scope.all(&["ssl_certificate_key"]);
+        for (certificate, key) in scope.all(&["ssl_certificate"]).into_iter().zip(keys) {
+            if certificate.arg(0).contains('$') {
+                let message = "The path of a certificate cannot have variables. List the files in the listener.";
+                context.report.add(Note::unsupported(certificate, message));
+                continue;
+            }
+
+            let files = Table::with_key("certificate_file", context.absolute(certificate.arg(0)))
+                .with("key_file", context.absolute(key.arg(0)));
+            if !certificates.contains(&files) {
+                certificates.push(files);
+            }
+        }
+    }
+
+    let mut tls = Table::default();
+    if !certificates.is_empty() {
+        tls.set("certificates", certificates);
+    }
+
+    let versions: Vec<Option<&Directive>> = scopes.iter().map(|scope| scope.get("ssl_protocols")).collect();
+    if versions.iter().flatten().any(|allowed| allowed.args == ["TLSv1.3"]) {
+        tls.set("min_version", "1.3");
+    }
+    for allowed in versions
+        .iter()
+        .flatten()
+        .filter(|allowed| allowed.has_arg("TLSv1") || allowed.has_arg("TLSv1.1"))
+    {
+        context
+            .report
+            .add(Note::different(allowed, "Clients need TLS 1.2 or later."));
+    }
+
+    if let Some(keys) = shared_client_certificates(scopes, context) {
+        tls.set("client_certificates", keys);
+    }
+    tls
+}
+
+/// Returns `client_certificates` for a server.
+fn client_certificates(scope: &Scope<'_>, context: &Context<'_, '_>) -> Option<Table> {
+    let mode = scope.value("ssl_verify_client").filter(|mode| *mode != "off")?;
+    let authority = scope.value("ssl_client_certificate")?;
+    Some(Table::with_key("ca_file", context.absolute(authority)).with("required", mode == "on"))
+}
+
+/// Returns `client_certificates` if all servers of a listener have the same.
+fn shared_client_certificates(scopes: &[&Scope<'_>], context: &Context<'_, '_>) -> Option<Table> {
+    let first = client_certificates(scopes.first()?, context)?;
+    let is_same = |scope: &&Scope<'_>| client_certificates(scope, context).as_ref() == Some(&first);
+    scopes.iter().all(is_same).then_some(first)
+}
+
+/// Returns an error if a server asks for client certificates, and a listener with these servers does not.
+pub(super) fn check_client_certificates(
+    scope: &Scope<'_>,
+    scopes: &[&Scope<'_>],
+    context: &mut Context<'_, '_>,
+) -> Result<(), Closed> {
+    match scope.get("ssl_verify_client") {
+        Some(verify) if verify.arg(0) != "off" && shared_client_certificates(scopes, context).is_none() => {
+            let message = "Client certificates apply to a whole listener, and need ssl_client_certificate. Give this \
+                           server a port of its own.";
+            Err(context.report.close(verify, message))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Adds the keys that say which senders may name the client.
+pub(super) fn add_trust_keys(
+    keys: &mut Table,
+    listener: &SharedListener<'_>,
+    scopes: &[&Scope<'_>],
+    context: &mut Context<'_, '_>,
+) {
+    let mut ranges: Vec<String> = Vec::new();
+    for scope in scopes {
+        for directive in scope.all(&["set_real_ip_from"]) {
+            if directive.arg(0).parse::<evenkeel_core::model::Cidr>().is_err() {
+                context.report.add(Note::unsupported(
+                    directive,
+                    "Only IP addresses can be in trusted_proxies.",
+                ));
+            } else if !ranges.contains(&directive.args[0]) {
+                ranges.push(directive.args[0].clone());
+            }
+            if scopes.iter().any(|other| other.get("set_real_ip_from").is_none()) {
+                context.report.add(Note::different(
+                    directive,
+                    "These proxies are trusted by all servers of the port.",
+                ));
+            }
+        }
+
+        let is_same_source = matches!(
+            scope.value("real_ip_header"),
+            Some("X-Forwarded-For" | "proxy_protocol")
+        );
+        if let Some(directive) = scope.get("set_real_ip_from").filter(|_| !is_same_source) {
+            let message = "The client is read from X-Forwarded-For, so the proxies in front must send that header.";
+            context.report.add(Note::different(
+                scope.get("real_ip_header").unwrap_or(directive),
+                message,
+            ));
+        }
+    }
+
+    if listener.has_flag("proxy_protocol") {
+        keys.set("proxy_protocol", true);
+        if ranges.is_empty() {
+            ranges = crate::output::PRIVATE_RANGES.map(str::to_owned).to_vec();
+            let message = "PROXY headers are accepted only from trusted_proxies, which now has the private ranges.";
+            context.report.add(Note::of_default(message));
+        }
+    }
+    if !ranges.is_empty() {
+        keys.set("trusted_proxies", ranges);
+    }
+}
+
+/// Adds an HTTP listener to the output. `scopes` are its servers, and `default` is the one for unknown hosts.
+pub(super) fn add_http_listener(
+    listener: &SharedListener<'_>,
+    scopes: &[&Scope<'_>],
+    default: &Scope<'_>,
+    context: &mut Context<'_, '_>,
+) {
+    let mut keys = Table::with_key("buffer_responses", true);
+    add_trust_keys(&mut keys, listener, scopes, context);
+
+    if let Some(time) = default.time("keepalive_timeout") {
+        keys.set("keep_alive_timeout", Value::time(time, RESPONSE_TIME_MAX));
+    }
+    let read_times = scopes
+        .iter()
+        .filter_map(|scope| scope.longest_time_inside("proxy_read_timeout"));
+    if let Some(time) = read_times.max().filter(|time| *time > Duration::from_secs(5 * 60)) {
+        keys.set("stream_idle_timeout", Value::time(time, RESPONSE_TIME_MAX));
+        if time > Duration::from_secs(60 * 60) {
+            keys.set("tunnel_idle_timeout", Value::time(time, IDLE_TIME_MAX));
+        }
+    }
+
+    for log in scopes
+        .iter()
+        .filter_map(|scope| scope.get("access_log"))
+        .filter(|log| log.arg(0) != "off")
+    {
+        keys.set("access_log", Table::with_key("format", "combined"));
+        let message = "Requests are logged to the journal, in the combined format. See access_log of the listener.";
+        context.report.add(Note::different(log, message));
+    }
+
+    if has_tls(listener, scopes) {
+        keys.set("tls", tls_keys(scopes, context));
+    }
+    context.output.add_listener(&listener.name, listener.address, keys);
+}

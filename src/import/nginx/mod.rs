@@ -1,0 +1,147 @@
+//! The translation of nginx.
+//!
+//! `hosts.rs` decides which server gets a request, and `locations.rs` which location. `server.rs` makes the rules of a
+//! location in the order of nginx's phases: `script.rs`, `access.rs`, then `proxy.rs` or `files.rs`, and `response.rs`.
+
+mod access;
+mod conditions;
+mod defaults;
+mod files;
+mod hosts;
+mod listeners;
+mod locations;
+mod parse;
+mod proxy;
+mod response;
+mod scope;
+mod script;
+mod server;
+mod stream;
+mod upstream;
+mod variables;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::rc::Rc;
+
+use scope::Scope;
+
+use crate::ImportError;
+use crate::findings::ImportReport;
+use crate::output::Output;
+use crate::source::{Directive, Place, SourceFiles};
+
+/// Maximum number of `server` blocks, of their names, and of `location` blocks.
+const BLOCKS_MAX: usize = 5_000;
+
+/// What the translation of all servers in `http` or in `stream` shares.
+struct Context<'c, 'd> {
+    output: &'c mut Output,
+    report: &'c mut ImportReport,
+    files: &'c mut SourceFiles,
+    /// The folder against which relative paths are resolved.
+    folder: &'c Path,
+    /// The `http` or `stream` block.
+    scope: Rc<Scope<'d>>,
+    /// The `map` and `geo` blocks, by their variables.
+    maps: BTreeMap<String, &'d Directive>,
+    upstreams: BTreeMap<&'d str, &'d Directive>,
+}
+
+impl Context<'_, '_> {
+    /// Returns the path of a file that a directive names, as a peer needs it.
+    fn absolute(&self, path: &str) -> String {
+        let joined = self.folder.join(path);
+        std::path::absolute(&joined).unwrap_or(joined).display().to_string()
+    }
+}
+
+/// Translates a configuration, and returns its directives.
+pub(crate) fn translate(
+    path: &Path,
+    text: &str,
+    files: &mut SourceFiles,
+    output: &mut Output,
+    report: &mut ImportReport,
+) -> Result<Vec<Directive>, ImportError> {
+    let parsed = parse::parse(path, text, files)?;
+    let implied = Place {
+        file: path.display().to_string().into(),
+        line: 0,
+    };
+    let main = complete(parsed.directives, &implied);
+    check_counts(&main)?;
+
+    let main_scope = Scope::enter(None, &main, report);
+    for block in main.children_named("http").chain(main.children_named("stream")) {
+        report.requests = Default::default();
+        let mut context = Context {
+            scope: Scope::enter(Some(&main_scope), block, report),
+            output,
+            report,
+            files,
+            folder: &parsed.folder,
+            maps: BTreeMap::new(),
+            upstreams: BTreeMap::new(),
+        };
+        for child in &block.children {
+            if matches!(child.name.as_str(), "map" | "geo") {
+                let variable = child.args.last().map_or("", |name| name.trim_start_matches('$'));
+                context.maps.insert(variable.to_ascii_lowercase(), child);
+            } else if child.name == "upstream" {
+                context.upstreams.insert(child.arg(0), child);
+            }
+        }
+
+        if block.name == "http" {
+            hosts::translate_servers(&mut context);
+        } else {
+            stream::translate_servers(&mut context);
+        }
+    }
+
+    drop(main_scope);
+    Ok(vec![main])
+}
+
+/// Puts the blocks around a part of a configuration, such as a file in `sites-enabled`.
+fn complete(mut directives: Vec<Directive>, implied: &Place) -> Directive {
+    let has =
+        |directives: &[Directive], name: &str| directives.iter().any(|child| child.name == name && child.is_block);
+    let wrap = |name: &str, children: Vec<Directive>| Directive::implied_block(name, children, implied.clone());
+
+    if has(&directives, "location") && !has(&directives, "server") {
+        directives = vec![wrap("server", directives)];
+    }
+    if has(&directives, "server") {
+        // In `stream`, a server forwards by itself, and to an address without a scheme.
+        let mut settings = directives
+            .iter()
+            .filter(|child| child.name == "server")
+            .flat_map(|server| &server.children);
+        let is_stream = settings.any(|child| child.name == "proxy_pass" && !child.arg(0).contains("://"));
+        directives = vec![wrap(if is_stream { "stream" } else { "http" }, directives)];
+    }
+    wrap("main", directives)
+}
+
+fn check_counts(main: &Directive) -> Result<(), ImportError> {
+    let (mut servers, mut names, mut locations) = (0, 0, 0);
+    let mut pending = vec![main];
+    while let Some(directive) = pending.pop() {
+        pending.extend(&directive.children);
+        match directive.name.as_str() {
+            "server" if directive.is_block => servers += 1,
+            "server_name" => names += directive.args.len(),
+            "location" => locations += 1,
+            _ => {}
+        }
+    }
+
+    for (kind, count) in [("servers", servers), ("server names", names), ("locations", locations)] {
+        if count > BLOCKS_MAX {
+            return Err(ImportError::TooMany { kind, max: BLOCKS_MAX });
+        }
+    }
+    if servers == 0 { Err(ImportError::Empty) } else { Ok(()) }
+}

@@ -1,0 +1,344 @@
+//! `proxy_pass` and `grpc_pass`, with the headers that nodes get.
+
+use std::time::Duration;
+
+use super::locations::LocationKind;
+use super::script::path_change;
+use super::server::{PathChange, ServerTranslator, Visit, max_body};
+use super::upstream::PoolDraft;
+use super::variables::{ScriptText, header_name};
+use crate::findings::{Closed, Note};
+use crate::output::{HeaderChanges, RESPONSE_TIME_MAX, Rule, Table, Value, is_loopback_node, is_plain_path};
+use crate::source::Directive;
+
+/// The headers and values that Evenkeel sends by itself.
+const AUTOMATIC_HEADERS: [(&str, &str); 3] = [
+    ("x-forwarded-for", "proxy_add_x_forwarded_for"),
+    ("x-forwarded-proto", "scheme"),
+    ("x-forwarded-host", "http_host"),
+];
+/// The headers that control the connection to a node, which is Evenkeel's business.
+const CONNECTION_HEADERS: [&str; 6] = [
+    "connection",
+    "upgrade",
+    "content-length",
+    "keep-alive",
+    "proxy-connection",
+    "te",
+];
+
+/// The place to which a location forwards.
+pub(super) struct Destination {
+    pub(super) pool: String,
+    pub(super) path: PathChange,
+    has_only_loopback_nodes: bool,
+}
+
+impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
+    /// Returns the rule for a `proxy_pass`. It has the `check`, with the headers that are copied from it.
+    pub(super) fn proxy_rule(
+        &mut self,
+        visit: &Visit<'s, 'd>,
+        pass: &Directive,
+        check: Option<&Table>,
+    ) -> Result<Rule, Closed> {
+        let scope = &visit.scope;
+        if let Some(try_files) = scope.own("try_files") {
+            return Err(self.close(
+                try_files,
+                "A route cannot forward only the requests for which a file exists.",
+            ));
+        }
+
+        let destination = self.destination(visit, pass)?;
+        let mut then = Table::with_key("pool", destination.pool);
+        destination.path.write_key(&mut then);
+
+        if let Some(size) = max_body(scope) {
+            then.set("max_body", size);
+        }
+        let read_time = scope.time(&pass.name.replace("_pass", "_read_timeout"));
+        if let Some(time) = read_time.filter(|time| *time != Duration::from_secs(60)) {
+            then.set("response_timeout", Value::time(time, RESPONSE_TIME_MAX));
+        }
+        if scope.value("proxy_buffering") == Some("off") {
+            then.set("buffer_responses", false);
+        }
+
+        let redirect = scope.get("proxy_redirect");
+        let maps_location = redirect.is_none_or(|redirect| redirect.arg(0) != "off");
+        if maps_location != destination.has_only_loopback_nodes {
+            then.set("map_location", maps_location);
+        }
+        if let Some(redirect) = redirect.filter(|redirect| redirect.args.len() > 1) {
+            let message =
+                "Only a Location with the address of the node is corrected. Set the public URL in the application.";
+            self.note(Note::different(redirect, message).response_header("location"));
+        }
+
+        let mut check = check.cloned();
+        self.request_headers(visit, pass, check.as_mut())
+            .write_key(&mut then, "request_headers");
+        if let Some(check) = check {
+            then.set("check", check);
+        }
+        self.add_cookie_flags(visit, &mut then);
+        self.add_response_keys(visit, &mut then);
+        Ok(Rule::new(visit.scope.block, then))
+    }
+
+    pub(super) fn destination(&mut self, visit: &Visit<'s, 'd>, pass: &Directive) -> Result<Destination, Closed> {
+        let mut url = visit.variables.resolve(pass.arg(0));
+        let keeps_target = url.strip_ending("$request_uri") || url.strip_ending("$uri$is_args$args");
+        let keeps_query = url.strip_ending("$is_args$args") || url.strip_ending("$is_args$query_string");
+
+        let beginning = url.beginning().to_owned();
+        let (scheme, rest) = beginning.split_once("://").unwrap_or(("grpc", &beginning));
+        let authority = match rest.strip_prefix("unix:") {
+            Some(socket) => &rest[..socket.find(':').map_or(rest.len(), |end| "unix:".len() + end)],
+            None => rest.split('/').next().unwrap_or_default(),
+        };
+        let path_start = rest[authority.len()..].trim_start_matches(':');
+        if path_start.is_empty() && url.as_literal().is_none() {
+            let message = "The node depends on a variable. Write a route for each of its values.";
+            return Err(self.close(pass, message));
+        }
+
+        let path = url.without_beginning(beginning.len() - path_start.len());
+        let Some(path) = self.path_at_node(visit, pass, &path, keeps_target, keeps_query) else {
+            let message = "A route changes only the path, with texts and groups. The query always stays as it is.";
+            return Err(self.close(pass, message));
+        };
+
+        let has_tls = matches!(scheme, "https" | "grpcs");
+        let mut pool = PoolDraft::new(pass, authority, has_tls, &visit.scope, self.context)?;
+        if pass.name == "grpc_pass" {
+            pool.keys.set("http2", true);
+        } else if visit.scope.value("proxy_request_buffering") == Some("off") {
+            pool.keys.set("buffer", 0_u64);
+        }
+        if !self.keeps_host(visit, pass, authority) {
+            pool.keys.set("host", "node");
+        }
+
+        let has_only_loopback_nodes = pool.nodes.iter().all(is_loopback_node);
+        Ok(Destination {
+            pool: self
+                .context
+                .output
+                .pool(authority.trim_start_matches("unix:"), pool.nodes, pool.keys),
+            path,
+            has_only_loopback_nodes,
+        })
+    }
+
+    /// Returns the change of the path for the part of the URL after its host; `None` if a route cannot make it.
+    fn path_at_node(
+        &mut self,
+        visit: &Visit<'s, 'd>,
+        pass: &Directive,
+        path: &ScriptText,
+        keeps_target: bool,
+        keeps_query: bool,
+    ) -> Option<PathChange> {
+        let has_variables = pass.arg(0).contains('$');
+        let change = match path.as_literal() {
+            Some("") if keeps_target && pass.arg(0).ends_with("$request_uri") => return Some(PathChange::None),
+            Some("") => return Some(visit.path.clone()),
+            Some(_) if visit.is_rewritten_here && !has_variables => return Some(visit.path.clone()),
+            Some(prefix) if keeps_target => visit.path.then_prefix("/", &format!("{prefix}/"))?,
+            Some(whole) if has_variables => is_plain_path(whole).then(|| PathChange::fixed(whole))?,
+            Some(to) => {
+                let is_path = matches!(visit.location.kind, LocationKind::Exact | LocationKind::Prefix { .. });
+                if !is_path || visit.scope.block.name == "if" {
+                    return None;
+                }
+
+                let prefix = &visit.location.text;
+                if to.ends_with('/') && !prefix.ends_with('/') {
+                    let note = Note::different(pass, "The new path has one slash where nginx sends two.");
+                    self.note(note.any_change("target"));
+                }
+                visit.path.then_prefix(prefix, to)?
+            }
+            None => path_change(path, visit.regex().filter(|_| !keeps_target)?)?,
+        };
+
+        if has_variables && !keeps_target && !keeps_query {
+            let note = Note::different(pass, "The node gets the query, which nginx drops here.");
+            self.note(note.for_targets(r"\?").any_change("target"));
+        }
+        let note =
+            Note::of_default("Where proxy_pass has a path, nginx decodes it and merges slashes. Evenkeel does not.");
+        self.note(
+            note.for_targets(r"%|//|/\.")
+                .any_change("target")
+                .change("status", "*", 400),
+        );
+        Some(change)
+    }
+
+    /// Returns true if nodes get the `Host` of the client, and false if they get their own.
+    fn keeps_host(&mut self, visit: &Visit<'s, 'd>, pass: &Directive, authority: &str) -> bool {
+        let headers = visit.scope.all(&[&pass.name.replace("_pass", "_set_header")]);
+        let header = headers
+            .into_iter()
+            .find(|header| header.arg(0).eq_ignore_ascii_case("host"));
+        let Some(header) = header.filter(|header| header.arg(1) != "$proxy_host") else {
+            if self.context.upstreams.contains_key(authority) || authority.starts_with("unix:") {
+                let message =
+                    "Without a Host of its own, a node gets its address there, and not the name of its upstream.";
+                self.note(Note::of_default(message).request_header("host"));
+            }
+            return false;
+        };
+
+        let note = match header.arg(1) {
+            "$http_host" => return true,
+            "$host" => Note::of_default("Host keeps the port that the client sends, which $host drops.").change(
+                "request_header:host",
+                "*",
+                "*:*",
+            ),
+            value if value.starts_with("$host:") || value.starts_with("$server_name") => {
+                Note::different(header, "Nodes get the Host that the client sends.").request_header("host")
+            }
+            _ => {
+                self.note(Note::different(header, "Host has the address of the node.").request_header("host"));
+                return false;
+            }
+        };
+        self.note(note);
+        true
+    }
+
+    fn request_headers(
+        &mut self,
+        visit: &Visit<'s, 'd>,
+        pass: &Directive,
+        mut check: Option<&mut Table>,
+    ) -> HeaderChanges {
+        let mut changes = HeaderChanges::default();
+        for header in visit.scope.all(&[&pass.name.replace("_pass", "_set_header")]) {
+            let name = header.arg(0);
+            let lower = name.to_ascii_lowercase();
+            let value = visit.variables.resolve(header.arg(1));
+            let variable = value.as_variable().unwrap_or_default();
+
+            let is_forwarded = lower.starts_with("x-forwarded-") || lower == "x-real-ip";
+            let is_unchanged = header_name(variable).is_some_and(|source| source == lower) && !is_forwarded;
+            let is_automatic = AUTOMATIC_HEADERS.contains(&(lower.as_str(), variable));
+            if lower == "host" || CONNECTION_HEADERS.contains(&lower.as_str()) || is_unchanged || is_automatic {
+                continue;
+            }
+
+            if let (Some(check), Some(source)) = (
+                check.as_deref_mut(),
+                variable.strip_prefix("upstream_").and_then(header_name),
+            ) && copy_from_check(check, name, &source)
+            {
+                continue;
+            }
+
+            match value.to_template(None) {
+                Ok(template) if template.is_empty() && HeaderChanges::can_remove(name) => changes.remove(name),
+                Ok(template) if !is_claim_about_origin(&template) && HeaderChanges::accepts(name, &template) => {
+                    changes.set(name, &template);
+                }
+                _ if is_forwarded || lower == "forwarded" => {
+                    let message = "The peer decides this header, and passes on a client's only from trusted_proxies.";
+                    self.note(Note::different(header, message).request_header(name));
+                }
+                _ => {
+                    // The node may trust it.
+                    if HeaderChanges::can_remove(name) {
+                        changes.remove(name);
+                    }
+                    let note =
+                        Note::unsupported(header, "Routes cannot set this value, so nodes do not get the header.");
+                    self.note(note.request_header(name));
+                }
+            }
+        }
+        changes
+    }
+
+    fn add_cookie_flags(&mut self, visit: &Visit<'s, 'd>, then: &mut Table) {
+        let mut all_flags = Vec::new();
+        for directive in visit
+            .scope
+            .all(&["proxy_cookie_flags"])
+            .into_iter()
+            .chain(visit.scope.all(&["proxy_cookie_path"]))
+        {
+            if directive.args == ["off"] {
+                continue;
+            }
+
+            match cookie_flags(directive) {
+                Some(flags) => all_flags.push(Value::from(flags)),
+                None => {
+                    let message = "Routes only add flags to cookies. Set the public path in the application.";
+                    self.note(Note::unsupported(directive, message).response_header("set-cookie"));
+                }
+            }
+        }
+        if !all_flags.is_empty() {
+            then.set("cookies", Value::one_or_more(all_flags));
+        }
+    }
+}
+
+/// Returns true if a template has a header in which a client can claim another address or URL.
+fn is_claim_about_origin(template: &str) -> bool {
+    template.contains("{header:x-forwarded-") || template.contains("{header:x-real-ip")
+}
+
+/// Lets a check copy a header of its response to the request. Returns false if the request cannot have that name.
+fn copy_from_check(check: &mut Table, name: &str, source: &str) -> bool {
+    let lower = name.to_ascii_lowercase();
+    let names_origin = [
+        "x-forwarded-for",
+        "x-forwarded-host",
+        "x-forwarded-proto",
+        "x-forwarded-port",
+        "x-real-ip",
+        "via",
+    ];
+    if names_origin.contains(&lower.as_str()) || !HeaderChanges::accepts(name, "") {
+        return false;
+    }
+
+    let renamed = check.table("copy_as").cloned().unwrap_or_default();
+    check.set("copy_as", renamed.with(name, source));
+    true
+}
+
+/// Returns the flags that `proxy_cookie_flags` adds, or a `proxy_cookie_path` such as `/ "/; Secure"`.
+fn cookie_flags(directive: &Directive) -> Option<Table> {
+    let mut flags = Table::default();
+    let words: Vec<&str> = if directive.name == "proxy_cookie_path" {
+        let (path, attributes) = directive.arg(1).split_once(';').unwrap_or((directive.arg(1), ""));
+        (path == directive.arg(0)).then(|| attributes.split(';').collect())?
+    } else {
+        match directive.arg(0) {
+            "~" | "~.*" | "~^" => {}
+            name if name.contains(['~', '*', '$']) => return None,
+            name => flags.set("name", name),
+        }
+        directive.args.iter().skip(1).map(String::as_str).collect()
+    };
+
+    let keys_before = flags.0.len();
+    for word in words {
+        match word.trim().to_ascii_lowercase().as_str() {
+            "secure" => flags.set("secure", true),
+            "httponly" => flags.set("http_only", true),
+            word @ ("samesite=lax" | "samesite=strict" | "samesite=none") => {
+                flags.set("same_site", &word["samesite=".len()..]);
+            }
+            _ => return None,
+        }
+    }
+    (flags.0.len() > keys_before).then_some(flags)
+}
