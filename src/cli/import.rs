@@ -214,8 +214,9 @@ fn summary(translation: &Translation, catalog: &Path, settings: &Path) -> String
     format!(
         "Directives of {}: translated {translated}, unnecessary {unnecessary}, different {different}, unsupported {unsupported}\n\
          Nothing was applied. Read {catalog} and {settings}, and then:\n  \
-         1. On each machine, copy the sections of {settings} into evenkeel.toml, in place of those with the same name.\n     \
-         The user of the service must be able to read the files that they name. Run `sudo evenkeel reload`.\n  \
+         1. On each machine, copy the sections of {settings} into evenkeel.toml. If it has a listener with the same\n     \
+         name, add the keys and certificates to that one. Let the user of the service read the files that they\n     \
+         name, and run `sudo evenkeel reload`.\n  \
          2. For a new cluster, run `sudo evenkeel apply {catalog}`. That replaces the whole catalog.\n     \
          To keep the sites that you have, run `sudo evenkeel edit`, and paste the file at the end.\n",
         translation.program

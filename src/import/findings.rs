@@ -108,7 +108,7 @@ impl RequestGroup {
 /// The two behaviors for one part of an exchange. In all three texts, `*` matches anything.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 pub struct BehaviorChange {
-    /// `status`, `node`, `target`, `body`, `request_header:NAME` or `response_header:NAME`.
+    /// `status`, `node`, `method`, `target`, `body`, `request_body`, `request_header:NAME` or `response_header:NAME`.
     pub part: String,
     /// Its value with nginx or HAProxy; empty if it is missing.
     pub original: String,
@@ -144,6 +144,14 @@ impl Note {
     /// Describes the redirect of a site to HTTPS, for which the original has this status.
     pub(crate) fn of_site_redirect(status: u64) -> Self {
         Self::of_default("The redirect to HTTPS has status 308, which keeps the method.").change("status", status, 308)
+    }
+
+    /// Describes a directive that asks for client certificates.
+    pub(crate) fn of_client_certificates(directive: &Directive) -> Self {
+        Self::different(
+            directive,
+            "It applies to the whole listener, and so to all other sites at this port.",
+        )
     }
 
     /// Describes a node that is a Unix socket.
@@ -199,6 +207,11 @@ impl Note {
     pub(crate) fn for_targets(mut self, regex: &str) -> Self {
         self.narrower.target_regex = Some(regex.to_owned());
         self
+    }
+
+    /// Restricts the finding to paths that change when they are decoded or normalized.
+    pub(crate) fn for_unusual_paths(self) -> Self {
+        self.for_targets(r"^[^?]*(%|//|/\.\.?(/|\?|$))")
     }
 
     pub(crate) fn for_header(mut self, name: &str) -> Self {
@@ -305,7 +318,10 @@ impl ImportReport {
         let mut all = BTreeSet::new();
         let mut pending: Vec<&Directive> = directives.iter().collect();
         while let Some(directive) = pending.pop() {
-            pending.extend(&directive.children);
+            // The entries of these blocks are data, which may be secret.
+            if !matches!(directive.name.as_str(), "map" | "geo" | "split_clients" | "types") {
+                pending.extend(&directive.children);
+            }
             if directive.place.line == 0 {
                 continue;
             }

@@ -60,7 +60,9 @@ fn replace_last_look_ahead(pcre: &str) -> Option<String> {
     let Some((before, rest)) = pcre.split_once("(?!") else {
         return Some(pcre.to_owned());
     };
-    let without_rest = [").*$", ").*", ")"].iter().find_map(|end| rest.strip_suffix(end));
+    let without_rest = [").*$", ").*", ").+$", ").+", ")"]
+        .iter()
+        .find_map(|end| rest.strip_suffix(end));
 
     let words = expand(&parse(without_rest?)?, false)?;
     let is_plain = |word: &String| !word.is_empty() && word.is_ascii() && !word.contains(['*', START, END]);
@@ -68,7 +70,17 @@ fn replace_last_look_ahead(pcre: &str) -> Option<String> {
         return None;
     }
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    Some(format!("{before}{}", without_beginnings(&words)))
+    let alternatives = without_beginnings(&words);
+
+    let needs_character = rest.trim_end_matches('$').ends_with(".+");
+    Some(format!(
+        "{before}{}",
+        if needs_character {
+            alternatives.replacen("$|", "", 1)
+        } else {
+            alternatives
+        }
+    ))
 }
 
 /// Returns an expression for the texts that begin with none of these words, which are not empty.

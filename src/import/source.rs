@@ -177,6 +177,11 @@ impl SourceFiles {
         }
     }
 
+    /// Returns false if a folder is known to be missing. The output of `nginx -T` shows no empty folders.
+    pub(crate) fn has_folder(&self, path: &Path) -> bool {
+        self.dumped.is_some() || path.as_os_str().is_empty() || self.exists(path)
+    }
+
     /// Returns one path for all spellings of the path of a file.
     pub(crate) fn identity(&self, path: &Path) -> PathBuf {
         let is_on_disk = self.has_disk && self.dumped.is_none();

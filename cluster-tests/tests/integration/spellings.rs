@@ -221,6 +221,25 @@ fn line(response: &(u16, String), number: usize) -> &str {
 #[ignore = "system: needs php"]
 fn no_spelling_skips_a_login_in_front_of_tomcat_php_or_node() {
     let servers = AppServer::start_all();
+    let with_wildcards = [
+        "when.path = '/app/*', then.rewrite = { prefix = '/app/', to = '/' }",
+        "when.path = ['/admin', '/admin/*', '/app/admin', '/app/admin/*'], then.login.users = 'ada'",
+        "when.path = ['/report', '/app/report'], then.login.users = 'ada'",
+        "when.host = 'wiki.test', then.login.users = 'ada'",
+    ];
+    check_spellings(&servers, &with_wildcards, true);
+
+    let with_expressions = [
+        "when.path_regex = '^/app/', then.rewrite = { regex = '^/app/(.*)', to = '/{1}' }",
+        "when.path_regex = '^(/app)?/(admin(/|$)|report$)', then.login.users = 'ada'",
+        "when.host = 'wiki.test', then.login.users = 'ada'",
+    ];
+    check_spellings(&servers, &with_expressions, false);
+}
+
+/// Checks routes of which the first one removes `/app`, and the others have the logins. `keeps_spelling` is false if
+/// that rewrite encodes the path anew, so that the servers read fewer spellings as a protected page.
+fn check_spellings(servers: &[AppServer], routes: &[&str], keeps_spelling: bool) {
     let auth = TestNode::start("auth");
     auth.set_behavior(
         "/verify",
@@ -228,23 +247,17 @@ fn no_spelling_skips_a_login_in_front_of_tomcat_php_or_node() {
     );
     let mut nodes: Vec<_> = servers.iter().map(|server| (server.name, server.address)).collect();
     nodes.push(("auth", auth.address()));
-    let routes = [
-        "when.path = '/app/*', then.rewrite = { prefix = '/app/', to = '/' }",
-        "when.path = ['/admin', '/admin/*', '/app/admin', '/app/admin/*'], then.login.users = 'ada'",
-        "when.path = ['/report', '/app/report'], then.login.users = 'ada'",
-        "when.host = 'wiki.test', then.login.users = 'ada'",
-    ];
     let checked = ["then.check = { pool = 'auth', path = '/verify', copy = ['remote-user'] }"];
     let (open, guarded, checked) = (
         start(&routes[..1], &nodes),
-        start(&routes, &nodes),
+        start(routes, &nodes),
         start(&checked, &nodes),
     );
     assert!(guarded.users(&["set", "ada"], PASSWORD).status.success());
     let basic = format!("Basic {}", STANDARD.encode(format!("ada:{PASSWORD}")));
     let login = ("Authorization", basic.as_str());
 
-    for AppServer { name, address, .. } in &servers {
+    for AppServer { name, address, .. } in servers {
         let mut rng = Rng::with_seed(7);
         let (open, guarded, checked) = (
             open.listener(name),
@@ -281,8 +294,9 @@ fn no_spelling_skips_a_login_in_front_of_tomcat_php_or_node() {
             ],
         };
         for path in own_spellings {
+            let is_served = assert_stopped("shop.test", path, &is_admin);
             assert!(
-                assert_stopped("shop.test", path, &is_admin),
+                is_served || (!keeps_spelling && path.starts_with("/app")),
                 "{name} does not serve {path}"
             );
         }

@@ -220,6 +220,42 @@ fn old_tls_versions_are_rejected() {
 
 #[test]
 #[ignore = "system: needs curl"]
+fn a_node_gets_the_certificate_of_the_client_and_no_forged_one() {
+    need::program("curl");
+    let fixture = Fixture::new();
+    let ca = fixture.authority.write(fixture.folder.path());
+    let (certificate, key) = fixture
+        .authority
+        .issue_to(fixture.folder.path(), "client", &["client.test"]);
+    let tls = format!(
+        "{}\nclient_certificates = {{ ca_file = {ca:?}, required = false }}\n\
+         [[route]]\nname = 'a'\nthen.request_headers.set.Client-Cert = '{{client_certificate}}'",
+        fixture.two_tenants()
+    );
+    let peer = fixture.peer("http", &tls);
+
+    let pem = std::fs::read_to_string(&certificate).expect("a file");
+    let der: String = pem.lines().skip(1).take_while(|line| !line.starts_with('-')).collect();
+    let own = [
+        "--cert",
+        certificate.to_str().expect("UTF-8"),
+        "--key",
+        key.to_str().expect("UTF-8"),
+    ];
+    for (arguments, expected) in [(&own[..], Some(der.as_str())), (&[], None)] {
+        let output = fixture.curl(
+            &peer,
+            "shop.test",
+            &[arguments, &["--header", "Client-Cert: forged"]].concat(),
+        );
+        assert!(output.status.success(), "{output:?}");
+        let seen = fixture.node.seen().requests.pop_back().expect("a request");
+        assert_eq!(seen.field("client-cert"), expected);
+    }
+}
+
+#[test]
+#[ignore = "system: needs curl"]
 fn client_certificates_are_verified_and_can_be_required() {
     need::program("curl");
     let fixture = Fixture::new();

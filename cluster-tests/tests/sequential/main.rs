@@ -60,6 +60,7 @@ mod problems;
 mod region_shifts;
 mod regions;
 mod shared_limits;
+mod slow_clients;
 mod speed_tests;
 mod start_and_stop;
 mod versions;

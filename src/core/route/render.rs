@@ -53,6 +53,13 @@ pub fn render_url<F: RequestFacts + ?Sized>(to: &Template, facts: &F, route: &Ro
     if captures.is_some() {
         confine_path(&mut url)?;
     }
+
+    // A path of the client such as `//other.example` must not become the host of the URL.
+    let names_host = matches!(to.pieces().first(), Some(TemplateSegment::Text(text)) if text.starts_with("//"));
+    if url.starts_with(b"/") && !names_host {
+        let slashes = url.iter().take_while(|byte| matches!(byte, b'/' | b'\\')).count();
+        url.drain(1..slashes);
+    }
     Ok(url)
 }
 

@@ -31,6 +31,9 @@ pub(super) struct AclReader<'r, 'd> {
     pub(super) listeners: &'r [(u16, String, bool)],
     /// The headers that earlier rules have changed, which routes see only as they were sent.
     pub(super) changed: &'r [String],
+    pub(super) is_http: bool,
+    /// True if the rule refuses requests, so that a condition must not miss any.
+    pub(super) is_refusal: bool,
     /// The result that a guard is assumed to have.
     pub(super) assumed: bool,
     /// The guard that has occurred.
@@ -108,7 +111,8 @@ impl AclReader<'_, '_> {
         }
 
         match name {
-            "TRUE" | "HTTP" => Some(When::default()),
+            "TRUE" => Some(When::default()),
+            "HTTP" => self.is_http.then(When::default),
             "FALSE" => Some(When::never()),
             "LOCALHOST" => When::clients(&["127.0.0.0/8".to_owned(), "::1".to_owned()]),
             "METH_GET" => When::methods(&["GET".to_owned(), "HEAD".to_owned()]),
@@ -130,6 +134,18 @@ impl AclReader<'_, '_> {
         let (fetch, method) = suffixed.unwrap_or((fetch, "str"));
         let matcher = self.matcher(method, &words[1..])?;
 
+        if matcher.patterns.is_empty()
+            && !matches!(fetch, "ssl_fc" | "http_auth" | "always_true" | "always_false" | "src")
+        {
+            let is_named = matches!(
+                fetch,
+                "hdr" | "req.hdr" | "req.fhdr" | "cook" | "req.cook" | "urlp" | "url_param"
+            );
+            if matcher.method != "found" || !is_named || argument.eq_ignore_ascii_case("host") {
+                return None;
+            }
+        }
+
         let is_host = matches!(fetch, "hdr" | "req.hdr") && argument.eq_ignore_ascii_case("host");
         let keeps_host = |converter: &&str| {
             ["lower", "host_only", "field(1,:)", "word(1,:)", "regsub(:[0-9]+$,)"].contains(converter)
@@ -148,22 +164,25 @@ impl AclReader<'_, '_> {
             "hdr" | "req.hdr" | "req.fhdr" if is_changed(argument) => None,
             "path" | "url" if is_changed(CHANGED_PATH) => None,
             _ if is_host => matcher.hosts("host"),
+            "hdr" | "req.hdr" if self.is_refusal => matcher.list_members(argument),
             "hdr" | "req.hdr" | "req.fhdr" => matcher.named("header", argument),
             "cook" | "req.cook" if !is_changed("cookie") => matcher.named("cookie", argument),
-            "urlp" | "url_param" => matcher.named("query", argument),
+            // For HAProxy, a semicolon separates parameters too.
+            "urlp" | "url_param" if !self.is_refusal => matcher.named("query", argument),
             "path" => matcher.paths(),
             "url" if matcher.method == "beg" && matcher.patterns.iter().all(|path| !path.contains('?')) => {
                 matcher.paths()
             }
             "src" => When::clients(&matcher.patterns),
-            "method" => When::methods(
+            "method" if matcher.method == "str" => When::methods(
                 &matcher
                     .patterns
                     .iter()
                     .map(|method| method.to_ascii_uppercase())
                     .collect::<Vec<_>>(),
             ),
-            "req.ssl_sni" | "req_ssl_sni" | "ssl_fc_sni" => matcher.hosts("server_name"),
+            "req.ssl_sni" | "req_ssl_sni" if !self.is_http => matcher.hosts("server_name"),
+            "ssl_fc_sni" => Some(matcher.hosts("server_name")?.and(self.has_tls())),
             "ssl_fc" if matcher.patterns.is_empty() => Some(self.has_tls()),
             "dst_port" => self.at_ports(&matcher.patterns),
             "always_true" | "always_false" => Some(When::from_bool(fetch == "always_true")),
@@ -278,6 +297,31 @@ impl Matcher<'_> {
         }
         let wildcards = self.wildcards(false).filter(|wildcards| !wildcards.is_empty())?;
         When::named(key, name, &wildcards, self.ignores_case)
+    }
+
+    /// Returns the condition that a member of the list in a header matches.
+    fn list_members(&self, name: &str) -> Option<When> {
+        if self.method == "found" {
+            return self.named("header", name);
+        }
+
+        let mut patterns = Vec::new();
+        for member in self.wildcards(false)? {
+            let befores: &[&str] = if member.starts_with('*') {
+                &[""]
+            } else {
+                &["", "*,", "*, "]
+            };
+            let afters: &[&str] = if member.ends_with('*') {
+                &[""]
+            } else {
+                &["", ",*", " ,*"]
+            };
+            for before in befores {
+                patterns.extend(afters.iter().map(|after| format!("{before}{member}{after}")));
+            }
+        }
+        When::named("header", name, &patterns, self.ignores_case).filter(|_| !patterns.is_empty())
     }
 
     fn paths(&self) -> Option<When> {

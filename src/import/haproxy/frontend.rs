@@ -9,6 +9,9 @@ use crate::findings::{Closed, Note, RequestGroup};
 use crate::output::{Rule, Table, is_standard_listener, remove_unreachable};
 use crate::source::Directive;
 
+/// Maximum number of lines in backends, each counted as often as its backend is used.
+const REPEATED_LINES_MAX: usize = 50_000;
+
 /// A translated frontend.
 pub(super) struct Frontend<'d> {
     pub(super) block: &'d Directive,
@@ -69,9 +72,14 @@ pub(super) fn translate<'d>(section: &ProxySection<'d>, context: &mut Context<'_
                 .map(|keys| (address, keys)),
         );
     }
-    let listeners = keys
-        .iter()
-        .map(|(address, keys)| (address.port(), context.output.name_listener(*address), keys.has("tls")));
+    let checks_clients = |keys: &Table| keys.table("tls").is_some_and(|tls| tls.has("client_certificates"));
+    let listeners = keys.iter().map(|(address, keys)| {
+        (
+            address.port(),
+            context.output.name_listener(*address, checks_clients(keys)),
+            keys.has("tls"),
+        )
+    });
 
     let mut translator = FrontendTranslator {
         listeners: listeners.collect(),
@@ -88,10 +96,9 @@ pub(super) fn translate<'d>(section: &ProxySection<'d>, context: &mut Context<'_
         block: section.block,
         is_http,
         listeners: translator.listeners,
-        is_standard: keys.iter().all(|(address, keys)| {
-            let checks_clients = keys.table("tls").is_some_and(|tls| tls.has("client_certificates"));
-            is_standard_listener(*address, keys.has("tls")) && !checks_clients
-        }),
+        is_standard: keys
+            .iter()
+            .all(|(address, keys)| is_standard_listener(*address, keys.has("tls")) && !checks_clients(keys)),
         rules,
     };
     let default_pool = if is_http {
@@ -172,6 +179,27 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
                 self.close(line, "There is no backend with this name in the file."),
             )];
         };
+
+        let has_http_rules = backend
+            .lines
+            .iter()
+            .any(|line| line.name.starts_with("http-re") || line.name == "redirect" || line.name.starts_with("stats "));
+        if has_http_rules && !self.is_http && backend.get("mode").is_some_and(|mode| mode.arg(0) == "http") {
+            return vec![Rule::closed(
+                line,
+                self.close(
+                    line,
+                    "A TCP listener has no rules for HTTP. Write mode http in the frontend.",
+                ),
+            )];
+        }
+        if self.context.repeated_lines > REPEATED_LINES_MAX {
+            return vec![Rule::closed(
+                line,
+                self.close(line, "The backends have too many lines, counted once for each use."),
+            )];
+        }
+        self.context.repeated_lines += backend.block.children.len() + 1;
 
         let changed_before = self.changed.len();
         let rules = backend.enter(self.context.report).and_then(|()| {

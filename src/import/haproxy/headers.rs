@@ -62,6 +62,13 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
             let mut changes = HeaderChanges::from_key(then, key.unwrap_or_default());
             match key {
                 Some(key) if change_headers(line, false, &mut changes) => changes.write_key(then, key),
+                _ if line.arg(0).eq_ignore_ascii_case("expires") && line.arg(1).contains("date(") => {
+                    let note = Note::different(
+                        line,
+                        "Routes compute no dates. Clients prefer max-age in Cache-Control anyway.",
+                    );
+                    self.context.report.add(note.response_header("expires"));
+                }
                 _ => {
                     let note = Note::unsupported(line, "Routes cannot make this change, or not with this condition.");
                     self.context.report.add(note.response_header(line.arg(0)));

@@ -8,7 +8,8 @@ use super::Context;
 use super::section::ProxySection;
 use crate::findings::{Closed, Note};
 use crate::output::{
-    IDLE_TIME_MAX, PRIVATE_RANGES, RESPONSE_TIME_MAX, Table, Value, joined_address, parse_listen_address,
+    IDLE_TIME_MAX, PRIVATE_RANGES, PRIVATE_RANGES_MESSAGE, RESPONSE_TIME_MAX, Table, Value, joined_address,
+    parse_listen_address,
 };
 use crate::source::Directive;
 
@@ -81,8 +82,7 @@ pub(super) fn listener_keys(
     if bind.has_arg("accept-proxy") {
         keys.set("proxy_protocol", true);
         keys.set("trusted_proxies", PRIVATE_RANGES.to_vec());
-        let message = "PROXY headers are accepted only from trusted_proxies, which now has the private ranges.";
-        context.report.add(Note::different(bind, message));
+        context.report.add(Note::different(bind, PRIVATE_RANGES_MESSAGE));
     }
     if let Some(log) = section.get("log").filter(|_| is_http) {
         keys.set("access_log", Table::with_key("format", "combined"));
@@ -181,6 +181,7 @@ fn tls_keys(bind: &Directive, context: &mut Context<'_, '_>) -> Result<Table, Cl
         let keys =
             Table::with_key("ca_file", context.file_path("ca-base", authority)).with("required", mode != "optional");
         tls.set("client_certificates", keys);
+        context.report.add(Note::of_client_certificates(bind));
     }
     Ok(tls)
 }

@@ -22,7 +22,7 @@ use section::ProxySection;
 
 use crate::ImportError;
 use crate::findings::{ImportReport, Note, RequestGroup};
-use crate::output::{Output, When, report_shared_defaults};
+use crate::output::{Output, Rule, When, report_shared_defaults};
 use crate::source::{Directive, SourceFiles};
 
 /// Maximum number of sections.
@@ -41,6 +41,8 @@ struct Context<'c, 'd> {
     folder: &'c Path,
     blocks: &'d [Directive],
     sections: &'d [ProxySection<'d>],
+    /// The lines of the backends that were used so far.
+    repeated_lines: usize,
 }
 
 impl<'d> Context<'_, 'd> {
@@ -78,6 +80,7 @@ pub(crate) fn translate(
         folder: path.parent().unwrap_or(Path::new("")),
         blocks: &blocks,
         sections: &sections,
+        repeated_lines: 0,
     };
     report_other_sections(&mut context);
 
@@ -89,20 +92,37 @@ pub(crate) fn translate(
     let has_sites = sites::add_sites(&for_http, &mut context).is_some();
 
     for frontend in frontends.iter().filter(|frontend| !frontend.is_http || !has_sites) {
-        context.report.requests = frontend.requests();
-        let when = When::one_of("listener", frontend.listeners.iter().map(|(_, name, _)| name.clone()));
-        let mut rules = frontend.rules.clone();
-        frontend::join_settings(&mut rules);
-
-        // At the usual ports, the sites of an existing catalog must come first.
-        let is_last = frontend.is_standard && frontend.is_http;
-        context
-            .output
-            .add_routes(frontend.block.arg(0), rules, &when, is_last, context.report);
+        add_routes(frontend, &mut context);
     }
 
     report_defaults(&for_http, report);
     Ok(blocks)
+}
+
+/// Adds the routes of a frontend. At the usual ports, those for unknown hosts come after the sites of the catalog.
+fn add_routes(frontend: &Frontend<'_>, context: &mut Context<'_, '_>) {
+    context.report.requests = frontend.requests();
+    let at_listeners = When::one_of("listener", frontend.listeners.iter().map(|(_, name, _)| name.clone()));
+    let mut add = |mut rules: Vec<Rule>, is_last: bool| {
+        frontend::join_settings(&mut rules);
+        context
+            .output
+            .add_routes(frontend.block.arg(0), rules, &at_listeners, is_last, context.report);
+    };
+    if !frontend.is_standard || !frontend.is_http {
+        return add(frontend.rules.clone(), false);
+    }
+
+    let named = When::one_of("host", sites::named_hosts(&frontend.rules));
+    let for_named = |rule: &Rule| {
+        if rule.when.texts("host").is_empty() {
+            rule.clone().only(&named)
+        } else {
+            rule.clone()
+        }
+    };
+    add(frontend.rules.iter().map(for_named).collect(), false);
+    add(sites::given(&frontend.rules, "host", ""), true);
 }
 
 fn check_counts(blocks: &[Directive]) -> Result<(), ImportError> {
@@ -169,9 +189,9 @@ fn report_defaults(for_http: &[&Frontend<'_>], report: &mut ImportReport) {
     report_shared_defaults(has_tls, report);
 
     let note = Note::of_default("Rules compare the decoded path with merged slashes.");
-    report.add(note.for_targets(r"%|//|/\.").any_change("*"));
+    report.add(note.for_unusual_paths().any_change("*"));
     report.add(Note::of_default(
-        "Rules compare a host without its port and its case, and a header as a whole.",
+        "Rules compare a host without its port and its case, a server name as the host, and a header as a whole.",
     ));
 
     let note = Note::of_default("A Location with the loopback address of a node gets the host of the request.");

@@ -12,6 +12,8 @@ use crate::output::{HeaderChanges, Rule, Table, When, is_plain_path, is_redirect
 use crate::patterns::to_path_regex;
 use crate::source::Directive;
 
+const REFUSALS: [&str; 5] = ["deny", "tarpit", "auth", "reject", "silent-drop"];
+
 pub(super) const UNKNOWN_CONDITION: &str =
     "Routes have no such condition, and it may restrict access. Write a route that does its job.";
 
@@ -33,6 +35,10 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
             folder: self.context.folder,
             listeners: &self.listeners,
             changed: &self.changed,
+            is_http: self.is_http,
+            is_refusal: REFUSALS
+                .iter()
+                .any(|action| rule.name.ends_with(action) || rule.arg(0) == *action),
             assumed,
             guard: None,
             terms: 0,
@@ -82,10 +88,12 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
             let when = When::path(monitor.arg(0), false).unwrap_or_else(When::never);
             rules.push(Rule::new(monitor, Table::with_key("answer", Table::with_key("status", 200_u16))).only(&when));
             self.context.report.add(
-                Note::different(monitor, "The response has no body.")
-                    .for_paths(&[monitor.arg(0)])
-                    .any_change("body")
-                    .response_header("*"),
+                Note::different(
+                    monitor,
+                    "The response has no body, and the path also matches with a query.",
+                )
+                .for_paths(&[monitor.arg(0)])
+                .any_change("*"),
             );
         }
 
@@ -404,7 +412,16 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
     fn rewrite_rule(&mut self, line: &Directive) -> Result<Rule, Closed> {
         let is_first = !self.changed.iter().any(|name| name == CHANGED_PATH);
         match rewrite_keys(line).filter(|keys| is_first && keys.text("to").is_some_and(is_plain_path)) {
-            Some(keys) => Ok(Rule::new(line, Table::with_key("rewrite", keys))),
+            Some(keys) => {
+                if keys.has("regex") {
+                    let note = Note::different(
+                        line,
+                        "The new path is decoded and encoded again, so %2F becomes a slash. Slashes are merged.",
+                    );
+                    self.context.report.add(note.for_unusual_paths().any_change("target"));
+                }
+                Ok(Rule::new(line, Table::with_key("rewrite", keys)))
+            }
             None => Err(self.close(
                 line,
                 "A route changes the path once, with texts and the groups of an expression.",

@@ -1,5 +1,7 @@
 //! Splits the rules of frontends by host, and writes them as sites if all of them can be.
 
+use std::collections::BTreeSet;
+
 use super::Context;
 use super::frontend::Frontend;
 use crate::findings::{Note, RequestGroup};
@@ -37,9 +39,7 @@ pub(super) fn add_sites(frontends: &[&Frontend<'_>], context: &mut Context<'_, '
         rules = given(&rules, "scheme", "https");
     }
 
-    let mut hosts: Vec<String> = rules.iter().flat_map(|rule| rule.when.all_texts("host")).collect();
-    let mut seen = std::collections::BTreeSet::new();
-    hosts.retain(|host| seen.insert(host.clone()));
+    let hosts = named_hosts(&rules);
     if hosts.iter().any(|host| host.contains('*')) || hosts.len() * rules.len() > WORK_MAX {
         return None;
     }
@@ -77,8 +77,15 @@ pub(super) fn add_sites(frontends: &[&Frontend<'_>], context: &mut Context<'_, '
     Some(())
 }
 
+/// Returns the patterns for hosts that occur in conditions, in their order.
+pub(super) fn named_hosts(rules: &[Rule]) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    let hosts = rules.iter().flat_map(|rule| rule.when.all_texts("host"));
+    hosts.filter(|host| seen.insert(host.clone())).collect()
+}
+
 /// Returns the rules for the requests that have this value for a key.
-fn given(rules: &[Rule], key: &str, value: &str) -> Vec<Rule> {
+pub(super) fn given(rules: &[Rule], key: &str, value: &str) -> Vec<Rule> {
     let mut rules = rules.to_vec();
     for rule in &mut rules {
         rule.when = rule.when.given(key, value);

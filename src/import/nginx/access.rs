@@ -11,22 +11,27 @@ use crate::findings::{Closed, ImportReport, Note};
 use crate::output::{Rule, Table, When};
 use crate::source::Directive;
 
-/// The headers that an authorization server gets from Evenkeel, or that do not describe the request.
-const HEADERS_OF_CHECKS: [&str; 13] = [
-    "host",
-    "connection",
-    "upgrade",
-    "content-length",
-    "cookie",
-    "authorization",
-    "x-real-ip",
-    "x-original-url",
-    "x-forwarded-for",
-    "x-forwarded-host",
-    "x-forwarded-method",
-    "x-forwarded-proto",
-    "x-forwarded-uri",
+/// The headers that an authorization server gets from Evenkeel, each with the values for which it stands.
+const HEADERS_OF_CHECKS: [(&str, &[&str]); 11] = [
+    ("x-original-method", &["$request_method"]),
+    ("x-original-uri", &["$request_uri"]),
+    ("cookie", &["$http_cookie"]),
+    ("authorization", &["$http_authorization"]),
+    ("x-real-ip", &["$remote_addr"]),
+    (
+        "x-original-url",
+        &["$scheme://$http_host$request_uri", "$scheme://$host$request_uri"],
+    ),
+    ("x-forwarded-for", &["$remote_addr", "$proxy_add_x_forwarded_for"]),
+    ("x-forwarded-host", &["$host", "$http_host"]),
+    ("x-forwarded-method", &["$request_method"]),
+    ("x-forwarded-proto", &["$scheme"]),
+    ("x-forwarded-uri", &["$request_uri"]),
 ];
+/// The headers that say nothing about the request that is checked.
+const OTHER_HEADERS_OF_CHECKS: [&str; 4] = ["host", "connection", "upgrade", "content-length"];
+/// The values of `real_ip_header` whose senders also name the client in `X-Forwarded-For`, or in a PROXY header.
+const CLIENT_SOURCES: [&str; 3] = ["x-forwarded-for", "proxy_protocol", "cf-connecting-ip"];
 
 /// The access rules of a location.
 #[derive(Default)]
@@ -49,7 +54,7 @@ impl Access {
     /// Returns the rules of the destination, behind these.
     pub(super) fn guard(mut self, mut content: Vec<Rule>) -> Vec<Rule> {
         let has_own_check = content.iter().any(|rule| rule.then.has("check"));
-        if let Some(check) = self.check.filter(|_| !has_own_check || content.len() > 1) {
+        if let Some(check) = self.check.filter(|_| !has_own_check) {
             self.keys.set("check", check);
         }
 
@@ -90,6 +95,10 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             return Ok(access);
         };
 
+        if let Some(pass) = except.children_named("proxy_pass").next() {
+            return Err(self.close(pass, "Write a route for the other methods."));
+        }
+
         let mut methods: Vec<String> = except.args.iter().map(|method| method.to_ascii_uppercase()).collect();
         if methods.iter().any(|method| method == "GET") && !methods.iter().any(|method| method == "HEAD") {
             methods.push("HEAD".to_owned());
@@ -109,6 +118,21 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         let scope = Rc::clone(&visit.scope);
         let list = scope.all(&["allow", "deny"]);
         let denied = clients_with(&list, "deny", self.context.report)?;
+
+        let source = scope
+            .value("real_ip_header")
+            .unwrap_or("X-Real-IP")
+            .to_ascii_lowercase();
+        let has_other_source = scope.get("set_real_ip_from").is_some() && !CLIENT_SOURCES.contains(&source.as_str());
+        if let Some(entry) = list
+            .iter()
+            .find(|entry| entry.arg(0) != "all")
+            .filter(|_| has_other_source)
+        {
+            let message = "Evenkeel reads the client from X-Forwarded-For, which your proxy may pass on unchecked. Let it set \
+                           that header, and name it in real_ip_header.";
+            return Err(self.close(entry, message));
+        }
 
         let mut keys = Table::default();
         if !denied.is_always() || scope.value("satisfy") == Some("any") {
@@ -204,9 +228,13 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         location.scope.closed.map_or(Ok(()), Err)?;
 
         for header in location.scope.all(&["proxy_set_header"]) {
-            if !HEADERS_OF_CHECKS.contains(&header.arg(0).to_ascii_lowercase().as_str()) {
+            let name = header.arg(0).to_ascii_lowercase();
+            let is_sent = HEADERS_OF_CHECKS
+                .iter()
+                .any(|(known, values)| *known == name && values.contains(&header.arg(1)));
+            if !is_sent && !OTHER_HEADERS_OF_CHECKS.contains(&name.as_str()) {
                 let message = "The authorization server would not get this header, or the client's. Let it use \
-                               X-Forwarded-Method, -Proto, -Host and -Uri, or X-Original-URL, and remove this line.";
+                               X-Forwarded-* or X-Original-Method, -URI and -URL, and remove this line.";
                 return Err(self.close(header, message));
             }
         }
@@ -229,7 +257,18 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         }
         let note = Note::different(
             request,
-            "If the check fails, or takes over 10 seconds, the client gets 503. It also gets its redirects.",
+            "If the check fails, or takes over 10 seconds, the client gets 503. It also gets its redirects, cookies and error pages, and responses are private.",
+        );
+        self.note(
+            note.clone()
+                .response_header("set-cookie")
+                .response_header("cache-control"),
+        );
+        self.note(
+            note.clone()
+                .for_statuses(&[401, 403])
+                .any_change("body")
+                .response_header("*"),
         );
         self.note(note.for_statuses(&[302, 303, 404, 503]).change("status", 500, "*"));
 

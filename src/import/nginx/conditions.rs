@@ -7,6 +7,8 @@ use crate::output::When;
 use crate::patterns::{to_path_regex, to_patterns};
 use crate::source::Directive;
 
+const COMMON_METHODS: [&str; 8] = ["GET", "HEAD", "POST", "PUT", "DELETE", "OPTIONS", "TRACE", "CONNECT"];
+
 /// A translated condition.
 pub(super) struct IfCondition {
     pub(super) when: When,
@@ -88,15 +90,17 @@ impl ConditionSources<'_> {
             "host" | "http_host" => When::hosts("host", &comparison.patterns(true)?),
             "request_method" => match comparison {
                 Comparison::Equals(method) => When::methods(&[method.to_owned()]),
-                // A method has no wildcards, and `~ POST` hardly means `POSTS`.
+                // A method has no wildcards, but `~ POST` hardly means `POSTS`.
                 Comparison::Matches(..) => {
                     let patterns = comparison.patterns(false)?;
-                    When::methods(
-                        &patterns
-                            .iter()
-                            .map(|method| method.trim_matches('*').to_uppercase())
-                            .collect::<Vec<_>>(),
-                    )
+                    let is_whole = |pattern: &String| {
+                        !pattern.contains('*') || COMMON_METHODS.contains(&pattern.trim_matches('*'))
+                    };
+                    let methods: Vec<String> = patterns
+                        .iter()
+                        .map(|method| method.trim_matches('*').to_uppercase())
+                        .collect();
+                    When::methods(&methods).filter(|_| patterns.iter().all(is_whole))
                 }
             },
             "remote_addr" => When::clients(&comparison.patterns(false)?),
@@ -168,6 +172,11 @@ impl ConditionSources<'_> {
             // The texts of a map ignore case.
             (None, None) => Comparison::Matches(&exact, true),
         };
+
+        // nginx tries no expression for an empty value.
+        if key.starts_with('~') && comparison.holds_for("")? {
+            return None;
+        }
         self.compare(&subject, comparison)
     }
 }

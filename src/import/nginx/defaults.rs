@@ -26,7 +26,10 @@ pub(super) fn report_for_http(has_tls: bool, report: &mut ImportReport) {
 
 pub(super) fn report_for_files(report: &mut ImportReport) {
     let note = Note::of_default("Files whose names begin with a dot are not served, except in /.well-known/.");
-    report.add(note.for_targets(r"/\.|%2[eE]").any_change("*"));
+    report.add(
+        note.for_targets(r"^[^?]*(/\.([^w]|w[^e]|we[^l])|%2[eE])")
+            .any_change("*"),
+    );
 
     let note = Note::of_default("A symbolic link is followed only if it is relative and stays inside its folder.");
     report.add(note);
@@ -34,14 +37,18 @@ pub(super) fn report_for_files(report: &mut ImportReport) {
     let note = Note::of_default("A folder without index.html counts as missing.");
     report.add(note.for_targets(r"^[^?]*/(\?|$)").change("status", 403, "*"));
 
+    let note = Note::of_default("The path of a folder gets its last slash with status 307.");
+    report.add(note.change("status", 301, 307));
+
     let note = Note::of_default("For files, other methods than GET and HEAD get 405, or go to the fallback pool.");
-    report.add(note.change("status", 404, 405).change("status", 405, "*"));
+    report.add(note.change("status", "*", 405).change("status", 405, "*"));
 
     let note = Note::of_default("Files have another ETag, and their media type comes from a built-in table.");
     let headers = [
         "etag",
         "content-type",
         "accept-ranges",
+        "last-modified",
         "vary",
         "x-content-type-options",
     ];

@@ -5,7 +5,7 @@ use super::response::error_page_for;
 use super::script::path_change;
 use super::server::{PathChange, ServerTranslator, Visit};
 use crate::findings::{Closed, Note};
-use crate::output::{HeaderChanges, Rule, Table, When, is_plain_path};
+use crate::output::{HeaderChanges, Rule, Table, When, is_plain_path, literal_template};
 use crate::source::Directive;
 
 const INDEX: &str = "index.html";
@@ -72,6 +72,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         let mut then = Table::with_key("files", files);
         path.write_key(&mut then);
         self.add_response_keys(&visit, &mut then);
+        self.add_media_type(&visit, &mut then)?;
         self.report_file_differences(
             &visit,
             &root,
@@ -162,6 +163,31 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         Ok((format!("{PREFIX_FOLDER}/{folder}"), path))
     }
 
+    /// Keeps the effect of `types` that leave out HTML, with which uploaded files do not run in browsers.
+    fn add_media_type(&mut self, visit: &Visit<'s, 'd>, then: &mut Table) -> Result<(), Closed> {
+        let types = visit.scope.all(&["types"]);
+        let entries: Vec<&Directive> = types.iter().flat_map(|block| &block.children).collect();
+        let Some(first) = types
+            .first()
+            .filter(|_| !entries.iter().any(|entry| entry.name == "text/html"))
+        else {
+            return Ok(());
+        };
+
+        let media_type = literal_template(visit.scope.value("default_type").unwrap_or("text/plain"));
+        if !entries.is_empty() || !HeaderChanges::accepts("Content-Type", &media_type) {
+            return Err(self.close(
+                first,
+                "HTML files would get their own media type. Set one Content-Type in a route.",
+            ));
+        }
+
+        let mut changes = HeaderChanges::from_key(then, "success_headers");
+        changes.set("Content-Type", &media_type);
+        changes.write_key(then, "success_headers");
+        Ok(())
+    }
+
     fn report_file_differences(&mut self, visit: &Visit<'s, 'd>, root: &str, without_folders: Option<&Directive>) {
         super::defaults::report_for_files(self.context.report);
 
@@ -169,17 +195,17 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             let note = Note::different(try_files, "The path of a folder gets its index.html, if it has one.");
             self.note(
                 note.for_targets(r"^[^?.]*(\?|$)")
-                    .for_statuses(&[200, 301, 308])
+                    .for_statuses(&[200, 307])
                     .any_change("*"),
             );
         }
-        if let Some(index) = visit
-            .scope
-            .get("index")
-            .filter(|index| !index.args.iter().all(|name| name.contains(".htm")) || !index.has_arg(INDEX))
-        {
-            let note = Note::different(index, "The only index is index.html.");
-            self.note(note.for_targets(r"^[^?]*/(\?|$)").any_change("*"));
+        if let Some(index) = visit.scope.get("index").filter(|index| index.args != [INDEX]) {
+            let note = Note::different(index, "The only index is index.html.").for_targets(r"^[^?]*/(\?|$)");
+            self.note(if index.arg(0) == INDEX {
+                note.change("status", "*", 404)
+            } else {
+                note.any_change("*")
+            });
         }
 
         let Some(directive) = visit.scope.all(&["root", "alias"]).pop() else {
@@ -219,6 +245,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         } else {
             ""
         };
+        let (of_own_index, _) = self.root.find(&format!("{folder}/{INDEX}"));
         for other in self.root.descendants() {
             let when = match &other.kind {
                 LocationKind::Exact | LocationKind::Prefix { .. } => match other.text.strip_suffix(INDEX) {
@@ -227,10 +254,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
                     }
                     _ => None,
                 },
-                LocationKind::Regex(_) => {
-                    let takes_index = std::ptr::eq(self.root.find(&format!("{folder}/{INDEX}")).0, other);
-                    takes_index.then(|| When::path_regex("/$"))
-                }
+                LocationKind::Regex(_) => std::ptr::eq(of_own_index, other).then(|| When::path_regex("/$")),
                 _ => None,
             };
             let Some(when) = when.filter(|_| !std::ptr::eq(other, visit.location)) else {
@@ -263,6 +287,11 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         try_files: Option<&Directive>,
         rule: &mut Rule,
     ) -> Result<Vec<Rule>, Closed> {
+        // That is the substitute of another path.
+        if visit.path.beginning().is_some_and(|(_, is_whole)| is_whole) && visit.jumps > 0 {
+            return Ok(Vec::new());
+        }
+
         let last_try = try_files.filter(|try_files| try_files.args.last().is_some_and(|last| last != "=404"));
         let Some(directive) = last_try
             .or(error_page_for(&visit.scope, 404))
@@ -292,6 +321,12 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             None => target_rules.is_empty() && self.add_substitute_file(directive, rule, key, target),
         });
         if is_added {
+            if !target_rules.is_empty() {
+                self.note(
+                    Note::different(directive, "The rules of the named location also apply to the files.")
+                        .any_change("*"),
+                );
+            }
             return Ok(target_rules);
         }
 

@@ -170,14 +170,13 @@ fn read_names(server: &Directive) -> (Vec<ServerName>, Option<&Directive>) {
 }
 
 impl<'d> VirtualHosts<'d> {
-    /// Gives each listener its server for unknown hosts. In a file that is only a part of a configuration, the first
-    /// server is hardly that one, unless it has no domain.
+    /// Gives each listener its server for unknown hosts. A server with a domain is that one only if it says so, because
+    /// it would take the hosts of other sites in the catalog.
     fn choose_defaults(&mut self, context: &mut Context<'_, 'd>) {
-        let is_whole = context.scope.block.place.line > 0;
         for (position, listener) in self.listeners.iter().enumerate() {
             let default = listener.default_server();
             let has_domain = self.hosts[default].names.iter().any(|name| name.pattern.contains('.'));
-            if is_whole || !has_domain || listener.marked_default().is_some() {
+            if !has_domain || listener.marked_default().is_some() {
                 self.hosts[default].default_at.push(position);
                 continue;
             }
@@ -193,7 +192,9 @@ impl<'d> VirtualHosts<'d> {
             };
             let message =
                 "Unknown hosts get 404, and not the first server. For that, add \"*\" to the hosts of a site.";
-            context.report.add(Note::of_default(message).change("status", "*", 404));
+            context
+                .report
+                .add(Note::of_default(message).for_statuses(&[404]).any_change("*"));
         }
     }
 
@@ -269,6 +270,18 @@ impl<'d> VirtualHosts<'d> {
 
         let mut rules = rules.unwrap_or_else(|closed| vec![Rule::closed(host.scope.block, closed)]);
         remove_unreachable(&mut rules);
+
+        // In PCRE, `$` also matches before a last newline, and `.` does not match one.
+        let has_regex = rules.iter().any(|rule| rule.when.uses(&["path_regex"]));
+        if has_regex && rules.iter().any(Rule::is_guard) {
+            rules.insert(0, Rule::refusal(host.scope.block, 400).only(&When::path_regex(r"\n")));
+            context.report.requests = self.requests_of(position);
+            let note =
+                Note::of_default("Where a server has expressions and access rules, a path with a newline gets 400.");
+            context
+                .report
+                .add(note.for_targets("%0[aA]").change("status", "*", 400));
+        }
         self.hosts[position].rules = rules;
     }
 
@@ -281,21 +294,34 @@ impl<'d> VirtualHosts<'d> {
     ) -> Result<(), Closed> {
         let host = &self.hosts[position];
         for (&other, directive) in unreadable_names {
-            // The hosts with that name would otherwise reach the default server.
-            if other == position
-                || self.hosts[other]
-                    .listeners
-                    .iter()
-                    .any(|listener| host.default_at.contains(listener))
-            {
-                let message = "Routes cannot have this name, so its server and the default server of its port refuse \
-                               all requests. Write names with * instead.";
+            // The hosts with that name would otherwise reach a later expression, or the default server.
+            let has_later_regex = other < position && host.names.iter().any(|name| name.rank == NameRank::Regex);
+            let gets_hosts = |listener: &usize| {
+                host.default_at.contains(listener) || (has_later_regex && host.listeners.contains(listener))
+            };
+            if other == position || self.hosts[other].listeners.iter().any(gets_hosts) {
+                let message = "Routes cannot have this name, so its server refuses all requests, and so do those that \
+                               would get its hosts. Write names with * instead.";
                 return Err(context.report.close(directive, message));
             }
         }
 
         for &listener in host.listeners.iter().filter(|&&listener| self.has_tls[listener]) {
             listeners::check_client_certificates(&host.scope, &self.scopes_of(listener), context)?;
+        }
+        for &listener in &host.listeners {
+            self.listeners[listener].check_address_families(position, context.report)?;
+        }
+        for directive in host
+            .scope
+            .block
+            .children_named("server_name")
+            .filter(|directive| directive.has_arg(""))
+        {
+            context.report.add(Note::different(
+                directive,
+                "A request without Host counts as one for an unknown host.",
+            ));
         }
         host.scope.closed.map_or(Ok(()), Err)
     }
@@ -331,19 +357,36 @@ impl<'d> VirtualHosts<'d> {
         let host = &self.hosts[position];
         let with_name = |name: &ServerName| When::one_of("host", [name.pattern.clone()]);
 
-        let mut by_name = Vec::new();
-        for name in &host.names {
-            let lost = self.rivals(position, name).into_iter().map(|(other, other_name)| {
+        let lost_to = |rivals: &[(&VirtualHost<'d>, &ServerName)]| {
+            When::any_of(rivals.iter().map(|(other, other_name)| {
                 let is_everywhere = host.listeners.iter().all(|own| other.listeners.contains(own));
                 with_name(other_name).and(if is_everywhere {
                     When::default()
                 } else {
                     self.at_listeners(&other.listeners)
                 })
-            });
-            by_name.push(with_name(name).and_not(When::any_of(lost)));
-        }
-        self.at_listeners(&host.listeners).and(When::any_of(by_name))
+            }))
+        };
+        let rivals: Vec<_> = host.names.iter().map(|name| self.rivals(position, name)).collect();
+        let all_rivals = rivals.concat();
+
+        // One list of exceptions is enough if no rival has a host that another name of this server wins.
+        let wins_some = |name: &ServerName| {
+            all_rivals
+                .iter()
+                .any(|(_, other)| name.rank <= other.rank && other.may_overlap(name))
+        };
+        let by_name = if host.names.iter().any(wins_some) {
+            When::any_of(
+                host.names
+                    .iter()
+                    .zip(&rivals)
+                    .map(|(name, rivals)| with_name(name).and_not(lost_to(rivals))),
+            )
+        } else {
+            When::one_of("host", host.patterns()).and_not(lost_to(&all_rivals))
+        };
+        self.at_listeners(&host.listeners).and(by_name)
     }
 
     fn write(&self, context: &mut Context<'_, 'd>) {
@@ -360,7 +403,8 @@ impl<'d> VirtualHosts<'d> {
 
         for (position, host) in self.hosts.iter().enumerate() {
             context.report.requests = self.requests_of(position);
-            if !is_in_site[position] && host.default_at != host.listeners {
+            let has_domain = host.names.iter().any(|name| name.pattern.contains('.'));
+            if !is_in_site[position] && (has_domain || host.default_at != host.listeners) {
                 self.add_routes(host, &self.named_requests(position), false, context);
             }
             if !has_default_in_site[position] {

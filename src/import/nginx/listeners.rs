@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use super::Context;
 use super::scope::Scope;
-use crate::findings::{Closed, Note};
+use crate::findings::{Closed, ImportReport, Note};
 use crate::output::{
-    IDLE_TIME_MAX, RESPONSE_TIME_MAX, Table, Value, is_hidden_by, joined_address, parse_listen_address,
+    IDLE_TIME_MAX, PRIVATE_RANGES, PRIVATE_RANGES_MESSAGE, RESPONSE_TIME_MAX, Table, Value, is_hidden_by,
+    joined_address, parse_listen_address,
 };
 use crate::source::Directive;
 
@@ -37,6 +38,41 @@ impl SharedListener<'_> {
 
     pub(super) fn has_server(&self, server: usize) -> bool {
         self.listens.iter().any(|(own, _)| *own == server)
+    }
+
+    /// Returns an error if a server has only IPv6, and would get the IPv4 clients of other servers.
+    pub(super) fn check_address_families(&self, server: usize, report: &mut ImportReport) -> Result<(), Closed> {
+        let own = self
+            .listens
+            .iter()
+            .filter(|(own, _)| *own == server)
+            .map(|(_, listen)| *listen);
+        let own: Vec<Option<&Directive>> = own.collect();
+        let is_ipv6 = |listen: &Option<&Directive>| listen.is_some_and(|listen| listen.arg(0).starts_with('['));
+        let Some(first) = own
+            .iter()
+            .flatten()
+            .next()
+            .filter(|_| self.address.is_ipv6() && self.address.ip().is_unspecified())
+        else {
+            return Ok(());
+        };
+
+        if own.iter().all(is_ipv6) && !first.has_arg("ipv6only=off") {
+            if !self.listens.iter().all(|(_, listen)| is_ipv6(listen)) {
+                return Err(report.close(
+                    first,
+                    "The listener also takes IPv4. If this server may get it, add a listen for it.",
+                ));
+            }
+            report.add(Note::different(first, "The listener also takes IPv4."));
+        } else if !own.iter().any(is_ipv6) {
+            report.add(Note::different(
+                first,
+                "This server also gets the IPv6 clients of the port.",
+            ));
+        }
+        Ok(())
     }
 
     /// Returns the server that has `default_server`.
@@ -103,7 +139,17 @@ pub(super) fn collect<'d>(servers: &[&'d Directive], context: &mut Context<'_, '
     });
 
     for listener in &mut listeners {
-        listener.name = context.output.name_listener(listener.address);
+        let blocks = listener
+            .servers()
+            .into_iter()
+            .map(|server| servers[server])
+            .chain([context.scope.block]);
+        let checks_clients = blocks
+            .flat_map(|block| block.children_named("ssl_verify_client"))
+            .any(|verify| verify.arg(0) != "off");
+        listener.name = context
+            .output
+            .name_listener(listener.address, checks_clients && listener.has_flag("ssl"));
     }
     listeners
 }
@@ -210,6 +256,10 @@ pub(super) fn check_client_certificates(
                            server a port of its own.";
             Err(context.report.close(verify, message))
         }
+        Some(verify) if verify.arg(0) != "off" => {
+            context.report.add(Note::of_client_certificates(verify));
+            Ok(())
+        }
         _ => Ok(()),
     }
 }
@@ -240,12 +290,11 @@ pub(super) fn add_trust_keys(
             }
         }
 
-        let is_same_source = matches!(
-            scope.value("real_ip_header"),
-            Some("X-Forwarded-For" | "proxy_protocol")
-        );
+        let is_same_source =
+            scope.value("real_ip_header") == Some("X-Forwarded-For") && scope.value("real_ip_recursive") == Some("on");
         if let Some(directive) = scope.get("set_real_ip_from").filter(|_| !is_same_source) {
-            let message = "The client is read from X-Forwarded-For, so the proxies in front must send that header.";
+            let message = "The client is the last untrusted address in X-Forwarded-For. So proxies must send that header, \
+                           and every client in these ranges can claim another address.";
             context.report.add(Note::different(
                 scope.get("real_ip_header").unwrap_or(directive),
                 message,
@@ -256,9 +305,8 @@ pub(super) fn add_trust_keys(
     if listener.has_flag("proxy_protocol") {
         keys.set("proxy_protocol", true);
         if ranges.is_empty() {
-            ranges = crate::output::PRIVATE_RANGES.map(str::to_owned).to_vec();
-            let message = "PROXY headers are accepted only from trusted_proxies, which now has the private ranges.";
-            context.report.add(Note::of_default(message));
+            ranges = PRIVATE_RANGES.map(str::to_owned).to_vec();
+            context.report.add(Note::of_default(PRIVATE_RANGES_MESSAGE));
         }
     }
     if !ranges.is_empty() {

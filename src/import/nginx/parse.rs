@@ -165,11 +165,17 @@ impl IncludeReader<'_> {
             self.files.count(0)?;
             self.files.expand(&pattern)
         } else {
-            Some(vec![pattern])
+            Some(vec![pattern.clone()])
         };
         let Some(paths) = paths else { return Ok(vec![include]) };
         if paths.is_empty() {
-            include.name = EMPTY_INCLUDE.to_owned();
+            // Without the folder, this is not the machine of nginx. Modules have no rules.
+            let folder = pattern
+                .ancestors()
+                .find(|folder| !folder.as_os_str().as_encoded_bytes().contains(&b'*'));
+            if folder.is_some_and(|folder| self.files.has_folder(folder)) || include.arg(0).contains("modules") {
+                include.name = EMPTY_INCLUDE.to_owned();
+            }
             return Ok(vec![include]);
         }
 

@@ -66,7 +66,11 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         }
 
         let redirect = scope.get("proxy_redirect");
-        let maps_location = redirect.is_none_or(|redirect| redirect.arg(0) != "off");
+        if redirect.is_none() {
+            let message = "A Location is corrected if it has the address of its node, and not the name of its upstream. Refresh never is.";
+            self.note(Note::of_default(message).response_header("refresh"));
+        }
+        let maps_location = redirect.map_or(!pass.arg(0).contains('$'), |redirect| redirect.arg(0) != "off");
         if maps_location != destination.has_only_loopback_nodes {
             then.set("map_location", maps_location);
         }
@@ -83,8 +87,41 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             then.set("check", check);
         }
         self.add_cookie_flags(visit, &mut then);
+        self.add_fallback(visit, &mut then);
         self.add_response_keys(visit, &mut then);
         Ok(Rule::new(visit.scope.block, then))
+    }
+
+    /// Adds `fallback` for `error_page 502 = @name`, if that location only forwards the same path to other nodes.
+    fn add_fallback(&mut self, visit: &Visit<'s, 'd>, then: &mut Table) {
+        let Some(page) = super::response::fallback_page(&visit.scope).filter(|_| visit.jumps == 0) else {
+            return;
+        };
+        let Some(named) = self.root.find_named(page.args.last().map_or("", String::as_str)) else {
+            return;
+        };
+
+        let rules = self.jump(page, visit, named, visit.path.clone());
+        let [target] = &rules[..] else { return };
+        let is_plain = !target.is_guard() && target.then.get("rewrite") == then.get("rewrite");
+        let Some(pool) = target
+            .then
+            .text("pool")
+            .filter(|pool| is_plain && then.text("pool") != Some(pool))
+        else {
+            return;
+        };
+
+        let statuses = page.args.iter().filter_map(|status| status.parse::<u16>().ok());
+        let statuses: Vec<u16> = statuses.filter(|status| (500..600).contains(status)).collect();
+        then.set("fallback", Table::with_key("pool", pool).with("on", statuses));
+        let message = "The other nodes get the same headers, only if a request is safe to repeat, and also after these \
+                       statuses from a node. Statuses below 500 stay with the client.";
+        self.note(
+            Note::different(page, message)
+                .change("status", "5*", "*")
+                .change("status", "*", "5*"),
+        );
     }
 
     pub(super) fn destination(&mut self, visit: &Visit<'s, 'd>, pass: &Directive) -> Result<Destination, Closed> {
@@ -170,11 +207,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         }
         let note =
             Note::of_default("Where proxy_pass has a path, nginx decodes it and merges slashes. Evenkeel does not.");
-        self.note(
-            note.for_targets(r"%|//|/\.")
-                .any_change("target")
-                .change("status", "*", 400),
-        );
+        self.note(note.for_unusual_paths().any_change("target").change("status", "*", 400));
         Some(change)
     }
 
@@ -243,6 +276,11 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             match value.to_template(None) {
                 Ok(template) if template.is_empty() && HeaderChanges::can_remove(name) => changes.remove(name),
                 Ok(template) if !is_claim_about_origin(&template) && HeaderChanges::accepts(name, &template) => {
+                    if template.contains("{header:") && value.as_variable().is_none() {
+                        let note =
+                            Note::different(header, "If the request lacks a header in this value, nodes get none.");
+                        self.note(note.change(&format!("request_header:{lower}"), "*", ""));
+                    }
                     changes.set(name, &template);
                 }
                 _ if is_forwarded || lower == "forwarded" => {
@@ -276,7 +314,12 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             }
 
             match cookie_flags(directive) {
-                Some(flags) => all_flags.push(Value::from(flags)),
+                Some(flags) => {
+                    all_flags.push(Value::from(flags));
+                    self.note(
+                        Note::of_default("The flags of a cookie may have another order.").response_header("set-cookie"),
+                    );
+                }
                 None => {
                     let message = "Routes only add flags to cookies. Set the public path in the application.";
                     self.note(Note::unsupported(directive, message).response_header("set-cookie"));

@@ -36,6 +36,12 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
                 &mut for_successes
             };
             self.add_header(header, visit, then, changes);
+
+            // The headers for successes come last, so `expires` would replace this one.
+            let has_expiry = scope.value("expires").is_some_and(|time| time != "off");
+            if has_expiry && header.arg(2) == "always" && header.arg(0).eq_ignore_ascii_case("cache-control") {
+                self.add_header(header, visit, then, &mut for_successes);
+            }
         }
         for directive in scope.all_levels(&["more_set_headers", "more_clear_headers"]) {
             self.add_more_headers(directive, visit, &mut for_all);
@@ -93,7 +99,14 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         }
 
         match visit.variables.resolve(header.arg(1)).to_template(None) {
-            Ok(template) if template.is_empty() => {}
+            Ok(template) if template.is_empty() => {
+                if header.arg(1).contains("$upstream_cache_status") {
+                    self.note(
+                        Note::different(header, "Without a cache, responses do not get this header.")
+                            .response_header(name),
+                    );
+                }
+            }
             Ok(template) if HeaderChanges::accepts(name, &template) => changes.add(name, &template),
             _ => {
                 let note = Note::unsupported(
@@ -132,7 +145,10 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             // These become `sign_in` and `not_found`.
             let statuses: Vec<u16> = page.args.iter().filter_map(|status| status.parse().ok()).collect();
             let is_for_files = statuses == [404] && !intercepts && !then.has("refuse");
-            if is_for_files || sign_in.is_some_and(|sign_in| std::ptr::eq(sign_in, page)) {
+            let is_fallback = then.has("pool")
+                && then.has("fallback")
+                && fallback_page(scope).is_some_and(|own| std::ptr::eq(own, page));
+            if is_for_files || is_fallback || sign_in.is_some_and(|sign_in| std::ptr::eq(sign_in, page)) {
                 continue;
             }
 
@@ -159,6 +175,12 @@ pub(super) fn error_page_for<'d>(scope: &Scope<'d>, status: u16) -> Option<&'d D
         .all(&["error_page"])
         .into_iter()
         .find(|page| page.has_arg(&status.to_string()))
+}
+
+/// Returns the `error_page` that passes the failures of nodes to a named location.
+pub(super) fn fallback_page<'d>(scope: &Scope<'d>) -> Option<&'d Directive> {
+    error_page_for(scope, 502)
+        .filter(|page| page.has_arg("=") && page.args.last().is_some_and(|name| name.starts_with('@')))
 }
 
 /// Returns the `error_page` that redirects after `auth_request` has responded with 401, and its URL.

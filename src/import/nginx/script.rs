@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use evenkeel_core::model::bounds::FIXED_ANSWER_BYTES_MAX;
 
-use super::conditions::ConditionSources;
+use super::conditions::{ConditionSources, IfCondition};
 use super::locations::LocationKind;
 use super::scope::Scope;
 use super::server::{PathChange, ServerTranslator, Visit};
@@ -125,21 +125,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         if condition.when.is_never() {
             return Ok(Vec::new());
         }
-        if condition.ignores_query {
-            if block
-                .children_named("return")
-                .any(|directive| directive.arg(0).starts_with('4'))
-            {
-                let message =
-                    "Routes compare no pattern with the query, so some requests would pass. Compare $uri instead.";
-                return Err(self.close(block, message));
-            }
-            let note = Note::different(
-                block,
-                "The condition is compared with the decoded path, without the query.",
-            );
-            self.note(note.for_targets(r"[?%]|//|/\.").any_change("*"));
-        }
+        self.check_inexact_condition(block, &condition)?;
 
         inner.scope = Scope::enter(Some(&visit.scope), block, self.context.report);
         let regex = condition.regex.or(visit
@@ -151,14 +137,61 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             None => self.run_block(&mut inner, regex.as_deref()).rules,
         };
 
-        if block
-            .children
-            .iter()
-            .any(|child| !SCRIPT_DIRECTIVES.contains(&child.name.as_str()))
+        let has_ended = rules
+            .last()
+            .is_some_and(|rule| rule.is_final() && rule.when.is_always());
+        if let Some(try_files) = visit.scope.own("try_files").filter(|_| !has_ended) {
+            self.note(
+                Note::different(
+                    try_files,
+                    "It also applies where an if has matched, which nginx forgets.",
+                )
+                .any_change("*"),
+            );
+        }
+        if !has_ended
+            && block
+                .children
+                .iter()
+                .any(|child| !SCRIPT_DIRECTIVES.contains(&child.name.as_str()))
         {
             variants.push((condition.when.clone(), inner.scope));
         }
         Ok(rules.into_iter().map(|rule| rule.only(&condition.when)).collect())
+    }
+
+    /// Reports a condition that nginx decides in another way for some requests. Returns an error if its block refuses.
+    fn check_inexact_condition(&mut self, block: &Directive, condition: &IfCondition) -> Result<(), Closed> {
+        let has_names = condition.when.uses(&["query", "cookie"]);
+        let may_refuse = |child: &Directive| match child.name.as_str() {
+            "return" => child.arg(0).parse::<u16>().is_ok_and(|status| status >= 400),
+            "rewrite" => !matches!(child.arg(2), "permanent" | "redirect"),
+            _ => false,
+        };
+        if (has_names || condition.ignores_query) && block.children.iter().any(may_refuse) {
+            let message =
+                "Routes read the query and cookies in another way, so some requests would pass. Write a route by hand.";
+            return Err(self.close(block, message));
+        }
+
+        if condition.ignores_query {
+            let note = Note::different(
+                block,
+                "The condition is compared with the decoded path, without the query.",
+            );
+            self.note(note.for_targets(r"[?%]|//|/\.").any_change("*"));
+        } else if has_names {
+            self.note(Note::different(
+                block,
+                "The name must have the same case, and any of several values can match.",
+            ));
+        } else if condition.when.uses(&["header"]) {
+            self.note(Note::different(
+                block,
+                "If a request has the header several times, any of its values can match.",
+            ));
+        }
+        Ok(())
     }
 
     fn return_rules(
@@ -269,7 +302,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             let note = if template.contains("{url}") {
                 note
             } else {
-                note.for_targets(r"%|//|/\.")
+                note.for_unusual_paths()
             };
             self.note(note.response_header("location"));
         }
@@ -374,7 +407,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             directive,
             "The new path has merged slashes, and encodes other characters.",
         );
-        self.note(note.for_targets(r"%|//|/\.").any_change("target").any_change("status"));
+        self.note(note.for_unusual_paths().any_change("target").any_change("status"));
         if has_break && visit.location.kind != LocationKind::Server {
             let rewritten = Visit {
                 path,

@@ -9,7 +9,9 @@ use super::locations::{Location, LocationEntry, LocationKind};
 use super::scope::{Scope, parse_size};
 use super::variables::SetVariables;
 use crate::findings::{Closed, Note};
-use crate::output::{Rule, Table, Value, When, is_plain_path, literal_template, remove_unreachable};
+use crate::output::{
+    Rule, Table, Value, When, is_plain_path, is_redirect_template, literal_template, remove_unreachable,
+};
 use crate::source::Directive;
 
 /// Maximum number of times that a request is passed from one location to another.
@@ -174,7 +176,12 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         };
 
         let mut rule = if entry.adds_slash {
-            Rule::redirect(location.scope.block, "{path}/{query}", 301)
+            let url = if is_redirect_template(&location.text) {
+                literal_template(&location.text)
+            } else {
+                "{path}/".to_owned()
+            };
+            Rule::redirect(location.scope.block, &format!("{url}{{query}}"), 301)
         } else if location.scope.get("internal").is_some() {
             Rule::refusal(location.scope.block, 404)
         } else {
@@ -257,9 +264,16 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
                 .iter()
                 .find_map(|name| visit.scope.own(name).or(visit.location.scope.own(name)));
             let content = match pass {
+                None if visit.scope.own("stub_status").is_some() => vec![Rule::refusal(block, 404)],
                 Some(pass) => vec![self.proxy_rule(&visit, pass, access.check.as_ref())?],
                 None => self.file_rules(&visit)?,
             };
+            if pass.is_none() && access.check.is_some() && content.iter().any(|rule| rule.then.has("check")) {
+                return Err(self.close(
+                    block,
+                    "A request would pass auth_request in two locations. Keep it in only one.",
+                ));
+            }
             Ok(access.guard(content))
         });
         rules.unwrap_or_else(|closed| vec![Rule::closed(block, closed)])

@@ -34,7 +34,13 @@ impl ScriptText {
                 [b'1'..=b'9', ..] => piece.split_at(1),
                 bytes => piece.split_at(bytes.iter().take_while(|byte| is_in_name(byte)).count()),
             };
-            parsed.0.push(TextPart::Variable(name.to_ascii_lowercase()));
+            // Routes compare the names of cookies and parameters with their case.
+            let keeps_case = name.starts_with("cookie_") || name.starts_with("arg_");
+            parsed.0.push(TextPart::Variable(if keeps_case {
+                name.to_owned()
+            } else {
+                name.to_ascii_lowercase()
+            }));
             parsed.push_literal(rest);
         }
         parsed
@@ -187,7 +193,9 @@ impl SetVariables {
 
     /// Notes that the value depends on the request.
     pub(super) fn forget(&mut self, variable: &str) {
-        self.0.remove(&variable.trim_start_matches('$').to_ascii_lowercase());
+        let name = variable.trim_start_matches('$').to_ascii_lowercase();
+        let unknown = TextPart::Variable(format!("{name}, which an if sets"));
+        self.0.insert(name, ScriptText(vec![unknown]));
     }
 
     /// Parses a text, and replaces these variables in it.

@@ -16,6 +16,9 @@ pub(crate) const PRIVATE_RANGES: [&str; 6] = [
     "fc00::/7",
 ];
 
+pub(crate) const PRIVATE_RANGES_MESSAGE: &str = "PROXY headers are accepted from trusted_proxies, which has all private \
+    ranges. Narrow it to your balancer: every client in it can claim another address, also with X-Forwarded-For.";
+
 /// Parses an address such as `*:80`, `:80`, `:::80`, `[::]:80` or `localhost:80`.
 pub(crate) fn parse_listen_address(text: &str) -> Option<SocketAddr> {
     let (host, port) = text.rsplit_once(':')?;

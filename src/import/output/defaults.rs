@@ -34,7 +34,14 @@ pub(crate) fn report_shared_defaults(has_tls: bool, report: &mut ImportReport) {
         .chain([410, 413, 429])
         .chain(500..=504)
         .collect();
-    let headers = ["content-type", "cache-control", "allow", "x-content-type-options"];
+    let headers = [
+        "content-type",
+        "cache-control",
+        "allow",
+        "vary",
+        "x-content-type-options",
+        "evenkeel-request-id",
+    ];
     report.add(
         headers
             .into_iter()

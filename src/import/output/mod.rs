@@ -16,8 +16,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 pub(crate) use addresses::{
-    PRIVATE_RANGES, is_hidden_by, is_loopback_node, is_standard_listener, joined_address, node_address,
-    parse_listen_address,
+    PRIVATE_RANGES, PRIVATE_RANGES_MESSAGE, is_hidden_by, is_loopback_node, is_standard_listener, joined_address,
+    node_address, parse_listen_address,
 };
 pub(crate) use defaults::report_shared_defaults;
 pub(crate) use headers::{HeaderChanges, is_plain_path, is_redirect_template, literal_template};
@@ -27,7 +27,7 @@ use table::write_comment;
 pub(crate) use table::{Table, Value};
 pub(crate) use when::When;
 
-use crate::findings::ImportReport;
+use crate::findings::{ImportReport, Note};
 use crate::source::{Directive, Place};
 
 /// The longest values of timeouts: for connecting, for responses, and for idle connections.
@@ -113,9 +113,11 @@ pub(crate) struct Output {
 }
 
 impl Output {
-    /// Returns the name for a listener. Those for the ports 80 and 443 are the ones that the package uses.
-    pub(crate) fn name_listener(&mut self, address: SocketAddr) -> String {
+    /// Returns the name for a listener. Those for the ports 80 and 443 are the ones that the package uses. One that
+    /// checks client certificates has another name, so that its routes never apply at a listener that does not.
+    pub(crate) fn name_listener(&mut self, address: SocketAddr, checks_clients: bool) -> String {
         self.listener_names.take(&match address.port() {
+            port if checks_clients => format!("port-{port}-client-certificates"),
             80 if address.ip().is_unspecified() => "web".to_owned(),
             443 if address.ip().is_unspecified() => "https".to_owned(),
             port => format!("port-{port}"),
@@ -182,6 +184,12 @@ impl Output {
         is_last: bool,
         report: &mut ImportReport,
     ) {
+        if is_last && rules.iter().any(Rule::is_final) {
+            report.add(Note::of_default(
+                "The routes for unknown hosts come before a site with the host \"*\", if you have one.",
+            ));
+        }
+
         for rule in rules
             .into_iter()
             .map(|rule| rule.only(when))

@@ -1,5 +1,7 @@
 //! Routes without their names, in the order in which they apply.
 
+use std::collections::BTreeSet;
+
 use super::headers::{HEADER_KEYS, HeaderChanges};
 use super::table::{Table, Value};
 use super::when::When;
@@ -71,6 +73,15 @@ impl Rule {
             .any(|key| self.then.has(key))
     }
 
+    /// Returns true if the rule keeps some clients away.
+    pub(crate) fn is_guard(&self) -> bool {
+        let is_missing = self.then.get("refuse") == Some(&Value::Number(404)) && self.directive == "server";
+        ["refuse", "clients", "login", "check"]
+            .iter()
+            .any(|key| self.then.has(key))
+            && !is_missing
+    }
+
     /// Returns the status if the rule redirects to the same URL with HTTPS. `host` may stand for `{host}`.
     pub(crate) fn https_redirect_status(&self, host: Option<&str>) -> Option<u64> {
         let redirect = self.then.table("redirect")?;
@@ -123,7 +134,16 @@ impl Rule {
 
 /// Removes the rules that get no request.
 pub(crate) fn remove_unreachable(rules: &mut Vec<Rule>) {
-    rules.retain(|rule| !rule.when.is_never());
+    let mut taken = BTreeSet::new();
+    rules.retain(|rule| {
+        let conditions = Value::from(rule.when.to_table()).to_string();
+        let is_reached = !rule.when.is_never() && !taken.contains(&conditions);
+        if is_reached && rule.is_final() {
+            taken.insert(conditions);
+        }
+        is_reached
+    });
+
     if let Some(last) = rules.iter().position(|rule| rule.is_final() && rule.when.is_always()) {
         rules.truncate(last + 1);
     }

@@ -87,6 +87,20 @@ impl ImportedSite {
                 return None;
             }
             if !has_pattern(folder) {
+                let includes_folder = |other: &&PathRule| {
+                    other
+                        .pattern
+                        .strip_suffix('*')
+                        .is_some_and(|prefix| folder.starts_with(prefix))
+                };
+                let owner = all.iter().rfind(includes_folder)?;
+                if owner.rule.is_guard()
+                    && ["refuse", "clients", "login", "check"]
+                        .iter()
+                        .any(|key| owner.rule.then.get(key) != path.rule.then.get(key))
+                {
+                    return None;
+                }
                 self.widened.push((path.rule.clone(), folder.to_owned()));
             }
             folder.to_owned()
@@ -127,7 +141,16 @@ fn collect_paths(rules: &[Rule]) -> Option<Vec<PathRule>> {
     let mut by_path: Vec<PathRule> = Vec::new();
     let mut guard: Option<(Vec<String>, Vec<String>)> = None;
 
-    for rule in rules.iter().filter(|rule| !rule.adds_slash) {
+    // A path of a site includes its folder without the last slash.
+    let all_patterns: Vec<String> = rules.iter().flat_map(|rule| rule.when.texts("path")).collect();
+    let is_folder = |rule: &Rule| {
+        rule.when
+            .texts("path")
+            .iter()
+            .all(|path| all_patterns.contains(&format!("{path}/*")))
+    };
+
+    for rule in rules.iter().filter(|rule| !rule.adds_slash || !is_folder(rule)) {
         let mut rule = rule.clone();
         let mut patterns = rule.when.take("path");
         if patterns.is_empty() {
