@@ -6,7 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use evenkeel_import::{DirectiveVerdict, ImportError, ImportFinding, Translation};
+use evenkeel_import::{DirectiveVerdict, ImportFinding, Translation, TranslationError};
 use serde_json::{Value, json};
 
 use super::check::escape_control;
@@ -93,25 +93,25 @@ pub(super) fn import(args: &ImportArgs) -> Result<(), CliError> {
     }
 }
 
-fn translate(path: &Path) -> Result<Translation, ImportError> {
+fn translate(path: &Path) -> Result<Translation, TranslationError> {
     if path == Path::new("-") {
         return evenkeel_import::translate(Path::new("standard input"), io::stdin().lock());
     }
 
-    let file = File::open(path).map_err(|error| ImportError::Unreadable(error.to_string()))?;
+    let file = File::open(path).map_err(|error| TranslationError::Unreadable(error.to_string()))?;
     evenkeel_import::translate(path, file)
 }
 
-fn hint_for(error: &ImportError) -> &'static str {
+fn hint_for(error: &TranslationError) -> &'static str {
     match error {
-        ImportError::Unreadable(_) => {
+        TranslationError::Unreadable(_) => {
             "Name a text file that you can read, such as /etc/nginx/nginx.conf or /etc/haproxy/haproxy.cfg."
         }
-        ImportError::Syntax { .. } | ImportError::IncludeCircle(_) => {
+        TranslationError::Syntax { .. } | TranslationError::IncludeCircle(_) => {
             "Correct that line. `nginx -t` or `haproxy -c -f FILE` checks the file."
         }
-        ImportError::TooLarge | ImportError::TooMany { .. } => "Import the configuration in parts.",
-        ImportError::Empty => "Name the main file, or run `sudo nginx -T | evenkeel import -`.",
+        TranslationError::TooLarge | TranslationError::TooMany { .. } => "Import the configuration in parts.",
+        TranslationError::Empty => "Name the main file, or run `sudo nginx -T | evenkeel import -`.",
     }
 }
 

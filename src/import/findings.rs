@@ -6,7 +6,7 @@ use std::fmt::Display;
 use serde::Serialize;
 
 use crate::output::When;
-use crate::source::{Directive, Place};
+use crate::source::{Directive, SourceLine};
 
 /// Maximum number of groups of requests that one finding lists. With more, it names all requests.
 const GROUPS_MAX: usize = 256;
@@ -55,7 +55,7 @@ pub struct DirectiveName {
 }
 
 impl DirectiveName {
-    fn new(name: &str, place: &Place) -> Self {
+    fn new(name: &str, place: &SourceLine) -> Self {
         Self {
             file: place.file.to_string(),
             line: place.line,
@@ -165,7 +165,7 @@ impl Note {
         Self::different_at(&directive.name, &directive.place, message)
     }
 
-    pub(crate) fn different_at(name: &str, place: &Place, message: impl Into<String>) -> Self {
+    pub(crate) fn different_at(name: &str, place: &SourceLine, message: impl Into<String>) -> Self {
         let mut note = Self::of_default(message);
         note.finding.directive = Some(DirectiveName::new(name, place));
         note

@@ -20,9 +20,9 @@ use serde::Serialize;
 
 pub use findings::{BehaviorChange, DirectiveName, DirectiveVerdict, ImportFinding, RequestGroup};
 use findings::{ImportReport, Note};
-use output::Output;
+use output::ImportOutput;
 use source::SourceFiles;
-pub use source::{INPUT_BYTES_MAX, Place};
+pub use source::{INPUT_BYTES_MAX, SourceLine};
 
 /// The default port of the API.
 const API_PORT: u16 = 8_080;
@@ -73,7 +73,7 @@ pub struct Translation {
 
 /// The reason why there is no translation at all.
 #[derive(Debug, thiserror::Error)]
-pub enum ImportError {
+pub enum TranslationError {
     /// The file cannot be read, or is not text.
     #[error("{0}")]
     Unreadable(String),
@@ -81,13 +81,13 @@ pub enum ImportError {
     #[error("{place}: {message}")]
     Syntax {
         /// The line with the error.
-        place: Place,
+        place: SourceLine,
         /// What is wrong there.
         message: &'static str,
     },
     /// A file includes itself, directly or through others.
     #[error("{0}: this include leads back to a file that contains it")]
-    IncludeCircle(Place),
+    IncludeCircle(SourceLine),
     /// The files have more than [`INPUT_BYTES_MAX`].
     #[error("with its includes, it has more than {} MiB", INPUT_BYTES_MAX >> 20)]
     TooLarge,
@@ -104,8 +104,8 @@ pub enum ImportError {
     Empty,
 }
 
-impl ImportError {
-    fn syntax(place: &Place, message: &'static str) -> Self {
+impl TranslationError {
+    fn syntax(place: &SourceLine, message: &'static str) -> Self {
         Self::Syntax {
             place: place.clone(),
             message,
@@ -118,19 +118,19 @@ impl ImportError {
 /// # Errors
 ///
 /// Returns an error if the configuration cannot be parsed. Directives that cannot be translated are findings instead.
-pub fn translate(path: &Path, content: impl Read) -> Result<Translation, ImportError> {
-    let bytes = source::read_limited(content).map_err(|error| ImportError::Unreadable(error.to_string()))?;
+pub fn translate(path: &Path, content: impl Read) -> Result<Translation, TranslationError> {
+    let bytes = source::read_limited(content).map_err(|error| TranslationError::Unreadable(error.to_string()))?;
     translate_bytes(path, &bytes, SourceFiles::on_disk())
 }
 
-fn translate_bytes(path: &Path, bytes: &[u8], mut files: SourceFiles) -> Result<Translation, ImportError> {
+fn translate_bytes(path: &Path, bytes: &[u8], mut files: SourceFiles) -> Result<Translation, TranslationError> {
     if bytes.len() > INPUT_BYTES_MAX {
-        return Err(ImportError::TooLarge);
+        return Err(TranslationError::TooLarge);
     }
-    let text = source::decode(bytes).map_err(|error| ImportError::Unreadable(error.to_string()))?;
+    let text = source::decode(bytes).map_err(|error| TranslationError::Unreadable(error.to_string()))?;
 
     let program = SourceProgram::of_text(&text);
-    let mut output = Output::default();
+    let mut output = ImportOutput::default();
     let mut report = ImportReport::default();
     let directives = match program {
         SourceProgram::Nginx => nginx::translate(path, &text, &mut files, &mut output, &mut report)?,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use evenkeel_core::route::matches_pattern;
 use evenkeel_core::sys::{TextError, decode_text};
 
-use crate::ImportError;
+use crate::TranslationError;
 
 /// Maximum size of a configuration with all of its includes, each counted as often as it is included.
 pub const INPUT_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -19,14 +19,14 @@ const FILE_BYTES_MIN: usize = 512;
 
 /// A line of a file.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub struct Place {
+pub struct SourceLine {
     /// The path of the file.
     pub file: Arc<str>,
     /// Counted from 1.
     pub line: u32,
 }
 
-impl std::fmt::Display for Place {
+impl std::fmt::Display for SourceLine {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}:{}", self.file, self.line)
     }
@@ -39,14 +39,14 @@ pub(crate) struct Directive {
     pub(crate) args: Vec<String>,
     pub(crate) children: Vec<Directive>,
     pub(crate) is_block: bool,
-    pub(crate) place: Place,
+    pub(crate) place: SourceLine,
     /// True once the translation has used the directive.
     pub(crate) is_used: Cell<bool>,
 }
 
 impl Directive {
     /// Creates a directive from its words, of which the first one is its name.
-    pub(crate) fn new(mut words: Vec<String>, place: Place) -> Self {
+    pub(crate) fn new(mut words: Vec<String>, place: SourceLine) -> Self {
         let name = if words.is_empty() {
             String::new()
         } else {
@@ -63,7 +63,7 @@ impl Directive {
     }
 
     /// Creates a block that is not written, but that the configuration implies.
-    pub(crate) fn implied_block(name: &str, children: Vec<Self>, place: Place) -> Self {
+    pub(crate) fn implied_block(name: &str, children: Vec<Self>, place: SourceLine) -> Self {
         Self {
             children,
             is_block: true,
@@ -139,14 +139,14 @@ impl SourceFiles {
     }
 
     /// Counts a text against the limit of the whole input.
-    pub(crate) fn count(&mut self, bytes: usize) -> Result<(), ImportError> {
+    pub(crate) fn count(&mut self, bytes: usize) -> Result<(), TranslationError> {
         let left = self.bytes_left.checked_sub(bytes.max(FILE_BYTES_MIN));
-        self.bytes_left = left.ok_or(ImportError::TooLarge)?;
+        self.bytes_left = left.ok_or(TranslationError::TooLarge)?;
         Ok(())
     }
 
     /// Returns the text of an included file; `None` if it cannot be read.
-    pub(crate) fn read_included(&mut self, path: &Path) -> Result<Option<String>, ImportError> {
+    pub(crate) fn read_included(&mut self, path: &Path) -> Result<Option<String>, TranslationError> {
         let text = match &self.dumped {
             Some(files) => files.get(path).cloned(),
             None => self.read_from_disk(path),

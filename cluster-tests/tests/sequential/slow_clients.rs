@@ -168,7 +168,7 @@ fn soak_a_thousand_slow_clients_stay_within_the_limits_and_stop_neither_changes_
         // Both of the others are needed for a majority.
         cluster.kill_peer(leader);
         let (_, election_time) = cluster.wait_for_leader(&others);
-        let pool = json!({ "name": "later", "nodes": ["127.0.0.1:9"] });
+        let pool = json!({ "name": "later", "node": [{ "id": "later", "address": "127.0.0.1:9" }] });
         let response = cluster.send(others[0], &Request::write("POST", "/api/v1/pools", pool));
         assert!(response.status < 300, "{}", response.json);
 

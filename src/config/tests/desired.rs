@@ -184,6 +184,7 @@ fn the_sample_file_gives_a_valid_document() {
     // The sample shows these parts before the text that is used here.
     let expected = [
         "no [[files]] with the name \"site\"",
+        "no [[files]] with the name \"site\"",
         "no [[webhook]] or [[command]] with the name \"chat\"",
         "no [[webhook]] or [[command]] with the name \"pager\"",
         "no [[oidc]] with the name \"company\"",

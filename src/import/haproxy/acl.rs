@@ -321,7 +321,7 @@ impl Matcher<'_> {
                 patterns.extend(afters.iter().map(|after| format!("{before}{member}{after}")));
             }
         }
-        When::named("header", name, &patterns, self.ignores_case).filter(|_| !patterns.is_empty())
+        When::named("header", name, &patterns, self.ignores_case)
     }
 
     fn paths(&self) -> Option<When> {

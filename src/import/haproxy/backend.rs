@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Context;
+use super::HaproxyContext;
 use super::checks::health_keys;
 use super::section::{ProxySection, parse_time};
 use crate::findings::{Closed, Note};
@@ -144,7 +144,7 @@ fn read_servers<'d>(section: &ProxySection<'d>) -> Vec<ServerLine<'d>> {
 pub(super) fn pool(
     section: &ProxySection<'_>,
     is_http: bool,
-    context: &mut Context<'_, '_>,
+    context: &mut HaproxyContext<'_, '_>,
 ) -> Result<Option<String>, Closed> {
     let servers = read_servers(section);
     let Some(first) = servers.first() else { return Ok(None) };
@@ -185,7 +185,7 @@ pub(super) fn pool(
     Ok(Some(context.output.pool(section.name(), nodes, keys)))
 }
 
-fn node_keys(server: &ServerLine<'_>, context: &mut Context<'_, '_>) -> Result<Table, Closed> {
+fn node_keys(server: &ServerLine<'_>, context: &mut HaproxyContext<'_, '_>) -> Result<Table, Closed> {
     let written = server
         .address
         .trim_start_matches("ipv4@")
@@ -196,7 +196,12 @@ fn node_keys(server: &ServerLine<'_>, context: &mut Context<'_, '_>) -> Result<T
     } else {
         written.to_owned()
     };
-    let Some(address) = node_address(&written, None, server.has("ssl")).filter(|_| !written.starts_with('_')) else {
+    let address = if written.starts_with('_') {
+        None
+    } else {
+        node_address(&written, None, server.has("ssl"))
+    };
+    let Some(address) = address else {
         let message = "A node needs a host and a fixed port, without environment variables or SRV records.";
         return Err(context.report.close(server.line, message));
     };
@@ -238,7 +243,7 @@ fn add_balancing_keys(
     section: &ProxySection<'_>,
     keys: &mut Table,
     nodes: &mut [Table],
-    context: &mut Context<'_, '_>,
+    context: &mut HaproxyContext<'_, '_>,
 ) {
     keys.set("strategy", "round_robin");
     if let Some(balance) = section.get("balance") {
@@ -261,7 +266,9 @@ fn add_balancing_keys(
             ("source", _) => keys.set("strategy", "ip_hash"),
             ("random", _) => keys.set("strategy", "p2c"),
             ("first", _) => {
-                nodes.iter_mut().skip(1).for_each(|node| node.set("backup", true));
+                for node in nodes.iter_mut().skip(1) {
+                    node.set("backup", true);
+                }
                 context.report.add(Note::different(
                     balance,
                     "The next node gets requests only when the ones before it are down.",
@@ -307,10 +314,12 @@ fn add_timing_keys(section: &ProxySection<'_>, first: &ServerLine<'_>, is_http: 
     if let Some(time) = section.time("timeout connect") {
         keys.set("connect_timeout", Value::time(time, CONNECT_TIME_MAX));
     }
-    if let Some(time) = section.time("timeout server").filter(|_| is_http) {
+    if is_http && let Some(time) = section.time("timeout server") {
         keys.set("response_timeout", Value::time(time, RESPONSE_TIME_MAX));
     }
-    if let Some(time) = section.time("timeout queue").filter(|_| first.has("maxconn")) {
+    if first.has("maxconn")
+        && let Some(time) = section.time("timeout queue")
+    {
         keys.set("queue_timeout", Value::time(time, CONNECT_TIME_MAX));
     }
     if let Some(time) = first.option("slowstart").and_then(parse_time) {
@@ -329,7 +338,7 @@ fn add_connection_keys(
     section: &ProxySection<'_>,
     servers: &[ServerLine<'_>],
     keys: &mut Table,
-    context: &mut Context<'_, '_>,
+    context: &mut HaproxyContext<'_, '_>,
 ) -> Result<(), Closed> {
     let first = &servers[0];
     for server in servers {

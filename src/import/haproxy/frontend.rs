@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use super::rules::UNKNOWN_CONDITION;
 use super::section::ProxySection;
-use super::{Context, backend, listeners};
+use super::{HaproxyContext, backend, listeners};
 use crate::findings::{Closed, Note, RequestGroup};
 use crate::output::{Rule, Table, is_standard_listener, remove_unreachable};
 use crate::source::Directive;
@@ -33,7 +33,7 @@ impl Frontend<'_> {
 }
 
 pub(super) struct FrontendTranslator<'t, 'c, 'd> {
-    pub(super) context: &'t mut Context<'c, 'd>,
+    pub(super) context: &'t mut HaproxyContext<'c, 'd>,
     pub(super) is_http: bool,
     /// As in [`Frontend`].
     pub(super) listeners: Vec<(u16, String, bool)>,
@@ -42,7 +42,7 @@ pub(super) struct FrontendTranslator<'t, 'c, 'd> {
 }
 
 /// Translates a section and adds its listeners. Returns `None` if it needs none.
-pub(super) fn translate<'d>(section: &ProxySection<'d>, context: &mut Context<'_, 'd>) -> Option<Frontend<'d>> {
+pub(super) fn translate<'d>(section: &ProxySection<'d>, context: &mut HaproxyContext<'_, 'd>) -> Option<Frontend<'d>> {
     context.report.requests = RequestGroup::default();
     let addresses = listeners::addresses(section, context);
     context.report.requests.ports = addresses.iter().map(|(address, _)| address.port()).collect();
@@ -114,7 +114,7 @@ pub(super) fn translate<'d>(section: &ProxySection<'d>, context: &mut Context<'_
 }
 
 /// Returns true for `mode http`. A part of a configuration often lacks the `defaults` that say so.
-fn is_http(section: &ProxySection<'_>, context: &mut Context<'_, '_>) -> bool {
+fn is_http(section: &ProxySection<'_>, context: &mut HaproxyContext<'_, '_>) -> bool {
     if let Some(mode) = section.get("mode") {
         return mode.arg(0) == "http";
     }
@@ -149,7 +149,11 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
         rules.extend(self.request_rules(section)?);
 
         for line in section.all("use_backend") {
-            let when = self.try_condition(section, line).filter(|_| !line.arg(0).contains('%'));
+            let when = if line.arg(0).contains('%') {
+                None
+            } else {
+                self.try_condition(section, line)
+            };
             let Some(when) = when else {
                 // Earlier lines have taken their requests.
                 rules.push(Rule::closed(line, self.close(line, UNKNOWN_CONDITION)));
@@ -215,8 +219,10 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
     }
 
     fn pool_rule(&mut self, frontend: &ProxySection<'d>, backend: &ProxySection<'d>) -> Result<Rule, Closed> {
-        let pool = backend::pool(backend, self.is_http, self.context)?.filter(|_| backend.get("disabled").is_none());
-        let Some(pool) = pool else {
+        if backend.get("disabled").is_some() {
+            return Ok(Rule::refusal(backend.block, 503));
+        }
+        let Some(pool) = backend::pool(backend, self.is_http, self.context)? else {
             return Ok(Rule::refusal(backend.block, 503));
         };
 

@@ -26,9 +26,13 @@ pub(super) fn change_headers(line: &Directive, is_request: bool, changes: &mut H
         let own = patterns
             .iter()
             .filter(|pattern| !is_request || !pattern.to_ascii_lowercase().starts_with("x-forwarded-"));
-        let are_valid = own.clone().all(|pattern| HeaderChanges::can_remove(pattern));
-        own.filter(|_| are_valid).for_each(|pattern| changes.remove(pattern));
-        return are_valid;
+        if !own.clone().all(|pattern| HeaderChanges::can_remove(pattern)) {
+            return false;
+        }
+        for pattern in own {
+            changes.remove(pattern);
+        }
+        return true;
     }
 
     let Some(template) = to_template(line.arg(1)).filter(|template| HeaderChanges::accepts(name, template)) else {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use super::Context;
+use super::HaproxyContext;
 use super::section::ProxySection;
 use crate::findings::{Closed, Note};
 use crate::output::{
@@ -21,7 +21,7 @@ const OTHER_EXTENSIONS: [&str; 4] = ["key", "issuer", "ocsp", "sctl"];
 /// Returns the addresses of a frontend, each with its line.
 pub(super) fn addresses<'d>(
     section: &ProxySection<'d>,
-    context: &mut Context<'_, 'd>,
+    context: &mut HaproxyContext<'_, 'd>,
 ) -> Vec<(SocketAddr, &'d Directive)> {
     let mut addresses: Vec<(SocketAddr, &Directive)> = Vec::new();
     for bind in section.all("bind") {
@@ -60,7 +60,7 @@ pub(super) fn listener_keys(
     bind: &Directive,
     section: &ProxySection<'_>,
     is_http: bool,
-    context: &mut Context<'_, '_>,
+    context: &mut HaproxyContext<'_, '_>,
 ) -> Result<Table, Closed> {
     if RESTRICTIONS.iter().any(|option| bind.has_arg(option)) {
         return Err(context.report.close(
@@ -84,7 +84,7 @@ pub(super) fn listener_keys(
         keys.set("trusted_proxies", PRIVATE_RANGES.to_vec());
         context.report.add(Note::different(bind, PRIVATE_RANGES_MESSAGE));
     }
-    if let Some(log) = section.get("log").filter(|_| is_http) {
+    if is_http && let Some(log) = section.get("log") {
         keys.set("access_log", Table::with_key("format", "combined"));
         let message = "Requests are logged to the journal, in the combined format. See access_log of the listener.";
         context.report.add(Note::different(log, message));
@@ -131,7 +131,7 @@ fn add_timeouts(section: &ProxySection<'_>, is_http: bool, keys: &mut Table) {
     }
 }
 
-fn tls_keys(bind: &Directive, context: &mut Context<'_, '_>) -> Result<Table, Closed> {
+fn tls_keys(bind: &Directive, context: &mut HaproxyContext<'_, '_>) -> Result<Table, Closed> {
     let mut certificates = Vec::new();
     for words in bind.args.windows(2).filter(|words| words[0] == "crt") {
         let path = context.file_path("crt-base", &words[1]);

@@ -20,9 +20,9 @@ use frontend::Frontend;
 pub(crate) use parse::begins_with_section;
 use section::ProxySection;
 
-use crate::ImportError;
+use crate::TranslationError;
 use crate::findings::{ImportReport, Note, RequestGroup};
-use crate::output::{Output, Rule, When, report_shared_defaults};
+use crate::output::{ImportOutput, Rule, When, report_shared_defaults};
 use crate::source::{Directive, SourceFiles};
 
 /// Maximum number of sections.
@@ -33,8 +33,8 @@ const SECTION_LINES_MAX: usize = 5_000;
 const DEFAULT_LINES_MAX: usize = 500;
 
 /// What the translation of all sections shares.
-struct Context<'c, 'd> {
-    output: &'c mut Output,
+struct HaproxyContext<'c, 'd> {
+    output: &'c mut ImportOutput,
     report: &'c mut ImportReport,
     files: &'c mut SourceFiles,
     /// The folder against which relative paths are resolved.
@@ -45,7 +45,7 @@ struct Context<'c, 'd> {
     repeated_lines: usize,
 }
 
-impl<'d> Context<'_, 'd> {
+impl<'d> HaproxyContext<'_, 'd> {
     fn global(&self, name: &'d str) -> Option<&'d Directive> {
         let globals = self.blocks.iter().filter(|block| block.name == "global");
         globals.flat_map(|global| global.children_named(name)).next_back()
@@ -66,14 +66,14 @@ pub(crate) fn translate(
     path: &Path,
     text: &str,
     files: &mut SourceFiles,
-    output: &mut Output,
+    output: &mut ImportOutput,
     report: &mut ImportReport,
-) -> Result<Vec<Directive>, ImportError> {
+) -> Result<Vec<Directive>, TranslationError> {
     let blocks = parse::parse(path, text)?;
     check_counts(&blocks)?;
 
     let sections = ProxySection::collect(&blocks);
-    let mut context = Context {
+    let mut context = HaproxyContext {
         output,
         report,
         files,
@@ -100,7 +100,7 @@ pub(crate) fn translate(
 }
 
 /// Adds the routes of a frontend. At the usual ports, those for unknown hosts come after the sites of the catalog.
-fn add_routes(frontend: &Frontend<'_>, context: &mut Context<'_, '_>) {
+fn add_routes(frontend: &Frontend<'_>, context: &mut HaproxyContext<'_, '_>) {
     context.report.requests = frontend.requests();
     let at_listeners = When::one_of("listener", frontend.listeners.iter().map(|(_, name, _)| name.clone()));
     let mut add = |mut rules: Vec<Rule>, is_last: bool| {
@@ -125,7 +125,7 @@ fn add_routes(frontend: &Frontend<'_>, context: &mut Context<'_, '_>) {
     add(sites::given(&frontend.rules, "host", ""), true);
 }
 
-fn check_counts(blocks: &[Directive]) -> Result<(), ImportError> {
+fn check_counts(blocks: &[Directive]) -> Result<(), TranslationError> {
     let lines = blocks.iter().map(|block| block.children.len());
     let default_lines = blocks
         .iter()
@@ -141,17 +141,21 @@ fn check_counts(blocks: &[Directive]) -> Result<(), ImportError> {
         ("lines in defaults", default_lines.sum(), DEFAULT_LINES_MAX),
     ] {
         if count > max {
-            return Err(ImportError::TooMany { kind, max });
+            return Err(TranslationError::TooMany { kind, max });
         }
     }
 
     let has_frontend = blocks
         .iter()
         .any(|block| matches!(block.name.as_str(), "frontend" | "listen"));
-    if has_frontend { Ok(()) } else { Err(ImportError::Empty) }
+    if has_frontend {
+        Ok(())
+    } else {
+        Err(TranslationError::Empty)
+    }
 }
 
-fn report_other_sections(context: &mut Context<'_, '_>) {
+fn report_other_sections(context: &mut HaproxyContext<'_, '_>) {
     for block in context.blocks {
         match block.name.as_str() {
             "resolvers" => context.report.add(Note::different(

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::ImportError;
-use crate::source::{Directive, Place};
+use crate::TranslationError;
+use crate::source::{Directive, SourceLine};
 
 const SECTIONS: [&str; 17] = [
     "global",
@@ -51,26 +51,26 @@ pub(crate) fn begins_with_section(text: &str) -> bool {
 }
 
 /// Returns the sections, with their lines as children.
-pub(super) fn parse(path: &Path, text: &str) -> Result<Vec<Directive>, ImportError> {
+pub(super) fn parse(path: &Path, text: &str) -> Result<Vec<Directive>, TranslationError> {
     let file: Arc<str> = path.display().to_string().into();
     let mut sections: Vec<Directive> = Vec::new();
 
     for (line, line_text) in (1..).zip(text.lines()) {
-        let place = Place {
+        let place = SourceLine {
             file: Arc::clone(&file),
             line,
         };
-        let words = split_words(line_text).map_err(|message| ImportError::syntax(&place, message))?;
+        let words = split_words(line_text).map_err(|message| TranslationError::syntax(&place, message))?;
         let Some(first) = words.first() else { continue };
 
         if first.starts_with('.') {
-            return Err(ImportError::syntax(
+            return Err(TranslationError::syntax(
                 &place,
                 "conditional blocks are not read; keep only the lines that apply",
             ));
         } else if SECTIONS.contains(&first.as_str()) {
             if words.len() == 1 && matches!(first.as_str(), "frontend" | "backend" | "listen") {
-                return Err(ImportError::syntax(&place, "the section has no name"));
+                return Err(TranslationError::syntax(&place, "the section has no name"));
             }
             sections.push(Directive::new(words, place));
         } else if let Some(section) = sections.last_mut() {

@@ -273,7 +273,7 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
                 .contains(&(per_hour / size))
                 .then(|| format!("{}/{unit}", per_hour / size))
         });
-        let Some(rate) = rate.filter(|_| is_by_client && count <= RATE_MAX.into()) else {
+        let (Some(rate), true) = (rate, is_by_client && count <= RATE_MAX.into()) else {
             return Err(self.close(
                 line,
                 "Only one rate of requests by src is translated. Write a route with rate_limit.",

@@ -27,7 +27,8 @@ impl<'d> ProxySection<'d> {
             let is_defaults = block.name == "defaults";
             let inherited = match block.arg_after("from") {
                 Some(name) => defaults.iter().find(|known| known.name() == name),
-                None => defaults.last().filter(|_| !is_defaults),
+                None if is_defaults => None,
+                None => defaults.last(),
             };
 
             let mut lines = inherited.map(|known| known.lines.clone()).unwrap_or_default();

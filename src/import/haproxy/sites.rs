@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::Context;
+use super::HaproxyContext;
 use super::frontend::Frontend;
 use crate::findings::{Note, RequestGroup};
 use crate::output::{ImportedSite, Rule, Value, When, remove_unreachable};
@@ -11,7 +11,7 @@ use crate::output::{ImportedSite, Rule, Value, When, remove_unreachable};
 const WORK_MAX: usize = 1_000_000;
 
 /// Adds the sites for all HTTP frontends. Returns `None`, and adds nothing, if they need routes.
-pub(super) fn add_sites(frontends: &[&Frontend<'_>], context: &mut Context<'_, '_>) -> Option<()> {
+pub(super) fn add_sites(frontends: &[&Frontend<'_>], context: &mut HaproxyContext<'_, '_>) -> Option<()> {
     let is_plain = |frontend: &Frontend<'_>| frontend.listeners.iter().all(|(_, _, has_tls)| !has_tls);
     let (main, mut redirect_status) = match frontends {
         [only] => (only, None),

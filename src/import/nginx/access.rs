@@ -4,8 +4,8 @@ use std::rc::Rc;
 
 use evenkeel_core::model::bounds::{LOGIN_NAMES_MAX, RATE_MAX};
 
-use super::scope::Scope;
-use super::server::{PathChange, ServerTranslator, Visit};
+use super::scope::BlockScope;
+use super::server::{LocationVisit, PathChange, ServerTranslator};
 use super::variables::header_name;
 use crate::findings::{Closed, ImportReport, Note};
 use crate::output::{Rule, Table, When};
@@ -54,7 +54,7 @@ impl Access {
     /// Returns the rules of the destination, behind these.
     pub(super) fn guard(mut self, mut content: Vec<Rule>) -> Vec<Rule> {
         let has_own_check = content.iter().any(|rule| rule.then.has("check"));
-        if let Some(check) = self.check.filter(|_| !has_own_check) {
+        if !has_own_check && let Some(check) = self.check {
             self.keys.set("check", check);
         }
 
@@ -74,7 +74,7 @@ impl Access {
 }
 
 impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
-    pub(super) fn access_rules(&mut self, visit: &mut Visit<'s, 'd>) -> Result<Access, Closed> {
+    pub(super) fn access_rules(&mut self, visit: &mut LocationVisit<'s, 'd>) -> Result<Access, Closed> {
         let mut access = Access::default();
         for limit in visit
             .scope
@@ -107,14 +107,19 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         self.add_guards(&mut access, visit, &listed)?;
 
         let mut other = visit.clone();
-        other.scope = Scope::enter(Some(&visit.scope), except, self.context.report);
+        other.scope = BlockScope::enter(Some(&visit.scope), except, self.context.report);
         other.scope.closed.map_or(Ok(()), Err)?;
         self.add_guards(&mut access, &mut other, &listed.negated())?;
         Ok(access)
     }
 
     /// Adds the rules for addresses and users, for the requests in `when`.
-    fn add_guards(&mut self, access: &mut Access, visit: &mut Visit<'s, 'd>, when: &When) -> Result<(), Closed> {
+    fn add_guards(
+        &mut self,
+        access: &mut Access,
+        visit: &mut LocationVisit<'s, 'd>,
+        when: &When,
+    ) -> Result<(), Closed> {
         let scope = Rc::clone(&visit.scope);
         let list = scope.all(&["allow", "deny"]);
         let denied = clients_with(&list, "deny", self.context.report)?;
@@ -124,11 +129,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             .unwrap_or("X-Real-IP")
             .to_ascii_lowercase();
         let has_other_source = scope.get("set_real_ip_from").is_some() && !CLIENT_SOURCES.contains(&source.as_str());
-        if let Some(entry) = list
-            .iter()
-            .find(|entry| entry.arg(0) != "all")
-            .filter(|_| has_other_source)
-        {
+        if has_other_source && let Some(entry) = list.iter().find(|entry| entry.arg(0) != "all") {
             let message = "Evenkeel reads the client from X-Forwarded-For, which your proxy may pass on unchecked. Let it set \
                            that header, and name it in real_ip_header.";
             return Err(self.close(entry, message));
@@ -153,7 +154,9 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
                 return Err(self.close(satisfy, "A route cannot accept either a password or a check."));
             }
             needs_user = needs_user.and_not(clients_with(&list, "allow", self.context.report)?);
-        } else if let Some(first) = list.first().filter(|_| !denied.is_never()) {
+        } else if !denied.is_never()
+            && let Some(first) = list.first()
+        {
             let mut refusal = Rule::refusal(first, 403).only(&denied).only(when);
             self.add_response_keys(visit, &mut refusal.then);
             access.rules.push(refusal);
@@ -168,10 +171,12 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         Ok(())
     }
 
-    fn login_keys(&mut self, basic: &Directive, scope: &Scope<'d>) -> Result<Table, Closed> {
-        let file = scope
-            .get("auth_basic_user_file")
-            .filter(|_| !basic.arg(0).contains('$'));
+    fn login_keys(&mut self, basic: &Directive, scope: &BlockScope<'d>) -> Result<Table, Closed> {
+        let file = if basic.arg(0).contains('$') {
+            None
+        } else {
+            scope.get("auth_basic_user_file")
+        };
         let text = file.and_then(|file| self.context.files.read_list(&self.context.folder.join(file.arg(0))));
 
         let entries = text
@@ -184,7 +189,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         let are_valid = users
             .iter()
             .all(|user| user.parse::<evenkeel_core::model::UserName>().is_ok());
-        let Some(file) = file.filter(|_| (1..=LOGIN_NAMES_MAX).contains(&users.len()) && are_valid) else {
+        let (Some(file), true) = (file, (1..=LOGIN_NAMES_MAX).contains(&users.len()) && are_valid) else {
             let message = "The users are not known. Import as a user who can read auth_basic_user_file, which may have \
                            up to 256 users. Or write a login for this path.";
             return Err(self.close(basic, message));
@@ -211,15 +216,13 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         Ok(Table::with_key("users", users))
     }
 
-    fn check_keys(&mut self, request: &Directive, visit: &mut Visit<'s, 'd>) -> Result<Table, Closed> {
+    fn check_keys(&mut self, request: &Directive, visit: &mut LocationVisit<'s, 'd>) -> Result<Table, Closed> {
         let path = request.arg(0);
         let (location, _) = self.root.find(path);
         let is_simple =
             |child: &Directive| !matches!(child.name.as_str(), "if" | "rewrite" | "return" | "limit_except");
-        let pass = location.scope.own("proxy_pass");
-        let Some(pass) =
-            pass.filter(|_| !path.contains(['$', '?']) && location.scope.block.children.iter().all(is_simple))
-        else {
+        let is_plain = !path.contains(['$', '?']) && location.scope.block.children.iter().all(is_simple);
+        let (Some(pass), true) = (location.scope.own("proxy_pass"), is_plain) else {
             return Err(self.close(
                 request,
                 "A check needs a fixed path, whose location only has a proxy_pass.",
@@ -239,7 +242,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             }
         }
 
-        let mut subrequest = Visit {
+        let mut subrequest = LocationVisit {
             location,
             scope: Rc::clone(&location.scope),
             path: PathChange::fixed(path),
@@ -282,7 +285,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     }
 
     /// Returns the URL to which `error_page 401` redirects.
-    fn sign_in_url(&mut self, visit: &Visit<'s, 'd>) -> Result<Option<String>, Closed> {
+    fn sign_in_url(&mut self, visit: &LocationVisit<'s, 'd>) -> Result<Option<String>, Closed> {
         let Some((page, url)) = super::response::sign_in_redirect(&visit.scope, self.root) else {
             return Ok(None);
         };
@@ -291,7 +294,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     }
 
     /// Returns the key of a route for `limit_req` or `limit_conn`, and its value.
-    fn limit_keys(&mut self, limit: &Directive, scope: &Scope<'d>) -> Result<(&'static str, Table), Closed> {
+    fn limit_keys(&mut self, limit: &Directive, scope: &BlockScope<'d>) -> Result<(&'static str, Table), Closed> {
         let is_rate = limit.name == "limit_req";
         let zone_name = limit.parameter("zone").unwrap_or(limit.arg(0));
         let zones = self.context.scope.all(&[&format!("{}_zone", limit.name)]);

@@ -29,7 +29,7 @@ pub(super) struct ConditionSources<'s> {
 
 /// The way in which a value is compared.
 #[derive(Clone, Copy)]
-enum Comparison<'t> {
+enum ValueComparison<'t> {
     Equals(&'t str),
     /// An expression, and true if it ignores case.
     Matches(&'t str, bool),
@@ -43,12 +43,12 @@ impl ConditionSources<'_> {
 
         let (comparisons, is_negated) = match &words[1..] {
             // A variable alone is true unless it is empty or 0.
-            [] => (vec![Comparison::Equals(""), Comparison::Equals("0")], true),
+            [] => (vec![ValueComparison::Equals(""), ValueComparison::Equals("0")], true),
             [operator, value] => {
                 let comparison = match operator.trim_start_matches('!') {
-                    "=" if !value.contains('$') => Comparison::Equals(value),
-                    "~" => Comparison::Matches(value, false),
-                    "~*" => Comparison::Matches(value, true),
+                    "=" if !value.contains('$') => ValueComparison::Equals(value),
+                    "~" => ValueComparison::Matches(value, false),
+                    "~*" => ValueComparison::Matches(value, true),
                     _ => return None,
                 };
                 (vec![comparison], operator.starts_with('!'))
@@ -66,19 +66,23 @@ impl ConditionSources<'_> {
         };
 
         Some(IfCondition {
-            regex: when.texts("path_regex").pop().filter(|_| !is_negated),
+            regex: if is_negated {
+                None
+            } else {
+                when.texts("path_regex").pop()
+            },
             when: if is_negated { when.negated() } else { when },
             ignores_query: variable == Some("request_uri"),
         })
     }
 
-    fn compare(&self, subject: &ScriptText, comparison: Comparison<'_>) -> Option<When> {
+    fn compare(&self, subject: &ScriptText, comparison: ValueComparison<'_>) -> Option<When> {
         if let Some(text) = subject.as_literal() {
             return Some(When::from_bool(comparison.holds_for(text)?));
         }
 
         let variable = subject.as_variable()?;
-        let ignores_case = matches!(comparison, Comparison::Matches(_, true));
+        let ignores_case = matches!(comparison, ValueComparison::Matches(_, true));
         match variable {
             "scheme" => comparison.choose(&[("http", When::scheme(false)), ("https", When::scheme(true))]),
             "https" => comparison.choose(&[("", When::scheme(false)), ("on", When::scheme(true))]),
@@ -89,9 +93,9 @@ impl ConditionSources<'_> {
             }
             "host" | "http_host" => When::hosts("host", &comparison.patterns(true)?),
             "request_method" => match comparison {
-                Comparison::Equals(method) => When::methods(&[method.to_owned()]),
+                ValueComparison::Equals(method) => When::methods(&[method.to_owned()]),
                 // A method has no wildcards, but `~ POST` hardly means `POSTS`.
-                Comparison::Matches(..) => {
+                ValueComparison::Matches(..) => {
                     let patterns = comparison.patterns(false)?;
                     let is_whole = |pattern: &String| {
                         !pattern.contains('*') || COMMON_METHODS.contains(&pattern.trim_matches('*'))
@@ -100,14 +104,18 @@ impl ConditionSources<'_> {
                         .iter()
                         .map(|method| method.trim_matches('*').to_uppercase())
                         .collect();
-                    When::methods(&methods).filter(|_| patterns.iter().all(is_whole))
+                    if patterns.iter().all(is_whole) {
+                        When::methods(&methods)
+                    } else {
+                        None
+                    }
                 }
             },
             "remote_addr" => When::clients(&comparison.patterns(false)?),
             "uri" | "document_uri" | "request_uri" => match comparison {
                 _ if variable == "request_uri" && comparison.text().contains(['?', '%', '=', '&']) => None,
-                Comparison::Equals(path) => When::path(path, false),
-                Comparison::Matches(regex, _) => Some(When::path_regex(&to_path_regex(regex, ignores_case)?)),
+                ValueComparison::Equals(path) => When::path(path, false),
+                ValueComparison::Matches(regex, _) => Some(When::path_regex(&to_path_regex(regex, ignores_case)?)),
             },
             _ => {
                 let (key, name) = match variable.split_once('_')? {
@@ -129,7 +137,7 @@ impl ConditionSources<'_> {
     }
 
     /// Returns the requests for which the result of a `map` or a `geo` passes one of the comparisons.
-    fn compare_map(&self, map: &Directive, comparisons: &[Comparison<'_>]) -> Option<When> {
+    fn compare_map(&self, map: &Directive, comparisons: &[ValueComparison<'_>]) -> Option<When> {
         let passes = |value: &str| {
             let literal = Some(value).filter(|value| !value.contains('$'))?;
             let results = comparisons.iter().map(|comparison| comparison.holds_for(literal));
@@ -160,17 +168,21 @@ impl ConditionSources<'_> {
 
     fn match_entry(&self, map: &Directive, key: &str) -> Option<When> {
         if map.name == "geo" {
-            return When::clients(&[key.to_owned()]).filter(|_| map.args.len() == 1);
+            return if map.args.len() == 1 {
+                When::clients(&[key.to_owned()])
+            } else {
+                None
+            };
         }
 
         let subject = ScriptText::parse(map.arg(0));
         let exact = format!("^{}$", crate::patterns::escape(key));
         let comparison = match (key.strip_prefix("~*"), key.strip_prefix('~')) {
             _ if subject.as_variable() == Some("request_uri") => return None,
-            (Some(regex), _) => Comparison::Matches(regex, true),
-            (None, Some(regex)) => Comparison::Matches(regex, false),
+            (Some(regex), _) => ValueComparison::Matches(regex, true),
+            (None, Some(regex)) => ValueComparison::Matches(regex, false),
             // The texts of a map ignore case.
-            (None, None) => Comparison::Matches(&exact, true),
+            (None, None) => ValueComparison::Matches(&exact, true),
         };
 
         // nginx tries no expression for an empty value.
@@ -181,7 +193,7 @@ impl ConditionSources<'_> {
     }
 }
 
-impl Comparison<'_> {
+impl ValueComparison<'_> {
     fn text(&self) -> &str {
         match self {
             Self::Equals(text) | Self::Matches(text, _) => text,

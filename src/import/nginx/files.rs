@@ -3,7 +3,7 @@
 use super::locations::LocationKind;
 use super::response::error_page_for;
 use super::script::path_change;
-use super::server::{PathChange, ServerTranslator, Visit};
+use super::server::{LocationVisit, PathChange, ServerTranslator};
 use crate::findings::{Closed, Note};
 use crate::output::{HeaderChanges, Rule, Table, When, is_plain_path, literal_template};
 use crate::source::Directive;
@@ -25,7 +25,7 @@ struct TriedFiles<'t> {
 
 impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     /// Returns the rules for a location that forwards nothing by itself.
-    pub(super) fn file_rules(&mut self, visit: &Visit<'s, 'd>) -> Result<Vec<Rule>, Closed> {
+    pub(super) fn file_rules(&mut self, visit: &LocationVisit<'s, 'd>) -> Result<Vec<Rule>, Closed> {
         let block = visit.scope.block;
         let try_files = visit.scope.own("try_files");
         let tried = try_files
@@ -73,11 +73,8 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         path.write_key(&mut then);
         self.add_response_keys(&visit, &mut then);
         self.add_media_type(&visit, &mut then)?;
-        self.report_file_differences(
-            &visit,
-            &root,
-            try_files.filter(|_| tried.is_some_and(|tried| !tried.has_folder)),
-        );
+        let tries_folders = tried.is_none_or(|tried| tried.has_folder);
+        self.report_file_differences(&visit, &root, if tries_folders { None } else { try_files });
 
         let mut rules = self.index_rules(&visit, &then);
         let mut rule = Rule::new(block, then);
@@ -119,7 +116,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     }
 
     /// Returns the rules for the last argument of `try_files`.
-    fn last_try_rules(&mut self, try_files: &Directive, visit: &Visit<'s, 'd>) -> Result<Vec<Rule>, Closed> {
+    fn last_try_rules(&mut self, try_files: &Directive, visit: &LocationVisit<'s, 'd>) -> Result<Vec<Rule>, Closed> {
         let last = try_files.args.last().map_or("", String::as_str);
         if let Some(status) = last
             .strip_prefix('=')
@@ -144,7 +141,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     }
 
     /// Returns the folder of a location, and the change that leads to the path inside it.
-    fn folder_and_path(&mut self, visit: &Visit<'s, 'd>) -> Result<(String, PathChange), Closed> {
+    fn folder_and_path(&mut self, visit: &LocationVisit<'s, 'd>) -> Result<(String, PathChange), Closed> {
         let directive = visit.scope.all(&["root", "alias"]).pop().unwrap_or(visit.scope.block);
         let found = find_folder_and_path(directive, visit);
         let (folder, path) =
@@ -164,15 +161,13 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     }
 
     /// Keeps the effect of `types` that leave out HTML, with which uploaded files do not run in browsers.
-    fn add_media_type(&mut self, visit: &Visit<'s, 'd>, then: &mut Table) -> Result<(), Closed> {
+    fn add_media_type(&mut self, visit: &LocationVisit<'s, 'd>, then: &mut Table) -> Result<(), Closed> {
         let types = visit.scope.all(&["types"]);
         let entries: Vec<&Directive> = types.iter().flat_map(|block| &block.children).collect();
-        let Some(first) = types
-            .first()
-            .filter(|_| !entries.iter().any(|entry| entry.name == "text/html"))
-        else {
+        let Some(first) = types.first() else { return Ok(()) };
+        if entries.iter().any(|entry| entry.name == "text/html") {
             return Ok(());
-        };
+        }
 
         let media_type = literal_template(visit.scope.value("default_type").unwrap_or("text/plain"));
         if !entries.is_empty() || !HeaderChanges::accepts("Content-Type", &media_type) {
@@ -188,7 +183,12 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         Ok(())
     }
 
-    fn report_file_differences(&mut self, visit: &Visit<'s, 'd>, root: &str, without_folders: Option<&Directive>) {
+    fn report_file_differences(
+        &mut self,
+        visit: &LocationVisit<'s, 'd>,
+        root: &str,
+        without_folders: Option<&Directive>,
+    ) {
         super::defaults::report_for_files(self.context.report);
 
         if let Some(try_files) = without_folders {
@@ -234,7 +234,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     }
 
     /// Returns the rules for folders whose `index.html` belongs to another location, which nginx then uses.
-    fn index_rules(&mut self, visit: &Visit<'s, 'd>, own: &Table) -> Vec<Rule> {
+    fn index_rules(&mut self, visit: &LocationVisit<'s, 'd>, own: &Table) -> Vec<Rule> {
         if visit.jumps > 0 {
             return Vec::new();
         }
@@ -257,9 +257,10 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
                 LocationKind::Regex(_) => std::ptr::eq(of_own_index, other).then(|| When::path_regex("/$")),
                 _ => None,
             };
-            let Some(when) = when.filter(|_| !std::ptr::eq(other, visit.location)) else {
+            let Some(when) = when else { continue };
+            if std::ptr::eq(other, visit.location) {
                 continue;
-            };
+            }
 
             let path = PathChange::Regex {
                 regex: "^(.*/)$".to_owned(),
@@ -283,7 +284,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     /// Adds what happens if there is no file. Returns the rules that must come before this one.
     fn add_substitute(
         &mut self,
-        visit: &Visit<'s, 'd>,
+        visit: &LocationVisit<'s, 'd>,
         try_files: Option<&Directive>,
         rule: &mut Rule,
     ) -> Result<Vec<Rule>, Closed> {
@@ -293,10 +294,12 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         }
 
         let last_try = try_files.filter(|try_files| try_files.args.last().is_some_and(|last| last != "=404"));
-        let Some(directive) = last_try
-            .or(error_page_for(&visit.scope, 404))
-            .filter(|_| visit.jumps == 0 || last_try.is_some())
-        else {
+        let error_page = if visit.jumps == 0 {
+            error_page_for(&visit.scope, 404)
+        } else {
+            None
+        };
+        let Some(directive) = last_try.or(error_page) else {
             return Ok(Vec::new());
         };
         let last = directive.args.last().map_or("", String::as_str);
@@ -341,7 +344,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     }
 
     /// Returns the rule for one file of the same location.
-    fn own_file_rule(&mut self, visit: &Visit<'s, 'd>, rule: &Rule, path: &str) -> Result<Vec<Rule>, Closed> {
+    fn own_file_rule(&mut self, visit: &LocationVisit<'s, 'd>, rule: &Rule, path: &str) -> Result<Vec<Rule>, Closed> {
         let mut for_file = visit.clone();
         for_file.path = PathChange::fixed(path);
 
@@ -409,7 +412,7 @@ fn fixed_path(text: &str) -> Option<&str> {
     (is_plain_path(path) && !path.contains(['$', '{'])).then_some(path)
 }
 
-fn find_folder_and_path(directive: &Directive, visit: &Visit<'_, '_>) -> Option<(String, PathChange)> {
+fn find_folder_and_path(directive: &Directive, visit: &LocationVisit<'_, '_>) -> Option<(String, PathChange)> {
     let value = visit.variables.resolve(directive.arg(0));
     if directive.name == "root" {
         return Some((value.as_literal()?.to_owned(), visit.path.clone()));
@@ -418,9 +421,10 @@ fn find_folder_and_path(directive: &Directive, visit: &Visit<'_, '_>) -> Option<
     let (parent, name) = value.beginning().rsplit_once('/')?;
     let owner = visit.scope.owner_of("alias")?;
     if owner.args.first().is_some_and(|first| first.starts_with('~')) {
-        let own_regex = visit
-            .regex()
-            .filter(|_| std::ptr::eq(owner, visit.location.scope.block))?;
+        if !std::ptr::eq(owner, visit.location.scope.block) {
+            return None;
+        }
+        let own_regex = visit.regex()?;
         return Some((
             format!("{parent}/"),
             path_change(&value.without_beginning(parent.len()), own_regex)?,
@@ -436,9 +440,8 @@ fn find_folder_and_path(directive: &Directive, visit: &Visit<'_, '_>) -> Option<
         ));
     }
     // With a slash only in the prefix, nginx would put the rest of the path into the name of the folder.
-    let has_slashes = name.is_empty() || !prefix.ends_with('/');
-    Some((
-        folder.to_owned(),
-        visit.path.then_prefix(prefix, "/").filter(|_| has_slashes)?,
-    ))
+    if !name.is_empty() && prefix.ends_with('/') {
+        return None;
+    }
+    Some((folder.to_owned(), visit.path.then_prefix(prefix, "/")?))
 }

@@ -7,8 +7,8 @@ use std::rc::Rc;
 use evenkeel_core::route::matches_pattern;
 
 use super::listeners::{self, SharedListener};
-use super::scope::Scope;
-use super::{Context, defaults, server};
+use super::scope::BlockScope;
+use super::{NginxContext, defaults, server};
 use crate::findings::{Closed, Note, RequestGroup};
 use crate::output::{ImportedSite, Rule, When, is_standard_listener, remove_unreachable, share_settings};
 use crate::patterns::to_patterns;
@@ -47,7 +47,7 @@ impl ServerName {
 
 /// A translated `server`.
 struct VirtualHost<'d> {
-    scope: Rc<Scope<'d>>,
+    scope: Rc<BlockScope<'d>>,
     names: Vec<ServerName>,
     /// The positions of its listeners.
     listeners: Vec<usize>,
@@ -94,7 +94,7 @@ struct VirtualHosts<'d> {
     hosts: Vec<VirtualHost<'d>>,
 }
 
-pub(super) fn translate_servers(context: &mut Context<'_, '_>) {
+pub(super) fn translate_servers(context: &mut NginxContext<'_, '_>) {
     let blocks: Vec<&Directive> = context.scope.block.children_named("server").collect();
     let mut all = VirtualHosts {
         listeners: listeners::collect(&blocks, context),
@@ -119,7 +119,7 @@ pub(super) fn translate_servers(context: &mut Context<'_, '_>) {
 
     for (position, block) in blocks.iter().enumerate() {
         context.report.requests = all.requests_of(position);
-        all.hosts[position].scope = Scope::enter(Some(&context.scope), block, context.report);
+        all.hosts[position].scope = BlockScope::enter(Some(&context.scope), block, context.report);
     }
     all.add_listeners(context);
 
@@ -172,7 +172,7 @@ fn read_names(server: &Directive) -> (Vec<ServerName>, Option<&Directive>) {
 impl<'d> VirtualHosts<'d> {
     /// Gives each listener its server for unknown hosts. A server with a domain is that one only if it says so, because
     /// it would take the hosts of other sites in the catalog.
-    fn choose_defaults(&mut self, context: &mut Context<'_, 'd>) {
+    fn choose_defaults(&mut self, context: &mut NginxContext<'_, 'd>) {
         for (position, listener) in self.listeners.iter().enumerate() {
             let default = listener.default_server();
             let has_domain = self.hosts[default].names.iter().any(|name| name.pattern.contains('.'));
@@ -224,7 +224,7 @@ impl<'d> VirtualHosts<'d> {
         requests
     }
 
-    fn scopes_of(&self, listener: usize) -> Vec<&Scope<'d>> {
+    fn scopes_of(&self, listener: usize) -> Vec<&BlockScope<'d>> {
         self.listeners[listener]
             .servers()
             .iter()
@@ -232,7 +232,7 @@ impl<'d> VirtualHosts<'d> {
             .collect()
     }
 
-    fn add_listeners(&mut self, context: &mut Context<'_, 'd>) {
+    fn add_listeners(&mut self, context: &mut NginxContext<'_, 'd>) {
         for (position, listener) in self.listeners.iter().enumerate() {
             context.report.requests = RequestGroup::of_port(listener.address.port());
             let scopes = self.scopes_of(position);
@@ -247,7 +247,7 @@ impl<'d> VirtualHosts<'d> {
         &mut self,
         position: usize,
         unreadable_names: &BTreeMap<usize, &Directive>,
-        context: &mut Context<'_, 'd>,
+        context: &mut NginxContext<'_, 'd>,
     ) {
         let host = &self.hosts[position];
         if host.listeners.is_empty() {
@@ -290,7 +290,7 @@ impl<'d> VirtualHosts<'d> {
         &self,
         position: usize,
         unreadable_names: &BTreeMap<usize, &Directive>,
-        context: &mut Context<'_, 'd>,
+        context: &mut NginxContext<'_, 'd>,
     ) -> Result<(), Closed> {
         let host = &self.hosts[position];
         for (&other, directive) in unreadable_names {
@@ -389,7 +389,7 @@ impl<'d> VirtualHosts<'d> {
         self.at_listeners(&host.listeners).and(by_name)
     }
 
-    fn write(&self, context: &mut Context<'_, 'd>) {
+    fn write(&self, context: &mut NginxContext<'_, 'd>) {
         let mut is_in_site = vec![false; self.hosts.len()];
         let mut has_default_in_site = is_in_site.clone();
         for position in 0..self.hosts.len() {
@@ -413,7 +413,7 @@ impl<'d> VirtualHosts<'d> {
         }
     }
 
-    fn add_routes(&self, host: &VirtualHost<'d>, when: &When, is_default: bool, context: &mut Context<'_, 'd>) {
+    fn add_routes(&self, host: &VirtualHost<'d>, when: &When, is_default: bool, context: &mut NginxContext<'_, 'd>) {
         if when.is_never() {
             return;
         }
@@ -430,7 +430,7 @@ impl<'d> VirtualHosts<'d> {
     ///
     /// A site applies at all listeners, so these must be the usual ones, and the server must have them all. Another
     /// server with the same names may redirect to it.
-    fn add_site(&self, position: usize, context: &mut Context<'_, 'd>) -> Option<(Vec<usize>, bool)> {
+    fn add_site(&self, position: usize, context: &mut NginxContext<'_, 'd>) -> Option<(Vec<usize>, bool)> {
         let host = &self.hosts[position];
         let is_standard =
             |(listener, has_tls): (&SharedListener<'_>, &bool)| is_standard_listener(listener.address, *has_tls);
@@ -444,7 +444,10 @@ impl<'d> VirtualHosts<'d> {
         let mut rules = host.rules.clone();
         let mut redirect_status = None;
         if host.listeners.len() < self.listeners.len() {
-            let partner = self.redirecting_partner(position).filter(|_| has_only_tls)?;
+            if !has_only_tls {
+                return None;
+            }
+            let partner = self.redirecting_partner(position)?;
             redirect_status = self.hosts[partner].https_redirect_status();
             servers.push(partner);
         } else if self.has_tls.contains(&true) && rules.first()?.when == When::scheme(false) {

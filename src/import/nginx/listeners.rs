@@ -4,8 +4,8 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use super::Context;
-use super::scope::Scope;
+use super::NginxContext;
+use super::scope::BlockScope;
 use crate::findings::{Closed, ImportReport, Note};
 use crate::output::{
     IDLE_TIME_MAX, PRIVATE_RANGES, PRIVATE_RANGES_MESSAGE, RESPONSE_TIME_MAX, Table, Value, is_hidden_by,
@@ -49,14 +49,12 @@ impl SharedListener<'_> {
             .map(|(_, listen)| *listen);
         let own: Vec<Option<&Directive>> = own.collect();
         let is_ipv6 = |listen: &Option<&Directive>| listen.is_some_and(|listen| listen.arg(0).starts_with('['));
-        let Some(first) = own
-            .iter()
-            .flatten()
-            .next()
-            .filter(|_| self.address.is_ipv6() && self.address.ip().is_unspecified())
-        else {
+        let Some(first) = own.iter().flatten().next() else {
             return Ok(());
         };
+        if !self.address.is_ipv6() || !self.address.ip().is_unspecified() {
+            return Ok(());
+        }
 
         if own.iter().all(is_ipv6) && !first.has_arg("ipv6only=off") {
             if !self.listens.iter().all(|(_, listen)| is_ipv6(listen)) {
@@ -91,7 +89,7 @@ impl SharedListener<'_> {
 }
 
 /// Returns the listeners for these `server` blocks.
-pub(super) fn collect<'d>(servers: &[&'d Directive], context: &mut Context<'_, 'd>) -> Vec<SharedListener<'d>> {
+pub(super) fn collect<'d>(servers: &[&'d Directive], context: &mut NginxContext<'_, 'd>) -> Vec<SharedListener<'d>> {
     let mut listeners: Vec<SharedListener<'d>> = Vec::new();
     for (position, server) in servers.iter().enumerate() {
         let mut listens: Vec<Option<&Directive>> = server.children_named("listen").map(Some).collect();
@@ -122,20 +120,19 @@ pub(super) fn collect<'d>(servers: &[&'d Directive], context: &mut Context<'_, '
 
     let addresses: Vec<SocketAddr> = listeners.iter().map(|listener| listener.address).collect();
     listeners.retain(|listener| {
-        let is_hidden = addresses
+        if !addresses
             .iter()
-            .any(|wildcard| is_hidden_by(listener.address, *wildcard));
-        for listen in listener
-            .listens
-            .iter()
-            .filter_map(|(_, listen)| *listen)
-            .filter(|_| is_hidden)
+            .any(|wildcard| is_hidden_by(listener.address, *wildcard))
         {
+            return true;
+        }
+
+        for listen in listener.listens.iter().filter_map(|(_, listen)| *listen) {
             let message = "Another listen has all addresses of this port, and its servers get the requests. Give this \
                            server a port of its own, or list the other addresses there.";
             context.report.add(Note::unsupported(listen, message).any_change("*"));
         }
-        !is_hidden
+        false
     });
 
     for listener in &mut listeners {
@@ -154,7 +151,7 @@ pub(super) fn collect<'d>(servers: &[&'d Directive], context: &mut Context<'_, '
     listeners
 }
 
-fn read_address(listen: &Directive, context: &mut Context<'_, '_>) -> Option<SocketAddr> {
+fn read_address(listen: &Directive, context: &mut NginxContext<'_, '_>) -> Option<SocketAddr> {
     if listen.has_arg("quic") {
         context
             .report
@@ -162,7 +159,11 @@ fn read_address(listen: &Directive, context: &mut Context<'_, '_>) -> Option<Soc
         return None;
     }
 
-    let address = parse_address(listen.arg(0)).filter(|_| !listen.has_arg("udp"));
+    let address = if listen.has_arg("udp") {
+        None
+    } else {
+        parse_address(listen.arg(0))
+    };
     if address.is_none() {
         let message = "A listener needs an IP address and one TCP port. This one is left out.";
         context.report.add(Note::unsupported(listen, message));
@@ -181,12 +182,12 @@ fn parse_address(text: &str) -> Option<SocketAddr> {
     })
 }
 
-pub(super) fn has_tls(listener: &SharedListener<'_>, scopes: &[&Scope<'_>]) -> bool {
+pub(super) fn has_tls(listener: &SharedListener<'_>, scopes: &[&BlockScope<'_>]) -> bool {
     listener.has_flag("ssl") || scopes.iter().any(|scope| scope.value("ssl") == Some("on"))
 }
 
 /// Returns the `tls` of a listener with these servers.
-pub(super) fn tls_keys(scopes: &[&Scope<'_>], context: &mut Context<'_, '_>) -> Table {
+pub(super) fn tls_keys(scopes: &[&BlockScope<'_>], context: &mut NginxContext<'_, '_>) -> Table {
     let mut certificates: Vec<Table> = Vec::new();
     for scope in scopes {
         let keys = scope.all(&["ssl_certificate_key"]);
@@ -231,24 +232,24 @@ pub(super) fn tls_keys(scopes: &[&Scope<'_>], context: &mut Context<'_, '_>) -> 
 }
 
 /// Returns `client_certificates` for a server.
-fn client_certificates(scope: &Scope<'_>, context: &Context<'_, '_>) -> Option<Table> {
+fn client_certificates(scope: &BlockScope<'_>, context: &NginxContext<'_, '_>) -> Option<Table> {
     let mode = scope.value("ssl_verify_client").filter(|mode| *mode != "off")?;
     let authority = scope.value("ssl_client_certificate")?;
     Some(Table::with_key("ca_file", context.absolute(authority)).with("required", mode == "on"))
 }
 
 /// Returns `client_certificates` if all servers of a listener have the same.
-fn shared_client_certificates(scopes: &[&Scope<'_>], context: &Context<'_, '_>) -> Option<Table> {
+fn shared_client_certificates(scopes: &[&BlockScope<'_>], context: &NginxContext<'_, '_>) -> Option<Table> {
     let first = client_certificates(scopes.first()?, context)?;
-    let is_same = |scope: &&Scope<'_>| client_certificates(scope, context).as_ref() == Some(&first);
+    let is_same = |scope: &&BlockScope<'_>| client_certificates(scope, context).as_ref() == Some(&first);
     scopes.iter().all(is_same).then_some(first)
 }
 
 /// Returns an error if a server asks for client certificates, and a listener with these servers does not.
 pub(super) fn check_client_certificates(
-    scope: &Scope<'_>,
-    scopes: &[&Scope<'_>],
-    context: &mut Context<'_, '_>,
+    scope: &BlockScope<'_>,
+    scopes: &[&BlockScope<'_>],
+    context: &mut NginxContext<'_, '_>,
 ) -> Result<(), Closed> {
     match scope.get("ssl_verify_client") {
         Some(verify) if verify.arg(0) != "off" && shared_client_certificates(scopes, context).is_none() => {
@@ -268,8 +269,8 @@ pub(super) fn check_client_certificates(
 pub(super) fn add_trust_keys(
     keys: &mut Table,
     listener: &SharedListener<'_>,
-    scopes: &[&Scope<'_>],
-    context: &mut Context<'_, '_>,
+    scopes: &[&BlockScope<'_>],
+    context: &mut NginxContext<'_, '_>,
 ) {
     let mut ranges: Vec<String> = Vec::new();
     for scope in scopes {
@@ -292,7 +293,7 @@ pub(super) fn add_trust_keys(
 
         let is_same_source =
             scope.value("real_ip_header") == Some("X-Forwarded-For") && scope.value("real_ip_recursive") == Some("on");
-        if let Some(directive) = scope.get("set_real_ip_from").filter(|_| !is_same_source) {
+        if !is_same_source && let Some(directive) = scope.get("set_real_ip_from") {
             let message = "The client is the last untrusted address in X-Forwarded-For. So proxies must send that header, \
                            and every client in these ranges can claim another address.";
             context.report.add(Note::different(
@@ -317,9 +318,9 @@ pub(super) fn add_trust_keys(
 /// Adds an HTTP listener to the output. `scopes` are its servers, and `default` is the one for unknown hosts.
 pub(super) fn add_http_listener(
     listener: &SharedListener<'_>,
-    scopes: &[&Scope<'_>],
-    default: &Scope<'_>,
-    context: &mut Context<'_, '_>,
+    scopes: &[&BlockScope<'_>],
+    default: &BlockScope<'_>,
+    context: &mut NginxContext<'_, '_>,
 ) {
     let mut keys = Table::with_key("buffer_responses", true);
     add_trust_keys(&mut keys, listener, scopes, context);

@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use evenkeel_core::model::PathRegex;
 
-use super::scope::Scope;
+use super::scope::BlockScope;
 use crate::findings::{Closed, ImportReport};
 use crate::output::When;
 use crate::patterns::to_path_regex;
@@ -34,7 +34,7 @@ pub(super) struct Location<'d> {
     pub(super) text: String,
     /// The paths that it matches, without regard to other locations.
     pub(super) paths: When,
-    pub(super) scope: Rc<Scope<'d>>,
+    pub(super) scope: Rc<BlockScope<'d>>,
     children: Vec<Location<'d>>,
 }
 
@@ -48,7 +48,7 @@ pub(super) struct LocationEntry<'l, 'd> {
 
 impl<'d> Location<'d> {
     /// Reads the locations of a server. Returns an error if one has a pattern that routes cannot have.
-    pub(super) fn of_server(scope: &Rc<Scope<'d>>, report: &mut ImportReport) -> Result<Self, Closed> {
+    pub(super) fn of_server(scope: &Rc<BlockScope<'d>>, report: &mut ImportReport) -> Result<Self, Closed> {
         Ok(Self {
             kind: LocationKind::Server,
             text: String::new(),
@@ -58,7 +58,7 @@ impl<'d> Location<'d> {
         })
     }
 
-    fn read_children(parent: &Rc<Scope<'d>>, report: &mut ImportReport) -> Result<Vec<Self>, Closed> {
+    fn read_children(parent: &Rc<BlockScope<'d>>, report: &mut ImportReport) -> Result<Vec<Self>, Closed> {
         let mut children = Vec::new();
         for block in parent.block.children_named("location") {
             let Some((kind, text, paths)) = read_pattern(block) else {
@@ -69,7 +69,7 @@ impl<'d> Location<'d> {
             };
 
             report.set_paths(&paths);
-            let scope = Scope::enter(Some(parent), block, report);
+            let scope = BlockScope::enter(Some(parent), block, report);
             children.push(Self {
                 children: Self::read_children(&scope, report)?,
                 kind,

@@ -24,31 +24,31 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::rc::Rc;
 
-use scope::Scope;
+use scope::BlockScope;
 
-use crate::ImportError;
+use crate::TranslationError;
 use crate::findings::ImportReport;
-use crate::output::Output;
-use crate::source::{Directive, Place, SourceFiles};
+use crate::output::ImportOutput;
+use crate::source::{Directive, SourceFiles, SourceLine};
 
 /// Maximum number of `server` blocks, of their names, and of `location` blocks.
 const BLOCKS_MAX: usize = 5_000;
 
 /// What the translation of all servers in `http` or in `stream` shares.
-struct Context<'c, 'd> {
-    output: &'c mut Output,
+struct NginxContext<'c, 'd> {
+    output: &'c mut ImportOutput,
     report: &'c mut ImportReport,
     files: &'c mut SourceFiles,
     /// The folder against which relative paths are resolved.
     folder: &'c Path,
     /// The `http` or `stream` block.
-    scope: Rc<Scope<'d>>,
+    scope: Rc<BlockScope<'d>>,
     /// The `map` and `geo` blocks, by their variables.
     maps: BTreeMap<String, &'d Directive>,
     upstreams: BTreeMap<&'d str, &'d Directive>,
 }
 
-impl Context<'_, '_> {
+impl NginxContext<'_, '_> {
     /// Returns the path of a file that a directive names, as a peer needs it.
     fn absolute(&self, path: &str) -> String {
         let joined = self.folder.join(path);
@@ -61,22 +61,22 @@ pub(crate) fn translate(
     path: &Path,
     text: &str,
     files: &mut SourceFiles,
-    output: &mut Output,
+    output: &mut ImportOutput,
     report: &mut ImportReport,
-) -> Result<Vec<Directive>, ImportError> {
+) -> Result<Vec<Directive>, TranslationError> {
     let parsed = parse::parse(path, text, files)?;
-    let implied = Place {
+    let implied = SourceLine {
         file: path.display().to_string().into(),
         line: 0,
     };
     let main = complete(parsed.directives, &implied);
     check_counts(&main)?;
 
-    let main_scope = Scope::enter(None, &main, report);
+    let main_scope = BlockScope::enter(None, &main, report);
     for block in main.children_named("http").chain(main.children_named("stream")) {
         report.requests = Default::default();
-        let mut context = Context {
-            scope: Scope::enter(Some(&main_scope), block, report),
+        let mut context = NginxContext {
+            scope: BlockScope::enter(Some(&main_scope), block, report),
             output,
             report,
             files,
@@ -105,7 +105,7 @@ pub(crate) fn translate(
 }
 
 /// Puts the blocks around a part of a configuration, such as a file in `sites-enabled`.
-fn complete(mut directives: Vec<Directive>, implied: &Place) -> Directive {
+fn complete(mut directives: Vec<Directive>, implied: &SourceLine) -> Directive {
     let has =
         |directives: &[Directive], name: &str| directives.iter().any(|child| child.name == name && child.is_block);
     let wrap = |name: &str, children: Vec<Directive>| Directive::implied_block(name, children, implied.clone());
@@ -125,7 +125,7 @@ fn complete(mut directives: Vec<Directive>, implied: &Place) -> Directive {
     wrap("main", directives)
 }
 
-fn check_counts(main: &Directive) -> Result<(), ImportError> {
+fn check_counts(main: &Directive) -> Result<(), TranslationError> {
     let (mut servers, mut names, mut locations) = (0, 0, 0);
     let mut pending = vec![main];
     while let Some(directive) = pending.pop() {
@@ -140,8 +140,12 @@ fn check_counts(main: &Directive) -> Result<(), ImportError> {
 
     for (kind, count) in [("servers", servers), ("server names", names), ("locations", locations)] {
         if count > BLOCKS_MAX {
-            return Err(ImportError::TooMany { kind, max: BLOCKS_MAX });
+            return Err(TranslationError::TooMany { kind, max: BLOCKS_MAX });
         }
     }
-    if servers == 0 { Err(ImportError::Empty) } else { Ok(()) }
+    if servers == 0 {
+        Err(TranslationError::Empty)
+    } else {
+        Ok(())
+    }
 }

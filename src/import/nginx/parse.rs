@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::str::Chars;
 use std::sync::Arc;
 
-use crate::ImportError;
-use crate::source::{Directive, Place, SourceFiles};
+use crate::TranslationError;
+use crate::source::{Directive, SourceFiles, SourceLine};
 
 /// Maximum number of blocks and includes inside each other.
 const DEPTH_MAX: usize = 32;
@@ -29,7 +29,7 @@ pub(crate) fn is_dump(text: &str) -> bool {
     lines.next().is_some_and(|line| line.starts_with(DUMP_MARKER))
 }
 
-pub(super) fn parse(path: &Path, text: &str, files: &mut SourceFiles) -> Result<ParsedFiles, ImportError> {
+pub(super) fn parse(path: &Path, text: &str, files: &mut SourceFiles) -> Result<ParsedFiles, TranslationError> {
     let (path, text) = if is_dump(text) {
         let (main_path, dumped) = split_dump(text);
         let main_text = dumped.get(&main_path).cloned().unwrap_or_default();
@@ -84,10 +84,10 @@ struct IncludeReader<'r> {
 }
 
 impl IncludeReader<'_> {
-    fn read_file(&mut self, path: &Path, text: &str, depth: usize) -> Result<Vec<Directive>, ImportError> {
+    fn read_file(&mut self, path: &Path, text: &str, depth: usize) -> Result<Vec<Directive>, TranslationError> {
         let mut lexer = Lexer {
             characters: text.chars().peekable(),
-            place: Place {
+            place: SourceLine {
                 file: Arc::from(path.display().to_string()),
                 line: 1,
             },
@@ -99,11 +99,11 @@ impl IncludeReader<'_> {
     fn read_block(
         &mut self,
         lexer: &mut Lexer<'_>,
-        opener: Option<&Place>,
+        opener: Option<&SourceLine>,
         depth: usize,
-    ) -> Result<Vec<Directive>, ImportError> {
+    ) -> Result<Vec<Directive>, TranslationError> {
         if depth > DEPTH_MAX {
-            return Err(ImportError::syntax(
+            return Err(TranslationError::syntax(
                 &lexer.place,
                 "blocks and includes are nested too deeply",
             ));
@@ -121,16 +121,18 @@ impl IncludeReader<'_> {
             match token {
                 Token::Word(word) => words.push(word),
                 Token::Semicolon | Token::Open if words.is_empty() => {
-                    return Err(ImportError::syntax(&place, "a ; or { has no directive before it"));
+                    return Err(TranslationError::syntax(&place, "a ; or { has no directive before it"));
                 }
                 Token::Close | Token::End if !words.is_empty() => {
-                    return Err(ImportError::syntax(&place, "the directive does not end with ;"));
+                    return Err(TranslationError::syntax(&place, "the directive does not end with ;"));
                 }
-                Token::Close if opener.is_none() => return Err(ImportError::syntax(&place, "this } closes no block")),
+                Token::Close if opener.is_none() => {
+                    return Err(TranslationError::syntax(&place, "this } closes no block"));
+                }
                 Token::Close => return Ok(directives),
                 Token::End => {
                     return match opener {
-                        Some(opener) => Err(ImportError::syntax(opener, "the block has no }")),
+                        Some(opener) => Err(TranslationError::syntax(opener, "the block has no }")),
                         None => Ok(directives),
                     };
                 }
@@ -157,7 +159,7 @@ impl IncludeReader<'_> {
     }
 
     /// Returns the directives in the files of an `include`, and the `include` itself if one cannot be read.
-    fn include(&mut self, mut include: Directive, depth: usize) -> Result<Vec<Directive>, ImportError> {
+    fn include(&mut self, mut include: Directive, depth: usize) -> Result<Vec<Directive>, TranslationError> {
         let pattern = self.folder.join(include.arg(0));
         let paths = if include.arg(0).contains(['?', '[']) {
             None
@@ -183,7 +185,7 @@ impl IncludeReader<'_> {
         for path in paths {
             let identity = self.files.identity(&path);
             if self.open_files.contains(&identity) {
-                return Err(ImportError::IncludeCircle(include.place));
+                return Err(TranslationError::IncludeCircle(include.place));
             }
             let Some(text) = self.files.read_included(&path)? else {
                 directives.push(include);
@@ -208,7 +210,7 @@ enum Token {
 
 struct Lexer<'t> {
     characters: Peekable<Chars<'t>>,
-    place: Place,
+    place: SourceLine,
 }
 
 impl Lexer<'_> {
@@ -224,7 +226,7 @@ impl Lexer<'_> {
         while self.next_character().is_some_and(|character| character != '\n') {}
     }
 
-    fn next_token(&mut self) -> Result<(Token, Place), ImportError> {
+    fn next_token(&mut self) -> Result<(Token, SourceLine), TranslationError> {
         loop {
             let place = self.place.clone();
             let token = match self.next_character() {
@@ -242,7 +244,7 @@ impl Lexer<'_> {
             };
 
             if matches!(&token, Token::Word(word) if word.contains(['\0', char::REPLACEMENT_CHARACTER])) {
-                return Err(ImportError::syntax(&place, "the text is not valid UTF-8"));
+                return Err(TranslationError::syntax(&place, "the text is not valid UTF-8"));
             }
             return Ok((token, place));
         }
@@ -263,18 +265,18 @@ impl Lexer<'_> {
         }
     }
 
-    fn read_quoted(&mut self, quote: char, place: &Place) -> Result<String, ImportError> {
+    fn read_quoted(&mut self, quote: char, place: &SourceLine) -> Result<String, TranslationError> {
         let mut word = String::new();
         loop {
             match self.next_character() {
-                None => return Err(ImportError::syntax(place, "a quotation mark is not closed")),
+                None => return Err(TranslationError::syntax(place, "a quotation mark is not closed")),
                 Some(character) if character == quote => break,
                 Some(character) => self.append(character, &mut word),
             }
         }
 
         if self.characters.peek().is_some_and(|next| !" \t\r\n;{)".contains(*next)) {
-            return Err(ImportError::syntax(
+            return Err(TranslationError::syntax(
                 &self.place,
                 "a text follows directly after a quotation mark",
             ));
@@ -297,13 +299,13 @@ impl Lexer<'_> {
     }
 
     /// Skips Lua code up to the brace that ends its block.
-    fn skip_lua(&mut self, opener: &Place) -> Result<(), ImportError> {
+    fn skip_lua(&mut self, opener: &SourceLine) -> Result<(), TranslationError> {
         let mut depth = 1;
         let mut quote = None;
         while depth > 0 {
             let character = self.next_character();
             match (
-                character.ok_or_else(|| ImportError::syntax(opener, "the block has no }"))?,
+                character.ok_or_else(|| TranslationError::syntax(opener, "the block has no }"))?,
                 quote,
             ) {
                 ('\\', Some(_)) => drop(self.next_character()),

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::locations::LocationKind;
 use super::script::path_change;
-use super::server::{PathChange, ServerTranslator, Visit, max_body};
-use super::upstream::PoolDraft;
+use super::server::{LocationVisit, PathChange, ServerTranslator, max_body};
+use super::upstream::UpstreamPool;
 use super::variables::{ScriptText, header_name};
 use crate::findings::{Closed, Note};
 use crate::output::{HeaderChanges, RESPONSE_TIME_MAX, Rule, Table, Value, is_loopback_node, is_plain_path};
@@ -28,7 +28,7 @@ const CONNECTION_HEADERS: [&str; 6] = [
 ];
 
 /// The place to which a location forwards.
-pub(super) struct Destination {
+pub(super) struct ProxyDestination {
     pub(super) pool: String,
     pub(super) path: PathChange,
     has_only_loopback_nodes: bool,
@@ -38,7 +38,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     /// Returns the rule for a `proxy_pass`. It has the `check`, with the headers that are copied from it.
     pub(super) fn proxy_rule(
         &mut self,
-        visit: &Visit<'s, 'd>,
+        visit: &LocationVisit<'s, 'd>,
         pass: &Directive,
         check: Option<&Table>,
     ) -> Result<Rule, Closed> {
@@ -93,8 +93,8 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     }
 
     /// Adds `fallback` for `error_page 502 = @name`, if that location only forwards the same path to other nodes.
-    fn add_fallback(&mut self, visit: &Visit<'s, 'd>, then: &mut Table) {
-        let Some(page) = super::response::fallback_page(&visit.scope).filter(|_| visit.jumps == 0) else {
+    fn add_fallback(&mut self, visit: &LocationVisit<'s, 'd>, then: &mut Table) {
+        let (Some(page), 0) = (super::response::fallback_page(&visit.scope), visit.jumps) else {
             return;
         };
         let Some(named) = self.root.find_named(page.args.last().map_or("", String::as_str)) else {
@@ -124,7 +124,11 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         );
     }
 
-    pub(super) fn destination(&mut self, visit: &Visit<'s, 'd>, pass: &Directive) -> Result<Destination, Closed> {
+    pub(super) fn destination(
+        &mut self,
+        visit: &LocationVisit<'s, 'd>,
+        pass: &Directive,
+    ) -> Result<ProxyDestination, Closed> {
         let mut url = visit.variables.resolve(pass.arg(0));
         let keeps_target = url.strip_ending("$request_uri") || url.strip_ending("$uri$is_args$args");
         let keeps_query = url.strip_ending("$is_args$args") || url.strip_ending("$is_args$query_string");
@@ -148,7 +152,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         };
 
         let has_tls = matches!(scheme, "https" | "grpcs");
-        let mut pool = PoolDraft::new(pass, authority, has_tls, &visit.scope, self.context)?;
+        let mut pool = UpstreamPool::new(pass, authority, has_tls, &visit.scope, self.context)?;
         if pass.name == "grpc_pass" {
             pool.keys.set("http2", true);
         } else if visit.scope.value("proxy_request_buffering") == Some("off") {
@@ -159,7 +163,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         }
 
         let has_only_loopback_nodes = pool.nodes.iter().all(is_loopback_node);
-        Ok(Destination {
+        Ok(ProxyDestination {
             pool: self
                 .context
                 .output
@@ -172,7 +176,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     /// Returns the change of the path for the part of the URL after its host; `None` if a route cannot make it.
     fn path_at_node(
         &mut self,
-        visit: &Visit<'s, 'd>,
+        visit: &LocationVisit<'s, 'd>,
         pass: &Directive,
         path: &ScriptText,
         keeps_target: bool,
@@ -198,7 +202,8 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
                 }
                 visit.path.then_prefix(prefix, to)?
             }
-            None => path_change(path, visit.regex().filter(|_| !keeps_target)?)?,
+            None if keeps_target => return None,
+            None => path_change(path, visit.regex()?)?,
         };
 
         if has_variables && !keeps_target && !keeps_query {
@@ -212,7 +217,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     }
 
     /// Returns true if nodes get the `Host` of the client, and false if they get their own.
-    fn keeps_host(&mut self, visit: &Visit<'s, 'd>, pass: &Directive, authority: &str) -> bool {
+    fn keeps_host(&mut self, visit: &LocationVisit<'s, 'd>, pass: &Directive, authority: &str) -> bool {
         let headers = visit.scope.all(&[&pass.name.replace("_pass", "_set_header")]);
         let header = headers
             .into_iter()
@@ -247,7 +252,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
 
     fn request_headers(
         &mut self,
-        visit: &Visit<'s, 'd>,
+        visit: &LocationVisit<'s, 'd>,
         pass: &Directive,
         mut check: Option<&mut Table>,
     ) -> HeaderChanges {
@@ -301,7 +306,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         changes
     }
 
-    fn add_cookie_flags(&mut self, visit: &Visit<'s, 'd>, then: &mut Table) {
+    fn add_cookie_flags(&mut self, visit: &LocationVisit<'s, 'd>, then: &mut Table) {
         let mut all_flags = Vec::new();
         for directive in visit
             .scope

@@ -1,10 +1,10 @@
 //! What a block does to its responses: headers, compression, the log and error pages.
 
 use super::locations::Location;
-use super::scope::{Scope, parse_time};
-use super::server::{ServerTranslator, Visit};
+use super::scope::{BlockScope, parse_time};
+use super::server::{LocationVisit, ServerTranslator};
 use crate::findings::Note;
-use crate::output::{HeaderChanges, Table};
+use crate::output::{HeaderChanges, Table, Value};
 use crate::source::Directive;
 
 /// The `max-age` for `expires max`: ten years.
@@ -12,17 +12,13 @@ const LONGEST_MAX_AGE: u64 = 315_360_000;
 
 impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     /// Adds the keys for the responses of a rule, which already has its destination.
-    pub(super) fn add_response_keys(&mut self, visit: &Visit<'s, 'd>, then: &mut Table) {
+    pub(super) fn add_response_keys(&mut self, visit: &LocationVisit<'s, 'd>, then: &mut Table) {
         let scope = &visit.scope;
         let mut for_all = HeaderChanges::default();
         let mut for_successes = HeaderChanges::default();
 
-        for hide in scope
-            .all(&["proxy_hide_header"])
-            .into_iter()
-            .filter(|_| then.has("pool"))
-        {
-            if HeaderChanges::can_remove(hide.arg(0)) {
+        for hide in scope.all(&["proxy_hide_header"]) {
+            if then.has("pool") && HeaderChanges::can_remove(hide.arg(0)) {
                 for_all.remove(hide.arg(0));
             }
         }
@@ -90,7 +86,13 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         self.note(note.response_header("expires"));
     }
 
-    fn add_header(&mut self, header: &Directive, visit: &Visit<'s, 'd>, then: &Table, changes: &mut HeaderChanges) {
+    fn add_header(
+        &mut self,
+        header: &Directive,
+        visit: &LocationVisit<'s, 'd>,
+        then: &Table,
+        changes: &mut HeaderChanges,
+    ) {
         let name = header.arg(0);
         let is_part_of_answer =
             then.has("answer") && ["content-type", "content-length"].contains(&name.to_ascii_lowercase().as_str());
@@ -119,7 +121,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     }
 
     /// Adds the changes of `more_set_headers` or `more_clear_headers`.
-    fn add_more_headers(&mut self, directive: &Directive, visit: &Visit<'s, 'd>, changes: &mut HeaderChanges) {
+    fn add_more_headers(&mut self, directive: &Directive, visit: &LocationVisit<'s, 'd>, changes: &mut HeaderChanges) {
         for line in &directive.args {
             let (name, value) = line.split_once(':').unwrap_or((line, ""));
             match visit.variables.resolve(value.trim()).to_template(None) {
@@ -137,13 +139,21 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         }
     }
 
-    fn report_error_pages(&mut self, scope: &Scope<'d>, then: &Table) {
+    fn report_error_pages(&mut self, scope: &BlockScope<'d>, then: &Table) {
         let sign_in = sign_in_redirect(scope, self.root).map(|(page, _)| page);
         let intercepts = then.has("pool") && scope.value("proxy_intercept_errors") == Some("on");
 
         for page in scope.all(&["error_page"]) {
-            // These become `sign_in` and `not_found`.
             let statuses: Vec<u16> = page.args.iter().filter_map(|status| status.parse().ok()).collect();
+            let has_status = |status: &u16| {
+                then.get("refuse")
+                    .is_none_or(|refusal| *refusal == Value::from(*status))
+            };
+            if then.has("redirect") || then.has("answer") || !statuses.iter().any(has_status) {
+                continue;
+            }
+
+            // These become `not_found`, `fallback` and `sign_in`.
             let is_for_files = statuses == [404] && !intercepts && !then.has("refuse");
             let is_fallback = then.has("pool")
                 && then.has("fallback")
@@ -170,7 +180,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
 }
 
 /// Returns the `error_page` for a status.
-pub(super) fn error_page_for<'d>(scope: &Scope<'d>, status: u16) -> Option<&'d Directive> {
+pub(super) fn error_page_for<'d>(scope: &BlockScope<'d>, status: u16) -> Option<&'d Directive> {
     scope
         .all(&["error_page"])
         .into_iter()
@@ -178,13 +188,13 @@ pub(super) fn error_page_for<'d>(scope: &Scope<'d>, status: u16) -> Option<&'d D
 }
 
 /// Returns the `error_page` that passes the failures of nodes to a named location.
-pub(super) fn fallback_page<'d>(scope: &Scope<'d>) -> Option<&'d Directive> {
+pub(super) fn fallback_page<'d>(scope: &BlockScope<'d>) -> Option<&'d Directive> {
     error_page_for(scope, 502)
         .filter(|page| page.has_arg("=") && page.args.last().is_some_and(|name| name.starts_with('@')))
 }
 
 /// Returns the `error_page` that redirects after `auth_request` has responded with 401, and its URL.
-pub(super) fn sign_in_redirect<'d>(scope: &Scope<'d>, server: &Location<'d>) -> Option<(&'d Directive, &'d str)> {
+pub(super) fn sign_in_redirect<'d>(scope: &BlockScope<'d>, server: &Location<'d>) -> Option<(&'d Directive, &'d str)> {
     scope.get("auth_request").filter(|request| request.arg(0) != "off")?;
     let page = error_page_for(scope, 401)?;
     let target = page.args.last()?;

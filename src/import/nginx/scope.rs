@@ -27,15 +27,15 @@ const OFF_BY_DEFAULT: [&str; 10] = [
 /// The same for `on`.
 const ON_BY_DEFAULT: [&str; 3] = ["merge_slashes", "proxy_pass_request_headers", "proxy_pass_request_body"];
 
-pub(super) struct Scope<'d> {
+pub(super) struct BlockScope<'d> {
     pub(super) block: &'d Directive,
-    parent: Option<Rc<Scope<'d>>>,
+    parent: Option<Rc<BlockScope<'d>>>,
     by_name: BTreeMap<&'d str, Vec<&'d Directive>>,
     /// Set if this block or an outer one has a directive without which it must not serve requests.
     pub(super) closed: Option<Closed>,
 }
 
-impl<'d> Scope<'d> {
+impl<'d> BlockScope<'d> {
     /// Enters a block, and reports those of its directives whose verdict follows from their name.
     pub(super) fn enter(parent: Option<&Rc<Self>>, block: &'d Directive, report: &mut ImportReport) -> Rc<Self> {
         let mut scope = Self {

@@ -6,8 +6,8 @@ use evenkeel_core::model::bounds::FIXED_ANSWER_BYTES_MAX;
 
 use super::conditions::{ConditionSources, IfCondition};
 use super::locations::LocationKind;
-use super::scope::Scope;
-use super::server::{PathChange, ServerTranslator, Visit};
+use super::scope::BlockScope;
+use super::server::{LocationVisit, PathChange, ServerTranslator};
 use super::variables::ScriptText;
 use crate::findings::{Closed, Note};
 use crate::output::{Rule, Table, When, is_plain_path, is_redirect_template};
@@ -29,18 +29,18 @@ pub(super) struct ScriptResult<'d> {
     /// True if it leaves none.
     pub(super) has_ended: bool,
     /// The `if` blocks that only change settings, with their conditions.
-    pub(super) variants: Vec<(When, Rc<Scope<'d>>)>,
+    pub(super) variants: Vec<(When, Rc<BlockScope<'d>>)>,
 }
 
 impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     /// Runs the script of a server or a location.
-    pub(super) fn run_script(&mut self, visit: &mut Visit<'s, 'd>) -> ScriptResult<'d> {
+    pub(super) fn run_script(&mut self, visit: &mut LocationVisit<'s, 'd>) -> ScriptResult<'d> {
         let regex = visit.regex().map(str::to_owned);
         self.run_block(visit, regex.as_deref())
     }
 
     /// Runs the script in the block of a visit. `regex` is the expression whose groups it can use.
-    fn run_block(&mut self, visit: &mut Visit<'s, 'd>, regex: Option<&str>) -> ScriptResult<'d> {
+    fn run_block(&mut self, visit: &mut LocationVisit<'s, 'd>, regex: Option<&str>) -> ScriptResult<'d> {
         let block = visit.scope.block;
         let script: Vec<&Directive> = block
             .children
@@ -87,8 +87,8 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     fn if_rules(
         &mut self,
         block: &'d Directive,
-        visit: &mut Visit<'s, 'd>,
-        variants: &mut Vec<(When, Rc<Scope<'d>>)>,
+        visit: &mut LocationVisit<'s, 'd>,
+        variants: &mut Vec<(When, Rc<BlockScope<'d>>)>,
     ) -> Result<Vec<Rule>, Closed> {
         let sources = ConditionSources {
             variables: &visit.variables,
@@ -127,11 +127,13 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         }
         self.check_inexact_condition(block, &condition)?;
 
-        inner.scope = Scope::enter(Some(&visit.scope), block, self.context.report);
-        let regex = condition.regex.or(visit
-            .regex()
-            .map(str::to_owned)
-            .filter(|_| !block.args.iter().any(|word| word.contains('~'))));
+        inner.scope = BlockScope::enter(Some(&visit.scope), block, self.context.report);
+        let has_own_groups = block.args.iter().any(|word| word.contains('~'));
+        let regex = if has_own_groups {
+            condition.regex
+        } else {
+            visit.regex().map(str::to_owned)
+        };
         let rules = match inner.scope.closed {
             Some(closed) => vec![Rule::closed(block, closed)],
             None => self.run_block(&mut inner, regex.as_deref()).rules,
@@ -140,7 +142,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         let has_ended = rules
             .last()
             .is_some_and(|rule| rule.is_final() && rule.when.is_always());
-        if let Some(try_files) = visit.scope.own("try_files").filter(|_| !has_ended) {
+        if !has_ended && let Some(try_files) = visit.scope.own("try_files") {
             self.note(
                 Note::different(
                     try_files,
@@ -197,7 +199,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     fn return_rules(
         &mut self,
         directive: &Directive,
-        visit: &Visit<'s, 'd>,
+        visit: &LocationVisit<'s, 'd>,
         regex: Option<&str>,
     ) -> Result<Vec<Rule>, Closed> {
         let (status, text) = match directive.arg(0).parse::<u16>() {
@@ -205,8 +207,9 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             Err(_) => (302, directive.args.first()),
         };
 
-        let named = super::response::error_page_for(&visit.scope, status).filter(|_| text.is_none());
-        if let Some(page) = named.filter(|page| page.has_arg("="))
+        if text.is_none()
+            && let Some(page) = super::response::error_page_for(&visit.scope, status)
+            && page.has_arg("=")
             && let Some(target) = self.root.find_named(page.args.last().map_or("", String::as_str))
         {
             return Ok(self.jump(page, visit, target, visit.path.clone()));
@@ -217,7 +220,9 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
                 let url = self.redirect_template(directive, &visit.variables.resolve(url), visit, regex)?;
                 let mut rule = Rule::redirect(directive, &url, status);
                 // A route finds its groups only in its own conditions.
-                if let Some(regex) = regex.filter(|_| has_groups(&url)) {
+                if has_groups(&url)
+                    && let Some(regex) = regex
+                {
                     rule.when = When::path_regex(regex);
                     self.add_response_keys(visit, &mut rule.then);
                     return Ok(vec![rule, Rule::refusal(directive, 404)]);
@@ -242,7 +247,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         directive: &Directive,
         status: u16,
         text: Option<&String>,
-        visit: &Visit<'s, 'd>,
+        visit: &LocationVisit<'s, 'd>,
     ) -> Table {
         let mut answer = Table::with_key("status", status);
         let body = visit.variables.resolve(text.map_or("", String::as_str));
@@ -275,7 +280,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         &mut self,
         directive: &Directive,
         url: &ScriptText,
-        visit: &Visit<'s, 'd>,
+        visit: &LocationVisit<'s, 'd>,
         regex: Option<&str>,
     ) -> Result<String, Closed> {
         let is_whole_path = regex.is_some_and(|regex| WHOLE_PATH.contains(&regex));
@@ -313,7 +318,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     fn rewrite_rules(
         &mut self,
         directive: &Directive,
-        visit: &Visit<'s, 'd>,
+        visit: &LocationVisit<'s, 'd>,
         later: &[&Directive],
     ) -> Result<Vec<Rule>, Closed> {
         let Some(regex) = to_path_regex(directive.arg(0), false) else {
@@ -358,7 +363,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     fn redirecting_rewrite(
         &mut self,
         directive: &Directive,
-        visit: &Visit<'s, 'd>,
+        visit: &LocationVisit<'s, 'd>,
         regex: &str,
     ) -> Result<Rule, Closed> {
         let url = match directive.arg(1).strip_suffix('?') {
@@ -383,7 +388,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     fn internal_rewrite(
         &mut self,
         directive: &Directive,
-        visit: &Visit<'s, 'd>,
+        visit: &LocationVisit<'s, 'd>,
         regex: &str,
         later: &[&Directive],
     ) -> Result<Vec<Rule>, Closed> {
@@ -395,8 +400,9 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
 
         let has_break = directive.arg(2) == "break" || later.first().is_some_and(|next| next.name == "break");
         let cannot_apply = |next: &&Directive| {
-            let next_regex = to_path_regex(next.arg(0), false).filter(|_| next.name == "rewrite");
-            next_regex.is_some_and(|next_regex| !may_match_beginning(&next_regex, beginning, is_whole))
+            next.name == "rewrite"
+                && to_path_regex(next.arg(0), false)
+                    .is_some_and(|next_regex| !may_match_beginning(&next_regex, beginning, is_whole))
         };
         let is_last = has_break || directive.arg(2) == "last";
         if !is_last && (visit.scope.block.name == "if" || !later.iter().all(cannot_apply)) {
@@ -409,7 +415,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         );
         self.note(note.for_unusual_paths().any_change("target").any_change("status"));
         if has_break && visit.location.kind != LocationKind::Server {
-            let rewritten = Visit {
+            let rewritten = LocationVisit {
                 path,
                 is_rewritten_here: true,
                 ..visit.clone()

@@ -4,9 +4,9 @@ use std::rc::Rc;
 
 use evenkeel_core::model::PathRegex;
 
-use super::Context;
+use super::NginxContext;
 use super::locations::{Location, LocationEntry, LocationKind};
-use super::scope::{Scope, parse_size};
+use super::scope::{BlockScope, parse_size};
 use super::variables::SetVariables;
 use crate::findings::{Closed, Note};
 use crate::output::{
@@ -90,10 +90,10 @@ impl PathChange {
 
 /// A request on its way through a location.
 #[derive(Clone)]
-pub(super) struct Visit<'l, 'd> {
+pub(super) struct LocationVisit<'l, 'd> {
     pub(super) location: &'l Location<'d>,
     /// The block of the location, or an `if` in it.
-    pub(super) scope: Rc<Scope<'d>>,
+    pub(super) scope: Rc<BlockScope<'d>>,
     pub(super) variables: SetVariables,
     pub(super) path: PathChange,
     /// True after `rewrite ... break`.
@@ -102,27 +102,27 @@ pub(super) struct Visit<'l, 'd> {
     pub(super) jumps: usize,
 }
 
-impl Visit<'_, '_> {
+impl LocationVisit<'_, '_> {
     /// Returns the expression of the location if its groups are those of the path that the client sent.
     pub(super) fn regex(&self) -> Option<&str> {
-        self.location
-            .regex()
-            .filter(|_| self.path == PathChange::None)
-            .map(PathRegex::as_str)
+        if self.path != PathChange::None {
+            return None;
+        }
+        self.location.regex().map(PathRegex::as_str)
     }
 }
 
 pub(super) struct ServerTranslator<'s, 'c, 'd> {
-    pub(super) context: &'s mut Context<'c, 'd>,
+    pub(super) context: &'s mut NginxContext<'c, 'd>,
     pub(super) facts: &'s ServerFacts,
     pub(super) root: &'s Location<'d>,
     visits: usize,
 }
 
 pub(super) fn translate<'d>(
-    scope: &Rc<Scope<'d>>,
+    scope: &Rc<BlockScope<'d>>,
     facts: &ServerFacts,
-    context: &mut Context<'_, 'd>,
+    context: &mut NginxContext<'_, 'd>,
 ) -> Result<Vec<Rule>, Closed> {
     let root = Location::of_server(scope, context.report)?;
     let mut translator = ServerTranslator {
@@ -131,7 +131,7 @@ pub(super) fn translate<'d>(
         root: &root,
         visits: 0,
     };
-    let mut visit = Visit {
+    let mut visit = LocationVisit {
         location: &root,
         scope: Rc::clone(scope),
         variables: SetVariables::default(),
@@ -167,9 +167,9 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         self.context.report.close(directive, message)
     }
 
-    fn entry_rules(&mut self, entry: &LocationEntry<'s, 'd>, at_server: &Visit<'s, 'd>) -> Vec<Rule> {
+    fn entry_rules(&mut self, entry: &LocationEntry<'s, 'd>, at_server: &LocationVisit<'s, 'd>) -> Vec<Rule> {
         let location = entry.location;
-        let visit = Visit {
+        let visit = LocationVisit {
             location,
             scope: Rc::clone(&location.scope),
             ..at_server.clone()
@@ -196,7 +196,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     pub(super) fn jump(
         &mut self,
         directive: &Directive,
-        from: &Visit<'s, 'd>,
+        from: &LocationVisit<'s, 'd>,
         to: &'s Location<'d>,
         path: PathChange,
     ) -> Vec<Rule> {
@@ -207,7 +207,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             )];
         }
 
-        self.location_rules(Visit {
+        self.location_rules(LocationVisit {
             location: to,
             scope: Rc::clone(&to.scope),
             variables: from.variables.clone(),
@@ -218,7 +218,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     }
 
     /// Returns the rules for all requests of a location. The last one is final, and has no conditions.
-    fn location_rules(&mut self, mut visit: Visit<'s, 'd>) -> Vec<Rule> {
+    fn location_rules(&mut self, mut visit: LocationVisit<'s, 'd>) -> Vec<Rule> {
         let block = visit.scope.block;
         self.visits += 1;
         if self.visits > VISITS_MAX {
@@ -242,7 +242,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         if !script.has_ended {
             // The settings of the last matching `if` apply.
             for (when, scope) in script.variants.into_iter().rev() {
-                let own = self.content_rules(&Visit { scope, ..visit.clone() });
+                let own = self.content_rules(&LocationVisit { scope, ..visit.clone() });
                 rules.extend(own.into_iter().map(|rule| rule.only(&when)));
             }
             rules.extend(self.content_rules(&visit));
@@ -252,7 +252,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     }
 
     /// Returns the rules for the phases after the script: access, and then nodes or files.
-    pub(super) fn content_rules(&mut self, visit: &Visit<'s, 'd>) -> Vec<Rule> {
+    pub(super) fn content_rules(&mut self, visit: &LocationVisit<'s, 'd>) -> Vec<Rule> {
         let mut visit = visit.clone();
         let block = visit.scope.block;
         let rules = self.access_rules(&mut visit).and_then(|access| {
@@ -281,7 +281,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
 }
 
 /// Returns `max_body` for a block; `None` for any size.
-pub(super) fn max_body(scope: &Scope<'_>) -> Option<Value> {
+pub(super) fn max_body(scope: &BlockScope<'_>) -> Option<Value> {
     const DEFAULT_BYTES: u64 = 1 << 20;
 
     let bytes = scope

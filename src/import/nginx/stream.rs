@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::Context;
+use super::NginxContext;
 use super::listeners::{self, SharedListener};
-use super::scope::Scope;
-use super::upstream::PoolDraft;
+use super::scope::BlockScope;
+use super::upstream::UpstreamPool;
 use crate::findings::{Closed, RequestGroup};
 use crate::output::{IDLE_TIME_MAX, Rule, Table, Value, When};
 use crate::source::Directive;
@@ -13,12 +13,12 @@ use crate::source::Directive;
 /// The default of `proxy_timeout`.
 const IDLE_TIME: Duration = Duration::from_secs(10 * 60);
 
-pub(super) fn translate_servers(context: &mut Context<'_, '_>) {
+pub(super) fn translate_servers(context: &mut NginxContext<'_, '_>) {
     let blocks: Vec<&Directive> = context.scope.block.children_named("server").collect();
     for listener in listeners::collect(&blocks, context) {
         context.report.requests = RequestGroup::of_port(listener.address.port());
         let block = blocks[listener.default_server()];
-        let scope = Scope::enter(Some(&context.scope), block, context.report);
+        let scope = BlockScope::enter(Some(&context.scope), block, context.report);
 
         if let [_, second, ..] = listener.servers()[..] {
             context.report.close(
@@ -38,8 +38,8 @@ pub(super) fn translate_servers(context: &mut Context<'_, '_>) {
 /// Returns the keys of a listener, and its rules.
 fn translate_server(
     listener: &SharedListener<'_>,
-    scope: &Scope<'_>,
-    context: &mut Context<'_, '_>,
+    scope: &BlockScope<'_>,
+    context: &mut NginxContext<'_, '_>,
 ) -> Result<(Table, Vec<Rule>), Closed> {
     scope.closed.map_or(Ok(()), Err)?;
     let Some(pass) = scope.own("proxy_pass") else {
@@ -54,7 +54,9 @@ fn translate_server(
     let mut rules = Vec::new();
     let list = scope.all(&["allow", "deny"]);
     let denied = super::access::clients_with(&list, "deny", context.report)?;
-    if let Some(first) = list.first().filter(|_| !denied.is_never()) {
+    if !denied.is_never()
+        && let Some(first) = list.first()
+    {
         rules.push(Rule::refusal(first, 403).only(&denied));
     }
 
@@ -76,9 +78,14 @@ fn translate_server(
     Ok((keys, rules))
 }
 
-fn pool(pass: &Directive, authority: &str, scope: &Scope<'_>, context: &mut Context<'_, '_>) -> Result<String, Closed> {
+fn pool(
+    pass: &Directive,
+    authority: &str,
+    scope: &BlockScope<'_>,
+    context: &mut NginxContext<'_, '_>,
+) -> Result<String, Closed> {
     let has_tls = scope.value("proxy_ssl") == Some("on");
-    let mut pool = PoolDraft::new(pass, authority, has_tls, scope, context)?;
+    let mut pool = UpstreamPool::new(pass, authority, has_tls, scope, context)?;
     if scope.value("proxy_protocol") == Some("on") {
         pool.keys.set("proxy_protocol", "v1");
     }
@@ -90,15 +97,15 @@ fn server_name_rules(
     pass: &Directive,
     variable: &str,
     keys: &mut Table,
-    scope: &Scope<'_>,
-    context: &mut Context<'_, '_>,
+    scope: &BlockScope<'_>,
+    context: &mut NginxContext<'_, '_>,
 ) -> Result<Vec<Rule>, Closed> {
     let map = context
         .maps
         .get(variable)
         .copied()
         .filter(|map| map.arg(0) == "$ssl_preread_server_name");
-    let Some(map) = map.filter(|_| scope.value("ssl_preread") == Some("on")) else {
+    let (Some(map), Some("on")) = (map, scope.value("ssl_preread")) else {
         return Err(context
             .report
             .close(pass, "The node may only depend on a map of $ssl_preread_server_name."));

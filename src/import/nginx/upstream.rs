@@ -1,26 +1,26 @@
 //! The nodes and the balancing of an `upstream`, or of a single address.
 
-use super::Context;
-use super::scope::Scope;
+use super::NginxContext;
+use super::scope::BlockScope;
 use super::variables::header_name;
 use crate::findings::{Closed, Note};
 use crate::output::{CONNECT_TIME_MAX, Table, Value, node_address};
 use crate::source::Directive;
 
 /// A pool before it has a name.
-pub(super) struct PoolDraft {
+pub(super) struct UpstreamPool {
     pub(super) nodes: Vec<Table>,
     pub(super) keys: Table,
 }
 
-impl PoolDraft {
+impl UpstreamPool {
     /// Reads the pool for `authority`, which is the name of an `upstream` or an address.
     pub(super) fn new(
         pass: &Directive,
         authority: &str,
         has_tls: bool,
-        scope: &Scope<'_>,
-        context: &mut Context<'_, '_>,
+        scope: &BlockScope<'_>,
+        context: &mut NginxContext<'_, '_>,
     ) -> Result<Self, Closed> {
         let mut pool = Self {
             nodes: Vec::new(),
@@ -54,7 +54,7 @@ impl PoolDraft {
         address: &str,
         has_tls: bool,
         default_port: u16,
-        context: &mut Context<'_, '_>,
+        context: &mut NginxContext<'_, '_>,
     ) -> Result<(), Closed> {
         let Some(address) = node_address(address, Some(default_port), has_tls) else {
             return Err(context.report.close(directive, "This is not the address of a node."));
@@ -70,7 +70,7 @@ impl PoolDraft {
         &mut self,
         upstream: &Directive,
         has_tls: bool,
-        context: &mut Context<'_, '_>,
+        context: &mut NginxContext<'_, '_>,
     ) -> Result<(), Closed> {
         for server in upstream
             .children_named("server")
@@ -107,7 +107,7 @@ impl PoolDraft {
         Ok(())
     }
 
-    fn set_strategy(&mut self, directive: &Directive, context: &mut Context<'_, '_>) {
+    fn set_strategy(&mut self, directive: &Directive, context: &mut NginxContext<'_, '_>) {
         let strategy = match directive.name.as_str() {
             "least_conn" => "least_connections",
             "random" if directive.has_arg("two") => "p2c",
@@ -137,7 +137,13 @@ impl PoolDraft {
         }
     }
 
-    fn add_tls_profile(&mut self, pass: &Directive, authority: &str, scope: &Scope<'_>, context: &mut Context<'_, '_>) {
+    fn add_tls_profile(
+        &mut self,
+        pass: &Directive,
+        authority: &str,
+        scope: &BlockScope<'_>,
+        context: &mut NginxContext<'_, '_>,
+    ) {
         let mut profile = Table::default();
         for (directive, key) in [
             ("proxy_ssl_trusted_certificate", "ca_file"),

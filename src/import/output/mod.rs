@@ -28,7 +28,7 @@ pub(crate) use table::{Table, Value};
 pub(crate) use when::When;
 
 use crate::findings::{ImportReport, Note};
-use crate::source::{Directive, Place};
+use crate::source::{Directive, SourceLine};
 
 /// The longest values of timeouts: for connecting, for responses, and for idle connections.
 pub(crate) const CONNECT_TIME_MAX: Duration = Duration::from_secs(5 * 60);
@@ -101,7 +101,7 @@ impl NamedSections {
 
 /// All sections so far.
 #[derive(Default)]
-pub(crate) struct Output {
+pub(crate) struct ImportOutput {
     listener_names: UniqueNames,
     listeners: Vec<Table>,
     folders: NamedSections,
@@ -109,10 +109,10 @@ pub(crate) struct Output {
     pools: NamedSections,
     sites: Vec<ImportedSite>,
     route_names: UniqueNames,
-    routes: Vec<(Place, Table)>,
+    routes: Vec<(SourceLine, Table)>,
 }
 
-impl Output {
+impl ImportOutput {
     /// Returns the name for a listener. Those for the ports 80 and 443 are the ones that the package uses. One that
     /// checks client certificates has another name, so that its routes never apply at a listener that does not.
     pub(crate) fn name_listener(&mut self, address: SocketAddr, checks_clients: bool) -> String {

@@ -6,7 +6,7 @@ use super::headers::{HEADER_KEYS, HeaderChanges};
 use super::table::{Table, Value};
 use super::when::When;
 use crate::findings::Closed;
-use crate::source::{Directive, Place};
+use crate::source::{Directive, SourceLine};
 
 /// The keys that decide where a request goes.
 pub(super) const DESTINATION_KEYS: [&str; 7] = ["pool", "files", "fallback", "redirect", "answer", "refuse", "rewrite"];
@@ -29,7 +29,7 @@ pub(crate) struct Rule {
     pub(crate) then: Table,
     /// The directive from which it comes.
     pub(crate) directive: String,
-    pub(crate) place: Place,
+    pub(crate) place: SourceLine,
     /// True for the redirect from `/api` to `/api/`, which nginx adds by itself.
     pub(crate) adds_slash: bool,
 }
@@ -113,10 +113,8 @@ impl Rule {
             return false;
         }
 
-        if let Some(rewrite) = earlier
-            .then
-            .get("rewrite")
-            .filter(|_| self.then.has("pool") || !self.is_final())
+        if let Some(rewrite) = earlier.then.get("rewrite")
+            && (self.then.has("pool") || !self.is_final())
         {
             self.then.set("rewrite", rewrite.clone());
         }

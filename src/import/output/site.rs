@@ -7,11 +7,11 @@ use super::headers::{HEADER_KEYS, HeaderChanges};
 use super::rule::{DESTINATION_KEYS, Rule};
 use super::table::{Table, Value};
 use crate::findings::{ImportReport, Note};
-use crate::source::Place;
+use crate::source::SourceLine;
 
 /// A site with its paths.
 pub(crate) struct ImportedSite {
-    pub(super) place: Place,
+    pub(super) place: SourceLine,
     pub(super) keys: Table,
     pub(super) paths: Vec<Table>,
     /// The rules for all paths below a folder such as `/api/`, which now get `/api` too. Each has that path.
@@ -36,7 +36,7 @@ impl PathRule {
 
 impl ImportedSite {
     /// Returns the site for these hosts and rules; `None` if they need routes.
-    pub(crate) fn new(place: &Place, hosts: &[String], is_https: bool, rules: &[Rule]) -> Option<Self> {
+    pub(crate) fn new(place: &SourceLine, hosts: &[String], is_https: bool, rules: &[Rule]) -> Option<Self> {
         let are_hosts_valid = hosts.iter().all(|host| parse_typed_host(host).is_ok());
         let has_login = rules.iter().any(|rule| rule.then.has("login"));
         if !are_hosts_valid || hosts.len() > ROUTE_VALUES_MAX || (has_login && !is_https) {

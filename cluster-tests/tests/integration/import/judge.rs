@@ -178,7 +178,9 @@ impl Judge {
     }
 
     fn send(&self, probe: &Probe, addresses: &BTreeMap<u16, SocketAddr>) -> Outcome {
-        self.nodes.iter().for_each(TestNode::forget);
+        for node in &self.nodes {
+            node.forget();
+        }
         let address = addresses[&probe.port];
         let mut client = match probe.port {
             443 => RawClient::connect_tls(address, &self.authority.client(TLS_NAME)),

@@ -75,9 +75,14 @@ impl ResponseBuffer {
         self.accepted - self.sent
     }
 
-    /// Returns true if the buffer is empty, and can never hold enough to free a node.
+    /// Returns true if the buffer can never hold enough to free a node.
+    pub(super) fn is_full(&self) -> bool {
+        self.is_at_limit || self.has_write_failed
+    }
+
+    /// Returns true if the buffer was full, and is empty now.
     pub(super) fn is_used_up(&self) -> bool {
-        (self.is_at_limit || self.has_write_failed) && self.len() == 0
+        self.is_full() && self.len() == 0
     }
 
     /// Returns a writer that sends to the client, and keeps in this buffer what the client does not accept at once.

@@ -122,10 +122,13 @@ impl ReadAhead {
             return download.poll(cx, from, client, buffers, 0);
         };
 
+        let was_full = buffer.is_full();
         let polled = download.poll(cx, from, &mut buffer.before(client), buffers, 0);
         download.set_bytes_buffered(buffer.len());
-        if buffer.is_used_up() {
+        if buffer.is_full() && !was_full {
             increment(&context.listener.failures.buffers_full);
+        }
+        if buffer.is_used_up() {
             *self = Self::Off;
         }
         polled
