@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use evenkeel_core::model::{FinalAction, ListenerName, Route, RouteCompression, StaticFiles};
+use evenkeel_core::model::{FinalAction, ListenerName, Route, StaticFiles};
 use evenkeel_proxy::{HttpSettings, ListenerSettings, Protocol};
 
 use super::finding::MissingPart;
@@ -109,7 +109,8 @@ fn find_health_paths_without_nodes(peer: &PeerSettings) -> Vec<MissingPart> {
 /// Finds actions of a route that need a feature which no listener has.
 fn find_missing_features(peer: &PeerSettings, route: &Route) -> Vec<MissingPart> {
     let mut found = Vec::new();
-    if route.then.compression == Some(RouteCompression::ByListener)
+    if route.then.compression == Some(true)
+        && route.then.default_compression != Some(true)
         && http_listeners(peer).all(|(_, http)| http.compression.is_none())
     {
         let message = "it has no effect, because no listener has `compression`; add [listener.compression]";

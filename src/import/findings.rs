@@ -33,13 +33,13 @@ pub struct ImportFinding {
     /// The place of the directive; `None` for a default.
     #[serde(flatten)]
     pub directive: Option<DirectiveName>,
-    /// What changes, and what to do.
+    /// The change, and what to do about it.
     pub message: String,
     /// True if the requests are refused, because the translation could otherwise let more pass than the original.
     pub refuses: bool,
     /// The affected requests are in at least one of these groups.
     pub requests: Vec<RequestGroup>,
-    /// What may differ for those requests. It is empty if only timing, logs or the choice among nodes change.
+    /// The parts that may differ for those requests. It is empty if only timing, logs or the choice among nodes change.
     pub changes: Vec<BehaviorChange>,
 }
 

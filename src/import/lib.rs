@@ -65,7 +65,7 @@ pub struct Translation {
     pub catalog: String,
     /// Listeners, folders and TLS profiles, in TOML.
     pub settings: String,
-    /// What is unsupported, and then what is different.
+    /// The unsupported directives, and then the different ones.
     pub findings: Vec<ImportFinding>,
     /// The verdict on each directive.
     pub verdicts: Vec<(DirectiveName, DirectiveVerdict)>,
@@ -82,7 +82,7 @@ pub enum TranslationError {
     Syntax {
         /// The line with the error.
         place: SourceLine,
-        /// What is wrong there.
+        /// The mistake in that line.
         message: &'static str,
     },
     /// A file includes itself, directly or through others.
@@ -94,7 +94,7 @@ pub enum TranslationError {
     /// The configuration has too many blocks of a kind.
     #[error("it has more than {max} {kind}")]
     TooMany {
-        /// What is counted.
+        /// The things that are counted.
         kind: &'static str,
         /// The limit.
         max: usize,

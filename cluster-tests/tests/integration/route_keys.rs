@@ -219,6 +219,9 @@ fn a_site_says_what_a_server_block_says_and_its_logins_hold() {
     for name in ["app.js", "about.html", "secret.html", "404.html"] {
         fs::write(folder.path().join(name), name).unwrap();
     }
+    for name in ["big.css", "big.js"] {
+        fs::write(folder.path().join(name), "a".repeat(2_000)).unwrap();
+    }
     let fixture = Fixture::start(&format!(
         "files = [{{ name = 'www', root = {:?} }}]
          [[site]]
@@ -231,6 +234,7 @@ fn a_site_says_what_a_server_block_says_and_its_logins_hold() {
            {{ path = '/ping*', answer = {{ body = 'pong' }} }},
            {{ path = '/admin', clients = ['10.0.0.0/8'] }},
            {{ path = '/delay', response_timeout = '50ms' }},
+           {{ path = '/big.css', compression = true }},
            {{ path = '/private', login.users = '*' }},
            {{ path = '/staff', check = {{ pool = 'web', path = '/status/403' }} }},
            {{ path = '/staff/sign-in', check = false }},
@@ -242,6 +246,14 @@ fn a_site_says_what_a_server_block_says_and_its_logins_hold() {
          path = [{{ path = '= /secret.html', login.users = '*' }}]",
         folder.path()
     ));
+
+    for (path, encoding) in [("/big.css", Some("gzip")), ("/big.js", None)] {
+        let response = fixture.send(
+            &format!("GET shop.test{path}"),
+            "Accept-Encoding: gzip\r\nX-Forwarded-Proto: https\r\n",
+        );
+        assert_eq!(response.head.field("content-encoding"), encoding, "{path}");
+    }
 
     for (request, client, status, body) in [
         ("GET shop.test/app.js", "192.0.2.1", 200, "app.js"),

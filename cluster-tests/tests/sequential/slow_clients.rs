@@ -133,10 +133,11 @@ fn buffers_leave_the_last_gib_of_the_disk_and_a_full_one_damages_no_response() {
 }
 
 #[test]
-#[ignore = "soak: moves 4 GiB"]
+#[ignore = "soak: moves 2 GiB"]
 fn soak_a_thousand_slow_clients_stay_within_the_limits_and_stop_neither_changes_nor_elections() {
     run_alone(|| {
-        const BYTES: u64 = 4 * MIB;
+        // The three ends share the memory that one kernel has for TCP, and it drops packets when that is used up.
+        const BYTES: u64 = 2 * MIB;
 
         need::open_files(8_192);
         let shape = Shape {
@@ -160,9 +161,9 @@ fn soak_a_thousand_slow_clients_stay_within_the_limits_and_stop_neither_changes_
                 .map(|client| begin_download(traffic, client, &path))
                 .collect()
         });
-        let is_full = || cluster.json(others[0], "/api/health/detailed")["counts"]["buffers_full"].as_u64() > Some(500);
+        let is_full = || cluster.json(others[0], "/api/health/detailed")["counts"]["buffers_full"].as_u64() > Some(100);
         wait_for("the buffers are full", 3 * WAIT_TIMEOUT, || {
-            (is_full() && buffer_bytes(pid) > GIB / 8).then_some(())
+            (is_full() && buffer_bytes(pid) > GIB / 16).then_some(())
         });
 
         // Both of the others are needed for a majority.

@@ -288,11 +288,13 @@ impl LongForm {
 
     fn add_settings(&mut self, scope: &Scope<'_>) {
         let mut actions: Vec<_> = scope.keys.used_for(KeyUse::Setting).collect();
-        for (key, value) in &mut actions {
-            // In a route, `true` only leaves the decision to the listener.
-            if *key == "compression" && matches!(value.content, ValueContent::Boolean(true)) {
-                value.content = ValueContent::from("always");
-            }
+
+        // In a route, `compression = true` only leaves the decision to the listener.
+        let compression = actions.iter().find(|(key, _)| *key == "compression");
+        if let Some((_, value)) = compression
+            && matches!(value.content, ValueContent::Boolean(true))
+        {
+            actions.push(("default_compression", value.clone()));
         }
 
         if !actions.is_empty() {

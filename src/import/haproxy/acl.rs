@@ -21,7 +21,7 @@ pub(super) enum Guard {
     Rate(u64),
 }
 
-/// What the conditions of a section can refer to.
+/// Translates the conditions of a section.
 pub(super) struct AclReader<'r, 'd> {
     pub(super) section: &'r ProxySection<'d>,
     pub(super) files: &'r mut SourceFiles,

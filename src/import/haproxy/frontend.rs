@@ -239,7 +239,7 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
 
         let either = |name: &str| backend.get(name).or(frontend.get(name));
         if let Some(compression) = either("compression") {
-            then.set("compression", "always");
+            then.set("default_compression", true);
             let note = Note::different(
                 compression,
                 "Texts from 1 KiB on are compressed, also with Brotli and Zstandard.",

@@ -32,7 +32,7 @@ const SECTION_LINES_MAX: usize = 5_000;
 /// Maximum number of lines in `defaults`, which all sections repeat.
 const DEFAULT_LINES_MAX: usize = 500;
 
-/// What the translation of all sections shares.
+/// The state that the translations of all sections share.
 struct HaproxyContext<'c, 'd> {
     output: &'c mut ImportOutput,
     report: &'c mut ImportReport,

@@ -18,7 +18,7 @@ pub(super) struct IfCondition {
     pub(super) ignores_query: bool,
 }
 
-/// What conditions can refer to.
+/// The values to which conditions can refer.
 pub(super) struct ConditionSources<'s> {
     pub(super) variables: &'s SetVariables,
     /// The `map` and `geo` blocks, by their variables.

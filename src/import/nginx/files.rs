@@ -14,7 +14,7 @@ const PREFIX_FOLDER: &str = "/usr/share/nginx";
 /// The keys that keep requests away.
 const GUARD_KEYS: [&str; 4] = ["login", "check", "rate_limit", "connection_limit"];
 
-/// What `try_files` tries before its last argument.
+/// The files that `try_files` tries before its last argument.
 #[derive(Default)]
 struct TriedFiles<'t> {
     has_path: bool,

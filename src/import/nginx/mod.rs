@@ -34,7 +34,7 @@ use crate::source::{Directive, SourceFiles, SourceLine};
 /// Maximum number of `server` blocks, of their names, and of `location` blocks.
 const BLOCKS_MAX: usize = 5_000;
 
-/// What the translation of all servers in `http` or in `stream` shares.
+/// The state that the translations of all servers in `http` or in `stream` share.
 struct NginxContext<'c, 'd> {
     output: &'c mut ImportOutput,
     report: &'c mut ImportReport,

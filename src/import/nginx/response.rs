@@ -52,7 +52,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             .get("gzip")
             .filter(|gzip| gzip.arg(0) == "on" && (then.has("pool") || then.has("files")))
         {
-            then.set("compression", "always");
+            then.set("default_compression", true);
             let note = Note::different(
                 gzip,
                 "Texts from 1 KiB on are compressed, also with Brotli and Zstandard.",

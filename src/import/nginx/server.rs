@@ -19,7 +19,7 @@ const JUMPS_MAX: usize = 3;
 /// Maximum number of visits to locations for one server. Jumps can multiply them.
 const VISITS_MAX: usize = 20_000;
 
-/// What the blocks of a server need to know of its names and listeners.
+/// The name and the listeners of a server, as its blocks need them.
 pub(super) struct ServerFacts {
     /// Its first name.
     pub(super) name: Option<String>,

@@ -20,7 +20,7 @@ const NODE_KEYS: [&str; 6] = [
     "cookies",
 ];
 /// The other settings that several routes can share.
-const RESPONSE_KEYS: [&str; 4] = ["answer_headers", "success_headers", "compression", "access_log"];
+const RESPONSE_KEYS: [&str; 4] = ["answer_headers", "success_headers", "default_compression", "access_log"];
 
 /// The conditions and the actions of a route.
 #[derive(Clone, Debug)]
@@ -100,7 +100,7 @@ impl Rule {
     pub(super) fn is_affected_by(&self, key: &str) -> bool {
         match key {
             "success_headers" => !self.then.has("refuse"),
-            "compression" => self.then.has("pool") || self.then.has("files"),
+            "default_compression" => self.then.has("pool") || self.then.has("files"),
             _ if NODE_KEYS.contains(&key) => self.then.has("pool") || self.then.has("fallback"),
             _ => true,
         }

@@ -230,7 +230,12 @@ fn add_changed_settings(table: &mut Table, inherited: &mut Table, rule: &Rule) -
             }
             further.write_key(table, key);
         } else {
-            table.set(key, changed_value(key, own, inherited.has(key))?);
+            let site_key = if key == "default_compression" {
+                "compression"
+            } else {
+                key
+            };
+            table.set(site_key, changed_value(key, own, inherited.has(key))?);
         }
 
         match own {
@@ -244,7 +249,6 @@ fn add_changed_settings(table: &mut Table, inherited: &mut Table, rule: &Rule) -
 /// Returns the value of a key in a site or a path. `own` is its value in a route.
 fn changed_value(key: &str, own: Option<&Value>, is_inherited: bool) -> Option<Value> {
     match (key, own) {
-        ("compression", own) => Some(own.is_some().into()),
         ("cookies", _) if is_inherited => None,
         (_, Some(value)) => Some(value.clone()),
         ("response_timeout", None) => Some("1m".into()),

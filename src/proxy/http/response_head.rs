@@ -3,7 +3,6 @@
 use std::sync::LazyLock;
 use std::time::Instant;
 
-use evenkeel_core::model::RouteCompression;
 use evenkeel_core::view::PickedNode;
 
 use super::body::Decoder;
@@ -91,10 +90,13 @@ fn apply_response_settings(context: &ConnectionContext<'_>, exchange: &mut Excha
         return None;
     }
 
-    let compression = match routed.last_setting(|then| then.compression) {
-        Some(RouteCompression::Off) => return None,
-        Some(RouteCompression::Always) => settings.compression.as_ref().unwrap_or(&DEFAULT_COMPRESSION),
-        Some(RouteCompression::ByListener) | None => settings.compression.as_ref()?,
+    let compression = match &settings.compression {
+        Some(compression) => compression,
+        None if routed.last_setting(|then| then.default_compression) == Some(true) => &DEFAULT_COMPRESSION,
+        None => return None,
     };
+    if routed.last_setting(|then| then.compression) == Some(false) {
+        return None;
+    }
     compress::start_compression(compression, &worker.codecs, request, response)
 }

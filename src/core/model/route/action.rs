@@ -17,8 +17,8 @@ use crate::model::http_check::parse_target;
 use crate::model::pool::warn_of_zero_max_body;
 use crate::model::{NodeId, PoolName, SecurityHeaders};
 use crate::settings::{
-    BYTES, Bool, CatalogLevel, Custom, SectionReader, SettingType, Text, duration, inline, one_or_more, optional_table,
-    quote, section,
+    BYTES, Bool, CatalogLevel, SectionReader, SettingType, Text, duration, inline, one_or_more, optional_table, quote,
+    section,
 };
 
 /// Setting type for the path of a request, without its query.
@@ -27,31 +27,6 @@ pub(super) const REQUEST_PATH: Text<Arc<str>> = Text::new(
     |text| parse_target(text, &['#', '?']),
     quote,
 );
-
-/// The setting of a route for the compression of responses.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum RouteCompression {
-    /// Responses are not compressed.
-    Off,
-    /// Responses are compressed if the listener has `compression`.
-    ByListener,
-    /// Responses are compressed, with the default settings if the listener has none.
-    Always,
-}
-
-const COMPRESSION: Custom<RouteCompression> = Custom {
-    allowed: || "true, false or \"always\"".to_owned(),
-    parse: |content| match content.as_text() {
-        Some("always") => Ok(RouteCompression::Always),
-        _ if Bool.parse_value(content)? => Ok(RouteCompression::ByListener),
-        _ => Ok(RouteCompression::Off),
-    },
-    show: |compression| match compression {
-        RouteCompression::Off => "false".to_owned(),
-        RouteCompression::ByListener => "true".to_owned(),
-        RouteCompression::Always => quote(&"always"),
-    },
-};
 
 section! {
     /// The actions of a route. A route without a final action only adds settings, and the next routes are evaluated
@@ -112,11 +87,10 @@ section! {
         /// Logs requests, if the listener has an access log.
         access_log: Option<bool> = Bool.optional("as in the routes before, or `true`"),
         /// Compresses responses, if the listener has `compression`. Use `false` for responses that contain both a
-        /// secret and a text that others can choose (BREACH attack). `"always"` also compresses them at other
-        /// listeners, with the default settings, and needs version 0.3 at all peers.
-        compression: Option<RouteCompression> = COMPRESSION
-            .optional("as in the routes before, or `true`")
-            .since_if(CatalogLevel::V0_3, |value| *value == Some(RouteCompression::Always)),
+        /// secret and a text that others can choose (BREACH attack).
+        compression: Option<bool> = Bool.optional("as in the routes before, or `true`"),
+        /// Compresses responses with the default settings if the listener has no `compression`.
+        default_compression: Option<bool> = Bool.optional("as in the routes before, or `false`").since(CatalogLevel::V0_3),
         /// Security headers of responses, see `security_headers` of a listener.
         security_headers: Option<SecurityHeaders> =
             SecurityHeaders::SETTING.optional("as in the routes before, or of the listener"),
@@ -223,6 +197,7 @@ impl Actions {
             ("then.check", self.check.is_some()),
             ("then.mirror", self.mirror.is_some()),
             ("then.compression", self.compression.is_some()),
+            ("then.default_compression", self.default_compression.is_some()),
             ("then.security_headers", self.security_headers.is_some()),
         ];
         keys.into_iter().filter_map(|(key, is_set)| is_set.then_some(key))

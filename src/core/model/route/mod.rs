@@ -18,7 +18,7 @@ mod subrequest;
 mod template;
 mod text_matchers;
 
-pub use action::{Actions, RouteCompression};
+pub use action::Actions;
 pub use condition::{ClientPattern, Conditions, DomainPattern, Scheme};
 pub use cookie_flags::CookieFlags;
 pub use dashboard::DashboardRoles;
