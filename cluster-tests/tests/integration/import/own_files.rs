@@ -103,7 +103,8 @@ fn expressions_conditions_and_checks_of_nginx_become_routes_that_do_the_same() {
     assert_eq!(judge.report["ok"], true, "{}", judge.report["findings"]);
 
     let tally = judge.compare(&probes(&[80]));
-    assert!(tally.same > 10 * tally.announced && tally.forwarded > 80, "{tally:?}");
+    // One request in eleven is for an unknown host, which no longer reaches the first server.
+    assert!(tally.same > 8 * tally.announced && tally.forwarded > 80, "{tally:?}");
     judge.compare(&HOSTS.map(|host| Probe::get(8_081, host, "/apis")));
 }
 

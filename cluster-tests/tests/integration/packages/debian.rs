@@ -477,7 +477,7 @@ fn install_beside_other_servers(machine: &Machine<'_>) {
 fn use_documented_features(machine: &Machine<'_>) {
     let log = "  [listener.access_log]\\n  to = \"file:/var/log/evenkeel/access.log\"";
     machine.sh(&format!(
-        "cat >> /etc/evenkeel/evenkeel.toml <<'END'{MORE_SETTINGS}END\nsed -i 's|^listen = .*:80\"|&\\n{log}|' \
+        "cat >> /etc/evenkeel/evenkeel.toml <<'END'{MORE_SETTINGS}END\nsed -i 's|^buffer_responses = true  #.*|&\\n{log}|' \
             /etc/evenkeel/evenkeel.toml"
     ));
     machine.sh("mkdir /srv/site; echo hello > /srv/site/page.txt");
