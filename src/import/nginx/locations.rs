@@ -178,7 +178,11 @@ impl<'d> Location<'d> {
     fn final_entries(&self) -> Vec<LocationEntry<'_, 'd>> {
         let exact = self.children.iter().filter(|child| child.kind == LocationKind::Exact);
         let mut entries: Vec<_> = exact.map(|child| child.entry(child.paths.clone())).collect();
-        entries.extend(self.children.iter().filter_map(|child| self.slash_entry(child)));
+
+        // Of `= /a/` and `/a/`, the exact location redirects.
+        let mut exact_first: Vec<&Self> = self.children.iter().collect();
+        exact_first.sort_by_key(|child| child.kind != LocationKind::Exact);
+        entries.extend(exact_first.into_iter().filter_map(|child| self.slash_entry(child)));
 
         let prefixes = self.prefixes();
         let mut without_regexes = Vec::new();
