@@ -1,4 +1,4 @@
-//! What a block does to its responses: headers, compression, the log and error pages.
+//! The settings of a block for its responses: headers, compression, the log and error pages.
 
 use super::locations::Location;
 use super::scope::{BlockScope, parse_time};
