@@ -107,6 +107,9 @@ struct Resolver {
 
 impl Resolver {
     /// Starts `unbound`.
+    ///
+    /// It selects peers at random, and may wait more than two seconds for one that is lost. By default it would then
+    /// drop the query (`discard-timeout`), and expect the client to ask again.
     fn start(servers: &[SocketAddr]) -> Self {
         let program = need::program("unbound");
         let (folder, address) = (tempfile::tempdir().expect("a temporary folder"), ports::free());
@@ -115,10 +118,25 @@ impl Resolver {
             .map(|server| format!("  stub-addr: {}@{}\n", server.ip(), server.port()))
             .collect();
         let text = format!(
-            "server:\n  interface: {}@{}\n  directory: {:?}\n  username: \"\"\n  chroot: \"\"\n  pidfile: \"\"\n  \
-             use-syslog: no\n  do-daemonize: no\n  do-not-query-localhost: no\n  module-config: \"subnetcache \
-             iterator\"\n  send-client-subnet: 127.0.0.0/8\n  client-subnet-always-forward: yes\nremote-control:\n  \
-             control-enable: no\nstub-zone:\n  name: {NAME}\n{stubs}",
+            r#"
+            server:
+              interface: {}@{}
+              directory: {:?}
+              username: ""
+              chroot: ""
+              pidfile: ""
+              use-syslog: no
+              do-daemonize: no
+              do-not-query-localhost: no
+              discard-timeout: 0
+              module-config: "subnetcache iterator"
+              send-client-subnet: 127.0.0.0/8
+              client-subnet-always-forward: yes
+            remote-control:
+              control-enable: no
+            stub-zone:
+              name: {NAME}
+            {stubs}"#,
             address.ip(),
             address.port(),
             folder.path(),
