@@ -72,6 +72,7 @@ mod scale_up;
 mod server_names;
 mod settings;
 mod several_addresses;
+mod shared_build;
 mod shared_settings;
 mod shared_tokens;
 mod simulation;

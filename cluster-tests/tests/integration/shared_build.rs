@@ -1,0 +1,33 @@
+//! The program that the tests start uses the crates that were compiled for the tests.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use cluster_tests::environment::variable;
+
+/// Returns the crates that cargo compiles for these arguments, each with its features.
+fn crates_with_features(arguments: &str) -> BTreeSet<String> {
+    let output = Command::new(variable("CARGO").unwrap_or_else(|| "cargo".into()))
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .args(["tree", "--offline", "--prefix=none", "--format={p} {f}"])
+        .args(arguments.split(' '))
+        .output()
+        .expect("cargo runs");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+    let text = String::from_utf8_lossy(&output.stdout);
+    text.lines().map(|line| line.replace(" (*)", "")).collect()
+}
+
+#[test]
+fn the_tests_add_no_feature_to_a_crate_of_the_program() {
+    let of_program = crates_with_features("--package=evenkeel --features=shared-build --edges=normal,no-proc-macro");
+    let of_tests = crates_with_features("--workspace --edges=normal,dev,no-proc-macro");
+    assert!(of_program.iter().any(|line| line.starts_with("tokio ")));
+
+    let compiled_twice: Vec<&String> = of_program.difference(&of_tests).collect();
+    assert!(
+        compiled_twice.is_empty(),
+        "add the features that the tests need to `shared-build` in Cargo.toml: {compiled_twice:?}"
+    );
+}
