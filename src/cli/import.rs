@@ -209,7 +209,8 @@ fn summary(translation: &Translation, catalog: &Path, settings: &Path) -> String
         DirectiveVerdict::Unsupported,
     ]
     .map(|verdict| count(translation, verdict));
-    let (catalog, settings) = (catalog.display(), settings.display());
+    let catalog = catalog.display();
+    let settings = settings.display();
 
     format!(
         "Directives of {}: translated {translated}, unnecessary {unnecessary}, different {different}, unsupported {unsupported}\n\

@@ -141,11 +141,6 @@ impl Note {
         }
     }
 
-    /// Describes the redirect of a site to HTTPS, for which the original has this status.
-    pub(crate) fn of_site_redirect(status: u64) -> Self {
-        Self::of_default("The redirect to HTTPS has status 308, which keeps the method.").change("status", status, 308)
-    }
-
     /// Describes a directive that asks for client certificates.
     pub(crate) fn of_client_certificates(directive: &Directive) -> Self {
         Self::different(

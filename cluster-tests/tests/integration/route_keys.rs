@@ -2,10 +2,12 @@
 
 use std::fs;
 
+use cluster_tests::loopback::Loopback;
 use cluster_tests::node::{Behavior, SeenRequest, TestNode, Then};
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::{RawClient, Response};
 use cluster_tests::wait::wait_until;
+use cluster_tests::{binary, ports};
 
 /// A peer whose listener has the pool `web`, and trusts the test as a proxy.
 struct Fixture {
@@ -282,6 +284,82 @@ fn a_site_says_what_a_server_block_says_and_its_logins_hold() {
             "{request}: {response:?}"
         );
     }
+}
+
+#[test]
+fn the_redirects_to_https_and_to_a_folder_have_the_status_that_the_site_names() {
+    let folder = tempfile::tempdir().unwrap();
+    fs::create_dir(folder.path().join("docs")).unwrap();
+    let fixture = Fixture::start(&format!(
+        "files = [{{ name = 'www', root = {:?} }}]
+         site = [
+           {{ host = 'plain.test', https = true, files = 'www' }},
+           {{ host = 'moved.test', https = true, https_status = 302, files = {{ folder = 'www', slash_status = 301 }} }},
+         ]",
+        folder.path()
+    ));
+
+    for (host, scheme, status, location) in [
+        ("plain.test", "http", 308, "https://plain.test/docs?a"),
+        ("moved.test", "http", 302, "https://moved.test/docs?a"),
+        ("plain.test", "https", 307, "/docs/?a"),
+        ("moved.test", "https", 301, "/docs/?a"),
+    ] {
+        let response = fixture.send(
+            &format!("GET {host}/docs?a"),
+            &format!("X-Forwarded-Proto: {scheme}\r\n"),
+        );
+        assert_eq!(response.status, status, "{scheme}://{host}");
+        assert_eq!(response.head.field("location"), Some(location));
+    }
+}
+
+#[test]
+fn the_keys_apply_once_to_a_node_in_a_private_region() {
+    let node = TestNode::start("app");
+    let address = node.address();
+    let moved =
+        format!("HTTP/1.1 302 Found\r\nLocation: http://{address}/b\r\nSet-Cookie: id=1\r\nContent-Length: 0\r\n\r\n");
+    node.set_behavior("/v1/a", Behavior::raw(moved, Then::Keep));
+
+    let cluster = Loopback::new(2)
+        .with_members(&[("vps", "eu"), ("attic", "home")])
+        .with_peer_lines("carry_to = ['127.0.0.1']\n");
+    let processes = [0, 1].map(|peer| {
+        let sections = format!(
+            "traffic_port = {}
+             [api]
+             listen = '127.0.0.1:0'
+             [[listener]]
+             name = 'web'
+             listen = '127.0.0.1:0'
+             buffer_responses = true
+             [[region]]
+             name = 'home'
+             private = true
+             [[site]]
+             host = 'shop.test'
+             nodes.home = ['{address}']
+             rewrite = {{ regex = '^/(.*)', to = '/v1/{{1}}' }}
+             cookies = {{ secure = true }}
+             success_headers.add = {{ X-Fine = 'yes' }}",
+            ports::free().port()
+        );
+        cluster.spawn(peer, &binary::evenkeel(), &sections)
+    });
+    let [public, _home] = processes.map(Peer::await_ready_of);
+
+    let get = || {
+        let request = "GET /a HTTP/1.1\r\nHost: shop.test\r\n\r\n";
+        RawClient::connect(public.listener("web")).request(request).unwrap()
+    };
+    wait_until("the path to the node", || get().status == 302);
+
+    let response = get();
+    assert_eq!(response.head.field("location"), Some("http://shop.test/b"));
+    assert_eq!(response.head.field("set-cookie"), Some("id=1; Secure"));
+    let added = response.head.fields.iter().filter(|(name, _)| name == "X-Fine");
+    assert_eq!(added.count(), 1);
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod metrics;
 mod mixed_catalog_text;
 mod mixed_home;
 mod mixed_outages;
+mod mixed_route_keys;
 mod mixed_shared_settings;
 mod mixed_shared_state;
 mod mixed_versions;

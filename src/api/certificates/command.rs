@@ -44,7 +44,7 @@ enum CertificatesCommand {
     /// Add a certificate to the catalog, or replace the names of one
     Add(OperationArgs<PutCertificate>),
     /// Give a certificate that you have bought to all peers, in place of an order
-    Import(ImportArgs),
+    Import(ImportCertificateArgs),
     /// Remove an imported certificate; its names in the catalog are ordered again
     RemoveImport(OperationArgs<DeleteImport>),
     /// Remove a certificate from the catalog
@@ -62,7 +62,7 @@ enum CertificatesCommand {
 }
 
 #[derive(Clone, Debug, Args)]
-struct ImportArgs {
+struct ImportCertificateArgs {
     /// File with the certificate, followed by intermediate certificates (PEM)
     #[arg(value_name = "CERTIFICATE_FILE")]
     certificate_file: PathBuf,
@@ -174,11 +174,11 @@ async fn bind_account(args: &BindArgs) -> Result<(), CliError> {
 const KEEP_FILE: &str = "Make the same change in catalog.toml, or the next `apply` undoes it.";
 
 async fn import(
-    ImportArgs {
+    ImportCertificateArgs {
         certificate_file,
         key_file,
         request,
-    }: &ImportArgs,
+    }: &ImportCertificateArgs,
 ) -> Result<(), CliError> {
     let hint = "Name a PEM file. To convert a .pfx or .p12 file, run `openssl pkcs12 -in FILE -nodes -out NEW`.";
     let read_pem = |file: &Path| read_secret(file, PEM_FILE_BYTES_MAX, hint);

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use evenkeel_core::model::bounds::{PATHS_PER_SITE_MAX, ROUTE_VALUES_MAX};
-use evenkeel_core::model::{ClientPattern, HostPattern, RegionName, SiteName, parse_typed_host};
+use evenkeel_core::model::{ClientPattern, HostPattern, RedirectStatus, RegionName, SiteName, parse_typed_host};
 use evenkeel_core::settings::{
     Bool, Custom, Declaration, DocumentTable, DocumentValue, Field, OneOrMore, SectionReader, SettingType, Text,
     ValueContent, ValueError, ValueOrigin, inline, integer, list, quote, section,
@@ -266,6 +266,8 @@ section! {
         ),
         /// Port in the redirect to HTTPS: the one that clients connect to, which a router may forward to another one.
         https_port: Option<u16> = integer(1, 65_535).optional("443").only_with("https = true", https),
+        /// Status of the redirect to HTTPS. After 308 and 307, clients keep the method and the body.
+        https_status: u16 = RedirectStatus.default(308).only_with("https = true", https),
         /// Gives the HTTP checks of the site and its paths the headers `Host` and `X-Forwarded-Proto` of the site's
         /// requests. Keys in `health` win. With `false`, they are like the checks of a `[[pool]]`.
         health_like_requests: bool = Bool.default(true),

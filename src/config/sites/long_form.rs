@@ -218,7 +218,8 @@ impl LongForm {
     fn add_https_redirect(&mut self, whole: &Scope<'_>) {
         let port = whole.site.https_port.map(|port| format!(":{port}")).unwrap_or_default();
         let url = format!("https://{{host}}{port}{{target}}");
-        let redirect = whole.table().text("to", &url).number("status", 308).build();
+        let status = whole.site.https_status;
+        let redirect = whole.table().text("to", &url).number("status", status).build();
 
         let when = SiteConditions {
             only_http: true,

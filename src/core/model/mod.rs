@@ -112,9 +112,9 @@ pub use route::{
     ExternalAuth, Fallback, FieldChanges, FieldName, FieldValue, FinalAction, FixedResponse, Forward, ForwardTarget,
     HostPattern, IdentityFields, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitError, LimitKeySource, LimitPolicy, Login,
     Method, Mirror, NamedMatcher, PathCaptures, PathPattern, PathRegex, PatternError, Percent, PrefixRewrite, Rate,
-    RateLimit, RatePeriod, Redirect, RegexError, RegexRewrite, RegionChoice, RemovedField, Rewrite, Route, Scheme,
-    ShareBasis, StaticFiles, Template, TemplateError, TemplateSegment, TemplateVariable, TextPattern, TrafficShare,
-    parse_changeable_header,
+    RateLimit, RatePeriod, Redirect, RedirectStatus, RegexError, RegexRewrite, RegionChoice, RemovedField, Rewrite,
+    Route, Scheme, ShareBasis, StaticFiles, Template, TemplateError, TemplateSegment, TemplateVariable, TextPattern,
+    TrafficShare, parse_changeable_header,
 };
 pub use sample::NodeSample;
 pub use scaling::{LoadMetric, LoadTarget, LoadThresholds, Scaling};

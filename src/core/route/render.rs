@@ -102,9 +102,10 @@ fn append_capture(text: &[u8], url: &mut Vec<u8>) {
     if path_start(url) == url.len() {
         url.push(b'/');
     }
-    let is_after_slash = url.ends_with(b"/");
-    let without_slash = text.strip_prefix(b"/").filter(|_| is_after_slash);
-    path::encode(without_slash.unwrap_or(text), url);
+    if url.ends_with(b"/") && text.starts_with(b"/") {
+        url.pop();
+    }
+    path::encode(text, url);
 }
 
 /// Removes the second slash of a path that begins with two, after which clients and nodes would read a host.

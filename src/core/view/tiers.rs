@@ -226,7 +226,10 @@ impl TierBuilder<'_> {
             .collect();
         if is_in_order {
             // The instances behind host names come after all nodes, and not at the place of their node.
-            let written_position = |node: &NodeView| self.pool.nodes.iter().position(|of| of.id == node.settings().id);
+            let written_position = |node: &NodeView| {
+                let id = &node.settings().id;
+                self.pool.nodes.iter().position(|written| written.id == *id)
+            };
             members.stable_sort_by_key(|(_, node)| written_position(node));
         }
 

@@ -6,7 +6,7 @@ use super::HaproxyContext;
 use super::checks::health_keys;
 use super::section::{ProxySection, parse_time};
 use crate::findings::{Closed, Note};
-use crate::output::{CONNECT_TIME_MAX, RESPONSE_TIME_MAX, Table, Value, node_address};
+use crate::output::{CONNECT_TIME_MAX, RESPONSE_TIME_MAX, TomlTable, Value, node_address};
 use crate::source::Directive;
 
 /// The options of a server that stand alone. All others have a value.
@@ -154,7 +154,7 @@ pub(super) fn pool(
         nodes.push(node_keys(server, context)?);
     }
 
-    let mut keys = Table::default();
+    let mut keys = TomlTable::default();
     if servers.len() > 1 || first.line.name == "server-template" {
         add_balancing_keys(section, &mut keys, &mut nodes, context);
     }
@@ -185,7 +185,7 @@ pub(super) fn pool(
     Ok(Some(context.output.pool(section.name(), nodes, keys)))
 }
 
-fn node_keys(server: &ServerLine<'_>, context: &mut HaproxyContext<'_, '_>) -> Result<Table, Closed> {
+fn node_keys(server: &ServerLine<'_>, context: &mut HaproxyContext<'_, '_>) -> Result<TomlTable, Closed> {
     let written = server
         .address
         .trim_start_matches("ipv4@")
@@ -226,7 +226,7 @@ fn node_keys(server: &ServerLine<'_>, context: &mut HaproxyContext<'_, '_>) -> R
         context.report.add(Note::of_socket(server.line));
     }
 
-    let mut node = Table::with_key("address", address);
+    let mut node = TomlTable::with_key("address", address);
     if let Some(weight) = server.number("weight").filter(|weight| *weight > 1) {
         node.set("weight", weight.min(1_000));
     }
@@ -241,8 +241,8 @@ fn node_keys(server: &ServerLine<'_>, context: &mut HaproxyContext<'_, '_>) -> R
 
 fn add_balancing_keys(
     section: &ProxySection<'_>,
-    keys: &mut Table,
-    nodes: &mut [Table],
+    keys: &mut TomlTable,
+    nodes: &mut [TomlTable],
     context: &mut HaproxyContext<'_, '_>,
 ) {
     keys.set("strategy", "round_robin");
@@ -260,7 +260,7 @@ fn add_balancing_keys(
         };
 
         match (algorithm, hash) {
-            (_, Some(hash)) => keys.extend(Table::with_key("strategy", "consistent_hash").with("hash", hash)),
+            (_, Some(hash)) => keys.extend(TomlTable::with_key("strategy", "consistent_hash").with("hash", hash)),
             ("roundrobin" | "static-rr", _) => {}
             ("leastconn", _) => keys.set("strategy", "least_connections"),
             ("source", _) => keys.set("strategy", "ip_hash"),
@@ -284,9 +284,9 @@ fn add_balancing_keys(
     if let Some(cookie) = section.get("cookie") {
         let is_own = cookie.has_arg("insert");
         let sticky = if is_own {
-            Table::with_key("by", "cookie").with("name", cookie.arg(0))
+            TomlTable::with_key("by", "cookie").with("name", cookie.arg(0))
         } else {
-            Table::with_key("by", "cookie")
+            TomlTable::with_key("by", "cookie")
         };
         keys.set("sticky", sticky);
         let note = Note::different(
@@ -300,7 +300,7 @@ fn add_balancing_keys(
         );
     } else if let Some(stick) = section.get("stick") {
         if stick.args == ["on", "src"] {
-            keys.set("sticky", Table::with_key("by", "client_ip"));
+            keys.set("sticky", TomlTable::with_key("by", "client_ip"));
         } else {
             context.report.add(Note::unsupported(
                 stick,
@@ -310,7 +310,7 @@ fn add_balancing_keys(
     }
 }
 
-fn add_timing_keys(section: &ProxySection<'_>, first: &ServerLine<'_>, is_http: bool, keys: &mut Table) {
+fn add_timing_keys(section: &ProxySection<'_>, first: &ServerLine<'_>, is_http: bool, keys: &mut TomlTable) {
     if let Some(time) = section.time("timeout connect") {
         keys.set("connect_timeout", Value::time(time, CONNECT_TIME_MAX));
     }
@@ -337,7 +337,7 @@ fn add_timing_keys(section: &ProxySection<'_>, first: &ServerLine<'_>, is_http: 
 fn add_connection_keys(
     section: &ProxySection<'_>,
     servers: &[ServerLine<'_>],
-    keys: &mut Table,
+    keys: &mut TomlTable,
     context: &mut HaproxyContext<'_, '_>,
 ) -> Result<(), Closed> {
     let first = &servers[0];
@@ -378,7 +378,7 @@ fn add_connection_keys(
         return Ok(());
     }
 
-    let mut profile = Table::default();
+    let mut profile = TomlTable::default();
     if let Some(path) = first.option("ca-file").filter(|path| !path.starts_with('@')) {
         profile.set("ca_file", context.file_path("ca-base", path));
     }

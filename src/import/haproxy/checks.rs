@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::backend::ServerLine;
 use super::section::{ProxySection, parse_time};
 use crate::findings::{ImportReport, Note};
-use crate::output::{CONNECT_TIME_MAX, Table, Value};
+use crate::output::{CONNECT_TIME_MAX, TomlTable, Value};
 use crate::source::Directive;
 
 /// The default of `inter`.
@@ -25,9 +25,9 @@ const OTHER_EXPECTATION: &str =
 pub(super) fn health_keys(
     section: &ProxySection<'_>,
     servers: &[ServerLine<'_>],
-    nodes: &mut [Table],
+    nodes: &mut [TomlTable],
     report: &mut ImportReport,
-) -> Option<Table> {
+) -> Option<TomlTable> {
     let checked = servers.iter().find(|server| server.has("check"))?;
     let is_kind = |line: &&Directive| {
         KINDS.contains(&line.name.trim_start_matches("option ")) && section.get(&line.name).is_some()
@@ -37,23 +37,23 @@ pub(super) fn health_keys(
     let mut health = match option.map(|option| (option, option.name.trim_start_matches("option "))) {
         Some((option, "httpchk")) => http_keys(option, section, report),
         Some((_, "tcp-check")) => dialog_keys(section, report),
-        Some((_, "redis-check")) => Table::with_key("type", "tcp")
+        Some((_, "redis-check")) => TomlTable::with_key("type", "tcp")
             .with("send", "PING\r\n")
             .with("expect", "+PONG"),
         Some((option, "mysql-check")) => {
             let user = option
                 .arg_after("user")
-                .map(|user| Table::with_key("type", "mysql").with("user", user));
-            user.unwrap_or_else(|| Table::with_key("type", "tcp"))
+                .map(|user| TomlTable::with_key("type", "mysql").with("user", user));
+            user.unwrap_or_else(|| TomlTable::with_key("type", "tcp"))
         }
         Some((option, _)) => {
             report.add(Note::different(
                 option,
                 "Nodes are checked with a TCP connection. See the other types of health.",
             ));
-            Table::with_key("type", "tcp")
+            TomlTable::with_key("type", "tcp")
         }
-        None => Table::with_key("type", "tcp"),
+        None => TomlTable::with_key("type", "tcp"),
     };
 
     let port_of = |server: &ServerLine<'_>| server.number("port").filter(|port| (1..=65_535).contains(port));
@@ -91,7 +91,7 @@ pub(super) fn health_keys(
     Some(health)
 }
 
-fn http_keys(option: &Directive, section: &ProxySection<'_>, report: &mut ImportReport) -> Table {
+fn http_keys(option: &Directive, section: &ProxySection<'_>, report: &mut ImportReport) -> TomlTable {
     let send = section.get("http-check send");
     let (method, path) = match &option.args[..] {
         [] => (None, None),
@@ -104,7 +104,7 @@ fn http_keys(option: &Directive, section: &ProxySection<'_>, report: &mut Import
         .or(path)
         .filter(|path| path.starts_with('/'));
 
-    let mut health = Table::with_key("type", "http").with("path", path.unwrap_or("/"));
+    let mut health = TomlTable::with_key("type", "http").with("path", path.unwrap_or("/"));
     if method != Some("GET") {
         report.add(Note::different(option, "The check uses the method GET."));
     }
@@ -114,7 +114,7 @@ fn http_keys(option: &Directive, section: &ProxySection<'_>, report: &mut Import
         .split_once("host:")
         .and_then(|(_, rest)| rest.lines().next())
         .map(str::trim);
-    let mut headers = Table::default();
+    let mut headers = TomlTable::default();
     health.0.extend(
         host.filter(|host| !host.is_empty())
             .map(|host| ("host".to_owned(), host.into())),
@@ -156,7 +156,7 @@ fn http_keys(option: &Directive, section: &ProxySection<'_>, report: &mut Import
 }
 
 /// Returns the keys for `tcp-check`. It sends all texts at once, and expects the response that says the most.
-fn dialog_keys(section: &ProxySection<'_>, report: &mut ImportReport) -> Table {
+fn dialog_keys(section: &ProxySection<'_>, report: &mut ImportReport) -> TomlTable {
     let mut sent = String::new();
     let mut expected: Vec<&Directive> = Vec::new();
     for line in section.family("tcp-check") {
@@ -169,7 +169,7 @@ fn dialog_keys(section: &ProxySection<'_>, report: &mut ImportReport) -> Table {
         }
     }
 
-    let mut health = Table::with_key("type", "tcp");
+    let mut health = TomlTable::with_key("type", "tcp");
     if !sent.is_empty() {
         health.set("send", sent);
     }

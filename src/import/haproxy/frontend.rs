@@ -6,7 +6,7 @@ use super::rules::UNKNOWN_CONDITION;
 use super::section::ProxySection;
 use super::{HaproxyContext, backend, listeners};
 use crate::findings::{Closed, Note, RequestGroup};
-use crate::output::{Rule, Table, is_standard_listener, remove_unreachable};
+use crate::output::{Rule, TomlTable, is_standard_listener, remove_unreachable};
 use crate::source::Directive;
 
 /// Maximum number of lines in backends, each counted as often as its backend is used.
@@ -64,7 +64,7 @@ pub(super) fn translate<'d>(section: &ProxySection<'d>, context: &mut HaproxyCon
     }
 
     let is_http = is_http(section, context);
-    let mut keys: Vec<(SocketAddr, Table)> = Vec::new();
+    let mut keys: Vec<(SocketAddr, TomlTable)> = Vec::new();
     for (address, bind) in addresses {
         keys.extend(
             listeners::listener_keys(bind, section, is_http, context)
@@ -72,7 +72,7 @@ pub(super) fn translate<'d>(section: &ProxySection<'d>, context: &mut HaproxyCon
                 .map(|keys| (address, keys)),
         );
     }
-    let checks_clients = |keys: &Table| keys.table("tls").is_some_and(|tls| tls.has("client_certificates"));
+    let checks_clients = |keys: &TomlTable| keys.table("tls").is_some_and(|tls| tls.has("client_certificates"));
     let listeners = keys.iter().map(|(address, keys)| {
         (
             address.port(),
@@ -141,7 +141,7 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
         section.enter(self.context.report)?;
 
         let mut rules = Vec::new();
-        let mut for_all_responses = Table::default();
+        let mut for_all_responses = TomlTable::default();
         self.add_response_headers(section, "http-after-response", &mut for_all_responses);
         if !for_all_responses.is_empty() && self.is_http {
             rules.push(Rule::new(section.block, for_all_responses));
@@ -226,7 +226,7 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
             return Ok(Rule::refusal(backend.block, 503));
         };
 
-        let mut then = Table::with_key("pool", pool);
+        let mut then = TomlTable::with_key("pool", pool);
         if !self.is_http {
             return Ok(Rule::new(backend.block, then));
         }

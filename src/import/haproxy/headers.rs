@@ -5,7 +5,7 @@ use super::format::to_template;
 use super::frontend::FrontendTranslator;
 use super::section::ProxySection;
 use crate::findings::Note;
-use crate::output::{HeaderChanges, Table, When};
+use crate::output::{HeaderChanges, TomlTable, When};
 use crate::patterns::to_patterns;
 use crate::source::Directive;
 
@@ -48,7 +48,7 @@ pub(super) fn change_headers(line: &Directive, is_request: bool, changes: &mut H
 
 impl<'d> FrontendTranslator<'_, '_, 'd> {
     /// Adds the changes that the lines of a section with this keyword make to responses.
-    pub(super) fn add_response_headers(&mut self, section: &ProxySection<'d>, keyword: &str, then: &mut Table) {
+    pub(super) fn add_response_headers(&mut self, section: &ProxySection<'d>, keyword: &str, then: &mut TomlTable) {
         for line in section
             .family(keyword)
             .into_iter()

@@ -8,7 +8,7 @@ use super::HaproxyContext;
 use super::section::ProxySection;
 use crate::findings::{Closed, Note};
 use crate::output::{
-    IDLE_TIME_MAX, PRIVATE_RANGES, PRIVATE_RANGES_MESSAGE, RESPONSE_TIME_MAX, Table, Value, joined_address,
+    IDLE_TIME_MAX, PRIVATE_RANGES, PRIVATE_RANGES_MESSAGE, RESPONSE_TIME_MAX, TomlTable, Value, joined_address,
     parse_listen_address,
 };
 use crate::source::Directive;
@@ -61,7 +61,7 @@ pub(super) fn listener_keys(
     section: &ProxySection<'_>,
     is_http: bool,
     context: &mut HaproxyContext<'_, '_>,
-) -> Result<Table, Closed> {
+) -> Result<TomlTable, Closed> {
     if RESTRICTIONS.iter().any(|option| bind.has_arg(option)) {
         return Err(context.report.close(
             bind,
@@ -70,9 +70,9 @@ pub(super) fn listener_keys(
     }
 
     let mut keys = if is_http {
-        Table::with_key("buffer_responses", true)
+        TomlTable::with_key("buffer_responses", true)
     } else {
-        Table::with_key("protocol", "tcp")
+        TomlTable::with_key("protocol", "tcp")
     };
     if let Some(connections) = section.get("maxconn").and_then(|line| line.arg(0).parse::<u64>().ok()) {
         keys.set("max_connections", connections.clamp(1, 1_000_000));
@@ -85,7 +85,7 @@ pub(super) fn listener_keys(
         context.report.add(Note::different(bind, PRIVATE_RANGES_MESSAGE));
     }
     if is_http && let Some(log) = section.get("log") {
-        keys.set("access_log", Table::with_key("format", "combined"));
+        keys.set("access_log", TomlTable::with_key("format", "combined"));
         let message = "Requests are logged to the journal, in the combined format. See access_log of the listener.";
         context.report.add(Note::different(log, message));
     }
@@ -95,7 +95,7 @@ pub(super) fn listener_keys(
     Ok(keys)
 }
 
-fn add_timeouts(section: &ProxySection<'_>, is_http: bool, keys: &mut Table) {
+fn add_timeouts(section: &ProxySection<'_>, is_http: bool, keys: &mut TomlTable) {
     let client = section.time("timeout client");
     let tunnel = section.time("timeout tunnel").or(client);
     let times = if is_http {
@@ -131,7 +131,7 @@ fn add_timeouts(section: &ProxySection<'_>, is_http: bool, keys: &mut Table) {
     }
 }
 
-fn tls_keys(bind: &Directive, context: &mut HaproxyContext<'_, '_>) -> Result<Table, Closed> {
+fn tls_keys(bind: &Directive, context: &mut HaproxyContext<'_, '_>) -> Result<TomlTable, Closed> {
     let mut certificates = Vec::new();
     for words in bind.args.windows(2).filter(|words| words[0] == "crt") {
         let path = context.file_path("crt-base", &words[1]);
@@ -154,7 +154,7 @@ fn tls_keys(bind: &Directive, context: &mut HaproxyContext<'_, '_>) -> Result<Ta
                 continue;
             }
             let key_file = format!("{}.key", file.display());
-            let keys = Table::with_key("certificate_file", file.display().to_string());
+            let keys = TomlTable::with_key("certificate_file", file.display().to_string());
             certificates.push(if context.files.exists(Path::new(&key_file)) {
                 keys.with("key_file", key_file)
             } else {
@@ -163,7 +163,7 @@ fn tls_keys(bind: &Directive, context: &mut HaproxyContext<'_, '_>) -> Result<Ta
         }
     }
 
-    let mut tls = Table::default();
+    let mut tls = TomlTable::default();
     if !certificates.is_empty() {
         tls.set("certificates", certificates);
     }
@@ -178,8 +178,8 @@ fn tls_keys(bind: &Directive, context: &mut HaproxyContext<'_, '_>) -> Result<Ta
         let authority = bind
             .arg_after("ca-file")
             .ok_or_else(|| context.report.close(bind, "verify needs a ca-file."))?;
-        let keys =
-            Table::with_key("ca_file", context.file_path("ca-base", authority)).with("required", mode != "optional");
+        let keys = TomlTable::with_key("ca_file", context.file_path("ca-base", authority))
+            .with("required", mode != "optional");
         tls.set("client_certificates", keys);
         context.report.add(Note::of_client_certificates(bind));
     }

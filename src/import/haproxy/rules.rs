@@ -8,7 +8,7 @@ use super::frontend::FrontendTranslator;
 use super::headers::change_headers;
 use super::section::{ProxySection, parse_time};
 use crate::findings::{Closed, Note};
-use crate::output::{HeaderChanges, Rule, Table, When, is_plain_path, is_redirect_template, literal_template};
+use crate::output::{HeaderChanges, Rule, TomlTable, When, is_plain_path, is_redirect_template, literal_template};
 use crate::patterns::to_path_regex;
 use crate::source::Directive;
 
@@ -86,7 +86,13 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
 
         if let Some(monitor) = section.get("monitor-uri") {
             let when = When::path(monitor.arg(0), false).unwrap_or_else(When::never);
-            rules.push(Rule::new(monitor, Table::with_key("answer", Table::with_key("status", 200_u16))).only(&when));
+            rules.push(
+                Rule::new(
+                    monitor,
+                    TomlTable::with_key("answer", TomlTable::with_key("status", 200_u16)),
+                )
+                .only(&when),
+            );
             self.context.report.add(
                 Note::different(
                     monitor,
@@ -207,17 +213,17 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
         match guard {
             None if !is_auth => Ok(Rule::refusal(line, status).only(&if_false)),
             Some(Guard::Login(list)) if is_auth && if_true.is_never() => {
-                Ok(Rule::new(line, Table::with_key("login", self.login_keys(line, &list)?)).only(&if_false))
+                Ok(Rule::new(line, TomlTable::with_key("login", self.login_keys(line, &list)?)).only(&if_false))
             }
             Some(Guard::Rate(count)) if !is_auth && if_false.is_never() => {
                 let limit = self.rate_keys(section, line, count)?.with("status", status);
-                Ok(Rule::new(line, Table::with_key("rate_limit", limit)).only(&if_true))
+                Ok(Rule::new(line, TomlTable::with_key("rate_limit", limit)).only(&if_true))
             }
             _ => Err(self.close(line, UNKNOWN_CONDITION)),
         }
     }
 
-    fn login_keys(&mut self, line: &Directive, list: &str) -> Result<Table, Closed> {
+    fn login_keys(&mut self, line: &Directive, list: &str) -> Result<TomlTable, Closed> {
         let block = self
             .context
             .blocks
@@ -244,10 +250,10 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
                 .response_header("cache-control")
                 .change("status", "*", 403),
         );
-        Ok(Table::with_key("users", users))
+        Ok(TomlTable::with_key("users", users))
     }
 
-    fn rate_keys(&mut self, section: &ProxySection<'d>, line: &Directive, count: u64) -> Result<Table, Closed> {
+    fn rate_keys(&mut self, section: &ProxySection<'d>, line: &Directive, count: u64) -> Result<TomlTable, Closed> {
         let tracks = section
             .lines
             .iter()
@@ -273,11 +279,12 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
                 .contains(&(per_hour / size))
                 .then(|| format!("{}/{unit}", per_hour / size))
         });
-        let (Some(rate), true) = (rate, is_by_client && count <= RATE_MAX.into()) else {
-            return Err(self.close(
-                line,
-                "Only one rate of requests by src is translated. Write a route with rate_limit.",
-            ));
+        let rate = match rate {
+            Some(rate) if is_by_client && count <= RATE_MAX.into() => rate,
+            _ => {
+                let message = "Only one rate of requests by src is translated. Write a route with rate_limit.";
+                return Err(self.close(line, message));
+            }
         };
 
         let note = Note::different(
@@ -285,7 +292,7 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
             "The limit counts for the whole cluster, and only the requests that pass.",
         );
         self.context.report.add(note.any_change("status"));
-        Ok(Table::with_key("rate", rate).with("burst", count))
+        Ok(TomlTable::with_key("rate", rate).with("burst", count))
     }
 
     fn header_rule(&mut self, section: &ProxySection<'d>, line: &Directive) -> Option<Rule> {
@@ -326,7 +333,7 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
         };
 
         self.changed.extend(changes.names().map(str::to_owned).chain([name]));
-        let mut then = Table::default();
+        let mut then = TomlTable::default();
         changes.write_key(&mut then, "request_headers");
         (!then.is_empty()).then(|| Rule::new(line, then).only(&when))
     }
@@ -358,10 +365,14 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
 
         let status = value_of("code")
             .map_or(Some(302), |code| code.parse().ok())
-            .filter(|status| (301..=308).contains(status));
+            .filter(|status| matches!(status, 301..=303 | 307 | 308));
+        let Some(status) = status else {
+            return Err(self.close(line, "A redirect cannot have this status."));
+        };
+
         let sees_path = |url: &String| !self.changed.iter().any(|name| name == CHANGED_PATH) || !url.contains('{');
-        let (Some(url), Some(status)) = (url.filter(|url| is_redirect_template(url) && sees_path(url)), status) else {
-            return Err(self.close(line, "A redirect cannot have this URL or status."));
+        let Some(url) = url.filter(|url| is_redirect_template(url) && sees_path(url)) else {
+            return Err(self.close(line, "A redirect cannot have this URL."));
         };
         if has("set-cookie") || has("clear-cookie") {
             self.context
@@ -387,7 +398,7 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
             return Err(self.close(line, "An answer has a fixed text of at most 64 KiB."));
         };
 
-        let mut answer = Table::with_key("status", status);
+        let mut answer = TomlTable::with_key("status", status);
         if let Some(body) = body {
             answer.set("body", body);
             answer.set("content_type", line.arg_after("content-type").unwrap_or("text/plain"));
@@ -404,7 +415,7 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
             }
         }
 
-        let mut then = Table::with_key("answer", answer);
+        let mut then = TomlTable::with_key("answer", answer);
         changes.write_key(&mut then, "answer_headers");
         Ok(Rule::new(line, then))
     }
@@ -420,7 +431,7 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
                     );
                     self.context.report.add(note.for_unusual_paths().any_change("target"));
                 }
-                Ok(Rule::new(line, Table::with_key("rewrite", keys)))
+                Ok(Rule::new(line, TomlTable::with_key("rewrite", keys)))
             }
             None => Err(self.close(
                 line,
@@ -430,7 +441,7 @@ impl<'d> FrontendTranslator<'_, '_, 'd> {
     }
 }
 
-fn rewrite_keys(line: &Directive) -> Option<Table> {
+fn rewrite_keys(line: &Directive) -> Option<TomlTable> {
     let (regex, to) = if line.name == "http-request replace-path" {
         (line.arg(0).to_owned(), line.arg(1).to_owned())
     } else if let Some(prefix) = line
@@ -438,7 +449,7 @@ fn rewrite_keys(line: &Directive) -> Option<Table> {
         .strip_suffix("%[path]")
         .filter(|prefix| !prefix.contains('%'))
     {
-        return Some(Table::with_key("prefix", "/").with("to", format!("{prefix}/")));
+        return Some(TomlTable::with_key("prefix", "/").with("to", format!("{prefix}/")));
     } else if let Some(arguments) = line.arg(0).trim_start_matches('/').strip_prefix("%[path,regsub(^") {
         let (regex, to) = arguments
             .strip_suffix(")]")?
@@ -459,5 +470,5 @@ fn rewrite_keys(line: &Directive) -> Option<Table> {
     if template.starts_with('{') {
         template.insert(0, '/');
     }
-    (!template.contains(['\\', '%'])).then(|| Table::with_key("regex", regex).with("to", template))
+    (!template.contains(['\\', '%'])).then(|| TomlTable::with_key("regex", regex).with("to", template))
 }

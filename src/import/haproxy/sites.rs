@@ -57,15 +57,12 @@ pub(super) fn add_sites(frontends: &[&Frontend<'_>], context: &mut HaproxyContex
         .collect::<Option<_>>()
         .filter(|sites: &Vec<_>| !sites.is_empty())?;
 
-    for (site, (site_hosts, _)) in sites.into_iter().zip(&used) {
+    for (mut site, (site_hosts, _)) in sites.into_iter().zip(&used) {
+        site.keep_redirect_status(redirect_status);
         context.report.requests = main.requests();
         context.report.requests.hosts.clone_from(site_hosts);
         site.report_differences(context.report);
         context.output.add_site(site);
-    }
-    if let Some(status) = redirect_status.filter(|status| *status != 308) {
-        context.report.requests = RequestGroup::of_port(80);
-        context.report.add(Note::of_site_redirect(status));
     }
     if !unused.is_empty() {
         context.report.requests = RequestGroup::default();

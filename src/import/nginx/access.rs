@@ -8,7 +8,7 @@ use super::scope::BlockScope;
 use super::server::{LocationVisit, PathChange, ServerTranslator};
 use super::variables::header_name;
 use crate::findings::{Closed, ImportReport, Note};
-use crate::output::{Rule, Table, When};
+use crate::output::{Rule, TomlTable, When};
 use crate::source::Directive;
 
 /// The headers that an authorization server gets from Evenkeel, each with the values for which it stands.
@@ -39,9 +39,9 @@ pub(super) struct Access {
     /// The rules that come before the destination.
     pub(super) rules: Vec<Rule>,
     /// The keys that apply to all requests.
-    keys: Table,
+    keys: TomlTable,
     /// The `check` for all requests, which the destination completes.
-    pub(super) check: Option<Table>,
+    pub(super) check: Option<TomlTable>,
 }
 
 impl Access {
@@ -84,7 +84,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         {
             let (key, keys) = self.limit_keys(limit, &visit.scope)?;
             if access.keys.has(key) {
-                access.rules.push(Rule::new(limit, Table::with_key(key, keys)));
+                access.rules.push(Rule::new(limit, TomlTable::with_key(key, keys)));
             } else {
                 access.keys.set(key, keys);
             }
@@ -135,7 +135,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             return Err(self.close(entry, message));
         }
 
-        let mut keys = Table::default();
+        let mut keys = TomlTable::default();
         if !denied.is_always() || scope.value("satisfy") == Some("any") {
             if let Some(basic) = scope.get("auth_basic").filter(|basic| basic.arg(0) != "off") {
                 keys.set("login", self.login_keys(basic, &scope)?);
@@ -171,7 +171,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         Ok(())
     }
 
-    fn login_keys(&mut self, basic: &Directive, scope: &BlockScope<'d>) -> Result<Table, Closed> {
+    fn login_keys(&mut self, basic: &Directive, scope: &BlockScope<'d>) -> Result<TomlTable, Closed> {
         let file = if basic.arg(0).contains('$') {
             None
         } else {
@@ -189,10 +189,13 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         let are_valid = users
             .iter()
             .all(|user| user.parse::<evenkeel_core::model::UserName>().is_ok());
-        let (Some(file), true) = (file, (1..=LOGIN_NAMES_MAX).contains(&users.len()) && are_valid) else {
-            let message = "The users are not known. Import as a user who can read auth_basic_user_file, which may have \
+        let file = match file {
+            Some(file) if are_valid && (1..=LOGIN_NAMES_MAX).contains(&users.len()) => file,
+            _ => {
+                let message = "The users are not known. Import as a user who can read auth_basic_user_file, which may have \
                            up to 256 users. Or write a login for this path.";
-            return Err(self.close(basic, message));
+                return Err(self.close(basic, message));
+            }
         };
 
         let message = format!(
@@ -213,20 +216,23 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             );
             self.note(note.for_statuses(&[403]).change("status", "*", 403));
         }
-        Ok(Table::with_key("users", users))
+        Ok(TomlTable::with_key("users", users))
     }
 
-    fn check_keys(&mut self, request: &Directive, visit: &mut LocationVisit<'s, 'd>) -> Result<Table, Closed> {
+    fn check_keys(&mut self, request: &Directive, visit: &mut LocationVisit<'s, 'd>) -> Result<TomlTable, Closed> {
         let path = request.arg(0);
         let (location, _) = self.root.find(path);
         let is_simple =
             |child: &Directive| !matches!(child.name.as_str(), "if" | "rewrite" | "return" | "limit_except");
         let is_plain = !path.contains(['$', '?']) && location.scope.block.children.iter().all(is_simple);
-        let (Some(pass), true) = (location.scope.own("proxy_pass"), is_plain) else {
-            return Err(self.close(
-                request,
-                "A check needs a fixed path, whose location only has a proxy_pass.",
-            ));
+        let pass = match location.scope.own("proxy_pass") {
+            Some(pass) if is_plain => pass,
+            _ => {
+                return Err(self.close(
+                    request,
+                    "A check needs a fixed path, whose location only has a proxy_pass.",
+                ));
+            }
         };
         location.scope.closed.map_or(Ok(()), Err)?;
 
@@ -275,7 +281,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         );
         self.note(note.for_statuses(&[302, 303, 404, 503]).change("status", 500, "*"));
 
-        let mut check = Table::with_key("pool", destination.pool)
+        let mut check = TomlTable::with_key("pool", destination.pool)
             .with("path", path)
             .with("timeout", "10s");
         if let Some(url) = self.sign_in_url(visit)? {
@@ -294,7 +300,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     }
 
     /// Returns the key of a route for `limit_req` or `limit_conn`, and its value.
-    fn limit_keys(&mut self, limit: &Directive, scope: &BlockScope<'d>) -> Result<(&'static str, Table), Closed> {
+    fn limit_keys(&mut self, limit: &Directive, scope: &BlockScope<'d>) -> Result<(&'static str, TomlTable), Closed> {
         let is_rate = limit.name == "limit_req";
         let zone_name = limit.parameter("zone").unwrap_or(limit.arg(0));
         let zones = self.context.scope.all(&[&format!("{}_zone", limit.name)]);
@@ -305,7 +311,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             .find(has_name)
             .ok_or_else(|| self.close(limit, "Its zone is not defined."))?;
 
-        let mut keys = Table::default();
+        let mut keys = TomlTable::default();
         match zone.arg(0).trim_start_matches('$') {
             "binary_remote_addr" | "remote_addr" => {}
             "server_name" | "host" => keys.set("per", "route"),

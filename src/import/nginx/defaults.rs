@@ -37,9 +37,6 @@ pub(super) fn report_for_files(report: &mut ImportReport) {
     let note = Note::of_default("A folder without index.html counts as missing.");
     report.add(note.for_targets(r"^[^?]*/(\?|$)").change("status", 403, "*"));
 
-    let note = Note::of_default("The path of a folder gets its last slash with status 307.");
-    report.add(note.change("status", 301, 307));
-
     let note = Note::of_default("For files, other methods than GET and HEAD get 405, or go to the fallback pool.");
     report.add(note.change("status", "*", 405).change("status", 405, "*"));
 

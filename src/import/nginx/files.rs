@@ -5,12 +5,14 @@ use super::response::error_page_for;
 use super::script::path_change;
 use super::server::{LocationVisit, PathChange, ServerTranslator};
 use crate::findings::{Closed, Note};
-use crate::output::{HeaderChanges, Rule, Table, When, is_plain_path, literal_template};
+use crate::output::{HeaderChanges, Rule, TomlTable, When, is_plain_path, literal_template};
 use crate::source::Directive;
 
 const INDEX: &str = "index.html";
 /// The folder against which Debian's nginx resolves a relative `root`.
 const PREFIX_FOLDER: &str = "/usr/share/nginx";
+/// The status with which nginx redirects the path of a folder to the one with a slash.
+const SLASH_STATUS: u16 = 301;
 /// The keys that keep requests away.
 const GUARD_KEYS: [&str; 4] = ["login", "check", "rate_limit", "connection_limit"];
 
@@ -34,7 +36,9 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         let has_folder = !visit.scope.all(&["root", "alias"]).is_empty();
 
         let mut visit = visit.clone();
-        if let (Some(directive), Some(tried)) = (try_files, &tried) {
+        if let Some(directive) = try_files
+            && let Some(tried) = &tried
+        {
             match (&tried.fixed_paths[..], tried.has_path) {
                 ([path], false) if has_folder && directive.args.last().is_some_and(|last| last.starts_with('=')) => {
                     visit.path = PathChange::fixed(path);
@@ -65,15 +69,19 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         }
 
         let (root, path) = self.folder_and_path(&visit)?;
-        let mut files = Table::with_key("folder", self.context.output.folder(&root));
+        let mut files = TomlTable::with_key("folder", self.context.output.folder(&root));
         if let Some(extension) = tried.as_ref().and_then(|tried| tried.extension) {
             files.set("extension", extension);
         }
-        let mut then = Table::with_key("files", files);
+        let tries_folders = tried.is_none_or(|tried| tried.has_folder);
+        if tries_folders && may_name_folder(&visit, &path) {
+            files.set("slash_status", SLASH_STATUS);
+        }
+
+        let mut then = TomlTable::with_key("files", files);
         path.write_key(&mut then);
         self.add_response_keys(&visit, &mut then);
         self.add_media_type(&visit, &mut then)?;
-        let tries_folders = tried.is_none_or(|tried| tried.has_folder);
         self.report_file_differences(&visit, &root, if tries_folders { None } else { try_files });
 
         let mut rules = self.index_rules(&visit, &then);
@@ -161,7 +169,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     }
 
     /// Keeps the effect of `types` that leave out HTML, with which uploaded files do not run in browsers.
-    fn add_media_type(&mut self, visit: &LocationVisit<'s, 'd>, then: &mut Table) -> Result<(), Closed> {
+    fn add_media_type(&mut self, visit: &LocationVisit<'s, 'd>, then: &mut TomlTable) -> Result<(), Closed> {
         let types = visit.scope.all(&["types"]);
         let entries: Vec<&Directive> = types.iter().flat_map(|block| &block.children).collect();
         let Some(first) = types.first() else { return Ok(()) };
@@ -234,7 +242,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     }
 
     /// Returns the rules for folders whose `index.html` belongs to another location, which nginx then uses.
-    fn index_rules(&mut self, visit: &LocationVisit<'s, 'd>, own: &Table) -> Vec<Rule> {
+    fn index_rules(&mut self, visit: &LocationVisit<'s, 'd>, own: &TomlTable) -> Vec<Rule> {
         if visit.jumps > 0 {
             return Vec::new();
         }
@@ -271,8 +279,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
                 .pop()
                 .map_or(path, |folder| PathChange::fixed(&format!("{folder}{INDEX}")));
             for mut rule in self.jump(visit.scope.block, visit, other, path) {
-                if rule.then.get("files").is_some() && rule.then.get("files") == own.get("files") && !own.has("rewrite")
-                {
+                if folder_of(&rule.then) == folder_of(own) && !own.has("rewrite") {
                     rule.then.remove("rewrite");
                 }
                 rules.push(rule.only(&when));
@@ -372,19 +379,19 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         rule.then = target.then.clone();
         rule.then.remove("pool");
         rule.then.0.splice(0..0, files.map(|files| ("files".to_owned(), files)));
-        rule.then.set("fallback", Table::with_key("pool", pool));
+        rule.then.set("fallback", TomlTable::with_key("pool", pool));
         true
     }
 
     /// Sets `fallback` or `not_found` to the file of another rule. Returns false if that is not possible.
     fn add_substitute_file(&mut self, directive: &Directive, rule: &mut Rule, key: &str, target: &Rule) -> bool {
-        let folder_of = |rule: &Rule| rule.then.table("files")?.get("folder").cloned();
         let path = target.then.table("rewrite").and_then(|rewrite| rewrite.text("to"));
         let is_guarded = GUARD_KEYS.iter().any(|key| target.then.has(key));
-        let (Some(path), Some(files)) = (path, rule.then.table("files")) else {
+        let Some(path) = path else { return false };
+        let Some(files) = rule.then.table("files") else {
             return false;
         };
-        if folder_of(rule) != folder_of(target) || is_guarded {
+        if folder_of(&rule.then) != folder_of(&target.then) || is_guarded {
             return false;
         }
 
@@ -404,6 +411,22 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             }
         }
     }
+}
+
+fn folder_of(then: &TomlTable) -> Option<&str> {
+    then.table("files")?.text("folder")
+}
+
+/// Returns false if all requests of a location are for one file, or for the index of a folder.
+fn may_name_folder(visit: &LocationVisit<'_, '_>, path: &PathChange) -> bool {
+    let only_path = match path.beginning() {
+        Some((whole_path, true)) => whole_path,
+        _ if visit.location.kind == LocationKind::Exact => &visit.location.text,
+        _ => return true,
+    };
+
+    let name = only_path.rsplit('/').next().unwrap_or_default();
+    !name.is_empty() && !name.contains('.')
 }
 
 /// Returns the path of a file that a text such as `/index.html?$args` names.

@@ -468,20 +468,17 @@ impl<'d> VirtualHosts<'d> {
         if patterns.is_empty() {
             return None;
         }
-        let site = ImportedSite::new(
+        let mut site = ImportedSite::new(
             &host.scope.block.place,
             &patterns,
             has_only_tls || redirect_status.is_some(),
             &rules,
         )?;
+        site.keep_redirect_status(redirect_status);
 
         context.report.requests = self.requests_of(position);
         site.report_differences(context.report);
         context.output.add_site(site);
-        if let Some(status) = redirect_status.filter(|status| *status != 308) {
-            context.report.requests.ports = vec![80];
-            context.report.add(Note::of_site_redirect(status));
-        }
         Some((servers, has_default))
     }
 

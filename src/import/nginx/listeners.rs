@@ -8,7 +8,7 @@ use super::NginxContext;
 use super::scope::BlockScope;
 use crate::findings::{Closed, ImportReport, Note};
 use crate::output::{
-    IDLE_TIME_MAX, PRIVATE_RANGES, PRIVATE_RANGES_MESSAGE, RESPONSE_TIME_MAX, Table, Value, is_hidden_by,
+    IDLE_TIME_MAX, PRIVATE_RANGES, PRIVATE_RANGES_MESSAGE, RESPONSE_TIME_MAX, TomlTable, Value, is_hidden_by,
     joined_address, parse_listen_address,
 };
 use crate::source::Directive;
@@ -187,8 +187,8 @@ pub(super) fn has_tls(listener: &SharedListener<'_>, scopes: &[&BlockScope<'_>])
 }
 
 /// Returns the `tls` of a listener with these servers.
-pub(super) fn tls_keys(scopes: &[&BlockScope<'_>], context: &mut NginxContext<'_, '_>) -> Table {
-    let mut certificates: Vec<Table> = Vec::new();
+pub(super) fn tls_keys(scopes: &[&BlockScope<'_>], context: &mut NginxContext<'_, '_>) -> TomlTable {
+    let mut certificates: Vec<TomlTable> = Vec::new();
     for scope in scopes {
         let keys = scope.all(&["ssl_certificate_key"]);
         for (certificate, key) in scope.all(&["ssl_certificate"]).into_iter().zip(keys) {
@@ -198,7 +198,7 @@ pub(super) fn tls_keys(scopes: &[&BlockScope<'_>], context: &mut NginxContext<'_
                 continue;
             }
 
-            let files = Table::with_key("certificate_file", context.absolute(certificate.arg(0)))
+            let files = TomlTable::with_key("certificate_file", context.absolute(certificate.arg(0)))
                 .with("key_file", context.absolute(key.arg(0)));
             if !certificates.contains(&files) {
                 certificates.push(files);
@@ -206,7 +206,7 @@ pub(super) fn tls_keys(scopes: &[&BlockScope<'_>], context: &mut NginxContext<'_
         }
     }
 
-    let mut tls = Table::default();
+    let mut tls = TomlTable::default();
     if !certificates.is_empty() {
         tls.set("certificates", certificates);
     }
@@ -232,14 +232,14 @@ pub(super) fn tls_keys(scopes: &[&BlockScope<'_>], context: &mut NginxContext<'_
 }
 
 /// Returns `client_certificates` for a server.
-fn client_certificates(scope: &BlockScope<'_>, context: &NginxContext<'_, '_>) -> Option<Table> {
+fn client_certificates(scope: &BlockScope<'_>, context: &NginxContext<'_, '_>) -> Option<TomlTable> {
     let mode = scope.value("ssl_verify_client").filter(|mode| *mode != "off")?;
     let authority = scope.value("ssl_client_certificate")?;
-    Some(Table::with_key("ca_file", context.absolute(authority)).with("required", mode == "on"))
+    Some(TomlTable::with_key("ca_file", context.absolute(authority)).with("required", mode == "on"))
 }
 
 /// Returns `client_certificates` if all servers of a listener have the same.
-fn shared_client_certificates(scopes: &[&BlockScope<'_>], context: &NginxContext<'_, '_>) -> Option<Table> {
+fn shared_client_certificates(scopes: &[&BlockScope<'_>], context: &NginxContext<'_, '_>) -> Option<TomlTable> {
     let first = client_certificates(scopes.first()?, context)?;
     let is_same = |scope: &&BlockScope<'_>| client_certificates(scope, context).as_ref() == Some(&first);
     scopes.iter().all(is_same).then_some(first)
@@ -267,7 +267,7 @@ pub(super) fn check_client_certificates(
 
 /// Adds the keys that say which senders may name the client.
 pub(super) fn add_trust_keys(
-    keys: &mut Table,
+    keys: &mut TomlTable,
     listener: &SharedListener<'_>,
     scopes: &[&BlockScope<'_>],
     context: &mut NginxContext<'_, '_>,
@@ -322,7 +322,7 @@ pub(super) fn add_http_listener(
     default: &BlockScope<'_>,
     context: &mut NginxContext<'_, '_>,
 ) {
-    let mut keys = Table::with_key("buffer_responses", true);
+    let mut keys = TomlTable::with_key("buffer_responses", true);
     add_trust_keys(&mut keys, listener, scopes, context);
 
     if let Some(time) = default.time("keepalive_timeout") {
@@ -343,7 +343,7 @@ pub(super) fn add_http_listener(
         .filter_map(|scope| scope.get("access_log"))
         .filter(|log| log.arg(0) != "off")
     {
-        keys.set("access_log", Table::with_key("format", "combined"));
+        keys.set("access_log", TomlTable::with_key("format", "combined"));
         let message = "Requests are logged to the journal, in the combined format. See access_log of the listener.";
         context.report.add(Note::different(log, message));
     }

@@ -126,7 +126,9 @@ fn complete(mut directives: Vec<Directive>, implied: &SourceLine) -> Directive {
 }
 
 fn check_counts(main: &Directive) -> Result<(), TranslationError> {
-    let (mut servers, mut names, mut locations) = (0, 0, 0);
+    let mut servers = 0;
+    let mut names = 0;
+    let mut locations = 0;
     let mut pending = vec![main];
     while let Some(directive) = pending.pop() {
         pending.extend(&directive.children);

@@ -8,7 +8,7 @@ use super::server::{LocationVisit, PathChange, ServerTranslator, max_body};
 use super::upstream::UpstreamPool;
 use super::variables::{ScriptText, header_name};
 use crate::findings::{Closed, Note};
-use crate::output::{HeaderChanges, RESPONSE_TIME_MAX, Rule, Table, Value, is_loopback_node, is_plain_path};
+use crate::output::{HeaderChanges, RESPONSE_TIME_MAX, Rule, TomlTable, Value, is_loopback_node, is_plain_path};
 use crate::source::Directive;
 
 /// The headers and values that Evenkeel sends by itself.
@@ -40,7 +40,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         &mut self,
         visit: &LocationVisit<'s, 'd>,
         pass: &Directive,
-        check: Option<&Table>,
+        check: Option<&TomlTable>,
     ) -> Result<Rule, Closed> {
         let scope = &visit.scope;
         if let Some(try_files) = scope.own("try_files") {
@@ -51,7 +51,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         }
 
         let destination = self.destination(visit, pass)?;
-        let mut then = Table::with_key("pool", destination.pool);
+        let mut then = TomlTable::with_key("pool", destination.pool);
         destination.path.write_key(&mut then);
 
         if let Some(size) = max_body(scope) {
@@ -93,8 +93,11 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     }
 
     /// Adds `fallback` for `error_page 502 = @name`, if that location only forwards the same path to other nodes.
-    fn add_fallback(&mut self, visit: &LocationVisit<'s, 'd>, then: &mut Table) {
-        let (Some(page), 0) = (super::response::fallback_page(&visit.scope), visit.jumps) else {
+    fn add_fallback(&mut self, visit: &LocationVisit<'s, 'd>, then: &mut TomlTable) {
+        if visit.jumps > 0 {
+            return;
+        }
+        let Some(page) = super::response::fallback_page(&visit.scope) else {
             return;
         };
         let Some(named) = self.root.find_named(page.args.last().map_or("", String::as_str)) else {
@@ -114,7 +117,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
 
         let statuses = page.args.iter().filter_map(|status| status.parse::<u16>().ok());
         let statuses: Vec<u16> = statuses.filter(|status| (500..600).contains(status)).collect();
-        then.set("fallback", Table::with_key("pool", pool).with("on", statuses));
+        then.set("fallback", TomlTable::with_key("pool", pool).with("on", statuses));
         let message = "The other nodes get the same headers, only if a request is safe to repeat, and also after these \
                        statuses from a node. Statuses below 500 stay with the client.";
         self.note(
@@ -254,7 +257,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         &mut self,
         visit: &LocationVisit<'s, 'd>,
         pass: &Directive,
-        mut check: Option<&mut Table>,
+        mut check: Option<&mut TomlTable>,
     ) -> HeaderChanges {
         let mut changes = HeaderChanges::default();
         for header in visit.scope.all(&[&pass.name.replace("_pass", "_set_header")]) {
@@ -270,10 +273,9 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
                 continue;
             }
 
-            if let (Some(check), Some(source)) = (
-                check.as_deref_mut(),
-                variable.strip_prefix("upstream_").and_then(header_name),
-            ) && copy_from_check(check, name, &source)
+            if let Some(check) = check.as_deref_mut()
+                && let Some(source) = variable.strip_prefix("upstream_").and_then(header_name)
+                && copy_from_check(check, name, &source)
             {
                 continue;
             }
@@ -306,7 +308,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         changes
     }
 
-    fn add_cookie_flags(&mut self, visit: &LocationVisit<'s, 'd>, then: &mut Table) {
+    fn add_cookie_flags(&mut self, visit: &LocationVisit<'s, 'd>, then: &mut TomlTable) {
         let mut all_flags = Vec::new();
         for directive in visit
             .scope
@@ -343,7 +345,7 @@ fn is_claim_about_origin(template: &str) -> bool {
 }
 
 /// Lets a check copy a header of its response to the request. Returns false if the request cannot have that name.
-fn copy_from_check(check: &mut Table, name: &str, source: &str) -> bool {
+fn copy_from_check(check: &mut TomlTable, name: &str, source: &str) -> bool {
     let lower = name.to_ascii_lowercase();
     let names_origin = [
         "x-forwarded-for",
@@ -363,8 +365,8 @@ fn copy_from_check(check: &mut Table, name: &str, source: &str) -> bool {
 }
 
 /// Returns the flags that `proxy_cookie_flags` adds, or a `proxy_cookie_path` such as `/ "/; Secure"`.
-fn cookie_flags(directive: &Directive) -> Option<Table> {
-    let mut flags = Table::default();
+fn cookie_flags(directive: &Directive) -> Option<TomlTable> {
+    let mut flags = TomlTable::default();
     let words: Vec<&str> = if directive.name == "proxy_cookie_path" {
         let (path, attributes) = directive.arg(1).split_once(';').unwrap_or((directive.arg(1), ""));
         (path == directive.arg(0)).then(|| attributes.split(';').collect())?

@@ -4,7 +4,7 @@ use super::locations::Location;
 use super::scope::{BlockScope, parse_time};
 use super::server::{LocationVisit, ServerTranslator};
 use crate::findings::Note;
-use crate::output::{HeaderChanges, Table, Value};
+use crate::output::{HeaderChanges, TomlTable, Value};
 use crate::source::Directive;
 
 /// The `max-age` for `expires max`: ten years.
@@ -12,7 +12,7 @@ const LONGEST_MAX_AGE: u64 = 315_360_000;
 
 impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
     /// Adds the keys for the responses of a rule, which already has its destination.
-    pub(super) fn add_response_keys(&mut self, visit: &LocationVisit<'s, 'd>, then: &mut Table) {
+    pub(super) fn add_response_keys(&mut self, visit: &LocationVisit<'s, 'd>, then: &mut TomlTable) {
         let scope = &visit.scope;
         let mut for_all = HeaderChanges::default();
         let mut for_successes = HeaderChanges::default();
@@ -90,7 +90,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         &mut self,
         header: &Directive,
         visit: &LocationVisit<'s, 'd>,
-        then: &Table,
+        then: &TomlTable,
         changes: &mut HeaderChanges,
     ) {
         let name = header.arg(0);
@@ -139,7 +139,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         }
     }
 
-    fn report_error_pages(&mut self, scope: &BlockScope<'d>, then: &Table) {
+    fn report_error_pages(&mut self, scope: &BlockScope<'d>, then: &TomlTable) {
         let sign_in = sign_in_redirect(scope, self.root).map(|(page, _)| page);
         let intercepts = then.has("pool") && scope.value("proxy_intercept_errors") == Some("on");
 

@@ -10,7 +10,7 @@ use super::scope::BlockScope;
 use super::server::{LocationVisit, PathChange, ServerTranslator};
 use super::variables::ScriptText;
 use crate::findings::{Closed, Note};
-use crate::output::{Rule, Table, When, is_plain_path, is_redirect_template};
+use crate::output::{Rule, TomlTable, When, is_plain_path, is_redirect_template};
 use crate::patterns::{may_match_beginning, to_path_regex};
 use crate::source::Directive;
 
@@ -248,8 +248,8 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         status: u16,
         text: Option<&String>,
         visit: &LocationVisit<'s, 'd>,
-    ) -> Table {
-        let mut answer = Table::with_key("status", status);
+    ) -> TomlTable {
+        let mut answer = TomlTable::with_key("status", status);
         let body = visit.variables.resolve(text.map_or("", String::as_str));
         match body.as_literal().filter(|body| body.len() <= FIXED_ANSWER_BYTES_MAX) {
             Some("") => {}
@@ -272,7 +272,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
                 self.note(Note::unsupported(directive, message).any_change("body"));
             }
         }
-        Table::with_key("answer", answer)
+        TomlTable::with_key("answer", answer)
     }
 
     /// Returns the URL for a redirect.

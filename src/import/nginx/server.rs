@@ -10,7 +10,7 @@ use super::scope::{BlockScope, parse_size};
 use super::variables::SetVariables;
 use crate::findings::{Closed, Note};
 use crate::output::{
-    Rule, Table, Value, When, is_plain_path, is_redirect_template, literal_template, remove_unreachable,
+    Rule, TomlTable, Value, When, is_plain_path, is_redirect_template, literal_template, remove_unreachable,
 };
 use crate::source::Directive;
 
@@ -78,13 +78,16 @@ impl PathChange {
         }
     }
 
-    pub(super) fn write_key(&self, then: &mut Table) {
+    pub(super) fn write_key(&self, then: &mut TomlTable) {
         let (key, from, to) = match self {
             Self::None => return,
             Self::Prefix { prefix, to } => ("prefix", prefix, to),
             Self::Regex { regex, to } => ("regex", regex, to),
         };
-        then.set("rewrite", Table::with_key(key, from.as_str()).with("to", to.as_str()));
+        then.set(
+            "rewrite",
+            TomlTable::with_key(key, from.as_str()).with("to", to.as_str()),
+        );
     }
 }
 

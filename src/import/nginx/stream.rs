@@ -7,7 +7,7 @@ use super::listeners::{self, SharedListener};
 use super::scope::BlockScope;
 use super::upstream::UpstreamPool;
 use crate::findings::{Closed, RequestGroup};
-use crate::output::{IDLE_TIME_MAX, Rule, Table, Value, When};
+use crate::output::{IDLE_TIME_MAX, Rule, TomlTable, Value, When};
 use crate::source::Directive;
 
 /// The default of `proxy_timeout`.
@@ -40,7 +40,7 @@ fn translate_server(
     listener: &SharedListener<'_>,
     scope: &BlockScope<'_>,
     context: &mut NginxContext<'_, '_>,
-) -> Result<(Table, Vec<Rule>), Closed> {
+) -> Result<(TomlTable, Vec<Rule>), Closed> {
     scope.closed.map_or(Ok(()), Err)?;
     let Some(pass) = scope.own("proxy_pass") else {
         return Err(context.report.close(scope.block, "A TCP listener needs a proxy_pass."));
@@ -60,7 +60,7 @@ fn translate_server(
         rules.push(Rule::refusal(first, 403).only(&denied));
     }
 
-    let mut keys = Table::with_key("protocol", "tcp");
+    let mut keys = TomlTable::with_key("protocol", "tcp");
     match pass.arg(0).strip_prefix('$') {
         None => keys.set("pool", pool(pass, pass.arg(0), scope, context)?),
         Some(variable) => rules.extend(server_name_rules(pass, variable, &mut keys, scope, context)?),
@@ -96,7 +96,7 @@ fn pool(
 fn server_name_rules(
     pass: &Directive,
     variable: &str,
-    keys: &mut Table,
+    keys: &mut TomlTable,
     scope: &BlockScope<'_>,
     context: &mut NginxContext<'_, '_>,
 ) -> Result<Vec<Rule>, Closed> {
@@ -105,10 +105,12 @@ fn server_name_rules(
         .get(variable)
         .copied()
         .filter(|map| map.arg(0) == "$ssl_preread_server_name");
-    let (Some(map), Some("on")) = (map, scope.value("ssl_preread")) else {
-        return Err(context
-            .report
-            .close(pass, "The node may only depend on a map of $ssl_preread_server_name."));
+    let map = match map {
+        Some(map) if scope.value("ssl_preread") == Some("on") => map,
+        _ => {
+            let message = "The node may only depend on a map of $ssl_preread_server_name.";
+            return Err(context.report.close(pass, message));
+        }
     };
 
     // Exact names win, and then the longest wildcard.
@@ -134,7 +136,7 @@ fn server_name_rules(
                 .report
                 .close(entry, "Routes cannot have this name. Write it with *.")
         })?;
-        rules.push(Rule::new(entry, Table::with_key("pool", pool)).only(&when));
+        rules.push(Rule::new(entry, TomlTable::with_key("pool", pool)).only(&when));
     }
     Ok(rules)
 }

@@ -4,13 +4,13 @@ use super::NginxContext;
 use super::scope::BlockScope;
 use super::variables::header_name;
 use crate::findings::{Closed, Note};
-use crate::output::{CONNECT_TIME_MAX, Table, Value, node_address};
+use crate::output::{CONNECT_TIME_MAX, TomlTable, Value, node_address};
 use crate::source::Directive;
 
 /// A pool before it has a name.
 pub(super) struct UpstreamPool {
-    pub(super) nodes: Vec<Table>,
-    pub(super) keys: Table,
+    pub(super) nodes: Vec<TomlTable>,
+    pub(super) keys: TomlTable,
 }
 
 impl UpstreamPool {
@@ -24,7 +24,7 @@ impl UpstreamPool {
     ) -> Result<Self, Closed> {
         let mut pool = Self {
             nodes: Vec::new(),
-            keys: Table::default(),
+            keys: TomlTable::default(),
         };
         match context.upstreams.get(authority) {
             Some(upstream) => pool.read_upstream(upstream.used(), has_tls, context)?,
@@ -62,7 +62,7 @@ impl UpstreamPool {
         if address.starts_with("unix:") {
             context.report.add(Note::of_socket(directive));
         }
-        self.nodes.push(Table::with_key("address", address));
+        self.nodes.push(TomlTable::with_key("address", address));
         Ok(())
     }
 
@@ -144,7 +144,7 @@ impl UpstreamPool {
         scope: &BlockScope<'_>,
         context: &mut NginxContext<'_, '_>,
     ) {
-        let mut profile = Table::default();
+        let mut profile = TomlTable::default();
         for (directive, key) in [
             ("proxy_ssl_trusted_certificate", "ca_file"),
             ("proxy_ssl_certificate", "certificate_file"),

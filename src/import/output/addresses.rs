@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use evenkeel_core::model::NodeAddress;
 
-use super::table::Table;
+use super::table::TomlTable;
 
 /// The senders from which PROXY headers are accepted if the original accepts them from anyone.
 pub(crate) const PRIVATE_RANGES: [&str; 6] = [
@@ -47,7 +47,7 @@ pub(crate) fn node_address(text: &str, default_port: Option<u16>, has_tls: bool)
 }
 
 /// Returns true if Evenkeel corrects the `Location` of this node by default.
-pub(crate) fn is_loopback_node(node: &Table) -> bool {
+pub(crate) fn is_loopback_node(node: &TomlTable) -> bool {
     let address = node.text("address").unwrap_or_default().trim_start_matches("https://");
     parse_listen_address(address).is_some_and(|address| address.ip().is_loopback())
 }

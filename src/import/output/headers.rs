@@ -2,7 +2,7 @@
 
 use evenkeel_core::model::{RemovedField, Template, parse_changeable_header};
 
-use super::table::{Table, Value};
+use super::table::{TomlTable, Value};
 
 /// The keys of a route that change headers.
 pub(crate) const HEADER_KEYS: [&str; 3] = ["request_headers", "answer_headers", "success_headers"];
@@ -29,7 +29,7 @@ impl HeaderChanges {
     }
 
     /// Reads the changes in a key of a route.
-    pub(crate) fn from_key(then: &Table, key: &str) -> Self {
+    pub(crate) fn from_key(then: &TomlTable, key: &str) -> Self {
         let Some(table) = then.table(key) else {
             return Self::default();
         };
@@ -49,8 +49,8 @@ impl HeaderChanges {
     }
 
     /// Sets a key of a route to these changes, or removes it if there are none.
-    pub(crate) fn write_key(&self, then: &mut Table, key: &str) {
-        let mut table = Table::default();
+    pub(crate) fn write_key(&self, then: &mut TomlTable, key: &str) {
+        let mut table = TomlTable::default();
         if !self.remove.is_empty() {
             table.set("remove", self.remove.clone());
         }
@@ -59,7 +59,7 @@ impl HeaderChanges {
                 let values = entries
                     .iter()
                     .map(|(name, value)| (name.clone(), value.as_str().into()));
-                table.set(key, Table(values.collect()));
+                table.set(key, TomlTable(values.collect()));
             }
         }
 

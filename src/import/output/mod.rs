@@ -24,7 +24,7 @@ pub(crate) use headers::{HeaderChanges, is_plain_path, is_redirect_template, lit
 pub(crate) use rule::{Rule, remove_unreachable, share_settings};
 pub(crate) use site::ImportedSite;
 use table::write_comment;
-pub(crate) use table::{Table, Value};
+pub(crate) use table::{TomlTable, Value};
 pub(crate) use when::When;
 
 use crate::findings::{ImportReport, Note};
@@ -74,11 +74,11 @@ struct NamedSections {
     names: UniqueNames,
     /// The name of each section, by its wanted name and its text.
     known: BTreeMap<(String, String), String>,
-    sections: Vec<(String, Table)>,
+    sections: Vec<(String, TomlTable)>,
 }
 
 impl NamedSections {
-    fn add(&mut self, wanted_name: &str, table: Table) -> String {
+    fn add(&mut self, wanted_name: &str, table: TomlTable) -> String {
         let key = (wanted_name.to_owned(), Value::from(table.clone()).to_string());
         if let Some(name) = self.known.get(&key) {
             return name.clone();
@@ -92,7 +92,7 @@ impl NamedSections {
 
     fn write(&self, header: &str, out: &mut String) {
         for (name, keys) in &self.sections {
-            let mut table = Table::with_key("name", name.as_str());
+            let mut table = TomlTable::with_key("name", name.as_str());
             table.extend(keys.clone());
             table.write_section(header, out);
         }
@@ -103,13 +103,13 @@ impl NamedSections {
 #[derive(Default)]
 pub(crate) struct ImportOutput {
     listener_names: UniqueNames,
-    listeners: Vec<Table>,
+    listeners: Vec<TomlTable>,
     folders: NamedSections,
     tls_profiles: NamedSections,
     pools: NamedSections,
     sites: Vec<ImportedSite>,
     route_names: UniqueNames,
-    routes: Vec<(SourceLine, Table)>,
+    routes: Vec<(SourceLine, TomlTable)>,
 }
 
 impl ImportOutput {
@@ -124,8 +124,8 @@ impl ImportOutput {
         })
     }
 
-    pub(crate) fn add_listener(&mut self, name: &str, address: SocketAddr, keys: Table) {
-        let mut table = Table::with_key("name", name).with("listen", address.to_string());
+    pub(crate) fn add_listener(&mut self, name: &str, address: SocketAddr, keys: TomlTable) {
+        let mut table = TomlTable::with_key("name", name).with("listen", address.to_string());
         table.extend(keys);
         self.listeners.push(table);
     }
@@ -141,16 +141,16 @@ impl ImportOutput {
             .filter(|root| !root.is_empty())
             .unwrap_or("/");
         let name = root.trim_start_matches("/var/www/").trim_start_matches("/usr/share/");
-        self.folders.add(name, Table::with_key("root", root))
+        self.folders.add(name, TomlTable::with_key("root", root))
     }
 
     /// Returns the name of the `[[tls]]` with these keys.
-    pub(crate) fn tls_profile(&mut self, wanted_name: &str, keys: Table) -> String {
+    pub(crate) fn tls_profile(&mut self, wanted_name: &str, keys: TomlTable) -> String {
         self.tls_profiles.add(wanted_name, keys)
     }
 
     /// Returns the name of the pool with these nodes and keys. The `id` of a node is optional, and follows that name.
-    pub(crate) fn pool(&mut self, wanted_name: &str, nodes: Vec<Table>, keys: Table) -> String {
+    pub(crate) fn pool(&mut self, wanted_name: &str, nodes: Vec<TomlTable>, keys: TomlTable) -> String {
         let addresses: BTreeSet<&str> = nodes.iter().filter_map(|node| node.text("address")).collect();
         let has_only_addresses = nodes.iter().all(|node| node.0.len() == 1) && addresses.len() == nodes.len();
 
@@ -229,7 +229,7 @@ impl ImportOutput {
             () => "",
         };
 
-        let mut table = Table::with_key("name", self.route_names.take(&format!("{prefix} {path} {purpose}")));
+        let mut table = TomlTable::with_key("name", self.route_names.take(&format!("{prefix} {path} {purpose}")));
         if is_last {
             table.set("priority", u16::MAX);
         }
@@ -287,7 +287,7 @@ impl ImportOutput {
         let of_sites = self.sites.iter().flat_map(|site| site.paths.iter().chain([&site.keys]));
         let of_routes = self.routes.iter().map(|(_, route)| route);
         let of_pools = self.pools.sections.iter().map(|(_, pool)| pool);
-        let mut pending: Vec<&Table> = of_sites
+        let mut pending: Vec<&TomlTable> = of_sites
             .chain(of_routes)
             .chain(of_pools)
             .chain(&self.listeners)
@@ -326,7 +326,7 @@ impl ImportOutput {
             let Some(position) = table.0.iter().position(|(key, _)| key == "pool") else {
                 continue;
             };
-            let is_movable = |(name, pool): &(String, Table)| {
+            let is_movable = |(name, pool): &(String, TomlTable)| {
                 let fits =
                     pool.has("nodes") && pool.0.iter().all(|(key, _)| POOL_KEYS_OF_SITES.contains(&key.as_str()));
                 table.text("pool") == Some(name) && counts.get(name) == Some(&1) && fits
@@ -349,7 +349,7 @@ impl ImportOutput {
             for (number, node) in (1..).zip(nodes.as_list().iter().filter_map(Value::as_table)) {
                 let own_name = node.text("id").map_or_else(|| format!("{number}"), str::to_owned);
                 let id = ids.take(&format!("{pool_name}-{own_name}"));
-                let mut table = Table::with_key("id", id.as_str());
+                let mut table = TomlTable::with_key("id", id.as_str());
                 table.extend(node.clone().with("id", id));
                 named.push(table);
             }

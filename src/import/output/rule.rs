@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::headers::{HEADER_KEYS, HeaderChanges};
-use super::table::{Table, Value};
+use super::table::{TomlTable, Value};
 use super::when::When;
 use crate::findings::Closed;
 use crate::source::{Directive, SourceLine};
@@ -26,7 +26,7 @@ const RESPONSE_KEYS: [&str; 4] = ["answer_headers", "success_headers", "default_
 #[derive(Clone, Debug)]
 pub(crate) struct Rule {
     pub(crate) when: When,
-    pub(crate) then: Table,
+    pub(crate) then: TomlTable,
     /// The directive from which it comes.
     pub(crate) directive: String,
     pub(crate) place: SourceLine,
@@ -36,7 +36,7 @@ pub(crate) struct Rule {
 
 impl Rule {
     /// Creates a rule for all requests.
-    pub(crate) fn new(directive: &Directive, then: Table) -> Self {
+    pub(crate) fn new(directive: &Directive, then: TomlTable) -> Self {
         Self {
             when: When::default(),
             then,
@@ -47,7 +47,7 @@ impl Rule {
     }
 
     pub(crate) fn refusal(directive: &Directive, status: u16) -> Self {
-        Self::new(directive, Table::with_key("refuse", status))
+        Self::new(directive, TomlTable::with_key("refuse", status))
     }
 
     /// Creates the rule for a block that could not be translated.
@@ -56,8 +56,8 @@ impl Rule {
     }
 
     pub(crate) fn redirect(directive: &Directive, to: &str, status: u16) -> Self {
-        let redirect = Table::with_key("to", to).with("status", status);
-        Self::new(directive, Table::with_key("redirect", redirect))
+        let redirect = TomlTable::with_key("to", to).with("status", status);
+        Self::new(directive, TomlTable::with_key("redirect", redirect))
     }
 
     /// Restricts the rule to the requests that also match `when`.
@@ -149,7 +149,7 @@ pub(crate) fn remove_unreachable(rules: &mut Vec<Rule>) {
 
 /// Moves the settings that all final rules share to a first rule of their own.
 pub(crate) fn share_settings(directive: &Directive, rules: &mut Vec<Rule>) {
-    let mut shared = Table::default();
+    let mut shared = TomlTable::default();
     for key in NODE_KEYS.into_iter().chain(RESPONSE_KEYS) {
         let affected = rules.iter().filter(|rule| rule.is_final() && rule.is_affected_by(key));
         let values: Vec<Option<&Value>> = affected.map(|rule| rule.then.get(key)).collect();

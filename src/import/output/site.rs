@@ -5,15 +5,18 @@ use evenkeel_core::model::parse_typed_host;
 
 use super::headers::{HEADER_KEYS, HeaderChanges};
 use super::rule::{DESTINATION_KEYS, Rule};
-use super::table::{Table, Value};
+use super::table::{TomlTable, Value};
 use crate::findings::{ImportReport, Note};
 use crate::source::SourceLine;
+
+/// The default of `https_status`.
+const DEFAULT_HTTPS_STATUS: u64 = 308;
 
 /// A site with its paths.
 pub(crate) struct ImportedSite {
     pub(super) place: SourceLine,
-    pub(super) keys: Table,
-    pub(super) paths: Vec<Table>,
+    pub(super) keys: TomlTable,
+    pub(super) paths: Vec<TomlTable>,
     /// The rules for all paths below a folder such as `/api/`, which now get `/api` too. Each has that path.
     widened: Vec<(Rule, String)>,
 }
@@ -50,8 +53,8 @@ impl ImportedSite {
             return None;
         }
 
-        let mut tables: Vec<Table> = Vec::new();
-        let mut inherited: Vec<Table> = Vec::new();
+        let mut tables: Vec<TomlTable> = Vec::new();
+        let mut inherited: Vec<TomlTable> = Vec::new();
         for (position, path) in by_path.iter().enumerate() {
             let parent = by_path[..position].iter().rposition(|outer| outer.includes(path));
             let mut settings = parent.map(|parent| inherited[parent].clone()).unwrap_or_default();
@@ -65,7 +68,7 @@ impl ImportedSite {
         let host = Value::one_or_more(hosts.iter().cloned().map(Value::from).collect());
         let mut site = Self {
             place: place.clone(),
-            keys: Table::with_key("host", host).with("https", is_https),
+            keys: TomlTable::with_key("host", host).with("https", is_https),
             paths: Vec::new(),
             widened: Vec::new(),
         };
@@ -75,7 +78,7 @@ impl ImportedSite {
         Some(site)
     }
 
-    fn add_path(&mut self, path: &PathRule, table: Table, all: &[PathRule]) -> Option<()> {
+    fn add_path(&mut self, path: &PathRule, table: TomlTable, all: &[PathRule]) -> Option<()> {
         let has_pattern = |pattern: &str| all.iter().any(|other| other.pattern == pattern);
 
         let written = if path.pattern == "*" {
@@ -110,10 +113,22 @@ impl ImportedSite {
             format!("= {}", path.pattern)
         };
 
-        let mut keys = Table::with_key("path", written);
+        let mut keys = TomlTable::with_key("path", written);
         keys.extend(table);
         self.paths.push(keys);
         Some(())
+    }
+
+    /// Sets the status with which the original redirects to HTTPS, if it does so.
+    pub(crate) fn keep_redirect_status(&mut self, status: Option<u64>) {
+        if let Some(status) = status
+            && status != DEFAULT_HTTPS_STATUS
+        {
+            let after_https = 2;
+            self.keys
+                .0
+                .insert(after_https, ("https_status".to_owned(), Value::Number(status)));
+        }
     }
 
     /// Reports in which way the site differs from its rules.
@@ -126,7 +141,7 @@ impl ImportedSite {
     }
 
     /// Returns the keys of the site and of each path.
-    pub(super) fn tables_mut(&mut self) -> impl Iterator<Item = &mut Table> {
+    pub(super) fn tables_mut(&mut self) -> impl Iterator<Item = &mut TomlTable> {
         std::iter::once(&mut self.keys).chain(&mut self.paths)
     }
 }
@@ -186,8 +201,8 @@ fn collect_paths(rules: &[Rule]) -> Option<Vec<PathRule>> {
 }
 
 /// Returns the destination of a route as a site writes it; `None` if a site cannot have it.
-fn destination_keys(then: &Table) -> Option<Table> {
-    let mut table = Table::default();
+fn destination_keys(then: &TomlTable) -> Option<TomlTable> {
+    let mut table = TomlTable::default();
     for (key, value) in then
         .0
         .iter()
@@ -205,7 +220,7 @@ fn destination_keys(then: &Table) -> Option<Table> {
 
 /// Adds the keys by which a rule differs from the settings that it inherits, and updates those. Returns `None` if a
 /// path cannot switch off one of them.
-fn add_changed_settings(table: &mut Table, inherited: &mut Table, rule: &Rule) -> Option<()> {
+fn add_changed_settings(table: &mut TomlTable, inherited: &mut TomlTable, rule: &Rule) -> Option<()> {
     let own_keys = rule.then.0.iter().chain(&inherited.0).map(|(key, _)| key.clone());
     let mut keys: Vec<String> = Vec::new();
     for key in own_keys {

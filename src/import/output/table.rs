@@ -12,12 +12,12 @@ pub(crate) enum Value {
     Number(u64),
     Bool(bool),
     List(Vec<Value>),
-    Table(Table),
+    Table(TomlTable),
 }
 
 /// Keys with their values, in the order in which they are written.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Table(pub(crate) Vec<(String, Value)>);
+pub(crate) struct TomlTable(pub(crate) Vec<(String, Value)>);
 
 impl Value {
     /// Returns a single value as it is, and several as a list.
@@ -53,7 +53,7 @@ impl Value {
         if let Self::Text(text) = self { Some(text) } else { None }
     }
 
-    pub(crate) fn as_table(&self) -> Option<&Table> {
+    pub(crate) fn as_table(&self) -> Option<&TomlTable> {
         if let Self::Table(table) = self {
             Some(table)
         } else {
@@ -100,8 +100,8 @@ impl From<bool> for Value {
     }
 }
 
-impl From<Table> for Value {
-    fn from(table: Table) -> Self {
+impl From<TomlTable> for Value {
+    fn from(table: TomlTable) -> Self {
         Self::Table(table)
     }
 }
@@ -112,7 +112,7 @@ impl<T: Into<Self>> From<Vec<T>> for Value {
     }
 }
 
-impl Table {
+impl TomlTable {
     /// Creates a table with one key.
     pub(crate) fn with_key(key: &str, value: impl Into<Value>) -> Self {
         Self::default().with(key, value)

@@ -3,7 +3,7 @@
 use evenkeel_core::model::bounds::{CONDITIONS_DEPTH_MAX, ROUTE_VALUES_MAX};
 use evenkeel_core::model::{Cidr, HostPattern, Method, PathPattern, PathRegex};
 
-use super::table::{Table, Value};
+use super::table::{TomlTable, Value};
 use crate::patterns;
 
 /// The keys that have only one value.
@@ -98,7 +98,7 @@ impl When {
             return None;
         }
 
-        let any_value = Table::with_key("name", name);
+        let any_value = TomlTable::with_key("name", name);
         if values.is_empty() {
             return Some(Self::one_of(key, [any_value]));
         }
@@ -297,7 +297,7 @@ impl When {
             && self.nested().all(|nested| nested.fits_levels(levels - 1))
     }
 
-    pub(crate) fn to_table(&self) -> Table {
+    pub(crate) fn to_table(&self) -> TomlTable {
         const FIRST_KEYS: [&str; 5] = ["listener", "scheme", "host", "path", "path_regex"];
 
         let mut keys = self.keys.clone();
@@ -308,7 +308,7 @@ impl When {
                 .unwrap_or(FIRST_KEYS.len())
         });
 
-        let mut table = Table::default();
+        let mut table = TomlTable::default();
         for (key, values) in keys {
             table.set(key, Value::one_or_more(values));
         }

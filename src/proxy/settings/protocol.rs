@@ -119,7 +119,7 @@ section! {
         /// Time for which an upgraded connection (WebSocket) may be idle.
         tunnel_idle_timeout: Duration = duration("10ms", "7d").default("1h"),
         /// Reads responses ahead of slow clients, into memory and the data folder, so that their nodes are free for
-        /// other requests. No byte is delayed. See docs/reference/routing.md.
+        /// other requests. No byte is delayed. See docs/reference/nodes.md.
         buffer_responses: bool = Bool.default(false),
         /// Compresses responses for clients that accept it. Without this section, responses are sent as nodes send
         /// them. An empty section uses the defaults.

@@ -94,6 +94,7 @@ fn servers_of_nginx_become_sites_that_do_the_same() {
     let tally = judge.compare(&probes(&[443]));
     assert!(tally.same > 400 && tally.forwarded > 200, "{tally:?}");
     judge.compare(&HOSTS.map(|host| Probe::get(80, host, "/about?q=1")));
+    assert_eq!(judge.status(&Probe::get(80, "shop.test", "/about")), "301");
 }
 
 #[test]

@@ -9,9 +9,34 @@ use super::template::Template;
 use crate::model::bounds::FIXED_ANSWER_BYTES_MAX;
 use crate::model::{FolderName, PoolName};
 use crate::settings::{
-    Bool, CatalogLevel, Field, SectionReader, SettingType, Text, ValueError, check_length, duration, integer, quote,
-    section,
+    Bool, CatalogLevel, Field, SectionReader, SettingType, Text, ValueContent, ValueError, check_length, duration,
+    integer, quote, section,
 };
+
+/// Setting type for the status of a redirect.
+#[derive(Clone, Copy, Debug)]
+pub struct RedirectStatus;
+
+impl SettingType for RedirectStatus {
+    type Out = u16;
+    const JSON_TYPE: &'static str = "integer";
+
+    fn allowed(&self) -> String {
+        "301, 302, 303, 307 or 308".to_owned()
+    }
+
+    fn parse_value(&self, content: &ValueContent) -> Result<u16, ValueError> {
+        let status = integer(301, 308).parse_value(content)?;
+        if (304..=306).contains(&status) {
+            return Err(ValueError::new("it is not the status of a redirect"));
+        }
+        Ok(status)
+    }
+
+    fn format_value(&self, status: &u16) -> String {
+        status.to_string()
+    }
+}
 
 section! {
     /// A redirect of the client to another URL.
@@ -23,21 +48,13 @@ section! {
             .required("https://{host}{target}")
             .since_if(CatalogLevel::V0_3, Template::is_since_v0_3),
         /// Status of the redirect. Clients remember 301 and 308, but not 302, 303 and 307. 307 and 308 keep the method.
-        status: u16 = integer(301, 308).default(302),
+        status: u16 = RedirectStatus.default(302),
     }
     check: Self::check
 }
 
 impl Redirect {
     fn check(&self, s: &mut SectionReader<'_>) {
-        if (304..=306).contains(&self.status) {
-            s.error(
-                "status",
-                "it is not the status of a redirect",
-                "write 301, 302, 303, 307 or 308",
-            );
-        }
-
         self.to.check_as_url(s, "to");
     }
 }
@@ -121,6 +138,9 @@ section! {
         /// Ending that is added to a path for which there is no file. With `".html"`, `/about` gets `about.html`, and
         /// the logins of both paths apply.
         extension: Option<Arc<str>> = EXTENSION.optional("none").since(CatalogLevel::V0_3),
+        /// Status of the redirect from the path of a folder to the same path with a slash at its end. Clients and search
+        /// engines remember 301 and 308.
+        slash_status: u16 = RedirectStatus.default(307).since(CatalogLevel::V0_3),
         /// The pool for requests without a file, which is `fallback` of the route.
         otherwise: Option<Fallback> = Field::fixed(None),
     }

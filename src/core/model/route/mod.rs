@@ -28,7 +28,7 @@ pub use limit::{
     ConnectionLimit, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitError, LimitKeySource, LimitPolicy, Rate, RateLimit,
     RatePeriod,
 };
-pub use local_response::{FixedResponse, Redirect, StaticFiles};
+pub use local_response::{FixedResponse, Redirect, RedirectStatus, StaticFiles};
 pub use login::{IdentityFields, Login};
 pub use path_regex::{PathCaptures, PathRegex, RegexError};
 pub(super) use pattern::site_key;

@@ -99,7 +99,10 @@ async fn look_up(root: &SettingPath, files: &StaticFiles, target: &[u8]) -> File
                 reason: None,
             };
         }
-        FolderEntry::Folder => (307, format!("{file} is a folder, so its URL needs a slash at the end")),
+        FolderEntry::Folder => (
+            files.slash_status,
+            format!("{file} is a folder, so its URL needs a slash at the end"),
+        ),
         FolderEntry::Missing(missing) => (
             404,
             format!("Cannot serve {}: {}", missing.path, missing.cause.describe()),

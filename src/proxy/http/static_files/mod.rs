@@ -66,6 +66,8 @@ pub(crate) struct FoundFile {
     cache_control: Option<String>,
     /// True if the file is the page for missing files.
     is_not_found_page: bool,
+    /// Status of the redirect to the path of a folder.
+    slash_status: u16,
     threads: Arc<Semaphore>,
 }
 
@@ -75,7 +77,9 @@ impl FoundFile {
         if self.is_not_found_page {
             return 404;
         }
-        self.selected.as_ref().map_or(307, |(_, selection)| selection.status())
+        self.selected
+            .as_ref()
+            .map_or(self.slash_status, |(_, selection)| selection.status())
     }
 
     /// Returns the length of the body that a GET request receives.
@@ -158,6 +162,7 @@ pub(super) async fn find_file(
         multipart,
         cache_control,
         is_not_found_page,
+        slash_status: files.slash_status,
         threads: worker.files.threads(folder),
     })
 }
