@@ -70,12 +70,15 @@ pub struct RequestGroup {
     /// The ports to which they are sent.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<u16>,
-    /// Patterns for their host.
+    /// Patterns for their host, in lower case.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub hosts: Vec<String>,
     /// Patterns that their host does not match.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub other_than_hosts: Vec<String>,
+    /// A regular expression for their host as it is sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub host_regex: Option<String>,
     /// Patterns for their normalized path.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub paths: Vec<String>,
@@ -194,6 +197,16 @@ impl Note {
         self.any_change(&format!("response_header:{}", name.to_ascii_lowercase()))
     }
 
+    pub(crate) fn for_port(mut self, port: u16) -> Self {
+        self.narrower.ports = vec![port];
+        self
+    }
+
+    pub(crate) fn for_hosts_as_sent(mut self, regex: &str) -> Self {
+        self.narrower.host_regex = Some(regex.to_owned());
+        self
+    }
+
     pub(crate) fn for_paths(mut self, patterns: &[&str]) -> Self {
         self.narrower.paths = patterns.iter().map(|&pattern| pattern.to_owned()).collect();
         self
@@ -247,18 +260,19 @@ impl ImportReport {
     }
 
     pub(crate) fn add(&mut self, Note { finding, narrower }: Note) {
-        let block = self.requests.clone();
-        let requests = RequestGroup {
-            paths: if narrower.paths.is_empty() {
-                block.paths
-            } else {
-                narrower.paths
-            },
+        let mut requests = RequestGroup {
+            host_regex: narrower.host_regex,
             target_regex: narrower.target_regex,
             header: narrower.header,
             statuses: narrower.statuses,
-            ..block
+            ..self.requests.clone()
         };
+        if !narrower.ports.is_empty() {
+            requests.ports = narrower.ports;
+        }
+        if !narrower.paths.is_empty() {
+            requests.paths = narrower.paths;
+        }
 
         let changes = finding.changes.clone();
         let key = (finding.directive.clone(), finding.message.clone());
@@ -279,7 +293,9 @@ impl ImportReport {
 
     /// Reports that the current requests are refused because of a directive.
     pub(crate) fn close(&mut self, directive: &Directive, message: impl Into<String>) -> Closed {
-        let mut note = Note::unsupported(directive, message).change("status", "*", Closed::STATUS);
+        let mut note = Note::unsupported(directive, message)
+            .change("status", "*", Closed::STATUS)
+            .change("response_header:*", "*", "");
         note.finding.refuses = true;
         self.closures.push(note.for_statuses(&[Closed::STATUS]));
 

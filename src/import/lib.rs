@@ -137,6 +137,7 @@ fn translate_bytes(path: &Path, bytes: &[u8], mut files: SourceFiles) -> Result<
         SourceProgram::Haproxy => haproxy::translate(path, &text, &mut files, &mut output, &mut report)?,
     };
 
+    output.report_loops(&mut report);
     if output.has_port(API_PORT) {
         report.requests = RequestGroup::of_port(API_PORT);
         report.add(Note::of_default(format!(

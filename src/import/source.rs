@@ -155,7 +155,7 @@ impl SourceFiles {
         Ok(text)
     }
 
-    /// Returns the text of a list of users or addresses; `None` if it cannot be read.
+    /// Returns the text of a file of users, addresses or certificates; `None` if it cannot be read.
     pub(crate) fn read_list(&mut self, path: &Path) -> Option<String> {
         let text = self.read_from_disk(path)?;
         self.count(text.len()).ok()?;

@@ -182,7 +182,7 @@ pub(super) fn pool(
             node.set("id", server.line.arg(0));
         }
     }
-    Ok(Some(context.output.pool(section.name(), nodes, keys)))
+    Ok(Some(context.output.pool(section.block, section.name(), nodes, keys)))
 }
 
 fn node_keys(server: &ServerLine<'_>, context: &mut HaproxyContext<'_, '_>) -> Result<TomlTable, Closed> {

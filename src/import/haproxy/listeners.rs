@@ -9,7 +9,7 @@ use super::section::ProxySection;
 use crate::findings::{Closed, Note};
 use crate::output::{
     IDLE_TIME_MAX, PRIVATE_RANGES, PRIVATE_RANGES_MESSAGE, RESPONSE_TIME_MAX, TomlTable, Value, joined_address,
-    parse_listen_address,
+    parse_listen_address, set_default_certificate,
 };
 use crate::source::Directive;
 
@@ -165,11 +165,14 @@ fn tls_keys(bind: &Directive, context: &mut HaproxyContext<'_, '_>) -> Result<To
 
     let mut tls = TomlTable::default();
     if !certificates.is_empty() {
-        tls.set("certificates", certificates);
+        tls.set("certificates", certificates.clone());
     }
 
     let defaults = context.global("ssl-default-bind-options");
     let lines = || [Some(bind), defaults].into_iter().flatten();
+    if !lines().any(|line| line.has_arg("strict-sni")) {
+        set_default_certificate(&mut tls, certificates.first(), context.files, context.report);
+    }
     if lines().any(|line| line.arg_after("ssl-min-ver") == Some("TLSv1.3") || line.has_arg("force-tlsv13")) {
         tls.set("min_version", "1.3");
     }

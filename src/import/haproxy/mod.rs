@@ -186,11 +186,7 @@ fn report_defaults(for_http: &[&Frontend<'_>], report: &mut ImportReport) {
         return;
     }
 
-    let has_tls = for_http
-        .iter()
-        .flat_map(|frontend| &frontend.listeners)
-        .any(|(_, _, has_tls)| *has_tls);
-    report_shared_defaults(has_tls, report);
+    report_shared_defaults(report);
 
     let note = Note::of_default("Rules compare the decoded path with merged slashes.");
     report.add(note.for_unusual_paths().any_change("*"));

@@ -3,8 +3,15 @@
 use crate::findings::{ImportReport, Note};
 use crate::output::report_shared_defaults;
 
-pub(super) fn report_for_http(has_tls: bool, report: &mut ImportReport) {
-    report_shared_defaults(has_tls, report);
+pub(super) fn report_for_http(report: &mut ImportReport) {
+    report_shared_defaults(report);
+
+    let note = Note::of_default("A host keeps the capital letters that a client sends, for nodes and in redirects.");
+    report.add(
+        note.for_hosts_as_sent("[A-Z]")
+            .request_header("*")
+            .response_header("location"),
+    );
 
     let note = Note::of_default("Nodes get headers with an underscore in their name, which nginx drops.");
     report.add(note.for_header("*_*").request_header("*_*"));

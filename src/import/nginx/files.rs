@@ -58,11 +58,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
 
         if !has_folder {
             let note = Note::of_default("Without a root, requests get 404, and not the welcome page of nginx.");
-            self.note(
-                note.for_statuses(&[404])
-                    .change("status", "200", 404)
-                    .change("status", "40*", 404),
-            );
+            self.note(note.change("status", "*", 404));
             let mut rule = Rule::refusal(block, 404);
             self.add_response_keys(&visit, &mut rule.then);
             return Ok(vec![rule]);
@@ -201,11 +197,9 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
 
         if let Some(try_files) = without_folders {
             let note = Note::different(try_files, "The path of a folder gets its index.html, if it has one.");
-            self.note(
-                note.for_targets(r"^[^?.]*(\?|$)")
-                    .for_statuses(&[200, 307])
-                    .any_change("*"),
-            );
+            let note = note.any_change("*");
+            self.note(note.clone().for_targets(r"^[^?]*/(\?|$)").for_statuses(&[200]));
+            self.note(note.for_statuses(&[307]));
         }
         if let Some(index) = visit.scope.get("index").filter(|index| index.args != [INDEX]) {
             let note = Note::different(index, "The only index is index.html.").for_targets(r"^[^?]*/(\?|$)");

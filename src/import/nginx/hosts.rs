@@ -129,7 +129,7 @@ pub(super) fn translate_servers(context: &mut NginxContext<'_, '_>) {
     all.write(context);
 
     context.report.requests = RequestGroup::default();
-    defaults::report_for_http(all.has_tls.contains(&true), context.report);
+    defaults::report_for_http(context.report);
 }
 
 /// Returns the names of a server, and a `server_name` with a name that routes cannot have.

@@ -9,7 +9,7 @@ use super::scope::BlockScope;
 use crate::findings::{Closed, ImportReport, Note};
 use crate::output::{
     IDLE_TIME_MAX, PRIVATE_RANGES, PRIVATE_RANGES_MESSAGE, RESPONSE_TIME_MAX, TomlTable, Value, is_hidden_by,
-    joined_address, parse_listen_address,
+    joined_address, parse_listen_address, set_default_certificate,
 };
 use crate::source::Directive;
 
@@ -159,16 +159,18 @@ fn read_address(listen: &Directive, context: &mut NginxContext<'_, '_>) -> Optio
         return None;
     }
 
-    let address = if listen.has_arg("udp") {
-        None
-    } else {
-        parse_address(listen.arg(0))
-    };
-    if address.is_none() {
-        let message = "A listener needs an IP address and one TCP port. This one is left out.";
-        context.report.add(Note::unsupported(listen, message));
+    let address = parse_address(listen.arg(0));
+    if address.is_some() && !listen.has_arg("udp") {
+        return address;
     }
-    address
+
+    let message = "A listener needs an IP address and one TCP port. This one is left out.";
+    let mut note = Note::unsupported(listen, message);
+    if let Some(address) = address {
+        note = note.for_port(address.port()).change("status", "*", "");
+    }
+    context.report.add(note);
+    None
 }
 
 fn parse_address(text: &str) -> Option<SocketAddr> {
@@ -186,20 +188,32 @@ pub(super) fn has_tls(listener: &SharedListener<'_>, scopes: &[&BlockScope<'_>])
     listener.has_flag("ssl") || scopes.iter().any(|scope| scope.value("ssl") == Some("on"))
 }
 
-/// Returns the `tls` of a listener with these servers.
-pub(super) fn tls_keys(scopes: &[&BlockScope<'_>], context: &mut NginxContext<'_, '_>) -> TomlTable {
+/// Returns the certificates of a server, as a listener has them.
+fn certificates_of(scope: &BlockScope<'_>, context: &mut NginxContext<'_, '_>) -> Vec<TomlTable> {
+    let mut certificates = Vec::new();
+    let keys = scope.all(&["ssl_certificate_key"]);
+    for (certificate, key) in scope.all(&["ssl_certificate"]).into_iter().zip(keys) {
+        if certificate.arg(0).contains('$') {
+            let message = "The path of a certificate cannot have variables. List the files in the listener.";
+            context.report.add(Note::unsupported(certificate, message));
+            continue;
+        }
+
+        let files = TomlTable::with_key("certificate_file", context.absolute(certificate.arg(0)));
+        certificates.push(files.with("key_file", context.absolute(key.arg(0))));
+    }
+    certificates
+}
+
+/// Returns the `tls` of a listener with these servers, of which `default` is the one for unknown names.
+pub(super) fn tls_keys(
+    scopes: &[&BlockScope<'_>],
+    default: &BlockScope<'_>,
+    context: &mut NginxContext<'_, '_>,
+) -> TomlTable {
     let mut certificates: Vec<TomlTable> = Vec::new();
     for scope in scopes {
-        let keys = scope.all(&["ssl_certificate_key"]);
-        for (certificate, key) in scope.all(&["ssl_certificate"]).into_iter().zip(keys) {
-            if certificate.arg(0).contains('$') {
-                let message = "The path of a certificate cannot have variables. List the files in the listener.";
-                context.report.add(Note::unsupported(certificate, message));
-                continue;
-            }
-
-            let files = TomlTable::with_key("certificate_file", context.absolute(certificate.arg(0)))
-                .with("key_file", context.absolute(key.arg(0)));
+        for files in certificates_of(scope, context) {
             if !certificates.contains(&files) {
                 certificates.push(files);
             }
@@ -209,6 +223,10 @@ pub(super) fn tls_keys(scopes: &[&BlockScope<'_>], context: &mut NginxContext<'_
     let mut tls = TomlTable::default();
     if !certificates.is_empty() {
         tls.set("certificates", certificates);
+    }
+    if default.value("ssl_reject_handshake") != Some("on") {
+        let own = certificates_of(default, context);
+        set_default_certificate(&mut tls, own.first(), context.files, context.report);
     }
 
     let versions: Vec<Option<&Directive>> = scopes.iter().map(|scope| scope.get("ssl_protocols")).collect();
@@ -349,7 +367,7 @@ pub(super) fn add_http_listener(
     }
 
     if has_tls(listener, scopes) {
-        keys.set("tls", tls_keys(scopes, context));
+        keys.set("tls", tls_keys(scopes, default, context));
     }
     context.output.add_listener(&listener.name, listener.address, keys);
 }

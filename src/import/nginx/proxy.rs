@@ -165,12 +165,18 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             pool.keys.set("host", "node");
         }
 
+        if !path_start.is_empty() && visit.scope.get("proxy_redirect").is_none() {
+            let message = "A Location with the address of a node is also corrected outside the path of proxy_pass.";
+            let original = format!("{scheme}://{authority}*");
+            self.note(Note::of_default(message).change("response_header:location", original, "*"));
+        }
+
         let has_only_loopback_nodes = pool.nodes.iter().all(is_loopback_node);
         Ok(ProxyDestination {
             pool: self
                 .context
                 .output
-                .pool(authority.trim_start_matches("unix:"), pool.nodes, pool.keys),
+                .pool(pass, authority.trim_start_matches("unix:"), pool.nodes, pool.keys),
             path,
             has_only_loopback_nodes,
         })
@@ -236,13 +242,13 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
 
         let note = match header.arg(1) {
             "$http_host" => return true,
-            "$host" => Note::of_default("Host keeps the port that the client sends, which $host drops.").change(
-                "request_header:host",
-                "*",
-                "*:*",
-            ),
+            "$host" => Note::of_default("Host keeps the port that the client sends, which $host drops.")
+                .change("request_header:host", "*", "*:*")
+                .change("response_header:location", "*", "*://*:*/*"),
             value if value.starts_with("$host:") || value.starts_with("$server_name") => {
-                Note::different(header, "Nodes get the Host that the client sends.").request_header("host")
+                Note::different(header, "Nodes get the Host that the client sends.")
+                    .request_header("host")
+                    .response_header("location")
             }
             _ => {
                 self.note(Note::different(header, "Host has the address of the node.").request_header("host"));

@@ -97,6 +97,8 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         let is_part_of_answer =
             then.has("answer") && ["content-type", "content-length"].contains(&name.to_ascii_lowercase().as_str());
         if is_part_of_answer {
+            let message = "The response has this header at most once, and only with a body.";
+            self.note(Note::different(header, message).response_header(name));
             return;
         }
 

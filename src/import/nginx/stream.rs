@@ -73,7 +73,7 @@ fn translate_server(
     listeners::add_trust_keys(&mut keys, listener, &[scope], context);
     if listeners::has_tls(listener, &[scope]) {
         listeners::check_client_certificates(scope, &[scope], context)?;
-        keys.set("tls", listeners::tls_keys(&[scope], context));
+        keys.set("tls", listeners::tls_keys(&[scope], scope, context));
     }
     Ok((keys, rules))
 }
@@ -89,7 +89,7 @@ fn pool(
     if scope.value("proxy_protocol") == Some("on") {
         pool.keys.set("proxy_protocol", "v1");
     }
-    Ok(context.output.pool(authority, pool.nodes, pool.keys))
+    Ok(context.output.pool(pass, authority, pool.nodes, pool.keys))
 }
 
 /// Returns the rules for a `map` of `$ssl_preread_server_name`. Its default becomes the pool of the listener.

@@ -48,8 +48,13 @@ pub(crate) fn node_address(text: &str, default_port: Option<u16>, has_tls: bool)
 
 /// Returns true if Evenkeel corrects the `Location` of this node by default.
 pub(crate) fn is_loopback_node(node: &TomlTable) -> bool {
-    let address = node.text("address").unwrap_or_default().trim_start_matches("https://");
-    parse_listen_address(address).is_some_and(|address| address.ip().is_loopback())
+    loopback_address(node).is_some()
+}
+
+/// Returns the address of a node, if that is on loopback.
+pub(super) fn loopback_address(node: &TomlTable) -> Option<SocketAddr> {
+    let text = node.text("address")?.trim_start_matches("https://");
+    parse_listen_address(text).filter(|address| address.ip().is_loopback())
 }
 
 /// Returns the one address that takes the connections of two on the same port; `None` if they need a listener each.

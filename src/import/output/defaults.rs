@@ -3,7 +3,7 @@
 use crate::findings::{ImportReport, Note};
 
 /// Reports them for a configuration with HTTP listeners.
-pub(crate) fn report_shared_defaults(has_tls: bool, report: &mut ImportReport) {
+pub(crate) fn report_shared_defaults(report: &mut ImportReport) {
     let message = "Nodes always get Via, X-Forwarded-For, -Proto and -Host. A client's X-Forwarded-*, Forwarded and \
                    X-Real-IP are dropped, unless it is in trusted_proxies.";
     let mut note = Note::of_default(message);
@@ -28,6 +28,10 @@ pub(crate) fn report_shared_defaults(has_tls: bool, report: &mut ImportReport) {
             .any_change("*"),
     );
 
+    let message = "A path that begins with // or has ; or \\ gets 400 if a node may read it as one with other rules.";
+    let note = Note::of_default(message).for_targets(r"(?i)^/(/|%2f)|^[^?]*(;|\\|%3b|%5c)");
+    report.add(note.change("status", "*", 400));
+
     let note = Note::of_default("Errors and redirects have Evenkeel's own pages.");
     let statuses: Vec<u16> = (301..=308)
         .chain(400..=405)
@@ -50,10 +54,4 @@ pub(crate) fn report_shared_defaults(has_tls: bool, report: &mut ImportReport) {
 
     let note = Note::of_default("WebSockets work for all paths.");
     report.add(note.for_header("upgrade").any_change("*"));
-
-    if has_tls {
-        let message =
-            "A TLS client that asks for a name without a certificate is rejected. See tls.default of the listener.";
-        report.add(Note::of_default(message));
-    }
 }

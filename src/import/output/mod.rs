@@ -4,8 +4,10 @@
 //! that is possible.
 
 mod addresses;
+mod default_certificate;
 mod defaults;
 mod headers;
+mod loops;
 mod rule;
 mod site;
 mod table;
@@ -19,8 +21,10 @@ pub(crate) use addresses::{
     PRIVATE_RANGES, PRIVATE_RANGES_MESSAGE, is_hidden_by, is_loopback_node, is_standard_listener, joined_address,
     node_address, parse_listen_address,
 };
+pub(crate) use default_certificate::set_default_certificate;
 pub(crate) use defaults::report_shared_defaults;
 pub(crate) use headers::{HeaderChanges, is_plain_path, is_redirect_template, literal_template};
+use loops::LoopbackNode;
 pub(crate) use rule::{Rule, remove_unreachable, share_settings};
 pub(crate) use site::ImportedSite;
 use table::write_comment;
@@ -107,6 +111,7 @@ pub(crate) struct ImportOutput {
     folders: NamedSections,
     tls_profiles: NamedSections,
     pools: NamedSections,
+    loopback_nodes: Vec<LoopbackNode>,
     sites: Vec<ImportedSite>,
     route_names: UniqueNames,
     routes: Vec<(SourceLine, TomlTable)>,
@@ -150,7 +155,16 @@ impl ImportOutput {
     }
 
     /// Returns the name of the pool with these nodes and keys. The `id` of a node is optional, and follows that name.
-    pub(crate) fn pool(&mut self, wanted_name: &str, nodes: Vec<TomlTable>, keys: TomlTable) -> String {
+    pub(crate) fn pool(
+        &mut self,
+        origin: &Directive,
+        wanted_name: &str,
+        nodes: Vec<TomlTable>,
+        keys: TomlTable,
+    ) -> String {
+        for node in &nodes {
+            self.loopback_nodes.extend(LoopbackNode::new(node, &keys, origin));
+        }
         let addresses: BTreeSet<&str> = nodes.iter().filter_map(|node| node.text("address")).collect();
         let has_only_addresses = nodes.iter().all(|node| node.0.len() == 1) && addresses.len() == nodes.len();
 
@@ -168,6 +182,11 @@ impl ImportOutput {
             table.set("node", nodes);
         }
         self.pools.add(wanted_name, table)
+    }
+
+    /// Reports the nodes that are listeners too.
+    pub(crate) fn report_loops(&self, report: &mut ImportReport) {
+        loops::report_loops(&self.loopback_nodes, &self.listeners, report);
     }
 
     pub(crate) fn add_site(&mut self, site: ImportedSite) {

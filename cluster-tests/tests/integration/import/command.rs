@@ -3,8 +3,8 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
+use cluster_tests::certificates::Authority;
 use cluster_tests::peer::{self, CommandOutput};
-
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -251,4 +251,64 @@ fn a_rule_that_routes_would_weaken_refuses_its_block() {
 fn routes_behind_client_certificates_apply_at_no_listener_of_the_package() {
     let text = SERVER.replace("80;", "443 ssl; ssl_client_certificate ca.pem; ssl_verify_client on;");
     assert!(catalog_of(&[("main", text.as_bytes())]).contains("when.listener = \"port-443-client-certificates\""));
+}
+
+#[test]
+fn the_certificate_for_unknown_names_stays_the_default() {
+    let authority = Authority::new();
+    let first = authority.issue_for_days(&["first.test"], 30);
+    let second = authority.issue_for_days(&["*.second.test"], 30);
+    let server = |flags: &str, file: &str| {
+        format!("server {{ listen 443 ssl {flags}; ssl_certificate {file}; ssl_certificate_key {file}; }}")
+    };
+    let frontend = |flags: &str| format!("{FRONTEND} bind :443 ssl crt first crt second {flags}");
+
+    for (text, default, is_announced) in [
+        (server("", "first") + &server("", "second"), Some("first.test"), false),
+        (
+            server("", "first") + &server("default_server", "second"),
+            Some("*.second.test"),
+            false,
+        ),
+        (server("; ssl_reject_handshake on", "first"), None, false),
+        (server("", "missing"), None, true),
+        (frontend(""), Some("first.test"), false),
+        (frontend("strict-sni"), None, false),
+    ] {
+        let folder = Folder::with(&[
+            ("main", text.as_bytes()),
+            ("first", first.as_bytes()),
+            ("second", second.as_bytes()),
+        ]);
+        let result = folder.import(&[]);
+        let settings = fs::read_to_string(folder.path("out/settings.toml")).unwrap();
+
+        let written = settings
+            .split("default = \"")
+            .nth(1)
+            .and_then(|rest| rest.split('"').next());
+        assert_eq!(written, default, "{text}");
+        assert_eq!(result.out.contains("tls.default"), is_announced, "{text}");
+    }
+}
+
+#[test]
+fn a_node_that_is_a_listener_of_the_same_file_is_unsupported() {
+    let server = |node: &str| SERVER.replace("10.0.0.1:8000", node) + "server { listen 8081; return 204; }";
+    let chain = |sends: &str, accepts: &str| {
+        format!("listen front\n mode tcp\n bind :443\n server a 127.0.0.1:80 {sends}\n")
+            + &FRONTEND.replace(":80\n", &format!(":80 {accepts}\n"))
+    };
+
+    for (text, is_loop) in [
+        (server("localhost:8081"), true),
+        (server("localhost:8082"), false),
+        (server("10.0.0.1:8081"), false),
+        (chain("", ""), true),
+        (chain("send-proxy", "accept-proxy"), false),
+    ] {
+        let result = Folder::with(&[("main", text.as_bytes())]).import(&[]);
+        assert_eq!(result.status.success(), !is_loop, "{text}: {result:?}");
+        assert_eq!(result.out.contains("no requests to itself"), is_loop, "{text}");
+    }
 }

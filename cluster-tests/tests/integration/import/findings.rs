@@ -1,6 +1,6 @@
 //! Decides whether a difference is one that `evenkeel import --json` has announced.
 
-use evenkeel_core::route::matches_pattern;
+use evenkeel_core::route::{matches_pattern, path};
 use regex::bytes::RegexBuilder;
 use serde_json::Value;
 
@@ -38,7 +38,9 @@ pub(super) fn is_announced(report: &Value, probe: &Probe, status: u16, differenc
 }
 
 fn is_in_group(group: &Value, probe: &Probe, status: u16) -> bool {
-    let path = probe.target.split('?').next().unwrap_or_default();
+    let normalized = path::normalize(path::without_query(probe.target.as_bytes()));
+    let path = &String::from_utf8_lossy(&normalized);
+    let host = probe.host.to_ascii_lowercase();
     let has_match = |patterns: &Value, text: &str| list(patterns).iter().any(|pattern| matches(pattern, text));
     let is_found = |regex: &Value, text: &str| {
         RegexBuilder::new(regex.as_str().expect("a text"))
@@ -55,8 +57,9 @@ fn is_in_group(group: &Value, probe: &Probe, status: u16) -> bool {
         .all(|(key, value)| match key.as_str() {
             "ports" => list(value).contains(&probe.port.into()),
             "statuses" => list(value).contains(&status.into()),
-            "hosts" => has_match(value, &probe.host),
-            "other_than_hosts" => !has_match(value, &probe.host),
+            "hosts" => has_match(value, &host),
+            "other_than_hosts" => !has_match(value, &host),
+            "host_regex" => is_found(value, &probe.host),
             "paths" => has_match(value, path),
             "path_regex" => is_found(value, path),
             "target_regex" => is_found(value, &probe.target),

@@ -59,6 +59,17 @@ fn probes(ports: &[u16]) -> Vec<Probe> {
     probes
 }
 
+/// Returns requests for the paths of the first host in other spellings.
+fn unusual_spellings(port: u16) -> Vec<Probe> {
+    let mut probes = Vec::new();
+    for path in PATHS.split_whitespace() {
+        probes.push(Probe::get(port, &HOSTS[0].to_uppercase(), path));
+        probes.push(Probe::get(port, HOSTS[0], &format!("/{path}")));
+        probes.push(Probe::get(port, HOSTS[0], &path.replacen("/a", "/%61", 1)));
+    }
+    probes
+}
+
 fn start(configuration: &str) -> Judge {
     let judge = Judge::start(configuration);
     let respond = |head: &str| Behavior::raw(format!("HTTP/1.1 {head}\r\nContent-Length: 0\r\n\r\n"), Then::Keep);
@@ -94,6 +105,7 @@ fn servers_of_nginx_become_sites_that_do_the_same() {
     let tally = judge.compare(&probes(&[443]));
     assert!(tally.same > 400 && tally.forwarded > 200, "{tally:?}");
     judge.compare(&HOSTS.map(|host| Probe::get(80, host, "/about?q=1")));
+    judge.compare(&unusual_spellings(443));
     assert_eq!(judge.status(&Probe::get(80, "shop.test", "/about")), "301");
 }
 
@@ -107,6 +119,7 @@ fn expressions_conditions_and_checks_of_nginx_become_routes_that_do_the_same() {
     // One request in eleven is for an unknown host, which no longer reaches the first server.
     assert!(tally.same > 8 * tally.announced && tally.forwarded > 80, "{tally:?}");
     judge.compare(&HOSTS.map(|host| Probe::get(8_081, host, "/apis")));
+    judge.compare(&unusual_spellings(80));
 }
 
 #[test]
@@ -156,5 +169,6 @@ fn the_acls_of_haproxy_become_routes_that_do_the_same() {
 
     let tally = judge.compare(&probes(&[80]));
     assert!(tally.same > 20 * tally.announced && tally.forwarded > 400, "{tally:?}");
+    judge.compare(&unusual_spellings(80));
     assert_eq!(judge.compare(&[Probe::get(8_081, "shop.test", "/admin")]).forwarded, 1);
 }
