@@ -11,6 +11,9 @@ use crate::source::{Directive, SourceLine};
 /// Maximum number of groups of requests that one finding lists. With more, it names all requests.
 const GROUPS_MAX: usize = 256;
 
+/// Stands for the status if a connection is closed without a response, as when a TCP listener refuses it.
+const NO_RESPONSE: u16 = 0;
+
 /// The result of translating a directive.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -94,7 +97,7 @@ pub struct RequestGroup {
     /// A pattern for the name of a header that they have.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub header: Option<String>,
-    /// The statuses with which Evenkeel responds to them.
+    /// The statuses with which Evenkeel responds to them; 0 if it closes the connection instead.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub statuses: Vec<u16>,
 }
@@ -295,9 +298,10 @@ impl ImportReport {
     pub(crate) fn close(&mut self, directive: &Directive, message: impl Into<String>) -> Closed {
         let mut note = Note::unsupported(directive, message)
             .change("status", "*", Closed::STATUS)
+            .change("status", "*", "")
             .change("response_header:*", "*", "");
         note.finding.refuses = true;
-        self.closures.push(note.for_statuses(&[Closed::STATUS]));
+        self.closures.push(note.for_statuses(&[Closed::STATUS, NO_RESPONSE]));
 
         let closed = Closed(self.closures.len() - 1);
         self.repeat_closure(closed);

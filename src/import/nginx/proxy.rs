@@ -154,6 +154,11 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             return Err(self.close(pass, message));
         };
 
+        if pass.arg(0).contains('$') && !self.context.upstreams.contains_key(authority) {
+            let message = "The name of a node is looked up with the servers of the system, and needs no resolver.";
+            self.note(Note::of_default(message).change("status", 502, "*"));
+        }
+
         let has_tls = matches!(scheme, "https" | "grpcs");
         let mut pool = UpstreamPool::new(pass, authority, has_tls, &visit.scope, self.context)?;
         if pass.name == "grpc_pass" {

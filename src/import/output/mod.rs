@@ -132,6 +132,11 @@ impl ImportOutput {
     pub(crate) fn add_listener(&mut self, name: &str, address: SocketAddr, keys: TomlTable) {
         let mut table = TomlTable::with_key("name", name).with("listen", address.to_string());
         table.extend(keys);
+
+        // A TCP listener needs a pool, also if routes take or refuse all its connections.
+        if table.text("protocol") == Some("tcp") && !table.has("pool") {
+            table.set("pool", self.pools.add("no-nodes", TomlTable::default()));
+        }
         self.listeners.push(table);
     }
 

@@ -312,3 +312,24 @@ fn a_node_that_is_a_listener_of_the_same_file_is_unsupported() {
         assert_eq!(result.out.contains("no requests to itself"), is_loop, "{text}");
     }
 }
+
+#[test]
+fn a_tcp_listener_without_a_default_node_is_valid() {
+    let by_name = "stream { map $ssl_preread_server_name $to { a.test 10.0.0.1:443; } \
+                   server { listen 8443; ssl_preread on; proxy_pass $to; } }";
+    let frontend = |line: &str| format!("frontend a\nmode tcp\nbind :8443\n{line}\nbackend b\nserver a 10.0.0.1:443");
+
+    for text in [
+        by_name.to_owned(),
+        frontend("use_backend b if { req.ssl_sni -i a.test }"),
+        frontend("unknown-keyword\ndefault_backend b"),
+    ] {
+        let folder = Folder::with(&[("main", text.as_bytes())]);
+        folder.import(&[]);
+        let settings = fs::read_to_string(folder.path("out/settings.toml")).unwrap();
+        fs::write(folder.path("both.toml"), settings + &folder.catalog()).unwrap();
+
+        let checked = peer::evenkeel(&["check", &folder.path("both.toml")], &[]);
+        assert!(checked.status.success(), "{text}: {checked:?}");
+    }
+}
