@@ -45,8 +45,8 @@ const NEW_KEYS: [&str; 16] = [
     "request_headers.set = { X-Request-Id = '{request_id}' }",
     "request_headers.set = { X-Forwarded-For = '{client}' }",
     "rewrite = { regex = '^/a/(.*)', to = '/{1}' }",
-    "check = { pool = 'app', sign_in = '/sign-in' }",
-    "check = { pool = 'app', copy_as = { X-User = 'X-Auth-User' } }",
+    "check = { pool = 'app', path = '/auth', sign_in = '/sign-in' }",
+    "check = { pool = 'app', path = '/auth', copy_as = { X-User = 'X-Auth-User' } }",
 ];
 
 /// Applies a catalog with one site that has these further lines.
