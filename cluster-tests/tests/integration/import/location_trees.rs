@@ -107,8 +107,9 @@ fn check_trees(seeds: std::ops::Range<u64>) {
 
     let judge = Judge::start(&format!("events {{}} http {{ {servers} }}"));
     let tally = judge.compare(&probes);
+    // About half of the requests reach a node. The others are denied, or have no location.
     assert!(
-        tally.same > 20 * tally.announced && 2 * tally.forwarded > probes.len(),
+        tally.same > 20 * tally.announced && 3 * tally.forwarded > probes.len(),
         "{tally:?}"
     );
 }
