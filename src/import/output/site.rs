@@ -35,6 +35,11 @@ impl PathRule {
             None => self.pattern == other.pattern,
         }
     }
+
+    /// Returns true if a site passes the keys of this path on to the other one. There, `/api/*` includes `/api` too.
+    fn passes_keys_to(&self, other: &Self) -> bool {
+        self.includes(other) || self.pattern.strip_suffix("/*") == Some(&other.pattern)
+    }
 }
 
 impl ImportedSite {
@@ -56,7 +61,7 @@ impl ImportedSite {
         let mut tables: Vec<TomlTable> = Vec::new();
         let mut inherited: Vec<TomlTable> = Vec::new();
         for (position, path) in by_path.iter().enumerate() {
-            let parent = by_path[..position].iter().rposition(|outer| outer.includes(path));
+            let parent = by_path[..position].iter().rposition(|outer| outer.passes_keys_to(path));
             let mut settings = parent.map(|parent| inherited[parent].clone()).unwrap_or_default();
 
             let mut table = destination_keys(&path.rule.then)?;
@@ -146,9 +151,15 @@ impl ImportedSite {
     }
 }
 
-/// Returns a key by which a pattern comes before all that it includes.
-fn sort_key(pattern: &str) -> (&str, bool) {
-    (pattern.trim_end_matches('*'), !pattern.ends_with('*'))
+/// Returns a key by which a pattern comes before all that get its keys in a site.
+fn sort_key(pattern: &str) -> (&str, u8) {
+    if let Some(folder) = pattern.strip_suffix("/*") {
+        (folder, 1)
+    } else if let Some(prefix) = pattern.strip_suffix('*') {
+        (prefix, 0)
+    } else {
+        (pattern, 2)
+    }
 }
 
 /// Returns the rule for each path; `None` if there are other conditions, or if the longest path does not always win.

@@ -172,3 +172,21 @@ fn the_acls_of_haproxy_become_routes_that_do_the_same() {
     judge.compare(&unusual_spellings(80));
     assert_eq!(judge.compare(&[Probe::get(8_081, "shop.test", "/admin")]).forwarded, 1);
 }
+
+#[test]
+#[ignore = "system: needs nginx"]
+fn a_single_path_keeps_its_access_rule_beside_an_open_folder_of_its_name() {
+    let judge = start(
+        "events {} http { server {
+           listen *:80; server_name shop.test; allow 192.0.2.1; deny all;
+           location / { proxy_pass http://NODE_A; }
+           location = /api { proxy_pass http://NODE_A; }
+           location /api/ { allow all; proxy_pass http://NODE_B; }
+         } }",
+    );
+    assert!(judge.catalog.contains("[[site]]"), "{}", judge.catalog);
+
+    let probes = ["/api", "/api/users"].map(|path| Probe::get(80, "shop.test", path));
+    judge.compare(&probes);
+    assert_eq!(probes.map(|probe| judge.status(&probe)), ["403", "200"]);
+}
