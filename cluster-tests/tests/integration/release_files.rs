@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use cluster_tests::docker::Engine;
-use cluster_tests::need;
+use cluster_tests::{binary, need};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -294,6 +294,29 @@ fn the_steps_of_a_release_check_and_collect_its_files() {
     workspace.sh("cd artifacts/arm; echo other >evenkeel_arm64.deb; sha256sum evenkeel* >SHA256SUMS");
     let checked = workspace.sh(r#"LC_ALL=C "$SOURCE/deploy/release" collect artifacts release"#);
     assert_eq!(checked.matches(": OK").count(), 6, "{checked}");
+}
+
+/// The training fails unless each of its requests gets the expected status.
+#[test]
+#[ignore = "system: needs python3"]
+fn the_program_serves_all_traffic_of_its_training() {
+    for program in ["python3", "curl", "openssl"] {
+        need::program(program);
+    }
+
+    let output = Command::new("python3")
+        .args(["-B", &format!("{SOURCE}/deploy/pgo/train.py"), "--quick"])
+        .arg(binary::evenkeel())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+#[test]
+#[ignore = "system: needs python3"]
+fn an_existing_program_is_not_packaged_as_a_trained_one() {
+    let errors = Workspace::new().sh("! package --pgo archive 2>&1");
+    assert!(errors.contains("leave out either --pgo or --binary"), "{errors}");
 }
 
 #[test]
