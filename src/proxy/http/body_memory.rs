@@ -64,8 +64,8 @@ impl BodyMemory {
         self.limit.used.fetch_add(more, Relaxed) + more <= self.limit.max
     }
 
-    /// Changes the share to `wanted` bytes, as far as the limit and the other bodies permit, and returns its new size.
-    /// It keeps at least the `needed` bytes, which must be part of the current share.
+    /// Changes the share to `wanted` bytes, as far as the limit and the other bodies permit, and returns how many they
+    /// permit. Even if these are fewer, it keeps the `needed` bytes, which must be part of the current share.
     pub(super) fn resize(&mut self, wanted: u64, needed: u64) -> u64 {
         let before = self.bytes;
         // Most bodies have none, and all workers share the counter.
@@ -73,14 +73,16 @@ impl BodyMemory {
             return 0;
         }
 
+        let mut permitted = 0;
         // The update cannot fail, because the closure always returns a value.
         let _ = self.limit.used.fetch_update(Relaxed, Relaxed, |used| {
             let of_others = used - before;
             let fair_share = self.limit.max.saturating_sub(of_others) / FAIR_SHARE_DIVISOR;
-            self.bytes = wanted.min(fair_share).max(needed);
+            permitted = wanted.min(fair_share);
+            self.bytes = permitted.max(needed);
             Some(of_others + self.bytes)
         });
-        self.bytes
+        permitted
     }
 
     /// Returns true if a body that can wait for memory may grow now. At the limit, one body at a time takes a reserve

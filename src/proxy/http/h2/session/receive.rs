@@ -167,11 +167,9 @@ impl Session {
         }
 
         let unread = u32::try_from(stream.data.len()).unwrap_or(u32::MAX);
-        let more = stream.receive_window.raise(unread, self.round_trip, now);
-        // A window that shrinks frees its memory in a few steps, because each one copies the data.
-        if stream.data.capacity() > stream.receive_window.size() * 5 / 4 {
-            stream.data.shrink_to(stream.receive_window.size());
-        }
+        let capacity = u32::try_from(stream.data.capacity()).unwrap_or(u32::MAX);
+        let more = stream.receive_window.raise(unread, capacity, self.round_trip, now);
+        stream.shrink_buffer_to_window();
 
         if more > 0 {
             self.write_frame(kind::WINDOW_UPDATE, 0, self.ids[slot], &more.to_be_bytes());

@@ -100,6 +100,17 @@ impl Slot {
         self.data.extend(data);
     }
 
+    /// Frees the memory of a window that has shrunk. It does so in a few steps, because each one copies the data.
+    pub(super) fn shrink_buffer_to_window(&mut self) {
+        let size = self.receive_window.size();
+        if self.data.capacity() > size * 5 / 4 {
+            // With `shrink_to`, mimalloc would keep the whole block unless more than half of it is given back.
+            let mut smaller = VecDeque::with_capacity(size);
+            smaller.append(&mut self.data);
+            self.data = smaller;
+        }
+    }
+
     /// Gives back the growth of the window, on a stream that gets no more data, once all of it was read. The response
     /// to an upload may take long.
     pub(super) fn release_grown_window(&mut self) {

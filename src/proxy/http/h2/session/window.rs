@@ -24,7 +24,7 @@ pub(super) struct ReceiveWindow {
     wanted: u32,
     /// Number of bytes that the other side may still send.
     left: u32,
-    /// The part of `size` beyond the first window.
+    /// The memory beyond the first window: for `size`, or for the buffer while that is larger.
     growth: BodyMemory,
     /// The beginning of the current measurement of the speed; `None`: no update was due yet.
     measured_since: Option<Instant>,
@@ -69,9 +69,9 @@ impl ReceiveWindow {
         self.left -= bytes;
     }
 
-    /// Returns the number of further bytes that the other side may send, once enough were read; otherwise 0. `unread`
-    /// is the number of buffered bytes, and `round_trip` that of the connection if it is known.
-    pub(super) fn raise(&mut self, unread: u32, round_trip: Option<Duration>, now: Instant) -> u32 {
+    /// Returns the number of further bytes that the other side may send, once enough were read; otherwise 0. The buffer
+    /// of the stream has `unread` bytes and room for `capacity`. `round_trip` is that of the connection if it is known.
+    pub(super) fn raise(&mut self, unread: u32, capacity: u32, round_trip: Option<Duration>, now: Instant) -> u32 {
         // A permission cannot be taken back.
         let committed = self.left + unread;
         let read = self.size - committed;
@@ -93,8 +93,9 @@ impl ReceiveWindow {
         }
 
         let beyond_first = |bytes: u32| u64::from(bytes.saturating_sub(H2_STREAM_WINDOW_BYTES));
-        let growth = self.growth.resize(beyond_first(self.wanted), beyond_first(committed));
-        self.size = H2_STREAM_WINDOW_BYTES + u32::try_from(growth).unwrap_or(0);
+        let needed = committed.max(capacity);
+        let growth = self.growth.resize(beyond_first(self.wanted), beyond_first(needed));
+        self.size = committed.max(H2_STREAM_WINDOW_BYTES + u32::try_from(growth).unwrap_or(0));
 
         let more = self.size - committed;
         self.left += more;
@@ -115,6 +116,7 @@ mod tests {
     struct Transfer {
         window: ReceiveWindow,
         unread: u32,
+        capacity: u32,
         now: Instant,
     }
 
@@ -123,6 +125,7 @@ mod tests {
             Self {
                 window: ReceiveWindow::new(limit),
                 unread: 0,
+                capacity: 0,
                 now: evenkeel_core::sys::now(),
             }
         }
@@ -138,7 +141,8 @@ mod tests {
             let unread_at_end = self.unread - read;
             while self.unread > unread_at_end {
                 self.unread -= FRAME_BYTES.min(self.unread - unread_at_end);
-                self.window.raise(self.unread, Some(ROUND_TRIP), self.now);
+                self.window
+                    .raise(self.unread, self.capacity, Some(ROUND_TRIP), self.now);
                 assert!((self.window.left() + self.unread) as usize <= self.window.size());
             }
             read
@@ -203,6 +207,27 @@ mod tests {
 
         drop(stalled);
         assert_eq!(run_and_stall().window.size, H2_STREAM_WINDOW_BYTES_MAX);
+    }
+
+    #[test]
+    fn a_buffer_that_is_larger_than_its_window_keeps_its_share() {
+        static LIMIT: MemoryLimit = MemoryLimit::new(8 << 20);
+        let run = |transfer: &mut Transfer, line_max: u32| {
+            for _ in 0..50 {
+                transfer.advance(line_max, u32::MAX);
+            }
+            transfer.growth()
+        };
+
+        let mut first = Transfer::new(&LIMIT);
+        assert_eq!(run(&mut first, u32::MAX), 1 << 20);
+        first.capacity = first.window.size;
+        assert_eq!(run(&mut first, 1 << 16), 0);
+        assert_eq!(run(&mut Transfer::new(&LIMIT), u32::MAX), (7 << 20) / 8);
+
+        first.capacity = first.window.size;
+        run(&mut first, 1 << 16);
+        assert_eq!(run(&mut Transfer::new(&LIMIT), u32::MAX), 1 << 20);
     }
 
     #[test]
