@@ -147,6 +147,24 @@ impl Authority {
         TlsClient::trusting(&self.pem(), name)
     }
 
+    /// Returns settings like [`Self::client`] for a client that has a certificate of this authority.
+    pub fn client_with_certificate(&self, name: &str) -> TlsClient {
+        let (certificate, key) = self.issue(&["client.test"]);
+        let chain = read_certificates(certificate.as_bytes()).expect("the certificate is PEM");
+        let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).expect("the key is PEM");
+
+        let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+            .with_safe_default_protocol_versions()
+            .expect("the provider has these versions")
+            .with_root_certificates(self.roots())
+            .with_client_auth_cert(chain, key)
+            .expect("the key belongs to the certificate");
+        TlsClient {
+            config: Arc::new(config),
+            ..self.client(name)
+        }
+    }
+
     /// Creates a TLS server configuration with a certificate for `names`.
     pub fn server(&self, names: &[&str]) -> Arc<ServerConfig> {
         self.server_with(names, WebPkiClientVerifier::no_client_auth())

@@ -18,6 +18,7 @@ pub(crate) mod addresses;
 pub(crate) mod alerts;
 pub(crate) mod backup;
 pub(crate) mod bans;
+pub(crate) mod cache;
 pub(crate) mod catalog;
 pub(crate) mod certificates;
 #[cfg(feature = "cli")]

@@ -5,8 +5,8 @@ use axum::routing::get;
 
 use super::dashboard::{Action, Dashboard};
 use super::{
-    catalog, certificates, events, explain, failover, listeners, maintenance, nodes, overview, peers, pools, requests,
-    routes, sites, speed_tests, users,
+    cache, catalog, certificates, events, explain, failover, listeners, maintenance, nodes, overview, peers, pools,
+    requests, routes, sites, speed_tests, users,
 };
 
 /// Returns the pages of the dashboard.
@@ -36,8 +36,9 @@ pub(crate) fn pages() -> Router<Dashboard> {
 }
 
 /// The actions that users can start in the dashboard.
-pub(crate) static ACTIONS: [&[Action]; 6] = [
+pub(crate) static ACTIONS: [&[Action]; 7] = [
     &maintenance::actions::ALL,
+    &[cache::page::PURGE],
     &nodes::actions::ALL,
     &failover::actions::ALL,
     &certificates::page::ACTIONS,

@@ -4,9 +4,9 @@
 use super::access::gate::RequiredAccess;
 use super::operation::Endpoint;
 use super::{
-    addresses, alerts, backup, bans, catalog, certificates, compat, dns, election, events, explain, failover, health,
-    history, instances, maintenance, membership, metrics, nodes, openapi, peers, pools, problems, reload, reports,
-    requests, restart, settings, sites, speed_tests, tokens, users,
+    addresses, alerts, backup, bans, cache, catalog, certificates, compat, dns, election, events, explain, failover,
+    health, history, instances, maintenance, membership, metrics, nodes, openapi, peers, pools, problems, reload,
+    reports, requests, restart, settings, sites, speed_tests, tokens, users,
 };
 
 /// Returns all operations of the API.
@@ -25,6 +25,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         backup::endpoints,
         sites::endpoints,
         maintenance::endpoints,
+        cache::endpoints,
         pools::endpoints,
         nodes::endpoints,
         instances::endpoints,

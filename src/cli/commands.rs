@@ -18,9 +18,9 @@ use crate::api::client::error::CliError;
 use crate::api::client::transport::block_on;
 use crate::api::client::{OperationArgs, PoolArgs, RequestArgs};
 use crate::api::{
-    addresses, alerts, backup, bans, catalog, certificates, election, events, explain, failover, health, history,
-    instances, maintenance, membership, nodes, peers, pools, reload, reports, requests, restart, settings, sites,
-    speed_tests, tokens, users,
+    addresses, alerts, backup, bans, cache, catalog, certificates, election, events, explain, failover, health,
+    history, instances, maintenance, membership, nodes, peers, pools, reload, reports, requests, restart, settings,
+    sites, speed_tests, tokens, users,
 };
 
 #[derive(Clone, Debug, Subcommand)]
@@ -59,6 +59,8 @@ Not for containers: replace the container instead.")]
     Deploy(nodes::deploy_command::DeployArgs),
     /// Let a site respond with 503 and a maintenance page for some time
     Maintenance(maintenance::command::MaintenanceArgs),
+    /// Show the hits and misses of the cache, or purge it at all peers
+    Cache(cache::command::CacheArgs),
     /// Save the catalog, users, certificates and bans in one file
     Backup(backup::command::BackupArgs),
     /// Restore a backup: show the changes, then ask for confirmation
@@ -163,6 +165,7 @@ impl Command {
             Self::Explain(args) => block_on(explain::command::explain(args, color)),
             Self::Sites(request) => block_on(sites::command::sites(request, color)),
             Self::Requests(args) => block_on(requests::command::requests(args)),
+            Self::Cache(args) => block_on(cache::command::cache(args, color)),
             Self::Deploy(args) => block_on(nodes::deploy_command::deploy(args)),
             Self::Maintenance(args) => block_on(maintenance::command::maintenance(args, color)),
             Self::Backup(args) => block_on(backup::command::backup(args)),

@@ -14,7 +14,7 @@ const GROUPS: [(&str, &str); 6] = [
     ),
     (
         "Change",
-        "catalog restore certificates bans addresses failover rebalance",
+        "catalog restore cache certificates bans addresses failover rebalance",
     ),
     (
         "Cluster",
@@ -28,7 +28,11 @@ const GROUPS: [(&str, &str); 6] = [
 ];
 
 /// Words that people guess, each with the command for it.
-const GUESSES: [(&str, &str); 13] = [
+const GUESSES: [(&str, &str); 14] = [
+    (
+        "purge invalidate flush",
+        "`evenkeel cache purge URL` removes responses from the caches of all peers",
+    ),
     (
         "log logs errors tail trace why",
         "`evenkeel requests` lists failed and slow requests; `journalctl -u evenkeel` shows the log",

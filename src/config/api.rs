@@ -144,8 +144,9 @@ section! {
         /// Name of the user. Changes by this user appear under it in the log and in the history of the catalog.
         name: UserName = UserName::SETTING.required("ada").unique(),
         /// Role of the user. `viewer`: read. `operator`: also drain, move and check nodes, shift traffic away from
-        /// regions, scale pools, run speed tests, silence alerts and test their receivers. `admin`: also change the
-        /// catalog and the electors, and restart the peer. `register`: only register instances in `pool`.
+        /// regions, scale pools, run speed tests, purge the cache, silence alerts and test their receivers. `admin`:
+        /// also change the catalog and the electors, and restart the peer. `register`: only register instances in
+        /// `pool`. `purge`: only purge the cache.
         role: UserRole = Choice::new(&UserRole::ALL).required("viewer"),
         /// Hash of the password (HTTP Basic authentication).
         password_hash: Option<PasswordHash> = PASSWORD.optional("none"),

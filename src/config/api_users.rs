@@ -13,9 +13,12 @@ use evenkeel_core::model::{Cidr, PoolName, UserName};
 pub enum UserRole {
     /// Only register instances in one pool
     Register,
+    /// Only purge the cache
+    Purge,
     /// Read everything, except passwords in the catalog and failed requests
     Viewer,
-    /// Also read failed requests, begin a maintenance, drain, check and move nodes, scale pools, shift traffic away
+    /// Also read failed requests, purge the cache, begin a maintenance,
+    /// drain, check and move nodes, scale pools, shift traffic away
     /// from regions, run failover drills, blacklist servers, close plans, rebalance connections, run speed tests,
     /// silence alerts and test their receivers
     Operator,
@@ -26,20 +29,21 @@ pub enum UserRole {
 
 impl UserRole {
     /// All roles with their names.
-    pub const ALL: [(&'static str, Self); 4] = [
+    pub const ALL: [(&'static str, Self); 5] = [
         ("viewer", Self::Viewer),
         ("operator", Self::Operator),
         ("admin", Self::Admin),
         ("register", Self::Register),
+        ("purge", Self::Purge),
     ];
 
     /// Returns true if this role may do what needs another one. A registration changes where traffic goes, like a
     /// change of the catalog.
     pub fn includes(self, needed: Self) -> bool {
-        if needed == Self::Register {
-            matches!(self, Self::Register | Self::Admin)
-        } else {
-            self >= needed
+        match needed {
+            Self::Register => matches!(self, Self::Register | Self::Admin),
+            Self::Purge => matches!(self, Self::Purge | Self::Operator | Self::Admin),
+            Self::Viewer | Self::Operator | Self::Admin => self >= needed,
         }
     }
 

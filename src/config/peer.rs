@@ -1,13 +1,14 @@
 //! `[peer]`: name, location and resources of this peer. `[catalog]`: how it uses the catalog in its file.
 
 use std::num::{NonZeroU32, NonZeroUsize};
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use evenkeel_cluster::guard::CarryRule;
 use evenkeel_core::model::{PeerId, RegionName};
 use evenkeel_core::settings::{
-    ABSOLUTE_FOLDER, Bool, FOLDER, ListOf, SectionReader, SettingType, Text, duration, integer, section,
+    ABSOLUTE_FOLDER, BYTES, Bool, FOLDER, ListOf, SectionReader, SettingType, Text, duration, integer, section,
 };
 use evenkeel_core::sys::Obstacle;
 
@@ -19,6 +20,9 @@ const SOCKET_OR_FOLDER: Text<PathBuf> = Text::new(
     ABSOLUTE_FOLDER.parse,
     FOLDER.show,
 );
+
+/// The sizes that the cache may have.
+const CACHE_BYTES: RangeInclusive<u64> = 1 << 20..=1 << 40;
 
 /// The default of `data_dir`, as the reference describes it.
 const DATA_DIR_DEFAULT: &str = "`$STATE_DIRECTORY`; else `/var/lib/evenkeel/<id>`, if it is writable; else `<id>` in \
@@ -58,8 +62,22 @@ section! {
         /// counted. Keep it below half of the open files that the process may have.
         max_connections: Option<NonZeroU32> =
             integer(1, 1_000_000).optional("the sum of `max_connections` of the listeners"),
+        /// Maximum memory for the responses of sites and routes with `cache`, at least 1 MiB. It is taken only as they
+        /// arrive. One response may have a 32nd of it.
+        cache_memory: usize = BYTES.default("256MiB").then(check_cache_memory),
     }
     check: Self::check
+}
+
+fn check_cache_memory(bytes: u64, s: &mut SectionReader<'_>) -> Option<usize> {
+    match usize::try_from(bytes) {
+        Ok(bytes) if CACHE_BYTES.contains(&(bytes as u64)) => Some(bytes),
+        _ => s.reject(
+            "cache_memory",
+            "it is not between 1 MiB and 1,024 GiB",
+            "write a size such as \"256MiB\"",
+        ),
+    }
 }
 
 impl PeerKeys {

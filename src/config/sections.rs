@@ -144,6 +144,7 @@ impl FileSections {
             drain: peer.drain,
             idle: upstream,
             connections_max: peer.max_connections,
+            cache_bytes: peer.cache_memory,
             traces,
         };
         let (cluster, key_files) = cluster.unzip();

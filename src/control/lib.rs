@@ -17,6 +17,7 @@ pub mod history;
 pub mod limits;
 pub mod maintenance;
 pub mod problems;
+pub mod purges;
 pub mod speed_test;
 pub mod tokens;
 pub mod users;

@@ -27,6 +27,7 @@ use evenkeel_control::health::{
 use evenkeel_control::history::ClusterEventRecorder;
 use evenkeel_control::limits::LimitsHandle;
 use evenkeel_control::maintenance::MaintenanceHandle;
+use evenkeel_control::purges::Purges;
 use evenkeel_control::speed_test::{SpeedHandle, SpeedSetup, speed_test_child};
 use evenkeel_control::users::UsersHandle;
 use evenkeel_core::login::Logins;
@@ -249,6 +250,17 @@ impl<'p> PartBuilder<'p> {
         let (handle, child) = MaintenanceHandle::new(shared_entries.clone());
         self.children.push(child);
         handle
+    }
+
+    /// Adds the purges, which empty the cache of the workers.
+    pub(super) fn purges(&mut self, shared_entries: &SharedEntries, data: &DataPlane) -> Purges {
+        let cache = Arc::clone(&data.cache);
+        let (purges, child) = Purges::new(
+            shared_entries.clone(),
+            Arc::new(move |selectors| cache.purge(selectors)),
+        );
+        self.children.push(child);
+        purges
     }
 
     /// Adds the speed tests. They never reach `api`, the address of this peer's API, or one of its listeners.

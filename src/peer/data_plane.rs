@@ -17,7 +17,7 @@ use evenkeel_core::sys;
 use evenkeel_proxy::explain::{ExplainContext, Explainer};
 use evenkeel_proxy::request_limits::ProcessConnectionLimit;
 use evenkeel_proxy::traces::Tracer;
-use evenkeel_proxy::{CookieKeysCell, DashboardQueue, ProxySettings, TrafficPhase, WorkerContext};
+use evenkeel_proxy::{CookieKeysCell, DashboardQueue, ProxySettings, ResponseCache, TrafficPhase, WorkerContext};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
@@ -43,6 +43,7 @@ pub(super) struct DataPlane {
     /// The GeoIP database, which maps addresses to locations.
     pub(super) geo: GeoCell,
     pub(super) limiter: Arc<Limiter>,
+    pub(super) cache: Arc<ResponseCache>,
     pub(super) dashboard: DashboardQueue,
     traces: Option<Arc<Tracer>>,
     /// Queue for signs of failed nodes, which the calls of a program and a simulation send too.
@@ -106,6 +107,7 @@ impl DataPlane {
             cookie_keys: saved.cookie_keys.clone(),
             geo: GeoCell::default(),
             limiter: Arc::clone(limiter),
+            cache: ResponseCache::new(settings.proxy.cache_bytes),
             dashboard: DashboardQueue::default(),
             traces: traces.clone(),
             suspects: suspects.clone(),
@@ -138,6 +140,7 @@ impl DataPlane {
             moved_addresses: plane.moved_addresses.subscribe(),
             buffer_space: Arc::new(evenkeel_proxy::BufferSpace::new(&settings.data_dir)),
             limiter: Arc::clone(&plane.limiter),
+            cache: Arc::clone(&plane.cache),
             cap: Arc::new(ProcessConnectionLimit::new(plane.settings.connections_max)),
             running: Arc::clone(&plane.running),
             relieved: Arc::clone(&plane.relieved),

@@ -28,6 +28,7 @@ use evenkeel_control::health::CheckBackend;
 use evenkeel_control::history::History;
 use evenkeel_control::limits::LimitsHandle;
 use evenkeel_control::maintenance::MaintenanceHandle;
+use evenkeel_control::purges::Purges;
 use evenkeel_control::speed_test::SpeedHandle;
 use evenkeel_control::tokens::SharedTokens;
 use evenkeel_control::users::UsersHandle;
@@ -36,9 +37,9 @@ use evenkeel_core::peer_trunk::TrunkStatus;
 use evenkeel_core::sys::DataFolder;
 use evenkeel_core::tls::NodeTlsCell;
 use evenkeel_core::view::ViewCell;
-use evenkeel_proxy::DashboardQueue;
 use evenkeel_proxy::explain::Explainer;
 use evenkeel_proxy::traces::Tracer;
+use evenkeel_proxy::{DashboardQueue, ResponseCache};
 use tokio::sync::mpsc;
 
 use super::bound_listeners::BoundListeners;
@@ -78,6 +79,9 @@ pub struct Handles {
     pub(crate) users: UsersHandle,
     pub(crate) tokens: SharedTokens,
     pub(crate) maintenance: MaintenanceHandle,
+    /// The stored responses of this peer.
+    pub(crate) cache: Arc<ResponseCache>,
+    pub(crate) purges: Purges,
     /// The place for the queue to which workers send the requests of sites that show the dashboard.
     pub(crate) dashboard: DashboardQueue,
     pub(crate) speed_tests: SpeedHandle,

@@ -7,6 +7,7 @@
 mod address_traffic;
 mod bound_listeners;
 mod builder;
+pub(crate) mod cache_counters;
 mod checks;
 mod cluster;
 mod cluster_thread;

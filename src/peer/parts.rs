@@ -60,6 +60,7 @@ impl Peer {
         add.trunks();
         let recorder = add.history();
         let data = add.proxy(&shared_entries, &limits, &users, suspects);
+        let purges = add.purges(&shared_entries, &data);
         let dns = add.dns(dns_sockets, &speed_tests, &data);
 
         let context = resources.context.clone();
@@ -82,6 +83,8 @@ impl Peer {
             users,
             tokens: SharedTokens::new(shared_entries.clone()),
             maintenance,
+            cache: Arc::clone(&data.cache),
+            purges,
             dashboard: Arc::clone(&data.dashboard),
             speed_tests,
             failover,

@@ -14,6 +14,7 @@ use evenkeel_core::view::View;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::cache_counters::CacheCounters;
 use super::handles::Handles;
 
 /// Time that another peer has to respond.
@@ -85,6 +86,9 @@ pub(crate) struct RequestCounters {
     pub(crate) regions: BTreeMap<RegionName, u64>,
     /// Requests and connections by node.
     pub(crate) nodes: BTreeMap<NodeId, u64>,
+    /// Missing unless a route of the peer has a cache.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cache: Option<CacheCounters>,
 }
 
 impl Handles {
@@ -140,6 +144,7 @@ impl Handles {
             site_errors,
             regions: regions.map(|(region, traffic)| (region, traffic.tries)).collect(),
             nodes,
+            cache: view.routes().has_cache().then(|| self.own_cache_counters()),
         }
     }
 }

@@ -43,6 +43,7 @@ enum QueryKind {
     Path,
     Requests,
     Settings,
+    Purge,
 }
 
 impl QueryKind {
@@ -65,6 +66,7 @@ impl QueryKind {
             Query::Path(_) => Self::Path,
             Query::Requests(_) | Query::Counters(_) => Self::Requests,
             Query::Settings(_) => Self::Settings,
+            Query::Purge(_) => Self::Purge,
         }
     }
 }
@@ -217,6 +219,7 @@ async fn answer(handles: Arc<Handles>, checker: ManualChecker, from: PeerId, que
         Query::Requests(filter) => encode_outcome(&handles.own_failed_requests(&parse_json(&filter)?)),
         Query::Counters(selection) => encode_outcome(&handles.own_counters(parse_json(&selection)?)),
         Query::Settings(query) => encode_outcome(&handles.answer_settings_query(parse_json(&query)?).await?),
+        Query::Purge(log) => encode_outcome(&handles.purges.apply(&parse_json(&log)?).await),
         Query::Traffic => encode_outcome(&alerts.status_report()),
         Query::Notice(notice) => encode_outcome(&alerts.send_notice_for_peer(parse_json(&notice)?).await),
     }

@@ -14,7 +14,7 @@ use evenkeel_core::login::Logins;
 use evenkeel_core::model::{DriverName, TrafficFailure};
 use evenkeel_core::sys::{DataFolder, SharedSockets};
 use evenkeel_driver::Driver;
-use evenkeel_proxy::CookieKeysCell;
+use evenkeel_proxy::{CookieKeysCell, ResponseCache};
 use tokio::sync::mpsc;
 
 use super::{Peer, PeerSettings, PeerSockets, PeerStartError};
@@ -40,6 +40,8 @@ pub struct SimulatedParts {
     pub discovery: DiscoveryHandle,
     /// The limits and bans.
     pub limits: LimitsHandle,
+    /// The stored responses.
+    pub cache: Arc<ResponseCache>,
     /// The data folder, which a killed peer has to release.
     pub folder: DataFolder,
 }
@@ -85,6 +87,7 @@ impl Peer {
             certificates: handles.certificates.clone(),
             discovery: handles.discovery.clone(),
             limits: handles.limits.clone(),
+            cache: Arc::clone(&handles.cache),
             folder: handles.data_folder.clone(),
         }
     }

@@ -95,6 +95,7 @@ pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, Ch
         maintenance: context.maintenance.clone(),
     };
     let (maintenance, _) = evenkeel_control::maintenance::MaintenanceHandle::new(certificates.shared_entries.clone());
+    let (purges, _) = evenkeel_control::purges::Purges::new(certificates.shared_entries.clone(), Arc::new(|_| ()));
 
     let handles = Handles {
         id: context.own.id.clone(),
@@ -115,6 +116,8 @@ pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, Ch
         limits,
         users,
         maintenance,
+        cache: evenkeel_proxy::ResponseCache::new(1 << 20),
+        purges,
         dashboard: Arc::default(),
         speed_tests: speed,
         failover,

@@ -85,6 +85,7 @@ pub(super) fn sections_needing_restart(current: &Settings, new_settings: &Settin
         drain,
         idle,
         connections_max,
+        cache_bytes,
         traces,
     } = proxy;
 
@@ -96,7 +97,8 @@ pub(super) fn sections_needing_restart(current: &Settings, new_settings: &Settin
         && *workers == old_proxy.workers
         && *announce == old_proxy.announce
         && *drain == old_proxy.drain
-        && *connections_max == old_proxy.connections_max;
+        && *connections_max == old_proxy.connections_max
+        && *cache_bytes == old_proxy.cache_bytes;
 
     let sections = [
         ("[peer]", !is_same_peer),
@@ -193,6 +195,7 @@ pub(super) mod tests {
         for (variable, section) in [
             (("EVENKEEL_PEER_DRAIN", "1s"), "[peer]"),
             (("EVENKEEL_PEER_MAX_CONNECTIONS", "9"), "[peer]"),
+            (("EVENKEEL_PEER_CACHE_MEMORY", "1GiB"), "[peer]"),
             (("EVENKEEL_API_LISTEN", "127.0.0.1:1"), "[api]"),
             (("EVENKEEL_LOG_LEVEL", "debug"), "[log]"),
             (("EVENKEEL_UPSTREAM_IDLE_CONNECTIONS", "1"), "[upstream]"),

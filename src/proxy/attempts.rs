@@ -322,7 +322,8 @@ pub(crate) fn is_healthy(node: &NodeView) -> bool {
     node.is_usable() && node.local() == LocalStatus::Admitted
 }
 
-fn can_take_over(node: &NodeView) -> bool {
+/// Returns true if a node is healthy, and this peer can reach it now.
+pub(crate) fn can_take_over(node: &NodeView) -> bool {
     // A node is marked only a moment after its trunks have become silent.
     is_healthy(node) && !node.live.trunks.is_stalled()
 }

@@ -57,6 +57,9 @@ mod worker;
 mod worker_thread;
 
 pub use dashboard_request::{DashboardQueue, DashboardRequest, DashboardRole, DashboardSenders, DashboardUser};
+pub use http::cache::ResponseCache;
+#[doc(hidden)]
+pub use http::cache::simulated::SimulatedFetch;
 pub use http::compress::{Compression, CompressionAlgorithm, MediaPattern};
 pub use http::error_pages::{ErrorPage, ErrorPages};
 pub use http::response::read_ahead::BufferSpace;

@@ -28,6 +28,8 @@ pub(crate) enum Stream {
     Http2(H2Stream),
     /// A connection to a node through another peer.
     Carried(Box<dyn CarriedStream>),
+    /// The client of a fetch for the cache. It never sends or disconnects, and discards interim responses.
+    Detached,
 }
 
 impl Stream {
@@ -84,7 +86,7 @@ impl Stream {
     pub(crate) fn http_version(&self) -> HttpVersion {
         match self {
             Self::Http2(_) => HttpVersion::Http2,
-            Self::Plain(_) | Self::Tls(_) | Self::Carried(_) => HttpVersion::Http1,
+            Self::Plain(_) | Self::Tls(_) | Self::Carried(_) | Self::Detached => HttpVersion::Http1,
         }
     }
 
@@ -97,7 +99,7 @@ impl Stream {
     pub(crate) fn poll_write_head(&mut self, cx: &mut Context<'_>, head: &[u8]) -> Poll<io::Result<usize>> {
         match self {
             Self::Http2(stream) => Poll::Ready(stream.send_head(head).map(|()| head.len())),
-            Self::Plain(_) | Self::Tls(_) | Self::Carried(_) => Pin::new(self).poll_write(cx, head),
+            Self::Plain(_) | Self::Tls(_) | Self::Carried(_) | Self::Detached => Pin::new(self).poll_write(cx, head),
         }
     }
 
@@ -106,7 +108,7 @@ impl Stream {
         match self {
             Self::Plain(stream) => Some(stream),
             Self::Tls(stream) => stream.transport().tcp(),
-            Self::Http2(_) | Self::Carried(_) => None,
+            Self::Http2(_) | Self::Carried(_) | Self::Detached => None,
         }
     }
 
@@ -114,7 +116,7 @@ impl Stream {
     /// have no message for that.
     pub(crate) fn poll_http2_reset(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         match self {
-            Self::Plain(_) | Self::Tls(_) | Self::Carried(_) => Poll::Pending,
+            Self::Plain(_) | Self::Tls(_) | Self::Carried(_) | Self::Detached => Poll::Pending,
             Self::Http2(stream) => stream.poll_reset(cx),
         }
     }
@@ -202,7 +204,7 @@ impl AbortOnClose for Stream {
             Self::Tls(stream) => stream.transport().abort_on_close(),
             Self::Carried(stream) => stream.abort_on_close(),
             // It is reset anyway, unless it is complete.
-            Self::Http2(_) => {}
+            Self::Http2(_) | Self::Detached => {}
         }
     }
 }
@@ -214,6 +216,7 @@ impl AsyncRead for Stream {
             Self::Tls(stream) => Pin::new(stream).poll_read(cx, buf),
             Self::Http2(stream) => Pin::new(stream).poll_read(cx, buf),
             Self::Carried(stream) => Pin::new(stream).poll_read(cx, buf),
+            Self::Detached => Poll::Pending,
         }
     }
 }
@@ -225,6 +228,7 @@ impl AsyncWrite for Stream {
             Self::Tls(stream) => Pin::new(stream).poll_write(cx, buf),
             Self::Http2(stream) => Pin::new(stream).poll_write(cx, buf),
             Self::Carried(stream) => Pin::new(stream).poll_write(cx, buf),
+            Self::Detached => Poll::Ready(Ok(buf.len())),
         }
     }
 
@@ -238,12 +242,13 @@ impl AsyncWrite for Stream {
             Self::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
             Self::Http2(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
             Self::Carried(stream) => Pin::new(stream).poll_write_vectored(cx, bufs),
+            Self::Detached => Poll::Ready(Ok(bufs.iter().map(|buf| buf.len()).sum())),
         }
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Self::Plain(_) | Self::Carried(_) => Poll::Ready(Ok(())),
+            Self::Plain(_) | Self::Carried(_) | Self::Detached => Poll::Ready(Ok(())),
             Self::Tls(stream) => Pin::new(stream).poll_flush(cx),
             Self::Http2(stream) => Pin::new(stream).poll_flush(cx),
         }
@@ -255,6 +260,7 @@ impl AsyncWrite for Stream {
             Self::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
             Self::Http2(stream) => Pin::new(stream).poll_shutdown(cx),
             Self::Carried(stream) => Pin::new(stream).poll_shutdown(cx),
+            Self::Detached => Poll::Ready(Ok(())),
         }
     }
 }

@@ -8,6 +8,7 @@ mod bad_answers;
 mod bad_requests;
 mod balance;
 mod bodies;
+mod cache;
 mod carry_to;
 mod catalog_api;
 mod catalog_cli;

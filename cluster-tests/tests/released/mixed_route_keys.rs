@@ -30,7 +30,8 @@ const SECTIONS: &str = r"
     ";
 
 /// Lines of a site that need version 0.3.
-const NEW_KEYS: [&str; 16] = [
+const NEW_KEYS: [&str; 17] = [
+    "cache = true",
     "files = '/srv/www'",
     "path = [{ path = '/a', files = { folder = '/srv/www', extension = '.html' } }]",
     "path = [{ path = '/a', files = { folder = '/srv/www', slash_status = 301 } }]",

@@ -65,6 +65,7 @@ impl Peer {
                     drain: Duration::from_secs(5),
                     idle: ConnectionPoolSettings::default(),
                     connections_max: None,
+                    cache_bytes: 16 << 20,
                     traces: None,
                 },
                 data_dir: folder.path().to_path_buf(),

@@ -55,6 +55,7 @@ impl LaterVersion {
                     drain: Duration::ZERO,
                     idle: proxy::ConnectionPoolSettings::default(),
                     connections_max: None,
+                    cache_bytes: 16 << 20,
                     traces: None,
                 },
                 catalog: Catalog::default(),

@@ -53,6 +53,7 @@ impl Authenticator {
         };
 
         let role = match token.role {
+            TokenRole::Purge => UserRole::Purge,
             TokenRole::Viewer => UserRole::Viewer,
             TokenRole::Operator => UserRole::Operator,
             TokenRole::Admin => UserRole::Admin,

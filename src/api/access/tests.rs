@@ -99,7 +99,8 @@ async fn every_operation_requires_its_role() {
             let is_allowed = !matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
             let is_permitted = match needed {
                 UserRole::Register => ["register", "admin"].contains(&name),
-                _ => role >= needed && name != "register",
+                UserRole::Purge => ["purge", "operator", "admin"].contains(&name),
+                _ => role >= needed && !["register", "purge"].contains(&name),
             };
             assert_eq!(is_allowed, is_permitted, "{request} as {name}: {status} {body}");
         }

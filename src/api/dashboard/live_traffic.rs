@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use crate::api::addresses::{FloatingAddressResponse, describe_addresses};
 use crate::api::requests::counters::{PeerCounters, rates, read_counters};
 use crate::peer::Handles;
+use crate::peer::cache_counters::SiteCacheCounters;
 use crate::peer::requests::{CounterSelection, RequestCounters};
 
 /// Time after which the counters are read again.
@@ -45,6 +46,8 @@ pub(crate) struct LiveTraffic {
     /// The rate of traffic from the peers of one region to the nodes of one region.
     pub(crate) flows: BTreeMap<(RegionName, RegionName), f64>,
     pub(crate) addresses: Vec<FloatingAddressResponse>,
+    /// The totals of the caches, by site.
+    pub(crate) caches: BTreeMap<String, SiteCacheCounters>,
 }
 
 impl LiveTraffic {
@@ -79,6 +82,14 @@ pub(super) async fn load(handles: Handles, previous: Option<Arc<LiveTraffic>>) -
         CounterReading::read(&handles),
         handles.addresses.read_all(handles.context())
     );
+
+    let mut caches: BTreeMap<String, SiteCacheCounters> = BTreeMap::new();
+    for cache in latest.counters.iter().filter_map(|peer| peer.counters.cache.as_ref()) {
+        for (site, counters) in &cache.sites {
+            caches.entry(site.clone()).or_default().add(counters);
+        }
+    }
+
     let readings = [&*baseline.counters, &*latest.counters];
     let flows = |counters: &RequestCounters| {
         counters
@@ -90,6 +101,7 @@ pub(super) async fn load(handles: Handles, previous: Option<Arc<LiveTraffic>>) -
 
     let keeps_baseline = latest.time < next_baseline.time + WINDOW;
     LiveTraffic {
+        caches,
         sites: rates(readings, |counters| counters.sites.clone()),
         site_errors: rates(readings, |counters| counters.site_errors.clone()),
         flows: rates(readings, flows),

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use self::writer::{EncodeResult, MetricsWriter};
 use super::operation::{ApiError, ApiRoute, ApiState, Call, Endpoint, Operation, endpoints_of};
 use super::{
-    addresses, alerts, catalog, certificates, dns, election, failover, health, history, listeners, peers, pools,
+    addresses, alerts, cache, catalog, certificates, dns, election, failover, health, history, listeners, peers, pools,
     problems, speed_tests,
 };
 
@@ -79,6 +79,7 @@ impl Collector for MetricsCollector {
             pools::metrics::write_metrics,
             speed_tests::metrics::write_metrics,
             listeners::write_metrics,
+            cache::write_metrics,
             dns::write_metrics,
         ];
         for write in subjects {

@@ -15,6 +15,7 @@ mod state_sections;
 use std::collections::{BTreeMap, BTreeSet};
 
 use evenkeel_core::model::{FinalAction, HostPattern, PeerId, PoolName, Route, SharedItem, SharedKind};
+use evenkeel_core::settings::Switch;
 use evenkeel_core::view::View;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -47,6 +48,9 @@ pub(crate) struct SiteResponse {
     pub(crate) nodes: VerdictCounts,
     /// True if the site or one of its paths has a login.
     pub(crate) login: bool,
+    /// True if the site or one of its paths has a cache.
+    #[serde(default)]
+    pub(crate) cache: bool,
     /// The certificate for its first host, which is ordered or in a file of the peer that responds.
     pub(crate) certificate: Option<CertificateResponse>,
     pub(crate) maintenance: Option<MaintenanceResponse>,
@@ -93,6 +97,9 @@ impl SiteResponse {
             nodes: verdict_counts,
             pools,
             login: routes.iter().any(|route| route.then.login.is_some()),
+            cache: routes
+                .iter()
+                .any(|route| matches!(route.then.cache, Some(Switch::On(_)))),
             certificate: None,
             maintenance: None,
             outages: Vec::new(),

@@ -9,6 +9,7 @@ use super::SiteResponse;
 use super::form::saved_notice;
 use super::list_page::{SiteFilter, SiteState, destination, editing_buttons, format_traffic, load_sites};
 use super::state_sections::state_sections;
+use crate::api::cache::page::cache_section;
 use crate::api::dashboard::live_traffic::LiveTraffic;
 use crate::api::dashboard::{PageContext, PageError, TimeStyle, link, replace_underscores, time_element};
 use crate::api::history::page::{range_links, traffic_plots};
@@ -69,6 +70,9 @@ pub(crate) async fn show(page: PageContext, Path(name): Path<String>) -> Result<
         @if let Some(site) = site {
             (site_facts(site, traffic.as_deref()))
             (state_sections(&dashboard.handles, site, &node_traffic))
+        }
+        @if site.is_some_and(|site| site.cache) {
+            (cache_section(&page, &name, traffic.as_ref().and_then(|traffic| traffic.caches.get(&name))))
         }
         @if maintenance.is_some() || !shows_dashboard { (maintenance_section(&page, &name, maintenance.is_some())) }
         (requests)

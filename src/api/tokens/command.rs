@@ -33,7 +33,7 @@ enum TokensCommand {
         /// Name of the person or program, which the history shows
         #[arg(value_name = "NAME")]
         name: String,
-        /// Role of the token: viewer, operator or admin
+        /// Role of the token: viewer, operator, admin, or purge, which may only purge the cache
         #[arg(long, value_parser = parse_role)]
         role: TokenRole,
         /// Time until the token expires, at most 730d [default: 90d]
@@ -98,7 +98,8 @@ fn parse_role(text: &str) -> Result<TokenRole, &'static str> {
         "viewer" => Ok(TokenRole::Viewer),
         "operator" => Ok(TokenRole::Operator),
         "admin" => Ok(TokenRole::Admin),
-        _ => Err("write viewer, operator or admin"),
+        "purge" => Ok(TokenRole::Purge),
+        _ => Err("write viewer, operator, admin or purge"),
     }
 }
 

@@ -187,6 +187,7 @@ fn settings(
                 drain: Duration::from_secs(2),
                 idle: ConnectionPoolSettings::default(),
                 connections_max: None,
+                cache_bytes: 16 << 20,
                 traces: None,
             },
             catalog,

@@ -1,5 +1,7 @@
-//! The table for what must change without a leader: users, tokens, certificates, keys, maintenance, and the ends of
-//! registrations. Its secrets travel only over the encrypted link, and are never in the catalog or in gossip. The API
+//! The table for what must change without a leader: users, tokens, certificates, keys, maintenance, purges, and the
+//! ends of registrations.
+//!
+//! Its secrets travel only over the encrypted link, and are never in the catalog or in gossip. The API
 //! has them only for a backup, at the command socket. The data folder and the protocol call all entries "secrets".
 //!
 //! Any peer may change an entry. An entry is not deleted: it expires. Peers without listeners get the public entries,
@@ -26,7 +28,9 @@ use self::table::{Clocks, Reader};
 pub use entry::{EntryChange, EntryOrigin, EntryScope, SharedEntry};
 pub use exchange::{Delivery, EntriesRequest};
 pub use files::{SavedEntries, load_entries};
-pub use table::{DEREGISTERED_PREFIX, EntryTable, REVOKED_MAX, REVOKED_PREFIX, USER_PREFIX};
+pub use table::{
+    DEREGISTERED_PREFIX, EntryTable, PURGE_LOGS_MAX, PURGE_PREFIX, REVOKED_MAX, REVOKED_PREFIX, USER_PREFIX,
+};
 
 use evenkeel_core::model::PeerId;
 use evenkeel_core::sys::{self, DataFolder, Rng};

@@ -18,8 +18,16 @@ pub const DEREGISTERED_PREFIX: &str = "deregistered.";
 pub const REVOKED_PREFIX: &str = "revoked.";
 /// Maximum number of revocations.
 pub const REVOKED_MAX: usize = 2_048;
+/// The beginning of the names of the logs of purges. They have their own limit, so that they displace no other entry.
+pub const PURGE_PREFIX: &str = "purge.";
+/// Maximum number of logs of purges: one for each process that was asked for a purge.
+pub const PURGE_LOGS_MAX: usize = 256;
 /// The prefixes of the entries that displace only each other, each with their maximum number.
-const OWN_LIMITS: [(&str, usize); 2] = [(DEREGISTERED_PREFIX, DISCOVERED_MAX), (REVOKED_PREFIX, REVOKED_MAX)];
+const OWN_LIMITS: [(&str, usize); 3] = [
+    (DEREGISTERED_PREFIX, DISCOVERED_MAX),
+    (REVOKED_PREFIX, REVOKED_MAX),
+    (PURGE_PREFIX, PURGE_LOGS_MAX),
+];
 /// Maximum number of the other entries: two for each certificate, as many for replaced ones, the users, and some for
 /// tokens and for each peer.
 const ENTRIES_MAX: usize = 4 * ORDERED_CERTIFICATES_MAX + USERS_MAX + 1_024;
@@ -247,10 +255,10 @@ fn is_valid_name(name: &str) -> bool {
 }
 
 impl EntryTable {
-    /// Returns true if the table has an entry that outlasts a restart, such as a user or a certificate.
+    /// Returns true if the table has an entry that would be missed after a restart, such as a user or a certificate.
     pub fn has_saved_entries(&self) -> bool {
         self.with_prefix("")
-            .any(|(_, secret)| secret.scope != EntryScope::Memory)
+            .any(|(name, secret)| secret.scope != EntryScope::Memory && !name.starts_with(PURGE_PREFIX))
     }
 }
 

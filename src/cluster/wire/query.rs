@@ -78,6 +78,8 @@ pub enum Query {
     Settings(Vec<u8>),
     /// Fetches the text of an earlier catalog revision, by its hash.
     Text([u8; 16]),
+    /// Applies a log of purges to the cache of the peer; the log is JSON.
+    Purge(Vec<u8>),
 }
 
 /// A change of the list of electors, the peers that vote in elections.
@@ -113,6 +115,7 @@ impl Query {
                 | Self::Requests(_)
                 | Self::Counters(_)
                 | Self::Settings(_)
+                | Self::Purge(_)
         );
         is_for_operator
             || matches!(
@@ -187,6 +190,7 @@ pub(super) mod samples {
             Query::Counters(b"{}".to_vec()),
             Query::Settings(b"{}".to_vec()),
             Query::Text([8; 16]),
+            Query::Purge(b"{}".to_vec()),
         ]
     }
 

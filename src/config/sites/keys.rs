@@ -28,7 +28,7 @@ pub(super) enum KeyUse {
 }
 
 /// The keys that a site and a path both have, with their texts in the reference.
-const KEYS: [(&str, KeyUse, &str); 29] = [
+const KEYS: [(&str, KeyUse, &str); 30] = [
     (
         "nodes",
         Destination,
@@ -106,6 +106,11 @@ const KEYS: [(&str, KeyUse, &str); 29] = [
         "Time that a node may take for the headers of its response.",
     ),
     ("buffer_responses", Setting, "Reads responses ahead of slow clients."),
+    (
+        "cache",
+        Setting,
+        "Stores the responses of nodes: `true`, `false` or a table. That of a path replaces all keys of its site.",
+    ),
     (
         "compression",
         Setting,

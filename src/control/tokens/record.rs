@@ -19,13 +19,15 @@ const TOKEN_KEPT_MS: u64 = 7 * DAY_MS;
 /// because the table displaces the revocations that expire first.
 const REVOCATION_KEPT_MS: u64 = 1_000 * 365 * DAY_MS;
 
-/// The role of a token. Each role includes the permissions of the one before it.
+/// The role of a token. From `viewer` on, each role includes the permissions of the one before it.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, JsonSchema, PartialEq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TokenRole {
+    /// May only purge the cache.
+    Purge,
     /// May read.
     Viewer,
-    /// May also drain nodes, shift traffic and read failed requests.
+    /// May also drain nodes, shift traffic, purge the cache and read failed requests.
     Operator,
     /// May also change the catalog, users and tokens.
     Admin,

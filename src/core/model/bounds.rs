@@ -6,6 +6,8 @@ use std::time::Duration;
 
 /// Maximum length of an id or name, in bytes.
 pub const ID_BYTES_MAX: usize = 63;
+/// Time after which the cache no longer uses a response that no node has confirmed, whatever its lifetime is.
+pub const CACHE_KEPT_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// Maximum number of pools in a catalog.
 pub const POOLS_MAX: usize = 1_024;
 /// Maximum number of nodes in a catalog, over all pools.

@@ -108,13 +108,13 @@ pub use proxy_protocol::{ConnectionInfo, ProxyHeader, ProxyHeaderError, ProxyVer
 pub use region::{Capacity, Region, RegionStrategy, RegionWeight, RequestRates};
 pub use replication::{PostgresRole, ReplicationState};
 pub use route::{
-    Actions, ClientPattern, Conditions, ConnectionLimit, CookieFlags, CopiedField, DashboardRoles, DomainPattern,
-    ExternalAuth, Fallback, FieldChanges, FieldName, FieldValue, FinalAction, FixedResponse, Forward, ForwardTarget,
-    HostPattern, IdentityFields, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitError, LimitKeySource, LimitPolicy, Login,
-    Method, Mirror, NamedMatcher, PathCaptures, PathPattern, PathRegex, PatternError, Percent, PrefixRewrite, Rate,
-    RateLimit, RatePeriod, Redirect, RedirectStatus, RegexError, RegexRewrite, RegionChoice, RemovedField, Rewrite,
-    Route, Scheme, ShareBasis, StaticFiles, Template, TemplateError, TemplateSegment, TemplateVariable, TextPattern,
-    TrafficShare, parse_changeable_header,
+    Actions, CachePolicy, ClientPattern, Conditions, ConnectionLimit, CookieFlags, CopiedField, DashboardRoles,
+    DomainPattern, ExternalAuth, Fallback, FieldChanges, FieldName, FieldValue, FinalAction, FixedResponse, Forward,
+    ForwardTarget, HostPattern, IdentityFields, Ipv6Prefix, LIMITED_STATUS_DEFAULT, LimitError, LimitKeySource,
+    LimitPolicy, Login, Method, Mirror, NamedMatcher, PathCaptures, PathPattern, PathRegex, PatternError, Percent,
+    PrefixRewrite, Rate, RateLimit, RatePeriod, Redirect, RedirectStatus, RegexError, RegexRewrite, RegionChoice,
+    RemovedField, Rewrite, Route, Scheme, ShareBasis, StaticFiles, Template, TemplateError, TemplateSegment,
+    TemplateVariable, TextPattern, TrafficShare, parse_changeable_header,
 };
 pub use sample::NodeSample;
 pub use scaling::{LoadMetric, LoadTarget, LoadThresholds, Scaling};

@@ -9,6 +9,7 @@
 //! match. `config/routes.rs` warns about these. `earlier.rs` determines which routes earlier connections may have
 //! taken.
 
+mod cache_outcome;
 mod checks;
 mod compare;
 mod earlier;
@@ -16,6 +17,7 @@ mod facts;
 mod glob;
 mod maintenance;
 pub mod path;
+mod purge;
 pub mod query;
 mod ranges;
 pub mod readings;
@@ -23,12 +25,14 @@ mod render;
 mod table;
 mod trie;
 
+pub use cache_outcome::{CacheCounts, CacheOutcome};
 pub use facts::host_of;
 pub use facts::{Destination, RequestFacts, RequestTarget, Undecrypted};
 pub use glob::matches_pattern;
 pub use maintenance::{Maintenance, MaintenanceCell};
+pub use purge::{Purge, PurgeSelector, PurgeSubject, purge_hash, write_page_name};
 pub use ranges::{ClientLists, ClientRanges};
-pub use render::{CaptureError, lacks_value, render, render_path, render_url};
+pub use render::{CaptureError, lacks_value, render, render_for_cache, render_path, render_url};
 pub use table::{
     EndSearch, LimitRejections, MatchedRoutes, RouteDecision, RouteEntry, SiteCounts, Table, UnreachableReason,
     is_only_for_health_path,

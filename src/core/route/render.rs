@@ -25,6 +25,26 @@ pub fn render<F: RequestFacts + ?Sized>(template: &Template, facts: &F, route: &
     }
 }
 
+/// Appends the text like [`render`], without the address of the client and the id of the request. With these, no two
+/// clients could share a stored response.
+pub fn render_for_cache<F: RequestFacts + ?Sized>(
+    template: &Template,
+    facts: &F,
+    route: &RouteName,
+    out: &mut Vec<u8>,
+) {
+    use TemplateVariable::{Client, RequestId};
+
+    let Some(head) = facts.head() else { return };
+    for piece in template.pieces() {
+        if !matches!(piece, TemplateSegment::Variable(Client | RequestId)) {
+            render_piece(piece, facts, head, route, out);
+        }
+        // No value of a header has this byte, so the end of one cannot pass for the beginning of the next.
+        out.push(0);
+    }
+}
+
 /// Returns true if a template has a placeholder for something that this request lacks: a header or a certificate.
 pub fn lacks_value<F: RequestFacts + ?Sized>(template: &Template, facts: &F) -> bool {
     template.pieces().iter().any(|piece| match piece {

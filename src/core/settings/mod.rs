@@ -38,7 +38,7 @@ pub use reader::{
     DocumentReader, KeyDescription, PermittedFolders, SectionDescription, Setting, UnknownKeys, defaults, describe,
 };
 pub use section_reader::SectionReader;
-pub use table::{inline, list, list_or_one, long_list, one_or_more, optional_table, table};
+pub use table::{Switch, inline, list, list_or_one, long_list, one_or_more, optional_table, switched_table, table};
 pub use text::{
     ABSOLUTE_FOLDER, FILE, FOLDER, Text, TextTable, check_length, check_printable, parse_secret, parse_text, quote,
 };

@@ -36,6 +36,8 @@ pub struct SectionDescription {
     pub doc: &'static str,
     /// True if several sections may be written as a list.
     pub may_be_list: bool,
+    /// True if `true` or `false` may stand for the section.
+    pub may_be_boolean: bool,
     /// Keys of the section.
     pub keys: Vec<KeyDescription>,
 }
@@ -48,6 +50,8 @@ impl SectionDescription {
             let table = json!({ "type": "object", "properties": section.json_properties(all) });
             let schema = if section.may_be_list {
                 one_or_list_schema(&table)
+            } else if section.may_be_boolean {
+                json!({ "anyOf": [table, { "type": "boolean" }] })
             } else {
                 table
             };

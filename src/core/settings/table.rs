@@ -14,6 +14,8 @@ enum Shape {
     /// One table. If it is missing, its keys have their defaults.
     Table,
     OptionalTable,
+    /// An optional table, for which `true` and `false` may stand.
+    SwitchedTable,
     List,
     /// A list that may have ten thousand elements, whose defaults are left out of the list of settings.
     LongList,
@@ -34,6 +36,15 @@ impl Shape {
     }
 }
 
+/// The value of a section that can be switched off.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Switch<T> {
+    /// The key is `false`.
+    Off,
+    /// The key is `true`, or a table.
+    On(T),
+}
+
 /// A section to read: the prefix of its keys in messages, such as `upstream.`, and its table if the document has one.
 type PrefixedSection<'a> = (String, Option<&'a DocumentValue>);
 
@@ -50,6 +61,17 @@ pub fn table<'f, T: 'f>(read: impl Fn(&mut SectionReader<'_>) -> Option<T> + 'f)
 /// Declares a `[section]` that may be missing.
 pub fn optional_table<'f, T: 'f>(read: impl Fn(&mut SectionReader<'_>) -> Option<T> + 'f) -> Field<'f, Option<T>> {
     sections(Shape::OptionalTable, read).map(|mut read| read.pop())
+}
+
+/// Declares a `[section]` that may be missing. In its place, `true` gives all keys their defaults.
+pub fn switched_table<'f, T: 'f>(
+    read: impl Fn(&mut SectionReader<'_>) -> Option<T> + 'f,
+) -> Field<'f, Option<Switch<T>>> {
+    Field::new(move |s, key| {
+        let section = sections(Shape::SwitchedTable, read).read(s, key)?.pop();
+        let switch = section.map_or(Switch::Off, Switch::On);
+        Some(s.is_set(key.name).then_some(switch))
+    })
 }
 
 /// Declares a `[[list]]` of sections.
@@ -109,12 +131,13 @@ impl<'a> SectionReader<'a> {
 
         // The pass that describes the settings visits each section once, without values.
         if let Pass::Describe(sections) = &mut self.reader.pass {
-            let may_be_list = !matches!(shape, Shape::Table | Shape::OptionalTable);
+            let may_be_list = !matches!(shape, Shape::Table | Shape::OptionalTable | Shape::SwitchedTable);
             sections.push(SectionDescription {
                 name,
                 header,
                 doc: key.doc.trim(),
                 may_be_list,
+                may_be_boolean: matches!(shape, Shape::SwitchedTable),
                 keys: Vec::new(),
             });
             return Some(vec![single_section(&path, None)]);
@@ -213,6 +236,10 @@ fn split_into_sections<'a>(
         (ValueContent::Table(_), Shape::Table | Shape::OptionalTable | Shape::OneOrMore { .. }) => {
             Ok(vec![single_section(path, Some(value))])
         }
+        (ValueContent::Table(_), Shape::SwitchedTable) => Ok(vec![single_section(path, Some(value))]),
+        (ValueContent::Boolean(true), Shape::SwitchedTable) => Ok(vec![single_section(path, None)]),
+        (ValueContent::Boolean(false), Shape::SwitchedTable) => Ok(Vec::new()),
+        (content, Shape::SwitchedTable) => Err(format!("it is {}, not true, false or a table", content.type_name())),
         (ValueContent::List(list), Shape::OneOrMore { max, .. }) if list.is_empty() || list.len() > max => {
             Err(format!("it has {} elements, but 1 to {max} are allowed", list.len()))
         }

@@ -313,6 +313,14 @@ metrics! {
         "Requests and connections accepted without being counted by a connection limit, because the memory for its \
             counters was full.";
 
+    CACHE_REQUESTS = Counter "evenkeel_cache_requests_total" ["route", "site", "result"]
+        "Requests of a route with a cache, by what the cache has done: hit, miss, or the reason why it stored nothing.";
+    CACHE_SAVED_BYTES = Counter "evenkeel_cache_saved_bytes_total" ["route", "site"]
+        "Bytes of the bodies that clients got from the cache, and no node had to send for them.";
+    CACHE_MEMORY = Gauge "evenkeel_cache_memory_bytes" []
+        "Memory that the cache takes, with its running fetches.";
+    CACHE_MEMORY_LIMIT = Gauge "evenkeel_cache_memory_limit_bytes" []
+        "Memory that the cache may take.";
     DNS_QUERIES = Counter "evenkeel_dns_queries_total" ["result"]
         "DNS queries by result: answered, no_data (no such record), unknown_name, refused (name not listed, or zone \
             transfer), malformed.";

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use evenkeel_core::model::bounds::LOG_FIELD_BYTES_MAX;
 use evenkeel_core::model::{ListenerName, RouteName};
+use evenkeel_core::route::CacheOutcome;
 use evenkeel_core::route::path::without_secrets;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -103,6 +104,7 @@ fields! {
     "request" Request,
     "status" Status,
     "grpc_status" GrpcStatus,
+    "cache" Cache,
     "bytes_in" BytesIn,
     "bytes_out" BytesOut,
     "duration_ms" DurationMs,
@@ -117,9 +119,10 @@ fields! {
     "end" End,
 }
 
-/// The members of an access log line in JSON, in this order. `query`, `trace_id`, `grpc_status` and `through` are left
-/// out if queries are not logged, there are no traces, the request is no gRPC call, or it passed no other peer.
-const OF_JSON: [(&str, Field); 28] = [
+/// The members of an access log line in JSON, in this order. `query`, `trace_id`, `grpc_status`, `cache` and `through`
+/// are left out if queries are not logged, there are no traces, the request is no gRPC call, its routes have no cache,
+/// or it passed no other peer.
+const OF_JSON: [(&str, Field); 29] = [
     ("time", Field::Time),
     ("client", Field::Client),
     ("sender", Field::Sender),
@@ -136,6 +139,7 @@ const OF_JSON: [(&str, Field); 28] = [
     ("protocol", Field::Protocol),
     ("status", Field::Status),
     ("grpc_status", Field::GrpcStatus),
+    ("cache", Field::Cache),
     ("bytes_in", Field::BytesIn),
     ("bytes_out", Field::BytesOut),
     ("duration_ms", Field::DurationMs),
@@ -295,6 +299,7 @@ impl<'a> AccessLogRecord<'a> {
             Field::GrpcStatus => note.grpc_status.map_or(LogFieldValue::Nothing, |status| {
                 LogFieldValue::Number(status.code().into())
             }),
+            Field::Cache => LogFieldValue::from_text(note.cache.map(CacheOutcome::name)),
             Field::BytesIn => LogFieldValue::Number(note.bytes_in),
             Field::BytesOut => LogFieldValue::Number(note.bytes_out),
             Field::DurationMs => LogFieldValue::Duration(self.duration),
@@ -351,6 +356,7 @@ fn write_json(record: &AccessLogRecord<'_>, with_query: bool, out: &mut Vec<u8>)
         let is_left_out = match field {
             Field::Query => !with_query,
             Field::GrpcStatus => record.note.grpc_status.is_none(),
+            Field::Cache => record.note.cache.is_none(),
             Field::Through => record.note.through.is_none(),
             Field::TraceId => record.note.trace.is_none(),
             _ => false,

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use evenkeel_core::model::{GrpcStatus, NodeId, PeerId, PoolName};
 use evenkeel_core::peer_trunk::Carrier;
+use evenkeel_core::route::CacheOutcome;
 use evenkeel_core::sys;
 use evenkeel_core::view::PickedNode;
 
@@ -77,6 +78,8 @@ pub(crate) struct ExchangeNote {
     pub(crate) status: Option<u16>,
     /// Status of a gRPC call; `None`: the request is none.
     pub(crate) grpc_status: Option<GrpcStatus>,
+    /// What the cache has done with the request; `None`: it is off.
+    pub(crate) cache: Option<CacheOutcome>,
     /// Reason for the response, if it is one of the peer itself.
     pub(crate) own: Option<&'static str>,
     /// Bytes of request bodies from the client.
@@ -119,6 +122,16 @@ impl ExchangeNote {
         self.status = None;
         self.node_time = None;
         self.through = None;
+    }
+
+    /// Records the attempts that a fetch for the cache has made for this request.
+    pub(crate) fn copy_attempts(&mut self, fetch: Self) {
+        self.pool = fetch.pool;
+        self.node = fetch.node;
+        self.through = fetch.through;
+        self.retries = fetch.retries;
+        self.node_time = fetch.node_time;
+        self.status = fetch.status;
     }
 
     /// Records the peer through which the last attempt leads.

@@ -328,6 +328,25 @@ impl Pump {
         }
     }
 
+    /// Moves a body that is in memory, like [`Pump::poll`], but without copying it. The body must need neither chunks nor
+    /// compression, and must be the same in each call.
+    pub(crate) fn poll_from_memory<B: AsyncWrite + Framed + Unpin>(
+        &mut self,
+        cx: &mut Context<'_>,
+        body: &[u8],
+        to: &mut B,
+    ) -> Poll<Result<(), PumpError>> {
+        self.waits_for = PumpSide::Sink;
+        loop {
+            let rest = &body[usize::try_from(self.bytes_moved).unwrap_or(body.len())..];
+            if rest.is_empty() && self.out_written == self.out.len() {
+                return self.poll_finish(cx, to);
+            }
+            let written = ready!(self.poll_write_before(cx, rest, to)).map_err(PumpError::Write)?;
+            self.bytes_moved += written as u64;
+        }
+    }
+
     /// Ends the body at the sink, and flushes the sink. When this succeeds, the pump is done.
     fn poll_finish<B: AsyncWrite + Framed + Unpin>(
         &mut self,
@@ -569,30 +588,7 @@ impl Pump {
     where
         B: AsyncWrite + Framed + Unpin,
     {
-        let buffered = &self.out[self.out_written..];
-        let written = if self.head_length > 0 {
-            // An HTTP/2 stream takes the head as a whole, apart from the body.
-            to.send_head(&buffered[..self.head_length])?;
-            std::mem::take(&mut self.head_length)
-        } else if self.direct == 0 {
-            ready!(Pin::new(to).poll_write(cx, buffered))?
-        } else {
-            let direct = &from.input.filled()[..self.direct];
-            if buffered.is_empty() {
-                ready!(Pin::new(to).poll_write(cx, direct))?
-            } else {
-                ready!(Pin::new(to).poll_write_vectored(cx, &[IoSlice::new(buffered), IoSlice::new(direct)]))?
-            }
-        };
-        if written == 0 {
-            return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
-        }
-        self.bytes_written += written as u64;
-
-        let buffered_written = written.min(buffered.len());
-        self.consume_out(buffered_written);
-
-        let direct_written = written - buffered_written;
+        let direct_written = ready!(self.poll_write_before(cx, &from.input.filled()[..self.direct], to))?;
         if direct_written > 0 {
             from.input.consume(direct_written);
             self.direct -= direct_written;
@@ -601,6 +597,36 @@ impl Pump {
             }
         }
         Poll::Ready(Ok(()))
+    }
+
+    /// Writes the rest of `self.out` and then `direct` to the sink, once. Returns how many bytes of `direct` it took.
+    #[inline]
+    fn poll_write_before<B: AsyncWrite + Framed + Unpin>(
+        &mut self,
+        cx: &mut Context<'_>,
+        direct: &[u8],
+        to: &mut B,
+    ) -> Poll<io::Result<usize>> {
+        let buffered = &self.out[self.out_written..];
+        let written = if self.head_length > 0 {
+            // An HTTP/2 stream takes the head as a whole, apart from the body.
+            to.send_head(&buffered[..self.head_length])?;
+            std::mem::take(&mut self.head_length)
+        } else if direct.is_empty() {
+            ready!(Pin::new(to).poll_write(cx, buffered))?
+        } else if buffered.is_empty() {
+            ready!(Pin::new(to).poll_write(cx, direct))?
+        } else {
+            ready!(Pin::new(to).poll_write_vectored(cx, &[IoSlice::new(buffered), IoSlice::new(direct)]))?
+        };
+        if written == 0 {
+            return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+        }
+        self.bytes_written += written as u64;
+
+        let buffered_written = written.min(buffered.len());
+        self.consume_out(buffered_written);
+        Poll::Ready(Ok(written - buffered_written))
     }
 
     /// Marks `count` more bytes of `self.out` as written, and empties it once all are.

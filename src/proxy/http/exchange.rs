@@ -59,6 +59,28 @@ impl Exchange {
         }
     }
 
+    /// Returns the state with which a fetch for the cache sends this request, which has no body.
+    pub(super) fn copy_for_fetch(&self) -> Self {
+        Self {
+            request: self.request.clone(),
+            routed: self.routed.copy_for_fetch(),
+            ..Self::new(self.began, self.note.is_some())
+        }
+    }
+
+    /// Takes the attempts of a fetch and the head of its response, as if this request had been sent itself.
+    pub(super) fn continue_from_fetch(&mut self, fetch: Self) {
+        self.response = fetch.response;
+        self.upload = fetch.upload;
+        self.timeline = fetch.timeline;
+        self.routed.is_forwarded = true;
+        self.routed.cookie = fetch.routed.cookie;
+        self.routed.permits = fetch.routed.permits;
+        if let Some(attempts) = fetch.note {
+            self.record(|note| note.copy_attempts(*attempts));
+        }
+    }
+
     /// Stops the upload of the request from this client, and keeps the part that can be sent again.
     pub(super) fn stop_upload(&mut self, client: &mut BufferedStream<Stream>) {
         self.replay = if self.request.length == Length::None || self.upload.has_read_nothing() {

@@ -72,6 +72,18 @@ pub(super) fn record_failed_body(
     add_to_failed_requests(context, exchange, Some(status), cause, Some(picked));
 }
 
+/// Lists a request whose response from the cache has ended early.
+pub(super) fn record_cut_body(context: &ConnectionContext<'_>, exchange: &mut Exchange, status: u16) {
+    count_error(exchange);
+    add_to_failed_requests(context, exchange, Some(status), StatusReply::BROKEN.reason, None);
+}
+
+/// Lists a request that has failed at its nodes, and gets a stale response with this status instead.
+pub(super) fn record_stale_response(context: &ConnectionContext<'_>, exchange: &Exchange, status: u16) {
+    let cause = "no node could answer, so the cache sent a stale response";
+    add_to_failed_requests(context, exchange, Some(status), cause, None);
+}
+
 /// Lists a request to which this peer responds with an error, and returns the id for the error page.
 pub(super) fn record_local_reply(
     context: &ConnectionContext<'_>,

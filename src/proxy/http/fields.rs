@@ -213,6 +213,13 @@ impl Fields {
         self.occurring = 0;
     }
 
+    /// Replaces all fields with those of another head, and keeps the memory.
+    pub(crate) fn copy_from(&mut self, other: &Self) {
+        self.bytes.clone_from(&other.bytes);
+        self.places.clone_from(&other.places);
+        self.occurring = other.occurring;
+    }
+
     /// Removes all fields, and frees memory that only a large head needed.
     pub(crate) fn clear_and_shrink(&mut self) {
         buffer::clear_and_shrink(&mut self.bytes);
@@ -224,7 +231,6 @@ impl Fields {
     }
 
     /// Returns the memory that the fields of a message head occupy, in bytes.
-    #[cfg(test)]
     pub(crate) fn capacity_bytes(&self) -> usize {
         self.bytes.capacity() + self.places.capacity() * size_of::<FieldPosition>()
     }
@@ -323,6 +329,35 @@ impl Fields {
             .iter()
             .filter(move |place| place.known == known)
             .map(|place| &self.bytes[place.value()])
+    }
+
+    /// Returns the values of all fields with this name, in upper or lower case. Dropped fields are ignored.
+    pub(crate) fn values_named(&self, name: &'static str) -> impl Iterator<Item = &[u8]> {
+        self.iter()
+            .filter(|field| !field.dropped && field.name.eq_ignore_ascii_case(name.as_bytes()))
+            .map(|field| field.value)
+    }
+
+    /// Returns each cookie of a request, as `name=value`.
+    pub(crate) fn cookies(&self) -> impl Iterator<Item = &[u8]> {
+        let cookies = self
+            .values_named("cookie")
+            .flat_map(|value| value.split(|byte| *byte == b';'));
+        cookies.map(<[u8]>::trim_ascii).filter(|cookie| !cookie.is_empty())
+    }
+
+    /// Removes the cookies of a request that `is_removed` selects, and keeps the others.
+    pub(crate) fn remove_cookies(&mut self, is_removed: impl Fn(&[u8]) -> bool) {
+        if !self.cookies().any(&is_removed) {
+            return;
+        }
+
+        let others: Vec<&[u8]> = self.cookies().filter(|cookie| !is_removed(cookie)).collect();
+        let others = others.join(&b"; "[..]);
+        self.drop_field(b"cookie");
+        if !others.is_empty() {
+            self.push(b"Cookie", &others);
+        }
     }
 
     /// Returns the first value of the field with this name, in upper or lower case. Dropped fields are ignored.

@@ -88,7 +88,7 @@ impl HttpVersion {
 }
 
 /// The head of a request.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct RequestHead {
     pub(crate) method: Method,
     /// Path and query, or `*`.
@@ -207,6 +207,15 @@ impl ResponseHead {
                     || self.fields.values(KnownField::TransferEncoding).next().is_some()
             }
             _ => request.method == Method::Head && self.declared_length != Some(0),
+        }
+    }
+
+    /// Sets the length of the body in a head without one; `None`: it is not known.
+    pub(crate) fn set_length(&mut self, length: Option<u64>) {
+        self.declared_length = length;
+        self.length = length.map_or(Length::Chunked, Length::Counted);
+        if let Some(length) = length {
+            self.fields.push(b"Content-Length", length.to_string().as_bytes());
         }
     }
 

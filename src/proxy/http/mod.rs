@@ -6,13 +6,13 @@
 //! 1. `h1/` or `h2/` reads its head into the common model in `message.rs`.
 //! 2. `handle_request.rs` runs the steps in `request_steps.rs`: route, admit, authorize and serve. Each one lets the
 //!    request go on, or returns its reply. `access.rs` has the two steps that check access.
-//! 3. In the last step, `upstream/` picks nodes until one responds or `retry.rs` permits no
-//!    more attempts. `send/` sends the request (`upload.rs`) and waits for the head of the response.
+//! 3. In the last step, `cache/` may have a response. Otherwise `upstream/` picks nodes until one responds or `retry.rs`
+//!    permits no more attempts. `send/` sends the request (`upload.rs`) and waits for the head of the response.
 //!    `silent_nodes/` detects nodes that respond to no request, and `hedging.rs` keeps the request open there while
 //!    another node has it too. A probe finds out when a node that hangs responds again.
-//! 4. `reply.rs` sends the reply: one of `local_reply.rs`, a static file, or with `response/` the response of the
-//!    node, while the rest of the request may still be on its way there. After a change of protocol, `tunnel.rs` relays
-//!    the bytes.
+//! 4. `reply.rs` sends the reply: one of `local_reply.rs`, a static file, a stored response, or with `response/` that
+//!    of the node, while the rest of the request may still be on its way there. After a change of protocol,
+//!    `tunnel.rs` relays the bytes.
 //! 5. `access_log_record.rs` records the request in the access log and in traces. If it has failed or was slow,
 //!    `failure_record.rs` keeps it with the attempts from `timeline.rs`.
 //!
@@ -29,6 +29,7 @@ pub(crate) mod body;
 mod body_buffer;
 mod body_memory;
 mod body_reader;
+pub(crate) mod cache;
 pub(crate) mod client_connection;
 pub(crate) mod compress;
 mod dashboard;
@@ -47,6 +48,7 @@ pub(crate) mod head_writer;
 pub(crate) mod health_endpoint;
 mod hedging;
 mod invalid_responses;
+mod local_body;
 pub(crate) mod local_reply;
 mod login;
 pub(crate) mod message;
@@ -61,6 +63,7 @@ mod response_head;
 pub(crate) mod retry;
 mod route_request;
 pub(crate) mod routing;
+mod selection;
 pub(crate) mod send;
 pub(crate) mod silent_nodes;
 pub(crate) mod site_api;

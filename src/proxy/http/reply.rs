@@ -8,6 +8,7 @@ use evenkeel_core::telemetry::failed_requests::NodeAttempt;
 
 use super::body::{Decoder, Encoder};
 use super::body_reader::{DRAIN_BYTES_MAX, drain_body};
+use super::cache::{CachedReply, send_cached};
 use super::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};
 use super::encoded_message::EncodedMessage;
 use super::exchange::{Exchange, Replay, UpstreamRequest, count_response};
@@ -34,6 +35,8 @@ pub(crate) enum Reply {
     Last(StatusReply),
     /// A static file.
     File(Box<FoundFile>),
+    /// A response from the cache.
+    Cached(CachedReply),
     /// A stream of the API, such as that of events.
     ApiStream(Box<ApiStream>),
     /// No response, because the client has disconnected.
@@ -65,6 +68,7 @@ pub(super) async fn send_reply(connection: &mut ClientConnection<'_>, mut reply:
                 Err(replacement) => reply = replacement,
             },
             Reply::File(file) => return Box::pin(send_file(connection, *file)).await,
+            Reply::Cached(cached) => return send_cached(connection, cached).await,
             Reply::ApiStream(stream) => return Box::pin(send_stream(connection, *stream)).await,
             Reply::Local(local) => break log_and_apply_deadline(context, exchange, local),
             Reply::Last(error) => {
@@ -120,7 +124,7 @@ fn replace_false_websocket(exchange: &mut Exchange, reply: Reply) -> Reply {
         Reply::Local(local) => local.status(),
         Reply::File(file) => file.status(),
         Reply::ApiStream(stream) => stream.head.status,
-        Reply::Last(_) | Reply::ClientGone => return reply,
+        Reply::Cached(_) | Reply::Last(_) | Reply::ClientGone => return reply,
     };
     if status >= 300 {
         return reply;

@@ -17,7 +17,7 @@ use super::retry::{AttemptError, RetryTarget};
 use super::route_request::route_request;
 use super::status_reply::StatusReply;
 use super::upstream::{PoolOutcome, forward_with_retries};
-use super::{dashboard, forward, health_endpoint, login, site_api, static_files};
+use super::{cache, dashboard, forward, health_endpoint, login, site_api, static_files};
 use crate::upstream_target::{RouteAction, UpstreamTarget};
 
 /// Runs the steps of a request until one has its reply. None has if the pool was renamed or removed meanwhile, together
@@ -46,6 +46,7 @@ async fn serve(connection: &mut ClientConnection<'_>, permit: Permit<'_>) -> Con
     let (destination, client_fields) = permit.into_parts();
 
     let target = answer_without_node(connection, destination).await?;
+    cache::answer_from_cache(connection, &target).await?;
     read_body_ahead(connection, &target).await?;
     forward_with_fallback(connection, &target).await?;
 
@@ -145,7 +146,7 @@ fn pass_to_pool<'r>(
 
 /// Forwards a request to its pool and, if that fails, to the fallback pool. Breaks with the reply. Returns `Continue`
 /// if the request has to be routed again, because nothing was sent and its pool no longer exists.
-async fn forward_with_fallback(
+pub(super) async fn forward_with_fallback(
     connection: &mut ClientConnection<'_>,
     target: &UpstreamTarget<'_>,
 ) -> ControlFlow<Reply> {

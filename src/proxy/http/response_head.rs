@@ -1,4 +1,4 @@
-//! The start of a response with a body, from a node or a file: its head for the client, and its compression.
+//! The start of a response with a body, from a node, the cache or a file: its head for the client, and its compression.
 
 use std::sync::LazyLock;
 use std::time::Instant;
@@ -64,33 +64,36 @@ pub(super) fn start_response(
 /// Adapts the head of a response to the settings of the listener: adds security headers and prepares compression.
 /// Returns the codec for the body if it is compressed.
 fn apply_response_settings(context: &ConnectionContext<'_>, exchange: &mut Exchange) -> Option<Codec> {
-    let ConnectionContext {
-        worker,
-        listener,
-        settings,
-        ..
-    } = *context;
-    let Exchange {
-        request,
-        response,
-        routed,
-        grpc,
-        ..
-    } = exchange;
-
-    let is_over_tls = routed.scheme(listener).is_secure();
-    for (name, value) in routed.security_headers(settings).fields(is_over_tls) {
+    let Exchange { response, routed, .. } = exchange;
+    let is_over_tls = routed.scheme(context.listener).is_secure();
+    for (name, value) in routed.security_headers(context.settings).fields(is_over_tls) {
         if response.fields.first_value(name.as_bytes()).is_none() {
             response.fields.push(name.as_bytes(), value.as_bytes());
         }
     }
+
+    let compression = compression_settings(context, exchange)?;
+    compress::start_compression(
+        compression,
+        &context.worker.codecs,
+        &exchange.request,
+        &mut exchange.response,
+    )
+}
+
+/// Returns the settings with which the response to a request is compressed; `None`: it is not.
+pub(super) fn compression_settings<'a>(
+    context: &ConnectionContext<'a>,
+    exchange: &Exchange,
+) -> Option<&'a Compression> {
+    let Exchange { routed, grpc, .. } = exchange;
 
     // gRPC has its own compression.
     if grpc.is_some() {
         return None;
     }
 
-    let compression = match &settings.compression {
+    let compression = match &context.settings.compression {
         Some(compression) => compression,
         None if routed.last_setting(|then| then.default_compression) == Some(true) => &DEFAULT_COMPRESSION,
         None => return None,
@@ -98,5 +101,5 @@ fn apply_response_settings(context: &ConnectionContext<'_>, exchange: &mut Excha
     if routed.last_setting(|then| then.compression) == Some(false) {
         return None;
     }
-    compress::start_compression(compression, &worker.codecs, request, response)
+    Some(compression)
 }

@@ -40,6 +40,8 @@ pub struct ProxySettings {
     /// Maximum number of client connections over all listeners. Further ones are closed immediately and counted.
     /// `None`: only the limits of the listeners apply.
     pub connections_max: Option<NonZeroU32>,
+    /// Maximum memory of the cache for responses, in bytes.
+    pub cache_bytes: usize,
     /// Trace settings; `None`: requests are not traced.
     pub traces: Option<TraceSettings>,
 }

@@ -14,13 +14,13 @@ use evenkeel_core::tls::{NodeTlsCell, SharedTls};
 use evenkeel_core::view::ViewCell;
 use tokio::sync::{mpsc, watch};
 
-use crate::BufferSpace;
 use crate::dashboard_request::DashboardQueue;
 use crate::listen::Listeners;
 use crate::request_limits::ProcessConnectionLimit;
 use crate::settings::ProxySettings;
 use crate::sticky::CookieKeysCell;
 use crate::traces::Tracer;
+use crate::{BufferSpace, ResponseCache};
 
 /// The data that all workers of a peer share.
 #[derive(Clone)]
@@ -63,6 +63,8 @@ pub struct WorkerContext {
     pub moved_addresses: watch::Receiver<Vec<IpAddr>>,
     /// The space for responses that are read ahead of their clients.
     pub buffer_space: Arc<BufferSpace>,
+    /// The stored responses of nodes.
+    pub cache: Arc<ResponseCache>,
     /// The counters of rate and concurrency limits.
     pub limiter: Arc<Limiter>,
     /// The limit of client connections of the process.

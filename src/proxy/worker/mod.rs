@@ -161,6 +161,17 @@ impl Worker {
         self.phase.get().keeps_connections()
     }
 
+    /// Returns true if this process is certain to learn of purges. One that ends or is replaced may have stopped to.
+    pub(crate) fn hears_purges(&self) -> bool {
+        matches!(self.phase.get(), TrafficPhase::Serving | TrafficPhase::Vacating)
+    }
+
+    /// Returns a reference for a task that serves clients of other workers, so that a shutdown waits for it.
+    pub(crate) fn keep_running(self: &Rc<Self>) -> RunningWorker {
+        self.connections.set(self.connections.get() + 1);
+        RunningWorker(Rc::clone(self))
+    }
+
     /// Returns true if clients should use another peer.
     pub(crate) fn is_going_out_of_service(&self) -> bool {
         self.phase.get().is_going_out_of_service()
@@ -351,6 +362,24 @@ impl PickSource for Worker {
 
     fn with_rng<T>(&self, draw: impl FnOnce(&mut Rng) -> T) -> T {
         draw(&mut self.rng.borrow_mut())
+    }
+}
+
+/// A reference to a worker that counts like a client connection.
+pub(crate) struct RunningWorker(Rc<Worker>);
+
+impl std::ops::Deref for RunningWorker {
+    type Target = Rc<Worker>;
+
+    fn deref(&self) -> &Rc<Worker> {
+        &self.0
+    }
+}
+
+impl Drop for RunningWorker {
+    fn drop(&mut self) {
+        self.0.connections.set(self.0.connections.get() - 1);
+        self.0.connection_ended.notify_one();
     }
 }
 

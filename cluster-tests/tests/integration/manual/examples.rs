@@ -33,8 +33,9 @@ const CONTINUING: [(&str, &str); 11] = [
 
 /// The pages whose examples need nothing but the files of the package. The others also need the pool `web`, which the
 /// first example of `routes.md` has.
-const WITH_SITES_ONLY: [&str; 6] = [
+const WITH_SITES_ONLY: [&str; 7] = [
     "start.md",
+    "cache.md",
     "cluster.md",
     "cluster-changes.md",
     "sites.md",

@@ -257,6 +257,7 @@ fn queries() -> Vec<Sample> {
         ("counters", Query::Counters(json(r#"{"q":17}"#))),
         ("settings", Query::Settings(json(r#"{"r":18}"#))),
         ("text", Query::Text([0x13; 16])),
+        ("purge", Query::Purge(json(r#"{"s":20}"#))),
     ];
     let drain = DrainStatus {
         begun: revision(0x12),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::cache::CachePolicy;
 use super::cookie_flags::CookieFlags;
 use super::dashboard::DashboardRoles;
 use super::destination::{FinalAction, Forward, ForwardTarget};
@@ -17,8 +18,8 @@ use crate::model::http_check::parse_target;
 use crate::model::pool::warn_of_zero_max_body;
 use crate::model::{NodeId, PoolName, SecurityHeaders};
 use crate::settings::{
-    BYTES, Bool, CatalogLevel, SectionReader, SettingType, Text, duration, inline, one_or_more, optional_table, quote,
-    section,
+    BYTES, Bool, CatalogLevel, SectionReader, SettingType, Switch, Text, duration, inline, one_or_more, optional_table,
+    quote, section, switched_table,
 };
 
 /// Setting type for the path of a request, without its query.
@@ -68,6 +69,9 @@ section! {
         /// Reads responses ahead of slow clients, see `buffer_responses` of a listener.
         buffer_responses: Option<bool> =
             Bool.optional("as in the routes before, or of the listener").since(CatalogLevel::V0_3),
+        /// Stores the responses of nodes in the memory of each peer. `true` is short for a section without keys, and
+        /// `false` switches off the cache of an earlier route. See docs/manual/cache.md.
+        cache: Option<Switch<CachePolicy>> = switched_table(CachePolicy::read).since(CatalogLevel::V0_3),
         /// Lets only users pass who have logged in: with a password, at an OpenID provider, or with a JSON Web Token.
         /// If several matching routes have a login, each applies. See docs/manual/login.md.
         login: Option<Login> = optional_table(Login::read).since(CatalogLevel::LOGINS),
@@ -191,6 +195,7 @@ impl Actions {
             ("then.map_location", self.map_location.is_some()),
             ("then.response_timeout", self.response_timeout.is_some()),
             ("then.buffer_responses", self.buffer_responses.is_some()),
+            ("then.cache", self.cache.is_some()),
             ("then.rewrite", self.rewrite.is_some()),
             ("then.max_body", self.max_body.is_some()),
             ("then.login", self.login.is_some()),

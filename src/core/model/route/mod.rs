@@ -1,6 +1,7 @@
 //! Routes, as users write them: conditions for requests, and actions for those that match.
 
 mod action;
+mod cache;
 mod condition;
 mod cookie_flags;
 mod dashboard;
@@ -19,6 +20,7 @@ mod template;
 mod text_matchers;
 
 pub use action::Actions;
+pub use cache::CachePolicy;
 pub use condition::{ClientPattern, Conditions, DomainPattern, Scheme};
 pub use cookie_flags::CookieFlags;
 pub use dashboard::DashboardRoles;

@@ -13,12 +13,16 @@ use std::sync::atomic::AtomicU64;
 pub use possible_ends::EndSearch;
 pub use unreachable::{UnreachableReason, is_only_for_health_path};
 
+use super::cache_outcome::CacheCounts;
 use super::checks::{ChecksBuilder, ConditionChecks, IndexedConditions, ListRange};
 use super::earlier::MatchFrequency;
 use super::facts::{RequestFacts, Undecrypted};
 use super::trie::{ForestBuilder, NodeValues, RadixForest, TreeId, TrieTexts};
 use crate::model::bounds::HOST_BYTES_MAX;
-use crate::model::{FieldName, FinalAction, HostPattern, ListenerName, PathPattern, PrefixRewrite, Route, StaticFiles};
+use crate::model::{
+    CachePolicy, FieldName, FinalAction, HostPattern, ListenerName, PathPattern, PrefixRewrite, Route, StaticFiles,
+};
+use crate::settings::Switch;
 use crate::sys::Rng;
 
 /// Maximum number of index entries for one route. If its listeners, hosts and paths have more combinations, the index
@@ -50,6 +54,9 @@ pub struct Table {
     has_protections: bool,
     /// The headers in which logins name the user; empty if no route has a login.
     identity_fields: Vec<FieldName>,
+    /// The highest [`RouteEntry::version`] in this table and those that it has replaced.
+    last_version: u64,
+    has_cache: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -75,6 +82,10 @@ pub struct RouteEntry {
     pub limited: Arc<LimitRejections>,
     /// The requests for which this was the last matching route of its site, since the same time.
     pub site_counts: Arc<SiteCounts>,
+    /// `None` unless the route switches the cache on.
+    pub cache_counts: Option<Arc<CacheCounts>>,
+    /// A number that no other route of this peer has ever had, nor this one before its last change.
+    pub version: u64,
 }
 
 /// Counters of the requests to a site.
@@ -168,6 +179,15 @@ impl RouteDecision {
         self.entries()
             .rev()
             .find_map(|entry| Some((entry.route.site.as_ref()?, &*entry.site_counts)))
+    }
+
+    /// Returns the rules and the counters of the cache, unless it is off for the request.
+    pub fn cache(&self) -> Option<(&CachePolicy, &CacheCounts)> {
+        let entry = self.entries().rfind(|entry| entry.route.then.cache.is_some())?;
+        let Some(Switch::On(policy)) = &entry.route.then.cache else {
+            return None;
+        };
+        Some((policy, entry.cache_counts.as_deref()?))
     }
 
     /// Returns the route that shows the dashboard for the request. A route that comes before the destinations of sites
@@ -316,6 +336,7 @@ struct TableBuilder {
     shared_routes: Vec<u32>,
     with_server_names: HashSet<ListenerName>,
     file_rewrites: HostIndexBuilder,
+    last_version: u64,
 }
 
 impl TableBuilder {
@@ -336,7 +357,19 @@ impl TableBuilder {
             is_passthrough: route.then.is_passthrough(),
             is_random: route.when.is_random(),
         });
+
+        let version = match previous {
+            Some(entry) if entry.route == *route => entry.version,
+            _ => {
+                self.last_version += 1;
+                self.last_version
+            }
+        };
+        let has_cache = matches!(route.then.cache, Some(Switch::On(_)));
+        let previous_cache_counts = previous.and_then(|entry| entry.cache_counts.clone());
         self.entries.push(Arc::new(RouteEntry {
+            version,
+            cache_counts: has_cache.then(|| previous_cache_counts.unwrap_or_default()),
             route: route.clone(),
             seed,
             limited: previous.map_or_else(Arc::default, |entry| Arc::clone(&entry.limited)),
@@ -382,6 +415,7 @@ impl TableBuilder {
     fn build(self) -> Table {
         let has_passthrough = self.headers.iter().any(|header| header.is_passthrough);
         let has_protections = self.entries.iter().any(|entry| entry.route.then.protects());
+        let has_cache = self.entries.iter().any(|entry| entry.cache_counts.is_some());
         let logins = self.entries.iter().filter_map(|entry| entry.route.then.login.as_ref());
         let identity_fields: HashSet<FieldName> = logins.flat_map(|login| login.fields.names()).cloned().collect();
 
@@ -399,6 +433,8 @@ impl TableBuilder {
             has_passthrough,
             has_protections,
             identity_fields: identity_fields.into_iter().collect(),
+            last_version: self.last_version,
+            has_cache,
         }
     }
 }
@@ -416,7 +452,10 @@ impl Table {
         let mut enabled: Vec<&Route> = routes.iter().filter(|route| route.enabled).collect();
         enabled.sort_by_key(|route| route.priority);
 
-        let mut builder = TableBuilder::default();
+        let mut builder = TableBuilder {
+            last_version: self.last_version,
+            ..TableBuilder::default()
+        };
         for (route_index, route) in (0u32..).zip(enabled) {
             builder.add(route, route_index, previous.get(&route.name).copied());
         }
@@ -426,6 +465,11 @@ impl Table {
     /// Returns whether there are no routes, so that no request has to be checked.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
+    }
+
+    /// Returns whether a route switches the cache on.
+    pub fn has_cache(&self) -> bool {
+        self.has_cache
     }
 
     /// Returns whether a route passes TLS connections through.

@@ -206,6 +206,26 @@ pub(super) fn start_compression(
     Some(Codec::new(algorithm, settings.level, permit))
 }
 
+/// Returns the algorithm with which [`start_compression`] would compress a response, if any.
+pub(super) fn algorithm_for(
+    settings: &Compression,
+    request: &RequestHead,
+    response: &ResponseHead,
+) -> Option<CompressionAlgorithm> {
+    match decide_compression(settings, request, response) {
+        CompressionDecision::By(algorithm) => Some(algorithm),
+        CompressionDecision::AsItIs | CompressionDecision::NotForThis => None,
+    }
+}
+
+/// Changes the head of a response so that it describes a copy of its body that is compressed already.
+pub(super) fn describe_compressed_copy(algorithm: CompressionAlgorithm, length: u64, response: &mut ResponseHead) {
+    add_vary(&mut response.fields);
+    set_encoding_fields(algorithm, response);
+    response.fields.drop_field(b"content-length");
+    response.set_length(Some(length));
+}
+
 /// Decides whether a response is suitable for compression, and which algorithm this client gets.
 fn decide_compression(settings: &Compression, request: &RequestHead, response: &ResponseHead) -> CompressionDecision {
     let request_fields = &request.fields;

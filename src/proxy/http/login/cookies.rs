@@ -66,7 +66,11 @@ impl Visit<'_> {
 
     /// Returns the cookies of logins in the request: each name without its prefix, and the value.
     pub(super) fn own_cookies(&self) -> impl Iterator<Item = (&str, &str)> {
-        let cookies = cookies_in(&self.request.fields).filter_map(|cookie| std::str::from_utf8(cookie).ok());
+        let cookies = self
+            .request
+            .fields
+            .cookies()
+            .filter_map(|cookie| std::str::from_utf8(cookie).ok());
         cookies.filter_map(|cookie| cookie.strip_prefix(PREFIX)?.split_once('='))
     }
 
@@ -116,24 +120,5 @@ fn format_cookie(name: &str, value: &str, lifetime: Duration) -> String {
 
 /// Removes the cookies of logins from a request, and keeps the others.
 pub(in crate::http) fn remove_own_cookies(fields: &mut Fields) {
-    let is_own = |cookie: &[u8]| cookie.starts_with(PREFIX.as_bytes());
-    if cookies_in(fields).any(is_own) {
-        let others = cookies_in(fields)
-            .filter(|cookie| !is_own(cookie))
-            .collect::<Vec<_>>()
-            .join(&b"; "[..]);
-        fields.drop_field(b"cookie");
-        if !others.is_empty() {
-            fields.push(b"Cookie", &others);
-        }
-    }
-}
-
-fn cookies_in(fields: &Fields) -> impl Iterator<Item = &[u8]> {
-    let fields = fields
-        .iter()
-        .filter(|field| !field.dropped && field.name.eq_ignore_ascii_case(b"cookie"));
-    fields
-        .flat_map(|field| field.value.split(|byte| *byte == b';'))
-        .map(<[u8]>::trim_ascii)
+    fields.remove_cookies(|cookie| cookie.starts_with(PREFIX.as_bytes()));
 }

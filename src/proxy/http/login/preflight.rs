@@ -28,6 +28,7 @@ pub(in crate::http) fn reduce_to_cors(connection: &mut ClientConnection<'_>, rep
         Reply::Local(LocalReply::Status(_)) | Reply::Last(_) | Reply::ClientGone => return reply,
         Reply::Local(local) => local.status(),
         Reply::File(file) => file.status(),
+        Reply::Cached(cached) => cached.status(),
         Reply::ApiStream(stream) => stream.head.status,
         Reply::Node(upstream) => {
             for field in exchange.response.fields.iter().filter(|field| !field.dropped) {

@@ -15,7 +15,6 @@ use super::client_connection::{ClientConnection, ConnectionAction, ConnectionCon
 use super::exchange::{Exchange, UpstreamRequest, count_response};
 use super::failure_record::{record_failed_body, record_response};
 use super::forward::ResponsePlan;
-use super::grpc;
 use super::h1::error::ProtocolError;
 use super::invalid_responses::log_rejected_response;
 use super::message::Length;
@@ -23,6 +22,7 @@ use super::reply::Reply;
 use super::response_head::{adapt_node_response, start_response};
 use super::status_reply::StatusReply;
 use super::upstream_connection::UpstreamConnection;
+use super::{cache, grpc};
 use crate::copy::PumpError;
 use crate::drains::count_closed_by_drain;
 use crate::listener_counters::increment;
@@ -41,6 +41,7 @@ pub(super) async fn forward_response(
     record_response(context, exchange, &picked);
 
     adapt_node_response(context, exchange, &picked);
+    cache::finish_forwarded(context, exchange);
 
     let may_persist = may_keep_client_connection(context, exchange);
     let decoder = node.body_decoder(&picked, &exchange.response, exchange.request.client_version.is_http2());

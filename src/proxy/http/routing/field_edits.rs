@@ -1,7 +1,7 @@
 //! The fields that routes add to a message head and remove from it.
 
 use evenkeel_core::model::{FieldChanges, FieldValue, RemovedField, Route, SecurityHeaders};
-use evenkeel_core::route::{RouteDecision, lacks_value, render};
+use evenkeel_core::route::{RouteDecision, lacks_value, render, render_for_cache};
 
 use super::{HttpRequestFacts, RoutingResult};
 use crate::http::fields::eq_ignore_case_and_separator;
@@ -119,6 +119,16 @@ impl FieldEdits<'_> {
                 .chain(on_success)
                 .map(move |changes| (route, changes))
         })
+    }
+
+    /// Appends the values of the fields that routes add to a key of the cache, one on each line.
+    pub(crate) fn write_values_for_cache(&self, key: &mut Vec<u8>) {
+        for (route, changes) in self.changes() {
+            for FieldValue { value, .. } in changes.set.iter().chain(&changes.add) {
+                key.push(b'\n');
+                render_for_cache(value, &self.facts, &route.name, key);
+            }
+        }
     }
 
     /// Writes the fields that routes add to a message head.

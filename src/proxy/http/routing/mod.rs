@@ -18,7 +18,9 @@ use evenkeel_core::geo::GeoCell;
 use evenkeel_core::login::Claims;
 use evenkeel_core::model::{Actions, ListName, ListenerName, PoolName, RegionName, Scheme, SecurityHeaders};
 use evenkeel_core::rate_limit::ConcurrencyPermit;
-use evenkeel_core::route::{CaptureError, RequestFacts, RequestTarget, RouteDecision, RouteEntry, host_of, path};
+use evenkeel_core::route::{
+    CacheOutcome, CaptureError, RequestFacts, RequestTarget, RouteDecision, RouteEntry, host_of, path,
+};
 use evenkeel_core::sys::{self, Rng};
 use evenkeel_core::view::{PickedNode, View};
 use jiff::Timestamp;
@@ -64,6 +66,8 @@ pub(crate) struct RoutingResult {
     pub(crate) is_mirrored: bool,
     /// True once the request has passed all steps before the nodes of its pool.
     pub(crate) is_forwarded: bool,
+    /// What the cache has done with the request; `None`: it is off, or has not decided yet.
+    pub(crate) cache_outcome: Option<CacheOutcome>,
     /// Maximum size of the request body in bytes, of the routes or the pool; `None`: any size.
     pub(crate) max_body: Option<u64>,
     /// Value of the `Set-Cookie` field that tells the client the node of its session.
@@ -78,7 +82,7 @@ pub(crate) struct RoutingResult {
 }
 
 /// The values for placeholders that are not in the head of a request.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct TemplateValues {
     /// Random bits; 0 if no route matches.
     pub(crate) request_id: [u64; 2],
@@ -104,6 +108,7 @@ impl Default for RoutingResult {
             is_preflight: false,
             is_mirrored: false,
             is_forwarded: false,
+            cache_outcome: None,
             max_body: None,
             cookie: None,
             authorization_cookies: Vec::new(),
@@ -115,6 +120,20 @@ impl Default for RoutingResult {
 }
 
 impl RoutingResult {
+    /// Returns the part of the result that is needed to send the request to a node.
+    pub(crate) fn copy_for_fetch(&self) -> Self {
+        Self {
+            decision: self.decision.clone(),
+            client: self.client,
+            client_scheme: self.client_scheme,
+            target: self.target.clone(),
+            edits_request: self.edits_request,
+            region: self.region.clone(),
+            values: self.values.clone(),
+            ..Self::default()
+        }
+    }
+
     /// Returns the maximum size of the request body at a pool: that of the routes, or else that of the pool.
     pub(crate) fn max_body_at(&self, view: &View, pool: &PoolName) -> Option<u64> {
         self.max_body.or_else(|| view.pool(pool)?.settings().max_body)

@@ -15,6 +15,7 @@ use rustix::io::{Errno, ReadWriteFlags, preadv2};
 use super::root::{FileAccess, is_in_memory};
 use crate::disk_threads::close_later;
 use crate::http::compress::CompressionAlgorithm;
+use crate::http::selection::Version;
 
 /// Maximum size of a file that is read completely when it is opened.
 const SMALL_BYTES_MAX: usize = RELAY_BUFFER_BYTES;
@@ -51,7 +52,6 @@ pub(super) enum FileContent {
 pub(super) struct Validators {
     /// Value of `ETag`.
     pub(super) tag: String,
-    pub(super) modified: HttpDate,
     /// Value of `Last-Modified`.
     pub(super) modified_text: String,
 }
@@ -113,6 +113,15 @@ impl StaticFile {
             encoding,
             validators,
         })
+    }
+
+    /// Returns the version with which the conditions of requests are compared.
+    pub(super) fn version(&self) -> Version<'_> {
+        let validators = self.validators.as_ref();
+        Version {
+            tag: validators.map(|validators| validators.tag.as_bytes()),
+            modified: validators.map(|validators| validators.modified_text.as_bytes()),
+        }
     }
 
     /// Returns true if the original of this compressed copy has changed after the copy was made.
@@ -194,7 +203,6 @@ impl Validators {
         );
         Self {
             tag,
-            modified,
             modified_text: modified.to_string(),
         }
     }
@@ -205,7 +213,6 @@ impl Validators {
         let tag = format!("\"{:016x}-{:x}\"", hash_bytes(content), content.len());
         Self {
             tag,
-            modified,
             modified_text: modified.to_string(),
         }
     }

@@ -1,11 +1,11 @@
 //! Serves static files. A route names a folder, and the settings define its path.
 //!
-//! `folder.rs` decides which files may be opened, `root.rs` opens them, `cache.rs` keeps them for a moment,
-//! `selection.rs` applies the conditions and the range of a request, and `reader.rs` reads the bytes. The worker itself
-//! uses only calls that fail where they would wait for data from a disk. `batch.rs` gives the others to other threads.
+//! `folder.rs` decides which files may be opened, `root.rs` opens them, `cache.rs` keeps them for a moment, and
+//! `reader.rs` reads the bytes. The worker itself uses only calls that fail where they would wait for data from a disk.
+//! `batch.rs` gives the others to other threads.
 //!
-//! `names.rs` has the files that a path stands for, `ranges.rs` the syntax of ranges, and `missing.rs` the causes of a
-//! 404, which the log and `explain.rs` report.
+//! `names.rs` has the files that a path stands for, `multipart.rs` frames several ranges, and `missing.rs` has the
+//! causes of a 404, which the log and `explain.rs` report.
 
 mod batch;
 mod cache;
@@ -15,18 +15,14 @@ pub(crate) mod explain;
 mod file;
 mod folder;
 mod missing;
+mod multipart;
 pub(crate) mod names;
-mod ranges;
 mod reader;
 mod root;
-mod selection;
 
-use std::future::poll_fn;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
-use std::task::Poll;
 
 use evenkeel_core::model::StaticFiles;
 use evenkeel_core::route::path;
@@ -36,25 +32,21 @@ use tokio::sync::Semaphore;
 use self::file::StaticFile;
 use self::folder::{FolderEntry, WantedFiles};
 use self::missing::MissingFile;
+use self::multipart::Multipart;
 use self::names::{ENDINGS, file_path, find_entry};
-use self::ranges::Multipart;
 use self::reader::FileReader;
-use self::selection::Selection;
 use super::body::Decoder;
 use super::client_connection::{ClientConnection, ConnectionAction, ConnectionContext};
 use super::compress::negotiate_named_algorithm;
 use super::exchange::Exchange;
+use super::fields::Fields;
+use super::local_body::{end_local_body, write_from_reader};
 use super::message::{HttpVersion, Length, Method, RequestHead, ResponseHead};
-use super::reply::record_disconnect;
 use super::response_head::start_response;
+use super::selection::{Selection, content_range};
 use super::status_reply::{StatusReply, reason_phrase};
 use crate::StaticFolder;
-use crate::access_log::ExchangeEnd;
-use crate::buffer::BufferSize;
-use crate::client_disconnect::ClientPresence;
-use crate::copy::PumpError;
 use crate::listener_counters::increment;
-use crate::stream::BufferedStream;
 
 pub(crate) use cache::FileCache;
 
@@ -234,8 +226,7 @@ fn select(
     plain: &Arc<StaticFile>,
     compressed: &[Arc<StaticFile>],
 ) -> (Arc<StaticFile>, Selection) {
-    let select_from =
-        |file: &StaticFile| Selection::new(&request.fields, allows_ranges, file.length, file.validators.as_ref());
+    let select_from = |file: &StaticFile| Selection::new(&request.fields, allows_ranges, file.length, file.version());
 
     let algorithms: Vec<_> = compressed.iter().filter_map(|file| file.encoding).collect();
     let accepted_encoding = if algorithms.is_empty() {
@@ -302,23 +293,8 @@ pub(super) async fn send_file(connection: &mut ClientConnection<'_>, found: Foun
     exchange.record(|note| note.record_response(status));
 
     let parts = found.multipart.map(|multipart| multipart.parts).unwrap_or_default();
-    let sent = write_body(connection, FileReader::new(body, parts, found.threads)).await;
-    let bytes_sent = connection.exchange.download.body_bytes_sent();
-    let counts = &connection.context.listener.counts;
-    counts.bytes_sent.fetch_add(bytes_sent, Relaxed);
-
-    let end = match sent {
-        FileSendResult::Whole if plan.persistent => return ConnectionAction::Request,
-        FileSendResult::Whole => return ConnectionAction::Close,
-        FileSendResult::Cut => ExchangeEnd::NodeCut,
-        FileSendResult::Idle => {
-            increment(&connection.context.listener.failures.timeouts_stream_idle);
-            ExchangeEnd::Idle
-        }
-        FileSendResult::ClientGone => return record_disconnect(connection),
-    };
-    connection.exchange.record(|note| note.end = end);
-    ConnectionAction::Abort
+    let sent = write_from_reader(connection, FileReader::new(body, parts, found.threads)).await;
+    end_local_body(connection, sent, plan)
 }
 
 /// Returns the target of the redirect to a folder, with a slash at the end of its path. The normalized path begins with
@@ -347,7 +323,7 @@ fn set_response_head(request: &RequestHead, found: &FoundFile, response: &mut Re
     let fields = &mut response.fields;
     fields.clear();
     match &found.selected {
-        Some((file, selection)) => selection.add_fields(file, fields),
+        Some((file, selection)) => add_file_fields(file, selection, fields),
         // The client knows only the path that it requested, not the one after a rewrite.
         None => fields.push(b"Location", &folder_redirect_target(&request.target)),
     }
@@ -368,6 +344,32 @@ fn set_response_head(request: &RequestHead, found: &FoundFile, response: &mut Re
         Some(length) if request.method != Method::Head => Length::Counted(length),
         _ => Length::None,
     };
+}
+
+/// Adds the header fields that describe a part of a file to a response.
+fn add_file_fields(file: &StaticFile, selection: &Selection, fields: &mut Fields) {
+    let mut add = |name: &str, value: &str| fields.push(name.as_bytes(), value.as_bytes());
+    match selection {
+        Selection::PreconditionFailed => return,
+        Selection::Parts(_) | Selection::NotModified => {}
+        Selection::Unsatisfiable => add("Content-Range", &format!("bytes */{}", file.length)),
+        Selection::Whole(_) | Selection::Part(_) => {
+            add("Content-Type", &file.media_type);
+            if let Some(encoding) = file.encoding {
+                add("Content-Encoding", encoding.name());
+            }
+        }
+    }
+    if let Selection::Part(range) = selection {
+        add("Content-Range", &content_range(range, file.length));
+    }
+
+    add("Accept-Ranges", "bytes");
+    add("Vary", "accept-encoding");
+    if let Some(validators) = &file.validators {
+        add("Last-Modified", &validators.modified_text);
+        add("ETag", &validators.tag);
+    }
 }
 
 /// Returns true if a target is the path of the fallback file, or of the folder whose index that file is.
@@ -400,65 +402,6 @@ fn cache_control(files: &StaticFiles, is_start_page: bool, is_private: bool) -> 
     let audience = if is_private { "private" } else { "public" };
     let immutable = if files.immutable { ", immutable" } else { "" };
     Some(format!("{audience}, max-age={}{immutable}", cache.as_secs()))
-}
-
-enum FileSendResult {
-    Whole,
-    /// The file could not be read to its end.
-    Cut,
-    Idle,
-    ClientGone,
-}
-
-/// Writes a response with a static file. The file is read only as fast as the client receives it.
-async fn write_body(connection: &mut ClientConnection<'_>, body: FileReader) -> FileSendResult {
-    let mut from = BufferedStream::new(body);
-    let mut progress = 0;
-    let ClientConnection {
-        context,
-        client,
-        timer,
-        exchange,
-    } = connection;
-    let download = &mut exchange.download;
-    let buffers = &context.worker.buffers;
-    let idle = context.settings.stream_idle_timeout;
-    timer.set_deadline(sys::now() + idle);
-    from.input.resize_if_empty(BufferSize::Large, buffers);
-
-    let mut is_first_poll = true;
-    let sent = poll_fn(|cx| {
-        // Reading before the first write lets the first bytes of the file leave together with the head.
-        if is_first_poll {
-            is_first_poll = false;
-            if let Poll::Ready(Err(_)) = from.poll_fill(cx, buffers) {
-                return Poll::Ready(FileSendResult::Cut);
-            }
-        }
-        match download.poll(cx, &mut from, &mut client.io, buffers, 0) {
-            Poll::Ready(Ok(())) => return Poll::Ready(FileSendResult::Whole),
-            Poll::Ready(Err(PumpError::Write(_))) => return Poll::Ready(FileSendResult::ClientGone),
-            Poll::Ready(Err(_)) => return Poll::Ready(FileSendResult::Cut),
-            Poll::Pending => {}
-        }
-
-        if matches!(client.poll_presence_by_reading(cx, buffers), ClientPresence::Gone) {
-            return Poll::Ready(FileSendResult::ClientGone);
-        }
-
-        if download.progress() != progress {
-            progress = download.progress();
-            timer.set_deadline(sys::now() + idle);
-        }
-        if timer.poll(cx).is_ready() {
-            return Poll::Ready(FileSendResult::Idle);
-        }
-        Poll::Pending
-    })
-    .await;
-
-    from.input.release_if_empty(buffers);
-    sent
 }
 
 #[cfg(test)]

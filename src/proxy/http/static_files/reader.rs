@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::Semaphore;
 
 use super::file::{FileContent, StaticFile};
-use super::ranges::BodyPart;
+use super::multipart::BodyPart;
 use crate::disk_threads::on_disk_thread;
 use crate::stream::Framed;
 

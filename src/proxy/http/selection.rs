@@ -1,14 +1,25 @@
-//! Applies the conditions and the range of a request to a static file (RFC 9110 sections 13 and 14).
+//! Applies the conditions and the range of a request to a static file or a stored response (RFC 9110 sections 13 and
+//! 14).
 
 use std::ops::Range;
 
 use httpdate::HttpDate;
 
-use super::file::{StaticFile, Validators};
-use super::ranges::{content_range, parse_ranges};
-use crate::http::fields::{Fields, list_elements};
+use super::fields::{Fields, list_elements};
 
-/// The part of a static file that a request gets.
+/// Maximum number of ranges in a request. With more, the response is the whole body (RFC 9110 section 17.15).
+const RANGES_MAX: usize = 64;
+
+/// The values by which clients recognize a version of a body (RFC 9110 section 8.8).
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Version<'a> {
+    /// Value of `ETag`.
+    pub(super) tag: Option<&'a [u8]>,
+    /// Value of `Last-Modified`.
+    pub(super) modified: Option<&'a [u8]>,
+}
+
+/// The part of a body that a request gets.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum Selection {
     /// All of its bytes, with their number.
@@ -18,24 +29,24 @@ pub(super) enum Selection {
     Parts(Vec<Range<u64>>),
     NotModified,
     PreconditionFailed,
-    /// Nothing, because the requested range is outside of the file.
+    /// Nothing, because the requested range is outside of the body.
     Unsatisfiable,
 }
 
 impl Selection {
-    /// Evaluates the conditional headers and `Range` of a request, and returns what the client gets of a file of
+    /// Evaluates the conditional headers and `Range` of a request, and returns what the client gets of a body of
     /// `length` bytes. `Range` counts only if `allows_ranges` is true.
-    pub(super) fn new(request: &Fields, allows_ranges: bool, length: u64, validators: Option<&Validators>) -> Self {
-        // Returns `None` if the header is missing or invalid, or the file has no date.
+    pub(super) fn new(request: &Fields, allows_ranges: bool, length: u64, version: Version<'_>) -> Self {
+        // Returns `None` if the header is missing or invalid, or the body has no date.
         let is_modified_since = |name: &str| {
-            let date: HttpDate = std::str::from_utf8(field_value(request, name)?).ok()?.parse().ok()?;
-            Some(validators?.modified > date)
+            let date = parse_date(field_value(request, name)?)?;
+            Some(parse_date(version.modified?)? > date)
         };
 
         let fails_precondition = match field_value(request, "if-match") {
             Some(tags) => {
                 let may_be_weak = false;
-                !lists_tag(tags, validators, may_be_weak)
+                !lists_tag(tags, version, may_be_weak)
             }
             None => is_modified_since("if-unmodified-since") == Some(true),
         };
@@ -46,7 +57,7 @@ impl Selection {
         let is_unchanged = match field_value(request, "if-none-match") {
             Some(tags) => {
                 let may_be_weak = true;
-                lists_tag(tags, validators, may_be_weak)
+                lists_tag(tags, version, may_be_weak)
             }
             None => is_modified_since("if-modified-since") == Some(false),
         };
@@ -55,12 +66,12 @@ impl Selection {
         }
 
         match field_value(request, "range") {
-            Some(range) if allows_ranges && passes_if_range(request, validators) => Self::from_range(range, length),
+            Some(range) if allows_ranges && passes_if_range(request, version) => Self::from_range(range, length),
             _ => Self::Whole(length),
         }
     }
 
-    /// Decides for this value of `Range` and a file of this length.
+    /// Decides for this value of `Range` and a body of this length.
     fn from_range(range: &[u8], length: u64) -> Self {
         let Some(ranges) = parse_ranges(range, length) else {
             return Self::Whole(length);
@@ -83,38 +94,12 @@ impl Selection {
         }
     }
 
-    /// Returns the bytes of the file that are the body of the response, unless that has several parts.
+    /// Returns the bytes that the response has, unless that has several parts.
     pub(super) fn bytes(&self) -> Range<u64> {
         match self {
             Self::Whole(length) => 0..*length,
             Self::Part(range) => range.clone(),
             Self::Parts(_) | Self::NotModified | Self::PreconditionFailed | Self::Unsatisfiable => 0..0,
-        }
-    }
-
-    /// Adds the header fields that describe this part of a file to a response.
-    pub(super) fn add_fields(&self, file: &StaticFile, fields: &mut Fields) {
-        let mut add = |name: &str, value: &str| fields.push(name.as_bytes(), value.as_bytes());
-        match self {
-            Self::PreconditionFailed => return,
-            Self::Parts(_) | Self::NotModified => {}
-            Self::Unsatisfiable => add("Content-Range", &format!("bytes */{}", file.length)),
-            Self::Whole(_) | Self::Part(_) => {
-                add("Content-Type", &file.media_type);
-                if let Some(encoding) = file.encoding {
-                    add("Content-Encoding", encoding.name());
-                }
-            }
-        }
-        if let Self::Part(range) = self {
-            add("Content-Range", &content_range(range, file));
-        }
-
-        add("Accept-Ranges", "bytes");
-        add("Vary", "accept-encoding");
-        if let Some(validators) = &file.validators {
-            add("Last-Modified", &validators.modified_text);
-            add("ETag", &validators.tag);
         }
     }
 }
@@ -124,29 +109,97 @@ fn field_value<'f>(request: &'f Fields, name: &str) -> Option<&'f [u8]> {
     request.first_value(name.as_bytes()).filter(|value| !value.is_empty())
 }
 
-/// Returns true if a list of entity tags matches the file. The tags of files contain no comma.
-fn lists_tag(list: &[u8], validators: Option<&Validators>, may_be_weak: bool) -> bool {
-    list_elements([list].into_iter()).any(|item| {
-        let tag = match item.strip_prefix(b"W/") {
-            Some(tag) if may_be_weak => tag,
-            _ => item,
-        };
-        tag == b"*" || validators.is_some_and(|file| file.tag.as_bytes() == tag)
+fn parse_date(text: &[u8]) -> Option<HttpDate> {
+    std::str::from_utf8(text).ok()?.parse().ok()
+}
+
+/// Returns true if a list of entity tags matches the version. A tag with a comma never matches, which only costs bytes.
+fn lists_tag(list: &[u8], version: Version<'_>, may_be_weak: bool) -> bool {
+    fn without_weakness(tag: &[u8]) -> &[u8] {
+        tag.strip_prefix(b"W/").unwrap_or(tag)
+    }
+
+    list_elements([list].into_iter()).any(|listed| match version.tag {
+        _ if listed == b"*" => true,
+        Some(tag) if may_be_weak => without_weakness(tag) == without_weakness(listed),
+        Some(tag) => tag == listed && !tag.starts_with(b"W/"),
+        None => false,
     })
 }
 
-/// Returns false if `If-Range` shows that the client has the rest of another file.
-fn passes_if_range(request: &Fields, validators: Option<&Validators>) -> bool {
+/// Returns false if `If-Range` shows that the client may have the rest of another body.
+fn passes_if_range(request: &Fields, version: Version<'_>) -> bool {
     let Some(named) = field_value(request, "if-range") else {
         return true;
     };
-    validators.is_some_and(|file| named == file.tag.as_bytes() || named == file.modified_text.as_bytes())
+    !named.starts_with(b"W/") && [version.tag, version.modified].contains(&Some(named))
+}
+
+/// Parses a `Range` header for a body of `length` bytes. Returns the satisfiable ranges, merged so that no byte is sent
+/// twice. Returns `None` if the header has to be ignored.
+fn parse_ranges(value: &[u8], length: u64) -> Option<Vec<Range<u64>>> {
+    let (unit, list) = value.split_at_checked("bytes=".len())?;
+    let elements = || list_elements([list].into_iter());
+    let is_supported = unit.eq_ignore_ascii_case(b"bytes=") && (1..=RANGES_MAX).contains(&elements().count());
+    if !is_supported {
+        return None;
+    }
+
+    let mut ranges = Vec::new();
+    for element in elements() {
+        let range = parse_range(std::str::from_utf8(element).ok()?, length)?;
+        // `Content-Range` cannot describe zero bytes, so `bytes=0-` for an empty file gets an ordinary response.
+        let is_all_of_empty_file = length == 0 && range.start == 0;
+        if is_all_of_empty_file {
+            return None;
+        }
+        if !range.is_empty() {
+            add_range(&mut ranges, range);
+        }
+    }
+    Some(ranges)
+}
+
+/// Returns one range, which is empty if the file has none of its bytes. `None`: it is invalid.
+fn parse_range(text: &str, length: u64) -> Option<Range<u64>> {
+    match text.split_once('-')? {
+        ("", count) => Some(length.saturating_sub(parse_position(count)?)..length),
+        (first, "") => Some(parse_position(first)?..length),
+        (first, last) => {
+            let first = parse_position(first)?;
+            let last = parse_position(last)?;
+            (first <= last).then_some(first..last.saturating_add(1).min(length))
+        }
+    }
+}
+
+/// Reads a number of any size. One that overflows is beyond the end of every file.
+fn parse_position(text: &str) -> Option<u64> {
+    let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    is_number.then(|| text.parse().unwrap_or(u64::MAX))
+}
+
+/// Adds a range, and merges it with those that it touches. The order stays that of the request.
+fn add_range(ranges: &mut Vec<Range<u64>>, mut new: Range<u64>) {
+    let mut place = ranges.len();
+    while let Some(index) = ranges
+        .iter()
+        .position(|range| range.start <= new.end && new.start <= range.end)
+    {
+        let touched = ranges.remove(index);
+        new = touched.start.min(new.start)..touched.end.max(new.end);
+        place = place.min(index);
+    }
+    ranges.insert(place, new);
+}
+
+/// Returns the value of `Content-Range` for a part of a body of this length.
+pub(super) fn content_range(range: &Range<u64>, length: u64) -> String {
+    format!("bytes {}-{}/{}", range.start, range.end - 1, length)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::Selection::{NotModified, Part, Parts, PreconditionFailed, Unsatisfiable, Whole};
     use super::*;
 
@@ -164,7 +217,10 @@ mod tests {
             &fields,
             true,
             10,
-            Some(&Validators::new(Duration::new(1_000_000_000, 7), 10)),
+            Version {
+                tag: Some(TAG.as_bytes()),
+                modified: Some(THEN.as_bytes()),
+            },
         )
     }
 
