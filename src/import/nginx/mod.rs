@@ -1,9 +1,11 @@
 //! The translation of nginx.
 //!
 //! `hosts.rs` decides which server gets a request, and `locations.rs` which location. `server.rs` makes the rules of a
-//! location in the order of nginx's phases: `script.rs`, `access.rs`, then `proxy.rs` or `files.rs`, and `response.rs`.
+//! location in the order of nginx's phases: `script.rs`, `access.rs`, then `proxy.rs` with `cache.rs` or `files.rs`, and
+//! `response.rs`.
 
 mod access;
+mod cache;
 mod conditions;
 mod defaults;
 mod files;

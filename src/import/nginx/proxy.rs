@@ -86,6 +86,9 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         if let Some(check) = check {
             then.set("check", check);
         }
+        if pass.name == "proxy_pass" {
+            self.add_cache(visit, &mut then);
+        }
         self.add_cookie_flags(visit, &mut then);
         self.add_fallback(visit, &mut then);
         self.add_response_keys(visit, &mut then);

@@ -106,7 +106,7 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             Ok(template) if template.is_empty() => {
                 if header.arg(1).contains("$upstream_cache_status") {
                     self.note(
-                        Note::different(header, "Without a cache, responses do not get this header.")
+                        Note::different(header, "Responses do not get this header. Cache-Status says the same.")
                             .response_header(name),
                     );
                 }

@@ -12,8 +12,7 @@ use crate::source::Directive;
 const DIRECTIVES: DirectiveTable = DirectiveTable(include_str!("directives.txt"));
 
 /// The directives for which `off` says that there is nothing to translate.
-const OFF_BY_DEFAULT: [&str; 10] = [
-    "proxy_cache",
+const OFF_BY_DEFAULT: [&str; 9] = [
     "ssi",
     "autoindex",
     "brotli",

@@ -167,7 +167,7 @@ fn placeholder(variable: &str) -> Option<String> {
         "server_port" => "port",
         "request_id" => "request_id",
         "ssl_client_escaped_cert" => "client_certificate_pem",
-        // Evenkeel accepts no early data, and caches nothing.
+        // Evenkeel accepts no early data, and its cache writes a header of its own.
         "ssl_early_data" | "upstream_cache_status" => return Some(String::new()),
         _ => return Some(format!("{{header:{}}}", header_name(variable)?)),
     };

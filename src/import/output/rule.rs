@@ -11,11 +11,12 @@ use crate::source::{Directive, SourceLine};
 /// The keys that decide where a request goes.
 pub(super) const DESTINATION_KEYS: [&str; 7] = ["pool", "files", "fallback", "redirect", "answer", "refuse", "rewrite"];
 /// The settings that matter only for requests that reach a node.
-const NODE_KEYS: [&str; 6] = [
+const NODE_KEYS: [&str; 7] = [
     "request_headers",
     "max_body",
     "response_timeout",
     "buffer_responses",
+    "cache",
     "map_location",
     "cookies",
 ];

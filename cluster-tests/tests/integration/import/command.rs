@@ -342,3 +342,35 @@ fn a_tcp_listener_without_a_default_node_is_valid() {
         assert!(checked.status.success(), "{text}: {checked:?}");
     }
 }
+
+#[test]
+fn a_cache_is_translated_unless_nginx_keeps_pages_apart_by_a_rule_of_its_own() {
+    let cache_of = |lines: &str| {
+        let server = SERVER.replace("proxy_pass", &format!("proxy_cache pages; {lines} proxy_pass"));
+        let catalog = catalog_of(&[("main", server.as_bytes())]);
+        let keys: Vec<&str> = catalog.lines().filter(|line| line.starts_with("cache")).collect();
+        keys.join("; ")
+    };
+
+    for (lines, expected) in [
+        ("", "cache = true"),
+        ("proxy_cache_bypass $http_upgrade;", "cache = true"),
+        ("proxy_cache_key $scheme$host$request_uri;", "cache = true"),
+        ("proxy_cache_valid 404 1m;", "cache = true"),
+        (
+            "proxy_cache_valid 200 302 1h; proxy_cache_valid 404 5m;",
+            r#"cache = { default = "5m" }"#,
+        ),
+        (
+            "proxy_cache_valid 10m; proxy_cache_use_stale error updating;",
+            r#"cache = { default = "10m", stale = "1d" }"#,
+        ),
+        ("proxy_cache off;", ""),
+        ("proxy_cache_key $request_uri$http_x_tenant;", ""),
+        ("proxy_no_cache $arg_preview;", ""),
+        ("proxy_no_cache 1;", ""),
+        ("proxy_cache_bypass $http_upgrade $cookie_session;", ""),
+    ] {
+        assert_eq!(cache_of(lines), expected, "{lines}");
+    }
+}
