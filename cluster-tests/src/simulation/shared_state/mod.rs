@@ -10,6 +10,7 @@ mod changes;
 mod imports;
 mod instances;
 mod limits;
+mod purges;
 mod registers;
 mod sessions;
 mod summaries;
@@ -167,6 +168,7 @@ pub(super) fn simulate(plan: &Plan, trace: &mut Trace) -> Result<u64, Violation>
         Box::<catalog::Plans>::default(),
         Box::<texts::AppliedTexts>::default(),
         Box::<tokens::Tokens>::default(),
+        Box::<purges::Purges>::default(),
     ];
     (0..plan.peers).for_each(|peer| world.peers.start(peer));
     let mut run = Run {
