@@ -8,6 +8,7 @@ use std::time::Duration;
 use cluster_tests::haproxy::Haproxy;
 use cluster_tests::nginx::Nginx;
 use cluster_tests::peer::Peer;
+use cluster_tests::process::Process;
 use cluster_tests::raw::RawClient;
 use cluster_tests::{procfs, wait};
 use tempfile::TempDir;
@@ -33,11 +34,13 @@ pub(crate) enum Kind {
     NewNginx,
     /// HAProxy.
     Haproxy,
+    /// Varnish, which takes part only as a cache.
+    Varnish,
 }
 
 impl Kind {
     /// The proxies with the best of which Evenkeel is compared.
-    pub(crate) const RIVALS: [Self; 3] = [Self::Nginx, Self::NewNginx, Self::Haproxy];
+    pub(crate) const RIVALS: [Self; 4] = [Self::Nginx, Self::NewNginx, Self::Haproxy, Self::Varnish];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -47,6 +50,7 @@ impl Kind {
             Self::Nginx => "nginx",
             Self::NewNginx => "new-nginx",
             Self::Haproxy => "haproxy",
+            Self::Varnish => "varnish",
         }
     }
 }
@@ -65,6 +69,7 @@ enum Running {
     Evenkeel { peers: Vec<Peer>, _logs: TempDir },
     Nginx { _nginxes: Vec<Nginx> },
     Haproxy { _haproxy: Haproxy },
+    Varnish { _varnish: Process },
 }
 
 /// The CPU time of each thread of a proxy at one moment.
@@ -85,6 +90,8 @@ impl Contender {
     pub(crate) fn start(kind: Kind, program: &Path, work: Work, origin: &Origin) -> Option<Self> {
         let (address, pids, running) = match kind {
             Kind::OneWorker if work.workers == 1 => return None,
+            // The released versions have no cache.
+            Kind::Before if work.job == Job::Cache => return None,
             Kind::Evenkeel | Kind::Before | Kind::OneWorker => {
                 let logs = tempfile::tempdir().expect("can create a temporary folder");
                 let workers = if kind == Kind::OneWorker { 1 } else { work.workers };
@@ -113,6 +120,11 @@ impl Contender {
                     Running::Haproxy { _haproxy: haproxy },
                 )
             }
+            Kind::Varnish if work.job != Job::Cache => return None,
+            Kind::Varnish => {
+                let (address, varnish) = rivals::start_varnish(program, work, origin);
+                (address, vec![varnish.pid()], Running::Varnish { _varnish: varnish })
+            }
         };
         let contender = Self {
             kind,
@@ -125,7 +137,17 @@ impl Contender {
         } else {
             contender.await_service(work, origin);
         }
+        if work.job == Job::Cache {
+            contender.await_hit(work);
+        }
         Some(contender)
+    }
+
+    /// Waits until the proxy responds from its cache. The nodes give each response an id of its own.
+    fn await_hit(&self, work: Work) {
+        let mut client = RawClient::connect(self.address);
+        let mut fetch_id = || client.get(work.path).field("x-fetch").map(str::to_owned);
+        wait::wait_until("a hit", || fetch_id().is_some_and(|id| Some(id) == fetch_id()));
     }
 
     /// Waits until the proxy serves requests, which may require a first health check. One that is to compress must do so.
@@ -163,7 +185,7 @@ impl Contender {
     pub(crate) fn peer(&self) -> Option<&Peer> {
         match &self.running {
             Running::Evenkeel { peers, .. } => peers.first(),
-            Running::Nginx { .. } | Running::Haproxy { .. } => None,
+            Running::Nginx { .. } | Running::Haproxy { .. } | Running::Varnish { .. } => None,
         }
     }
 

@@ -35,6 +35,7 @@ pub(crate) fn describe(evenkeel: Option<&Path>, new_nginx: &Path) -> Value {
         "nginx": first_line("nginx", "-v"),
         "new-nginx": first_line(&new_nginx.display().to_string(), "-v"),
         "haproxy": first_line("haproxy", "-v"),
+        "varnish": first_line("varnishd", "-V"),
         "h2load": first_line("h2load", "--version"),
         "wrk": first_line("wrk", "-v"),
     })

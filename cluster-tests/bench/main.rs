@@ -49,8 +49,12 @@ struct Arguments {
     /// Workloads to measure; the default is all but pair-1m and limit
     #[arg(long, value_delimiter = ',', value_parser = Work::parse)]
     works: Vec<Work>,
-    /// Proxies to measure: evenkeel, nginx, new-nginx, haproxy
-    #[arg(long, value_delimiter = ',', default_value = "evenkeel,nginx,new-nginx,haproxy")]
+    /// Proxies to measure: evenkeel, nginx, new-nginx, haproxy, varnish
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "evenkeel,nginx,new-nginx,haproxy,varnish"
+    )]
     only: Vec<Kind>,
     /// Path of a later nginx, which is measured if it exists: micromamba create -p target/nginx -c conda-forge
     /// nginx=1.30
@@ -98,6 +102,7 @@ impl Arguments {
                 Kind::Nginx => need::find("nginx"),
                 Kind::NewNginx => self.new_nginx.canonicalize().ok(),
                 Kind::Haproxy => need::find("haproxy"),
+                Kind::Varnish => need::find("varnishd"),
             };
             Contender::start(kind, &program?, work, origin)
         };
@@ -123,7 +128,7 @@ fn main() -> ExitCode {
         if need::find(program).is_none() {
             report::print_error(&format!(
                 "{program} is not installed, but the benchmark requires it (Debian: apt install wrk \
-                    nghttp2-client nghttp2-server nginx-light libnginx-mod-stream haproxy)"
+                    nghttp2-client nghttp2-server nginx-light libnginx-mod-stream haproxy varnish)"
             ));
             return ExitCode::FAILURE;
         }

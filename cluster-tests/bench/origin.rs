@@ -178,6 +178,7 @@ fn start_node(files: &Path, core: usize) -> Nginx {
          upstream itself {{ server {address}; keepalive 64; keepalive_requests 1000000; }}\n\
          server {{ listen {address} backlog=8192; root {};\n\
          location = /small {{ return 200 \"{}\"; }}\n\
+         location /cached/ {{ alias {0}/; add_header Cache-Control max-age=3600; add_header X-Fetch $request_id; }}\n\
          location = /health {{ return 200 \"up\\n\"; }}\n\
          location = /text.html {{ default_type text/html; }}\n\
          location = /page {{ default_type text/html; add_header Cache-Control \"private, max-age=0\";\n\

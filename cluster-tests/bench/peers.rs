@@ -48,6 +48,13 @@ pub(crate) fn start_peers(binary: &Path, work: Work, workers: u32, origin: &Orig
             then.rate_limit.rate = "1000000/s"
             "#,
         ),
+        Job::Cache => settings.listener_line(
+            r#"
+            [[route]]
+            name = "cache"
+            then.cache = true
+            "#,
+        ),
         Job::Http2Nodes | Job::Grpc => settings.pool_line("http2 = true"),
         Job::Files | Job::ManyFiles(_) => settings.pool_line(format!(
             r#"

@@ -1,4 +1,5 @@
-//! Starts nginx and HAProxy, with the settings in `nginx.conf` and `haproxy.cfg` and those that a workload adds.
+//! Starts nginx and HAProxy, with the settings in `nginx.conf` and `haproxy.cfg` and those that a workload adds, and
+//! Varnish.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -6,6 +7,8 @@ use std::path::Path;
 use cluster_tests::haproxy::Haproxy;
 use cluster_tests::nginx::{Nginx, STREAM_MODULE};
 use cluster_tests::ports;
+use cluster_tests::process::{Process, Spawn};
+use rustix::process::Signal;
 
 use crate::origin::Origin;
 use crate::work::{Job, Protocol, Work};
@@ -43,6 +46,7 @@ fn start_nginx(program: &Path, work: Work, origin: &Origin, nodes: &[SocketAddr]
         Job::Distant => "proxy_pass http://nodes; client_max_body_size 0; client_body_buffer_size 8m;",
         Job::Site => "proxy_pass http://nodes; access_log access.log combined buffer=64k;",
         Job::Gzip => "proxy_pass http://nodes; gzip on; gzip_comp_level 4;",
+        Job::Cache => "proxy_pass http://nodes; proxy_cache pages;",
         Job::Pair => "proxy_pass https://nodes;",
         // In nginx 1.22, only `grpc_pass` forwards over HTTP/2.
         Job::Http2Nodes | Job::Grpc => "grpc_pass grpc://nodes;",
@@ -57,10 +61,10 @@ fn start_nginx(program: &Path, work: Work, origin: &Origin, nodes: &[SocketAddr]
             &format!("root {root}; gzip_static {copies}; open_file_cache max=15000;")
         }
     };
-    let sites = if work.job == Job::ManySites {
-        nginx_sites(work, origin, address, &nodes)
-    } else {
-        String::new()
+    let further_lines = match work.job {
+        Job::ManySites => nginx_sites(work, origin, address, &nodes),
+        Job::Cache => "proxy_cache_path cache keys_zone=pages:1m;".to_owned(),
+        _ => String::new(),
     };
     let (modules, server, stream) = if work.job == Job::Relay {
         let server = format!("server {{ {listen}; proxy_pass nodes; proxy_buffer_size 64k; }}");
@@ -72,7 +76,7 @@ fn start_nginx(program: &Path, work: Work, origin: &Origin, nodes: &[SocketAddr]
     } else {
         (
             String::new(),
-            format!("server {{ {listen}; location / {{ {location} }} }}\n{sites}"),
+            format!("server {{ {listen}; location / {{ {location} }} }}\n{further_lines}"),
             String::new(),
         )
     };
@@ -107,7 +111,8 @@ fn nginx_sites(work: Work, origin: &Origin, address: SocketAddr, nodes: &str) ->
     lines
 }
 
-/// Starts HAProxy for a workload. Returns `None` if it cannot do the job: it serves no files, and its gzip has no levels.
+/// Starts HAProxy for a workload. Returns `None` if it takes no part: it serves no files, its gzip has no levels, and
+/// Varnish takes its place as a cache.
 pub(crate) fn start_haproxy(work: Work, origin: &Origin) -> Option<Haproxy> {
     let address = ports::free();
     let mut bind = address.to_string();
@@ -135,7 +140,7 @@ pub(crate) fn start_haproxy(work: Work, origin: &Origin) -> Option<Haproxy> {
         }
         Job::Http2Nodes | Job::Grpc => ("http", vec![forward], reuse, "proto h2"),
         Job::Relay => ("tcp", Vec::new(), "", ""),
-        Job::Gzip | Job::Limit | Job::Pair | Job::Files | Job::ManyFiles(_) => return None,
+        Job::Gzip | Job::Limit | Job::Cache | Job::Pair | Job::Files | Job::ManyFiles(_) => return None,
     };
     // The default of Evenkeel for the nodes of a site.
     let of_server = if work.job == Job::ManySites {
@@ -169,6 +174,31 @@ pub(crate) fn start_haproxy(work: Work, origin: &Origin) -> Option<Haproxy> {
         address,
         work.bound_to(PROXY_CORE),
     ))
+}
+
+/// Starts Varnish in front of the first node, with a fixed number of threads and without the log of each request.
+pub(crate) fn start_varnish(program: &Path, work: Work, origin: &Origin) -> (SocketAddr, Process) {
+    const LOG_TAGS: &str = "-Begin,-End,-Link,-Timestamp,-ReqStart,-ReqMethod,-ReqURL,-ReqProtocol,-ReqHeader,\
+        -ReqUnset,-ReqAcct,-RespProtocol,-RespStatus,-RespReason,-RespHeader,-RespUnset,-VCL_call,-VCL_return,-Hit,\
+        -Filters";
+
+    let address = ports::free();
+    let folder = tempfile::tempdir().expect("can create a temporary folder");
+    let process = Spawn::on_core("varnish", program, Signal::TERM, work.bound_to(PROXY_CORE))
+        .args(["-F", "-j", "none", "-T", "none", "-s", "malloc,256m"])
+        .args(["-a", &address.to_string(), "-b", &origin.nodes(work)[0].to_string()])
+        .args([
+            "-p",
+            "thread_pools=1",
+            "-p",
+            "thread_pool_min=200",
+            "-p",
+            "thread_pool_max=200",
+        ])
+        .args(["-p", &format!("vsl_mask={LOG_TAGS}"), "-n"])
+        .arg(folder.path().join("varnish"))
+        .start(folder);
+    (address, process)
 }
 
 fn fill<const N: usize>(template: &str, values: [(&str, &str); N]) -> String {

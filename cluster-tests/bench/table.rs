@@ -140,10 +140,17 @@ pub(crate) fn text(outcome: &Outcome) -> String {
 
 /// Formats the CPU times of all workloads as one table in Markdown.
 pub(crate) fn summary(outcomes: &[Outcome]) -> String {
-    let mut text = "| workload | `--works` | Evenkeel | nginx | later nginx | HAProxy | ratio | target |\n".to_owned();
-    text += &format!("{}|\n", "| --- ".repeat(8));
+    let mut text = "| workload | `--works` | Evenkeel | nginx | later nginx | HAProxy | Varnish ".to_owned();
+    text += &format!("| ratio | target |\n{}|\n", "| --- ".repeat(9));
     for outcome @ Outcome { work, .. } in outcomes {
-        let times = [Kind::Evenkeel, Kind::Nginx, Kind::NewNginx, Kind::Haproxy].map(|kind| {
+        let times = [
+            Kind::Evenkeel,
+            Kind::Nginx,
+            Kind::NewNginx,
+            Kind::Haproxy,
+            Kind::Varnish,
+        ]
+        .map(|kind| {
             let format = |cpu: Spread| format!("{:.*}", usize::from(cpu.median < 100.0), cpu.median);
             outcome.cpu_us(kind).map_or_else(String::new, format)
         });

@@ -13,6 +13,8 @@ pub(crate) enum Job {
     Gzip,
     /// The same as `Forward`, with a rate limit that counts each request. Only for Evenkeel.
     Limit,
+    /// Serves one response of a node from its cache.
+    Cache,
     /// The same as `Forward`, through a second proxy, with encryption between the two.
     Pair,
     /// Forwards requests to nodes over HTTP/2.
@@ -158,6 +160,13 @@ const MANY_FILES: Work = Work {
     job: Job::ManyFiles(FileSetup::Plain),
     ..HTTP
 };
+const HIT: Work = Work {
+    name: "hit",
+    title: "128 bytes from the cache",
+    job: Job::Cache,
+    path: "/cached/small",
+    ..HTTP
+};
 const PAIR: Work = Work { job: Job::Pair, ..HTTP };
 
 /// The proxies of `--distance`.
@@ -167,7 +176,7 @@ pub(crate) const DISTANT: Work = Work {
 };
 
 /// The workloads of a run that names none, in the order of the report.
-pub(crate) const USUAL: [Work; 38] = [
+pub(crate) const USUAL: [Work; 40] = [
     Work {
         name: "site",
         title: "page of a site, HTTPS",
@@ -230,6 +239,13 @@ pub(crate) const USUAL: [Work; 38] = [
         ..HTTP
     }
     .target(86),
+    HIT,
+    Work {
+        name: "hit-page",
+        title: "page of 16 KiB from the cache",
+        path: "/cached/page",
+        ..HIT
+    },
     HTTP.target(95),
     HTTPS,
     HTTP2.target(90),

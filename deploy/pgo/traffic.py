@@ -85,6 +85,10 @@ TRAFFIC = [
     Traffic("http", "http://files.test/assets/1.css?version={}", 6_000),
     Traffic("http", "http://files.test/assets/1.css?version={}", 1_000, fields("If-None-Match: *"), status=304),
     Traffic("https", "https://files.test/video.mp4?part={}", 500, HTTP2 + ("--range", "9000-400000"), status=206),
+    # The cache.
+    Traffic("http", "http://cached.test/json/2500/popular#{}", 8_000),
+    Traffic("https", "https://cached.test/stream/9000/popular#{}", 4_000, COMPRESSED + HTTP2),
+    Traffic("http", "http://cached.test/json/3000/{}", 2_000),
     # Other ways to nodes.
     Traffic("https", "https://http2.test/json/1500/{}", 6_000, HTTP2),
     Traffic("https", "https://http2.test/grpc/600/{}", 5_000, GRPC),
