@@ -20,7 +20,7 @@ pub(crate) struct CacheCounters {
     pub(crate) sites: BTreeMap<String, SiteCacheCounters>,
 }
 
-/// What the cache has done for one site since the start of the peer.
+/// The results of the cache for one site since the start of the peer.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
 pub(crate) struct SiteCacheCounters {
     /// Requests by their result, such as `hit`, `miss` or `set-cookie`.

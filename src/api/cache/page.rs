@@ -53,11 +53,12 @@ async fn purge(input: &ActionInput) -> Result<ActionOutcome, PageError> {
 /// Shows what the cache has done for a site at all peers.
 pub(crate) fn cache_section(page: &PageContext, site_name: &str, counters: Option<&SiteCacheCounters>) -> Markup {
     let misses = counters.map(SiteCacheCounters::misses).unwrap_or_default();
+    let hit_percent = counters.and_then(SiteCacheCounters::hit_percent);
     html! {
         section aria-labelledby="cache" {
             h2 #cache { "Cache" }
             dl.facts data-pending[counters.is_none()] {
-                div { dt { "Hits" } dd { (format_measurement(counters.and_then(SiteCacheCounters::hit_percent), "%")) } }
+                div { dt { "Hits" } dd { (format_measurement(hit_percent, "%")) } }
                 div { dt { "Requests" } dd { (counters.map_or(0, SiteCacheCounters::total)) } }
                 div { dt { "Saved" } dd { (format_bytes(counters.map_or(0, |counters| counters.saved_bytes))) } }
             }

@@ -13,13 +13,14 @@ use super::PurgeCache;
 use crate::api::operation::{ApiError, site_with_host};
 
 impl PurgeCache {
-    /// Returns the selectors, with a warning for each host that has no cache.
+    /// Returns the selectors, with warnings about those that may select less than they are meant to.
     pub(super) fn to_selectors(&self, table: &Table) -> Result<(Vec<PurgeSelector>, Vec<String>), ApiError> {
         self.check_combination()?;
         let routes: Vec<&Route> = table.entries().iter().map(|entry| &entry.route).collect();
 
         let mut selectors = Vec::new();
         let mut hosts = BTreeSet::new();
+        let mut warnings = Vec::new();
         if self.all {
             selectors.push(PurgeSelector::All);
         }
@@ -30,6 +31,11 @@ impl PurgeCache {
         }
         for url in &self.urls {
             let (host, selector) = parse_url(url)?;
+            if *url == host {
+                warnings.push(format!(
+                    "{host} is only the start page. For all pages, purge '{host}/*'."
+                ));
+            }
             selectors.push(selector);
             hosts.insert(host);
         }
@@ -38,10 +44,10 @@ impl PurgeCache {
         }
 
         // The purge goes on, because another peer may have a later catalog.
-        let hosts_without_cache = hosts.iter().filter(|host| !may_have_cache(&routes, host));
-        let warnings =
-            hosts_without_cache.map(|host| format!("No site or route has a cache for {host}. Check its spelling."));
-        Ok((selectors, warnings.collect()))
+        for host in hosts.iter().filter(|host| !may_have_cache(&routes, host)) {
+            warnings.push(format!("No site or route has a cache for {host}. Check its spelling."));
+        }
+        Ok((selectors, warnings))
     }
 
     fn check_combination(&self) -> Result<(), ApiError> {
@@ -75,6 +81,13 @@ impl PurgeCache {
 fn find_site<'r>(routes: &[&'r Route], text: &str) -> Result<&'r HostPattern, ApiError> {
     let names = || routes.iter().filter_map(|route| route.site.as_ref());
     let site = site_with_host(routes.iter().copied(), text).or_else(|| names().find(|name| name.as_str() == text));
+    if site.is_none() && may_have_cache(routes, text) {
+        let why = format_args!(
+            "no site has this host; for a route, purge the URL '{}/*'",
+            shorten(text)
+        );
+        return Err(ApiError::bad_field("site", why));
+    }
     site.ok_or_else(|| ApiError::unknown("site", text, names().map(HostPattern::as_str)))
 }
 
@@ -92,7 +105,9 @@ fn parse_url(url: &str) -> Result<(String, PurgeSelector), ApiError> {
     let text = url.split('#').next().unwrap_or_default().trim();
     let (text, is_prefix) = text.strip_suffix('*').map_or((text, false), |prefix| (prefix, true));
     if text.contains('*') {
-        return Err(invalid("has a * before its end, which has to be written as %2A"));
+        return Err(invalid(
+            "has a * before its end, but only a last one stands for any text",
+        ));
     }
 
     let has_scheme = |scheme: &&str| {
@@ -103,8 +118,9 @@ fn parse_url(url: &str) -> Result<(String, PurgeSelector), ApiError> {
     let (authority, target) = text.split_at(text.find(['/', '?']).unwrap_or(text.len()));
     let host = String::from_utf8_lossy(host_of(authority.as_bytes()));
     let is_usable = !authority.contains('@') && !target.starts_with("//");
-    let Some(host) = parse_typed_host(&host).ok().filter(|_| is_usable) else {
-        return Err(invalid("does not begin with a host"));
+    let host = match parse_typed_host(&host) {
+        Ok(host) if is_usable => host,
+        _ => return Err(invalid("does not begin with a host")),
     };
 
     let slash = if target.starts_with('/') { "" } else { "/" };

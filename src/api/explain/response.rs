@@ -53,6 +53,9 @@ pub(crate) struct MatchedRouteResponse {
     /// The pool that gets a copy of the request. No copy was sent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) mirror: Option<PoolName>,
+    /// True if the cache of this route may answer in place of a node. It was not searched.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) cache: bool,
 }
 
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
@@ -128,6 +131,13 @@ fn describe_routes(answer: &Explanation) -> Vec<MatchedRouteResponse> {
     {
         routes[index].login = false;
     }
+
+    // The last route with the key decides.
+    if matches!(answer.end, ExplainedAction::Forward { .. })
+        && let Some(index) = answer.routes.iter().rposition(|entry| entry.route.then.cache.is_some())
+    {
+        routes[index].cache = answer.routes[index].cache_counts.is_some();
+    }
     routes
 }
 
@@ -141,6 +151,7 @@ fn describe_route(route: &evenkeel_core::model::Route) -> MatchedRouteResponse {
             path: check.path.to_string(),
         }),
         mirror: route.then.mirror.as_ref().map(|mirror| mirror.pool.clone()),
+        cache: false,
     }
 }
 

@@ -71,7 +71,7 @@ pub(crate) fn is_rejected_by_limit(explanation: &ExplainResponse) -> bool {
     explanation.limits.iter().any(|limit| limit.refuses.is_some())
 }
 
-/// Describes the steps of a route that `explain` skips: a login, an authorization, or a copy.
+/// Describes the steps of a route that `explain` skips: a login, an authorization, the cache, or a copy.
 fn describe_skipped_steps(route: &MatchedRouteResponse) -> impl Iterator<Item = String> {
     let mut steps = Vec::new();
     if route.login {
@@ -79,6 +79,9 @@ fn describe_skipped_steps(route: &MatchedRouteResponse) -> impl Iterator<Item = 
     }
     if let Some(AuthorizationCheck { pool, path }) = &route.check {
         steps.push(format!("sends an authorization request to pool {pool} at {path} first"));
+    }
+    if route.cache {
+        steps.push("looks for a response in the cache first".to_owned());
     }
     if let Some(pool) = &route.mirror {
         steps.push(format!("mirrors requests to pool {pool}"));

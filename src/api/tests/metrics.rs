@@ -2,8 +2,11 @@
 
 use super::*;
 use evenkeel_control::problems::{Problem, ProblemCode};
+use evenkeel_core::model::CachePolicy;
+use evenkeel_core::route::CacheOutcome;
+use evenkeel_core::settings::Switch;
 
-/// Adds a route `api` with a rate limit.
+/// Adds a route `api` with a rate limit and a cache.
 fn add_limited_route(handles: &Handles) {
     let view = handles.view.load();
     let rate = RateLimit::new(
@@ -15,6 +18,11 @@ fn add_limited_route(handles: &Handles) {
     .unwrap();
     let then = Actions {
         rate_limit: Some(rate),
+        cache: Some(Switch::On(CachePolicy {
+            default_lifetime: None,
+            stale: Duration::ZERO,
+            remove_cookies: Vec::new(),
+        })),
         ..Actions::default()
     };
     let route = Route {
@@ -71,10 +79,9 @@ async fn a_scrape_has_every_metric_exactly_once() {
         .context()
         .state
         .update(|state| Arc::make_mut(&mut state.applied).catalog = ordering.unwrap().catalog.into());
-    handles.view.load().routes().entries()[0]
-        .limited
-        .by_rate
-        .store(6, Relaxed);
+    let route = Arc::clone(&handles.view.load().routes().entries()[0]);
+    route.limited.by_rate.store(6, Relaxed);
+    route.cache_counts.as_ref().unwrap().count(CacheOutcome::Hit);
     add_speed_test(&handles, "web-1");
     let outage = Problem {
         unserved: vec!["shop.example".to_owned()],
@@ -103,6 +110,7 @@ async fn a_scrape_has_every_metric_exactly_once() {
         ("evenkeel_node_", false),
         ("evenkeel_certificate_", false),
         ("evenkeel_requests_limited", false),
+        ("evenkeel_cache_requests", false),
     ] {
         assert_eq!((page.contains(text), short.contains(text)), (true, is_kept), "{text}");
     }

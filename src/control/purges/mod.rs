@@ -1,8 +1,8 @@
 //! Purges of the caches of all peers, without a leader.
 //!
 //! A peer that is asked for a purge adds it to its log (`log.rs`), and sends that log in two ways. A request asks each
-//! peer to apply it, and confirms that. A public entry of the shared table brings it to the peers that were not reached,
-//! also if this peer is gone by the time that they return.
+//! peer to apply it, and confirms that. A public entry of the shared table brings it to the peers that were not
+//! reached, also if this peer is gone by the time that they return.
 
 mod log;
 
@@ -171,6 +171,9 @@ impl Purges {
         let (responses, missing) = context.call_all(log, is_asked, RESPONSE_TIMEOUT, here).await;
 
         let mut unreached = BTreeSet::from_iter(context.with_lost_peers(missing));
+        // A peer that was shut down may have started again without finding the others.
+        unreached.extend(rows.iter().filter(|row| !row.is_transient).map(|row| row.id.clone()));
+
         let mut purged = Vec::new();
         for (peer, is_applied) in responses {
             if is_applied {

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 macro_rules! outcomes {
     ($($variant:ident = $name:literal, $parameters:literal, $doc:literal;)*) => {
-        /// What the cache has done with a request.
+        /// The result of a request at the cache.
         #[derive(Clone, Copy, Debug, Eq, PartialEq)]
         pub enum CacheOutcome {
             $(#[doc = $doc] $variant,)*
@@ -49,7 +49,7 @@ outcomes! {
     Expired = "expired", "fwd=stale; stored", "The stored response was stale, and the node sent a new one.";
     Method = "method", "fwd=method", "Only GET stores a response.";
     Range = "range", "fwd=miss", "The request was for a part of a response that is not stored.";
-    Request = "request", "fwd=request", "The request had a body, or a header that only a node can evaluate.";
+    Request = "request", "fwd=request", "The request needed a node, or got a status that is only about itself.";
     Personal = "personal", "fwd=miss", "The request was personal, and the response lacked public or s-maxage.";
     Private = "private", "fwd=miss", "The response had Cache-Control: private.";
     NoStore = "no-store", "fwd=miss", "The response had Cache-Control: no-store, or a status that forbids storing it.";
@@ -61,7 +61,7 @@ outcomes! {
     Fallback = "fallback", "fwd=miss", "The response came from the fallback pool.";
     Purged = "purged", "fwd=miss", "A purge came while the response was fetched.";
     Memory = "memory", "fwd=miss", "Running fetches and slow clients used all free memory of the cache.";
-    Error = "error", "fwd=miss", "No node answered, or the response was a server error.";
+    Error = "error", "fwd=miss", "No node answered, or the response was a server error or got an error page.";
     Stopping = "stopping", "fwd=bypass", "The process was ending, and could miss purges.";
 }
 

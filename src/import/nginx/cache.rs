@@ -52,8 +52,11 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
         let mut keys = TomlTable::default();
         if let Some((valid, lifetime)) = default_lifetime(scope) {
             keys.set("default", Value::time(lifetime, CACHE_KEPT_MAX));
-            let message = "The shortest time applies to the statuses 200, 203, 204, 300, 301, 308, 404 and 410, and \
-                           never to requests with a cookie or Authorization.";
+            let message = "The shortest time, up to 30 days, applies to the statuses 200, 203, 204, 300, 301, 308, 404 \
+                           and 410. It never applies to requests with a cookie or Authorization.";
+            self.note(Note::different(valid, message));
+        } else if let Some(valid) = scope.get("proxy_cache_valid") {
+            let message = "Without a time for status 200, only responses that name their lifetime are stored.";
             self.note(Note::different(valid, message));
         }
         self.add_stale_time(scope, &mut keys);
@@ -63,13 +66,20 @@ impl<'s, 'd> ServerTranslator<'s, '_, 'd> {
             self.note(Note::different(ignored, message));
         }
 
+        if let Some(methods) = scope.get("proxy_cache_methods")
+            && methods.args.iter().any(|method| method == "POST")
+        {
+            self.note(Note::different(methods, "Responses to POST are never stored."));
+        }
+
         if keys.is_empty() {
             then.set("cache", true);
         } else {
             then.set("cache", keys);
         }
-        let message = "Each peer has a cache in its memory, of the size peer.cache_memory. Requests with a cookie or \
-                       Authorization share only responses that are marked as public.";
+        let message = "The cache is in the memory of each peer: 256 MiB, unless you set peer.cache_memory. Requests \
+                       with a cookie or Authorization share only responses that are marked as public. A response with \
+                       X-Accel-Expires is stored only if another header names its lifetime.";
         let note = with_request_changes(Note::different(cache, message));
         self.note(note.response_header("cache-status").response_header("age"));
     }

@@ -1,8 +1,8 @@
 //! The translation of nginx.
 //!
 //! `hosts.rs` decides which server gets a request, and `locations.rs` which location. `server.rs` makes the rules of a
-//! location in the order of nginx's phases: `script.rs`, `access.rs`, then `proxy.rs` with `cache.rs` or `files.rs`, and
-//! `response.rs`.
+//! location in the order of nginx's phases: `script.rs`, `access.rs`, then `proxy.rs` with `cache.rs` or `files.rs`,
+//! and `response.rs`.
 
 mod access;
 mod cache;

@@ -78,7 +78,7 @@ pub(crate) struct ExchangeNote {
     pub(crate) status: Option<u16>,
     /// Status of a gRPC call; `None`: the request is none.
     pub(crate) grpc_status: Option<GrpcStatus>,
-    /// What the cache has done with the request; `None`: it is off.
+    /// The result of the cache; `None`: it is off.
     pub(crate) cache: Option<CacheOutcome>,
     /// Reason for the response, if it is one of the peer itself.
     pub(crate) own: Option<&'static str>,

@@ -19,7 +19,7 @@ use crate::stream::{BufferedStream, Framed, Stream};
 
 /// The result of writing a body.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum SendResult {
+pub(super) enum LocalBodyEnd {
     Whole,
     /// The body could not be read to its end.
     Cut,
@@ -31,7 +31,7 @@ pub(super) enum SendResult {
 pub(super) async fn write_from_reader(
     connection: &mut ClientConnection<'_>,
     body: impl AsyncRead + Framed + Unpin,
-) -> SendResult {
+) -> LocalBodyEnd {
     let buffers = &connection.context.worker.buffers;
     let mut from = BufferedStream::new(body);
     from.input.resize_if_empty(BufferSize::Large, buffers);
@@ -53,7 +53,7 @@ pub(super) async fn write_from_reader(
 }
 
 /// Writes the response that has been started, with a body that needs neither chunks nor compression.
-pub(super) async fn write_from_memory(connection: &mut ClientConnection<'_>, body: &[u8]) -> SendResult {
+pub(super) async fn write_from_memory(connection: &mut ClientConnection<'_>, body: &[u8]) -> LocalBodyEnd {
     write_until_idle(connection, |cx, download, client| {
         download.poll_from_memory(cx, body, client)
     })
@@ -64,7 +64,7 @@ pub(super) async fn write_from_memory(connection: &mut ClientConnection<'_>, bod
 async fn write_until_idle(
     connection: &mut ClientConnection<'_>,
     mut poll_download: impl FnMut(&mut Context<'_>, &mut Pump, &mut Stream) -> Poll<Result<(), PumpError>>,
-) -> SendResult {
+) -> LocalBodyEnd {
     let ClientConnection {
         context,
         client,
@@ -76,21 +76,21 @@ async fn write_until_idle(
 
     poll_fn(|cx| {
         match poll_download(cx, download, &mut client.io) {
-            Poll::Ready(Ok(())) => return Poll::Ready(SendResult::Whole),
-            Poll::Ready(Err(PumpError::Write(_))) => return Poll::Ready(SendResult::ClientGone),
-            Poll::Ready(Err(_)) => return Poll::Ready(SendResult::Cut),
+            Poll::Ready(Ok(())) => return Poll::Ready(LocalBodyEnd::Whole),
+            Poll::Ready(Err(PumpError::Write(_))) => return Poll::Ready(LocalBodyEnd::ClientGone),
+            Poll::Ready(Err(_)) => return Poll::Ready(LocalBodyEnd::Cut),
             Poll::Pending => {}
         }
 
         if client.poll_presence_by_reading(cx, &context.worker.buffers) == ClientPresence::Gone {
-            return Poll::Ready(SendResult::ClientGone);
+            return Poll::Ready(LocalBodyEnd::ClientGone);
         }
 
         if progress != Some(download.progress()) {
             progress = Some(download.progress());
             timer.set_deadline(sys::now() + context.settings.stream_idle_timeout);
         }
-        timer.poll(cx).map(|()| SendResult::Idle)
+        timer.poll(cx).map(|()| LocalBodyEnd::Idle)
     })
     .await
 }
@@ -98,7 +98,7 @@ async fn write_until_idle(
 /// Counts a response that was written with this result, and returns what follows on the connection.
 pub(super) fn end_local_body(
     connection: &mut ClientConnection<'_>,
-    sent: SendResult,
+    sent: LocalBodyEnd,
     plan: ResponsePlan,
 ) -> ConnectionAction {
     let listener = connection.context.listener;
@@ -106,14 +106,14 @@ pub(super) fn end_local_body(
     listener.counts.bytes_sent.fetch_add(bytes_sent, Relaxed);
 
     let end = match sent {
-        SendResult::Whole if plan.persistent => return ConnectionAction::Request,
-        SendResult::Whole => return ConnectionAction::Close,
-        SendResult::Cut => ExchangeEnd::NodeCut,
-        SendResult::Idle => {
+        LocalBodyEnd::Whole if plan.persistent => return ConnectionAction::Request,
+        LocalBodyEnd::Whole => return ConnectionAction::Close,
+        LocalBodyEnd::Cut => ExchangeEnd::NodeCut,
+        LocalBodyEnd::Idle => {
             increment(&listener.failures.timeouts_stream_idle);
             ExchangeEnd::Idle
         }
-        SendResult::ClientGone => return record_disconnect(connection),
+        LocalBodyEnd::ClientGone => return record_disconnect(connection),
     };
     connection.exchange.record(|note| note.end = end);
     ConnectionAction::Abort

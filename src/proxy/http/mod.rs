@@ -6,8 +6,8 @@
 //! 1. `h1/` or `h2/` reads its head into the common model in `message.rs`.
 //! 2. `handle_request.rs` runs the steps in `request_steps.rs`: route, admit, authorize and serve. Each one lets the
 //!    request go on, or returns its reply. `access.rs` has the two steps that check access.
-//! 3. In the last step, `cache/` may have a response. Otherwise `upstream/` picks nodes until one responds or `retry.rs`
-//!    permits no more attempts. `send/` sends the request (`upload.rs`) and waits for the head of the response.
+//! 3. In the last step, `cache/` may have a response. Otherwise `upstream/` picks nodes until one responds or
+//!    `retry.rs` permits no more attempts. `send/` sends the request (`upload.rs`) and waits for the response's head.
 //!    `silent_nodes/` detects nodes that respond to no request, and `hedging.rs` keeps the request open there while
 //!    another node has it too. A probe finds out when a node that hangs responds again.
 //! 4. `reply.rs` sends the reply: one of `local_reply.rs`, a static file, a stored response, or with `response/` that

@@ -84,6 +84,24 @@ fn requests_for_a_page_that_cannot_be_shared_never_wait_in_line() {
 }
 
 #[test]
+fn the_long_poll_of_one_person_holds_up_nobody_else() {
+    let origin = Origin::start(|call| {
+        if call.number == 1 {
+            call.wait();
+        }
+        call.send_head(204, "")
+    });
+    let peer = start_peer(&origin, "cache = true");
+    origin.hold_from(1);
+
+    let _polling = begin(&peer, "GET /poll", "Cookie: session=ada");
+    origin.wait_for_requests(1);
+    for headers in ["Cookie: session=bob", ""] {
+        assert_eq!(get(&peer, "/poll", headers).status, 204);
+    }
+}
+
+#[test]
 fn a_client_that_waits_gets_only_its_own_variant() {
     let origin = Origin::start(|call| {
         let language = call.head.field("accept-language").unwrap_or_default().to_owned();
@@ -141,13 +159,7 @@ fn a_body_that_is_too_large_reaches_every_client_whole() {
         if call.head.target() == "/counted" {
             return call.respond(200, ONE_MINUTE, body);
         }
-
-        call.wait();
-        call.send_head(200, &format!("{ONE_MINUTE} | Transfer-Encoding: chunked"))?;
-        for chunk in body.chunks(7_000) {
-            call.send([format!("{:x}\r\n", chunk.len()).as_bytes(), chunk, b"\r\n"].concat())?;
-        }
-        call.send("0\r\n\r\n")
+        call.respond_in_chunks(ONE_MINUTE, &body)
     });
     let settings = format!("[peer]\ncache_memory = '4MiB'\n{}", settings(&origin, "cache = true"));
     let peer = Peer::start_file(&settings, &[]);
@@ -160,8 +172,8 @@ fn a_body_that_is_too_large_reaches_every_client_whole() {
         for client in clients {
             assert!(finish(client).body == Pattern::shared().body(LENGTH), "{target}");
         }
+        assert_eq!(outcome(&get(&peer, target, "")), "too-large");
     }
-    assert_eq!(outcome(&get(&peer, "/counted", "")), "too-large");
 }
 
 #[test]

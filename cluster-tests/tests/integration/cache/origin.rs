@@ -107,6 +107,16 @@ impl Call<'_> {
         self.send(body)
     }
 
+    /// Waits, and then sends a whole response without its length.
+    pub(super) fn respond_in_chunks(&mut self, headers: &str, body: &[u8]) -> io::Result<()> {
+        self.wait();
+        self.send_head(200, &format!("{headers} | Transfer-Encoding: chunked"))?;
+        for chunk in body.chunks(30_000) {
+            self.send([format!("{:x}\r\n", chunk.len()).as_bytes(), chunk, b"\r\n"].concat())?;
+        }
+        self.send("0\r\n\r\n")
+    }
+
     pub(super) fn close(&mut self) -> io::Result<()> {
         self.stream.shutdown(Shutdown::Both)
     }

@@ -49,6 +49,18 @@ fn a_personal_request_shares_only_what_the_node_marks_as_shared() {
 }
 
 #[test]
+fn credentials_that_a_route_passes_on_are_personal_too() {
+    let origin = Origin::numbering("");
+    let peer = start_peer(
+        &origin,
+        "cache.default = '1m'\nrequest_headers.set.Authorization = '{header:x-token}'",
+    );
+
+    assert_eq!(summary(&get(&peer, "/", "X-Token: ada")), "personal: 1");
+    assert_eq!(summary(&get(&peer, "/", "X-Token: ada")), "personal: 2");
+}
+
+#[test]
 fn a_client_with_a_certificate_is_a_person() {
     let origin = Origin::numbering(ONE_MINUTE);
     let authority = Authority::new();
@@ -130,7 +142,7 @@ fn a_changed_route_serves_nothing_that_the_old_one_has_stored() {
 }
 
 /// The directives that the signing node chooses by the path, each with the requests that may share such a response.
-const KINDS: [(&str, Audience); 11] = [
+const KINDS: [(&str, Audience); 12] = [
     ("", Audience::Anonymous),
     (ONE_MINUTE, Audience::Anonymous),
     (
@@ -146,6 +158,10 @@ const KINDS: [(&str, Audience); 11] = [
         Audience::Nobody,
     ),
     ("Cache-Control: public, no-store", Audience::Nobody),
+    (
+        "Cache-Control: no-store | CDN-Cache-Control: s-maxage=60",
+        Audience::Nobody,
+    ),
     ("Cache-Control: public, max-age=60 | Set-Cookie: a=1", Audience::Nobody),
     ("Cache-Control: public, max-age=60 | Vary: *", Audience::Nobody),
 ];

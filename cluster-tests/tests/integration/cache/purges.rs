@@ -6,7 +6,7 @@ use cluster_tests::peer::Peer;
 use cluster_tests::raw::RawClient;
 use cluster_tests::wait::wait_until;
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::origin::Origin;
 use super::{ONE_MINUTE, begin, finish, get, outcome, output_of, run, settings, start_peer, summary};
@@ -72,6 +72,11 @@ fn a_purge_removes_all_variants_of_its_pages_at_all_peers_and_no_others() {
     wait_until("the purge at the peer that is back", || {
         missing_at(&peers[2], "X-Size: 1") == ["/products/8"]
     });
+
+    // A peer that was shut down may be running again behind a cut.
+    assert!(peers[2].process().terminate().success());
+    let result: Value = serde_json::from_str(&run(&peers[1], "cache purge --all --json").out).unwrap();
+    assert_eq!(result["unreached"], json!(["p1", "p3"]));
 }
 
 #[test]
@@ -152,6 +157,7 @@ fn a_purge_that_could_select_nothing_is_refused_or_gets_a_warning() {
         assert!(!output.status.success() && output.err.contains(hint), "{output:?}");
     }
 
+    assert!(output_of(&peer, "cache purge shop.test").contains("only the start page"));
     let result: Value = serde_json::from_str(&output_of(&peer, "cache purge https://shpo.test/ --json")).unwrap();
     assert!(
         result["warnings"][0].as_str().unwrap().contains("shpo.test"),

@@ -3,7 +3,7 @@
 use std::fs;
 
 use cluster_tests::http2::{Http2, send_request};
-use cluster_tests::peer::Peer;
+use cluster_tests::peer::{Peer, evenkeel, write_settings};
 use cluster_tests::wait::wait_until;
 use serde_json::json;
 
@@ -18,6 +18,28 @@ fn nothing_is_stored_until_a_site_or_a_path_asks() {
 
     let summaries = ["/", "/", "/on", "/on", "/on?a", "/on/off", "/on/off"].map(|at| summary(&get(&peer, at, "")));
     assert_eq!(summaries, [": 1", ": 2", "miss: 3", "hit: 3", "miss: 4", ": 5", ": 6"]);
+
+    let names_cache = |path: &str| {
+        peer.explain(&format!("http://shop.test{path}"))
+            .contains("in the cache")
+    };
+    assert_eq!(["/", "/on", "/on/off"].map(names_cache), [false, true, false]);
+}
+
+#[test]
+fn a_mistake_in_the_settings_gets_a_hint() {
+    let folder = tempfile::tempdir().unwrap();
+    for (line, hint) in [
+        ("cache = '1m'", "cache = { default = "),
+        ("cache.ttl = '1m'", "the key for this is default"),
+        ("cache.memory = '1GB'", "cache_memory in [peer]"),
+        ("cache.remove_cookies = '_ga, _fbp'", "several names as a list"),
+    ] {
+        let site = format!("[[site]]\nhost = 'shop.test'\nnodes = ['127.0.0.1:1']\n{line}");
+        let file = write_settings(folder.path(), &site).display().to_string();
+        let output = evenkeel(&["check", &file], &[]);
+        assert!(!output.status.success() && output.err.contains(hint), "{output:?}");
+    }
 }
 
 #[test]
@@ -152,8 +174,10 @@ fn hits_and_the_reasons_of_misses_are_in_the_log_the_metrics_the_command_and_the
         listed.contains("2.0 KiB") && listed.contains("miss 1, set-cookie 1"),
         "{listed}"
     );
-    let page = peer.get("/ui/sites/shop.test").text();
-    for text in ["2.0 KiB", "The response set a cookie.", "Purge cache"] {
-        assert!(page.contains(text), "{text}: {page}");
-    }
+    wait_until("the counters in the dashboard", || {
+        let page = peer.get("/ui/sites/shop.test").text();
+        ["2.0 KiB", "The response set a cookie.", "Purge cache"]
+            .iter()
+            .all(|text| page.contains(text))
+    });
 }

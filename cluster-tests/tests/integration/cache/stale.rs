@@ -1,9 +1,10 @@
 //! Responses after the end of their lifetime. With `Age`, they are that old when they arrive.
 
+use cluster_tests::peer::Peer;
 use cluster_tests::wait::wait_until;
 
 use super::origin::Origin;
-use super::{ONE_MINUTE, get, outcome, run, start_peer, summary};
+use super::{ONE_MINUTE, begin, get, outcome, run, settings, start_peer, summary};
 
 const EXPIRED: &str = "Cache-Control: max-age=60 | Age: 60";
 
@@ -39,6 +40,41 @@ fn a_confirmation_with_a_cookie_is_only_for_its_own_client() {
     assert_eq!(get(&peer, "/", "").field("set-cookie"), Some("session=ada"));
     let next = get(&peer, "/", "");
     assert_eq!((next.text().as_str(), next.field("set-cookie")), ("3", None));
+}
+
+#[test]
+fn a_confirmation_for_one_person_does_not_change_the_shared_response() {
+    let origin = Origin::start(|call| match call.head.field("cookie") {
+        Some(cookie) => call.send_head(304, &format!("X-Token: {cookie}")),
+        None => call.respond(200, &format!("{EXPIRED} | Cache-Control: public | ETag: \"a\""), ""),
+    });
+    let peer = start_peer(&origin, "cache = true");
+
+    get(&peer, "/", "");
+    assert_eq!(get(&peer, "/", "Cookie: ada").field("x-token"), Some("ada"));
+    assert_eq!(get(&peer, "/", "").field("x-token"), None);
+}
+
+#[test]
+fn a_node_that_stalls_takes_no_stale_response_away() {
+    let origin = Origin::start(|call| match (call.head.target(), call.number) {
+        ("/", 1) => call.respond(200, EXPIRED, "page"),
+        ("/", 2) => call.send_head(200, &format!("{ONE_MINUTE} | Transfer-Encoding: chunked")),
+        ("/", _) => call.send_head(503, "Content-Length: 0"),
+        _ => call.respond(200, ONE_MINUTE, ""),
+    });
+    let settings = settings(&origin, "cache.stale = '1h'").replace("trusted_", "stream_idle_timeout = '1s'\ntrusted_");
+    let peer = Peer::start_file(&format!("[peer]\ncache_memory = '1MiB'\n{settings}"), &[]);
+    peer.wait_for_first_commit();
+
+    get(&peer, "/", "");
+    assert!(begin(&peer, "GET /", "").read_response("GET").is_err());
+
+    // These fetches would need more than all memory of the cache.
+    origin.hold_from(3);
+    let _waiting = Vec::from_iter((0..70).map(|number| begin(&peer, &format!("GET /{number}"), "")));
+    origin.wait_for_requests(72);
+    assert_eq!(summary(&get(&peer, "/", "")), "stale: page");
 }
 
 #[test]
@@ -79,6 +115,8 @@ fn a_stale_response_replaces_errors_until_the_node_withdraws_it() {
     }
     assert_eq!(get(&peer, "/", "X-Status: 500 | Cookie: session=ada").status, 500);
 
+    assert_eq!(get(&peer, "/", "X-Status: 414").status, 414);
+    assert_eq!(get(&peer, "/", "X-Status: 500").status, 200);
     assert_eq!(get(&peer, "/", "X-Status: 404").status, 404);
     assert_eq!(get(&peer, "/", "X-Status: 500").status, 500);
 }

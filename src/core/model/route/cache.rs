@@ -4,9 +4,22 @@ use std::time::Duration;
 
 use crate::model::TextPattern;
 use crate::model::bounds::ROUTE_VALUES_MAX;
-use crate::settings::{OneOrMore, SettingType, Text, duration, section};
+use crate::settings::{OneOrMore, SettingType, Text, ValueError, duration, parse_text, quote, section};
 
-const COOKIE_NAME: Text<TextPattern> = Text::parsed("names of cookies; * matches any characters: \"_ga*\"");
+const COOKIE_NAME: Text<TextPattern> = Text::new(
+    "names of cookies; * matches any characters: \"_ga*\"",
+    parse_cookie_name,
+    quote,
+);
+
+fn parse_cookie_name(text: &str) -> Result<TextPattern, ValueError> {
+    if text.contains([' ', ',', ';', '=']) {
+        return Err(ValueError::new(
+            "it is not the name of one cookie; write several names as a list",
+        ));
+    }
+    parse_text(text)
+}
 
 section! {
     /// The rules of a route for the cache. They never override what a node forbids.

@@ -18,7 +18,7 @@ pub(super) struct Directives {
     pub(super) shared_max_age: Option<Duration>,
     pub(super) stale_while_revalidate: Option<Duration>,
     pub(super) stale_if_error: Option<Duration>,
-    /// True if they come from `CDN-Cache-Control`, beside which `Expires` does not count.
+    /// True if they come from `CDN-Cache-Control`, beside which neither `Expires` nor a default counts.
     pub(super) is_targeted: bool,
 }
 
@@ -33,22 +33,20 @@ impl Directives {
         let general = Self::from_field(fields, "cache-control");
         let targeted = Self::from_field(fields, "cdn-cache-control");
 
-        // `private` counts wherever it stands. Frameworks add it to a page that has used the session, and do not know
-        // of a header that their server adds to all pages.
-        let is_private = general.is_private || targeted.is_private;
-        if is_dictionary(fields, "cdn-cache-control") {
-            return Self {
-                is_private,
-                is_targeted: true,
-                ..targeted
-            };
-        }
-
+        // A prohibition counts wherever it stands. Frameworks add one to a page that has used the session, and do not
+        // know of a header that their server adds to all pages.
+        let is_targeted = is_dictionary(fields, "cdn-cache-control");
         Self {
-            is_private,
+            is_private: general.is_private || targeted.is_private,
             no_store: general.no_store || targeted.no_store,
-            ..general
+            is_targeted,
+            ..if is_targeted { targeted } else { general }
         }
+    }
+
+    /// Returns true if the node lets personal requests share the response.
+    pub(super) fn is_marked_as_shared(&self) -> bool {
+        self.is_public || self.shared_max_age.is_some()
     }
 
     fn from_field(fields: &Fields, name: &'static str) -> Self {
@@ -126,7 +124,7 @@ fn split_directives<'f>(fields: &'f Fields, name: &'static str) -> impl Iterator
         .map(split_at_equals_sign)
 }
 
-/// Splits a list at the commas that are not in a quoted string.
+/// Splits a list at the commas that are not in a quoted string. Applications often write semicolons by mistake.
 fn split_outside_quotes(value: &[u8]) -> Vec<&[u8]> {
     let mut elements = Vec::new();
     let mut start = 0;
@@ -138,7 +136,7 @@ fn split_outside_quotes(value: &[u8]) -> Vec<&[u8]> {
             _ if is_escaped => is_escaped = false,
             b'\\' => is_escaped = is_quoted,
             b'"' => is_quoted = !is_quoted,
-            b',' if !is_quoted => {
+            b',' | b';' if !is_quoted => {
                 elements.push(&value[start..index]);
                 start = index + 1;
             }
@@ -148,7 +146,7 @@ fn split_outside_quotes(value: &[u8]) -> Vec<&[u8]> {
 
     // A quotation mark without an end must not hide a later `private`.
     if is_quoted {
-        elements.extend(value[start..].split(|&byte| byte == b','));
+        elements.extend(value[start..].split(|byte| matches!(byte, b',' | b';')));
     } else {
         elements.push(&value[start..]);
     }

@@ -20,7 +20,8 @@ use tokio::task::spawn_local;
 use tokio::time::timeout;
 
 use super::body::{Body, BodyWriter};
-use super::freshness::{Arrival, Freshness, RouteTimes};
+use super::directives::Directives;
+use super::freshness::{Freshness, ResponseArrival, RouteTimes};
 use super::node_body::NodeBody;
 use super::response::{Content, StoredHead, StoredResponse};
 use super::send::CachedReply;
@@ -45,7 +46,7 @@ const UNKNOWN_LENGTH_TIME_MAX: Duration = Duration::from_secs(60);
 /// The place for the rest of a body that has turned out not to fit into the cache. Only the first client reads it.
 pub(super) type UnstoredRest = Rc<Cell<Option<NodeBody>>>;
 
-/// What the client that has caused a fetch gets from it.
+/// The result of a fetch, for the client that has caused it.
 pub(super) struct Fetched {
     /// The state of the copy of its request.
     pub(super) exchange: Exchange,
@@ -191,12 +192,12 @@ pub(super) fn is_outage(status: u16) -> bool {
 fn handle_response(
     connection: &mut ClientConnection<'_>,
     pool: &PoolName,
-    fetch: Fetch,
+    mut fetch: Fetch,
     upstream: UpstreamRequest,
 ) -> HandledResponse {
     let ClientConnection { context, exchange, .. } = &mut *connection;
     let now = sys::now();
-    let arrival = Arrival {
+    let arrival = ResponseArrival {
         is_personal: fetch.request.is_personal,
         route: exchange
             .routed
@@ -227,6 +228,11 @@ fn handle_response(
         return confirm_stale(&connection.exchange.response, &stale, fetch, arrival, is_from_fallback);
     }
 
+    // This leaves no new mark, so that a later fetch finds out whether the body has become smaller.
+    if fetch.was_too_large && status == 200 && storable_length(&exchange.response) == Ok(None) {
+        return HandledResponse::passed_on(Break(Reply::Node(upstream)), CacheOutcome::TooLarge);
+    }
+
     let has_substitute = fetch
         .stale
         .as_ref()
@@ -236,7 +242,7 @@ fn handle_response(
     } else if is_from_fallback {
         Err(CacheOutcome::Fallback)
     } else {
-        begin_storing(context, exchange, &fetch, &upstream, arrival)
+        begin_storing(context, exchange, &mut fetch, &upstream, arrival)
     };
 
     match begun {
@@ -248,9 +254,7 @@ fn handle_response(
         // An error says nothing about the next response, so it leaves no mark.
         Err(_) if status >= 500 => HandledResponse::passed_on(Break(Reply::Node(upstream)), CacheOutcome::Error),
         Err(reason) => {
-            // A node that rejects this request has not withdrawn the stale response.
-            let rejects_request = matches!(status, 400 | 408 | 429 | 431);
-            fetch.end_unshared(if rejects_request { CacheOutcome::Request } else { reason }, now);
+            fetch.end_unshared(reason, now);
             HandledResponse::passed_on(Break(Reply::Node(upstream)), reason)
         }
     }
@@ -260,12 +264,13 @@ fn handle_response(
 fn begin_storing(
     context: &ConnectionContext<'_>,
     exchange: &mut Exchange,
-    fetch: &Fetch,
+    fetch: &mut Fetch,
     upstream: &UpstreamRequest,
-    arrival: Arrival,
+    arrival: ResponseArrival,
 ) -> Result<(Arc<StoredResponse>, BodyWriter), CacheOutcome> {
     let freshness = Freshness::from_response(exchange.response.status, &exchange.response.fields, arrival)?;
     let writer = BodyWriter::new(storable_length(&exchange.response)?, &fetch.cache.memory)?;
+    fetch.reserve_memory()?;
 
     // This change depends on the node, which later clients do not know. A second call changes nothing more.
     adapt_node_response(context, exchange, &upstream.picked);
@@ -312,13 +317,16 @@ fn confirm_stale(
     confirmation: &ResponseHead,
     stale: &StoredResponse,
     fetch: Fetch,
-    arrival: Arrival,
+    arrival: ResponseArrival,
     is_from_fallback: bool,
 ) -> HandledResponse {
     let head = stale.content.head.updated_by(&confirmation.fields);
     let body = &stale.content.body;
     let renewed = if is_from_fallback {
         Err(CacheOutcome::Fallback)
+    } else if arrival.is_personal && !Directives::from_response(&confirmation.fields).is_marked_as_shared() {
+        // The mark of the stale response does not cover new headers that were made for this person.
+        Err(CacheOutcome::Personal)
     } else {
         Freshness::from_response(head.status, &head.fields, arrival)
             .and_then(|freshness| offer_response(&fetch, &head, Arc::clone(body), freshness))

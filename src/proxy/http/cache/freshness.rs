@@ -27,7 +27,7 @@ impl From<&CachePolicy> for RouteTimes {
 
 /// The circumstances under which a response has arrived.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Arrival {
+pub(super) struct ResponseArrival {
     pub(super) is_personal: bool,
     pub(super) route: RouteTimes,
     pub(super) requested_at: Instant,
@@ -53,17 +53,17 @@ pub(super) struct Freshness {
 
 impl Freshness {
     /// Returns the times of a response that may be stored, or the reason why it may not.
-    pub(super) fn from_response(status: u16, fields: &Fields, arrival: Arrival) -> Result<Self, CacheOutcome> {
+    pub(super) fn from_response(status: u16, fields: &Fields, arrival: ResponseArrival) -> Result<Self, CacheOutcome> {
         let directives = Directives::from_response(fields);
         check_prohibitions(status, fields, &directives)?;
 
-        let is_marked_as_shared = directives.is_public || directives.shared_max_age.is_some();
+        let is_marked_as_shared = directives.is_marked_as_shared();
         if arrival.is_personal && !is_marked_as_shared {
             return Err(CacheOutcome::Personal);
         }
 
         let node_lifetime = lifetime_from_node(fields, &directives, arrival.wall_clock);
-        let lifetime = node_lifetime.or_else(|| lifetime_from_route(status, fields, arrival));
+        let lifetime = node_lifetime.or_else(|| lifetime_from_route(status, fields, &directives, arrival));
         let (while_updating, on_error) = stale_times(&directives, arrival.route);
         let freshness = Self {
             requested_at: arrival.requested_at,
@@ -83,7 +83,7 @@ impl Freshness {
     }
 
     /// Returns the times of a response that only the client which has asked for it may get.
-    pub(super) fn for_one_client(arrival: Arrival) -> Self {
+    pub(super) fn for_one_client(arrival: ResponseArrival) -> Self {
         Self {
             requested_at: arrival.requested_at,
             received_at: arrival.received_at,
@@ -129,12 +129,14 @@ impl Freshness {
 
 /// Returns an error if no shared cache may store the response, whatever its settings are.
 fn check_prohibitions(status: u16, fields: &Fields, directives: &Directives) -> Result<(), CacheOutcome> {
+    if is_about_request(status) {
+        return Err(CacheOutcome::Request);
+    }
     if directives.is_private {
         return Err(CacheOutcome::Private);
     }
-    // RFC 6585 forbids it for these statuses.
-    let is_forbidden_status = matches!(status, 428 | 429 | 431 | 511);
-    if directives.no_store || is_forbidden_status || (directives.must_understand && !may_get_default(status)) {
+    // RFC 6585 forbids it for 511.
+    if directives.no_store || status == 511 || (directives.must_understand && !may_get_default(status)) {
         return Err(CacheOutcome::NoStore);
     }
     if fields
@@ -143,12 +145,13 @@ fn check_prohibitions(status: u16, fields: &Fields, directives: &Directives) -> 
     {
         return Err(CacheOutcome::SetCookie);
     }
-
-    // These answer the range or the conditions of one request.
-    if matches!(status, 206 | 304 | 412 | 416) {
-        return Err(CacheOutcome::Request);
-    }
     Ok(())
+}
+
+/// Returns true for the statuses that answer the range, the conditions or a fault of one request. They say nothing about
+/// the page, and with a stored one, any client could break the page for all.
+fn is_about_request(status: u16) -> bool {
+    matches!(status, 206 | 304 | 400 | 406 | 408 | 412..=417 | 421 | 428 | 429 | 431)
 }
 
 /// Returns true for the statuses to which the lifetime of a route applies. Of those in RFC 9110 section 15.1, it leaves
@@ -171,16 +174,27 @@ fn lifetime_from_node(fields: &Fields, directives: &Directives, wall_clock: Syst
 
     // An invalid or repeated `Expires` stands for the past (RFC 9111 section 5.3).
     let mut values = fields.values_named("expires");
-    let expires = parse_date(values.next()?).filter(|_| values.next().is_none());
+    let expires = parse_date(values.next()?);
+    if values.next().is_some() {
+        return Some(Duration::ZERO);
+    }
     let date = fields.first_value(b"date").and_then(parse_date).unwrap_or(wall_clock);
     let lifetime = expires.and_then(|expires| expires.duration_since(date).ok());
     Some(lifetime.unwrap_or_default())
 }
 
 /// Returns the lifetime that the route gives to a response without one, if it applies.
-fn lifetime_from_route(status: u16, fields: &Fields, arrival: Arrival) -> Option<Duration> {
-    let has_pragma = list_elements(fields.values_named("pragma")).any(|word| word.eq_ignore_ascii_case(b"no-cache"));
-    if arrival.is_personal || has_pragma || !may_get_default(status) {
+fn lifetime_from_route(
+    status: u16,
+    fields: &Fields,
+    directives: &Directives,
+    arrival: ResponseArrival,
+) -> Option<Duration> {
+    // An application behind nginx turns the cache off with `X-Accel-Expires`.
+    let has_other_rule = directives.is_targeted
+        || fields.first_value(b"x-accel-expires").is_some()
+        || list_elements(fields.values_named("pragma")).any(|word| word.eq_ignore_ascii_case(b"no-cache"));
+    if arrival.is_personal || has_other_rule || !may_get_default(status) {
         return None;
     }
     arrival.route.default_lifetime
@@ -206,7 +220,7 @@ fn stale_times(directives: &Directives, route: RouteTimes) -> (Duration, Duratio
 
 /// Returns the age of a response at its arrival. Only one from another cache can have aged on its way: the time for
 /// which a node works on a page does not count, or slow pages with short lifetimes could never be shared.
-fn initial_age(fields: &Fields, arrival: Arrival) -> Duration {
+fn initial_age(fields: &Fields, arrival: ResponseArrival) -> Duration {
     let Some(age) = list_elements(fields.values_named("age")).next().and_then(parse_seconds) else {
         return Duration::ZERO;
     };

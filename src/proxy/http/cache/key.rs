@@ -147,14 +147,17 @@ impl CacheRequest {
     }
 }
 
-/// Returns true if a request has passed a login or a check, or if the node gets credentials or a cookie of the client.
+/// Returns true if a request has passed a login or a check, or if the node gets credentials or a cookie.
 fn is_personal(context: &ConnectionContext<'_>, exchange: &Exchange) -> bool {
     let Exchange { request, routed, .. } = exchange;
-    let is_removed = |name: &str| {
-        let edits = routed.request_edits(context.listener, request);
-        edits.is_some_and(|edits| edits.removes(name.as_bytes()))
+    let edits = routed.request_edits(context.listener, request);
+    let reaches_node = |name: &'static str| {
+        let is_sent = request.fields.values_named(name).next().is_some();
+        match &edits {
+            Some(edits) => edits.adds(name.as_bytes()) || (is_sent && !edits.removes(name.as_bytes())),
+            None => is_sent,
+        }
     };
-    let reaches_node = |name: &'static str| request.fields.values_named(name).next().is_some() && !is_removed(name);
 
     routed.requires_authorization
         || context.info.client_certificate.is_some()

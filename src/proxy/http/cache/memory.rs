@@ -1,5 +1,5 @@
-//! The memory of the cache. Whatever it holds has a reservation until it is freed: also a running fetch, and a body that
-//! was evicted while a slow client still reads it.
+//! The memory of the cache. Whatever it holds has a reservation until it is freed: also a running fetch, and a body
+//! that was evicted while a slow client still reads it.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;

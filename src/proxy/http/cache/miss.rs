@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::fetch::{Fetched, is_outage, start_fetch};
 use super::key::CacheRequest;
 use super::response::StoredResponse;
-use super::store::{Fetch, FetchProgress, NextStep, Sharing};
+use super::store::{Fetch, FetchProgress, MissStep, Sharing};
 use super::{look_up, pass_on, record_outcome, serve};
 use crate::client_disconnect::run_until_disconnect;
 use crate::http::client_connection::{ClientConnection, ConnectionContext};
@@ -57,15 +57,18 @@ pub(super) async fn fetch_or_wait(
         } else {
             Sharing::Never
         };
-        let progress = match worker.shared.cache.join_or_begin_fetch(&request, sharing, sys::now()) {
-            Ok(NextStep::Use(stored)) => return serve(&mut connection.exchange, &stored, CacheOutcome::Hit),
-            Ok(NextStep::Wait(progress)) => progress,
-            Ok(NextStep::Fetch(fetch)) => return run_own_fetch(connection, target, request, fetch).await,
-            Err(reason) => return pass_on(&mut connection.exchange, reason),
+        let (progress, time_limit) = match worker.shared.cache.join_or_begin_fetch(&request, sharing, sys::now()) {
+            MissStep::Use(stored) => return serve(&mut connection.exchange, &stored, CacheOutcome::Hit),
+            MissStep::Wait { progress, time_limit } => (progress, time_limit),
+            MissStep::Fetch(fetch) => return run_own_fetch(connection, target, request, fetch).await,
         };
 
-        let waited = wait_while_connected(connection, wait_for_response(progress, &request)).await?;
-        match waited {
+        let waiting = timeout(
+            time_limit.unwrap_or(Duration::MAX),
+            wait_for_response(progress, &request),
+        );
+        let waited = wait_while_connected(connection, waiting).await?;
+        match waited.unwrap_or(WaitResult::FetchAlone) {
             WaitResult::Response(stored) => return serve(&mut connection.exchange, &stored, CacheOutcome::Collapsed),
             WaitResult::LookAgain => waits += 1,
             WaitResult::FetchAlone => waits = WAITS_MAX,
@@ -93,7 +96,7 @@ pub(super) fn update_in_background(
         .shared
         .cache
         .join_or_begin_fetch(&request, Sharing::Always, sys::now());
-    if let Ok(NextStep::Fetch(fetch)) = next
+    if let MissStep::Fetch(fetch) = next
         && fetch.is_shared()
     {
         start_fetch(context, exchange, &target.pool, fetch, None);
@@ -113,8 +116,7 @@ async fn wait_while_connected<T>(
     }
 }
 
-/// Waits until another fetch has a response, and checks that this request may get it. The timeouts of that fetch
-/// limit the wait.
+/// Waits until another fetch has a response, and checks that this request may get it.
 async fn wait_for_response(mut progress: watch::Receiver<FetchProgress>, request: &CacheRequest) -> WaitResult {
     let has_result = |progress: &FetchProgress| !matches!(progress, FetchProgress::Waiting);
     let response = match progress.wait_for(has_result).await.as_deref() {

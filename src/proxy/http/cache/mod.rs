@@ -99,6 +99,9 @@ pub(super) async fn answer_from_cache(
         return pass_on(exchange, reason);
     }
 
+    if Directives::from_request(&exchange.request.fields).no_store {
+        return pass_on(exchange, CacheOutcome::Request);
+    }
     Box::pin(miss::fetch_or_wait(connection, target, request)).await
 }
 
@@ -165,15 +168,13 @@ fn reason_to_bypass(context: &ConnectionContext<'_>, exchange: &Exchange) -> Opt
     needs_node.then_some(CacheOutcome::Request)
 }
 
-/// Returns the reason why the response to a request would not be stored, if the request alone shows it.
+/// Returns the reason why a request is not to fetch the whole body of a response that is not stored, if there is one.
 fn reason_not_to_fetch(exchange: &Exchange) -> Option<CacheOutcome> {
     let request = &exchange.request;
     if request.method == Method::Head {
         Some(CacheOutcome::Method)
     } else if request.fields.first_value(b"range").is_some() {
         Some(CacheOutcome::Range)
-    } else if Directives::from_request(&request.fields).no_store {
-        Some(CacheOutcome::Request)
     } else {
         None
     }

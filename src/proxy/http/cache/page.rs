@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use evenkeel_core::route::CacheOutcome;
+
 use super::key::{CacheKey, CacheRequest};
 use super::memory::{CacheMemory, Reservation};
 use super::response::{OVERHEAD_BYTES, StoredResponse};
@@ -41,6 +43,7 @@ pub(super) struct UnsharedMark {
     key: CacheKey,
     /// True if the request was personal. The mark then says nothing about other requests.
     is_personal: bool,
+    reason: CacheOutcome,
     until: Instant,
     reservation: Reservation,
 }
@@ -51,7 +54,7 @@ impl UnsharedMark {
     }
 }
 
-/// What a page has for one request.
+/// The result of looking up one request in a page.
 #[derive(Debug)]
 pub(super) struct Lookup {
     /// The newest response that the request may get, fresh or stale.
@@ -97,7 +100,7 @@ impl Page {
     }
 
     pub(super) fn look_up(&self, request: &CacheRequest, now: Instant) -> Lookup {
-        let is_marked = self.is_marked(request, now);
+        let is_marked = self.marked_reason(request, now).is_some();
         let mut matching = self.responses().filter(|response| response.matches(request));
 
         match matching.find(|response| response.content.freshness.is_kept(now)) {
@@ -116,9 +119,12 @@ impl Page {
         }
     }
 
-    fn is_marked(&self, request: &CacheRequest, now: Instant) -> bool {
-        let applies = |variant: &Variant| matches!(variant, Variant::Unshared(mark) if mark.applies_to(request, now));
-        self.variants.iter().any(applies)
+    /// Returns the reason why the last response to such a request was not shared, if that was recently.
+    pub(super) fn marked_reason(&self, request: &CacheRequest, now: Instant) -> Option<CacheOutcome> {
+        self.variants.iter().find_map(|variant| match variant {
+            Variant::Unshared(mark) if mark.applies_to(request, now) => Some(mark.reason),
+            _ => None,
+        })
     }
 
     /// Returns the page with a new response to `request`, in place of the earlier ones and of the marks that it
@@ -147,8 +153,14 @@ impl Page {
     }
 
     /// Returns the page with a mark for requests like this one; `None` if it has a recent mark, or there is no memory.
-    pub(super) fn with_mark(&self, request: &CacheRequest, memory: &Arc<CacheMemory>, now: Instant) -> Option<Self> {
-        if self.is_marked(request, now + UNSHARED_TIME / 2) {
+    pub(super) fn with_mark(
+        &self,
+        request: &CacheRequest,
+        reason: CacheOutcome,
+        memory: &Arc<CacheMemory>,
+        now: Instant,
+    ) -> Option<Self> {
+        if self.marked_reason(request, now + UNSHARED_TIME / 2).is_some() {
             return None;
         }
 
@@ -156,6 +168,7 @@ impl Page {
             reservation: memory.reserve(OVERHEAD_BYTES + request.key.memory_bytes()).ok()?,
             key: request.key.clone(),
             is_personal: request.is_personal,
+            reason,
             until: now + UNSHARED_TIME,
         };
         let is_replaced = |variant: &&Variant| match variant {

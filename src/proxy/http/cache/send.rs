@@ -24,7 +24,7 @@ use crate::http::client_connection::{ClientConnection, ConnectionAction, Connect
 use crate::http::compress::{self, Codec};
 use crate::http::exchange::Exchange;
 use crate::http::failure_record;
-use crate::http::local_body::{SendResult, end_local_body, write_from_memory, write_from_reader};
+use crate::http::local_body::{LocalBodyEnd, end_local_body, write_from_memory, write_from_reader};
 use crate::http::message::{Length, Method, ResponseHead};
 use crate::http::reply::Reply;
 use crate::http::response_head::{compression_settings, start_response};
@@ -104,7 +104,7 @@ pub(in crate::http) async fn send_cached(
     };
 
     let ClientConnection { context, exchange, .. } = &mut *connection;
-    if sent == SendResult::Cut {
+    if sent == LocalBodyEnd::Cut {
         failure_record::record_cut_body(context, exchange, status);
     }
     if exchange.routed.cache_outcome.is_some_and(CacheOutcome::is_hit)
@@ -130,7 +130,7 @@ fn set_response_head<'c>(exchange: &mut Exchange, content: &'c Content, now: Ins
     response.node_version = head.node_version;
 
     let mut bytes = body.complete();
-    let mut length = body.length().filter(|_| head.status != 204);
+    let mut length = if head.status == 204 { None } else { body.length() };
     match &selection {
         Selection::Part(range) => {
             let total = length.unwrap_or_default();

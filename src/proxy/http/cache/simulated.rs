@@ -7,9 +7,9 @@ use evenkeel_core::sys;
 
 use super::body::BodyWriter;
 use super::fetch::offer_response;
-use super::freshness::{Arrival, Freshness, RouteTimes};
+use super::freshness::{Freshness, ResponseArrival, RouteTimes};
 use super::key::{CacheKey, CacheRequest};
-use super::store::{Fetch, NextStep, ResponseCache, Sharing};
+use super::store::{Fetch, MissStep, ResponseCache, Sharing};
 use crate::http::fields::Fields;
 use crate::http::message::ResponseHead;
 
@@ -29,7 +29,7 @@ impl ResponseCache {
     #[doc(hidden)]
     pub fn begin_simulated_fetch(self: &Arc<Self>, host: &str, target: &str) -> Option<SimulatedFetch> {
         match self.join_or_begin_fetch(&anonymous_request(host, target), Sharing::IfUseful, sys::now()) {
-            Ok(NextStep::Fetch(fetch)) => Some(SimulatedFetch(fetch)),
+            MissStep::Fetch(fetch) => Some(SimulatedFetch(fetch)),
             _ => None,
         }
     }
@@ -45,7 +45,7 @@ impl SimulatedFetch {
         };
         head.fields.push(b"Cache-Tag", tag.as_bytes());
 
-        let arrival = Arrival {
+        let arrival = ResponseArrival {
             is_personal: false,
             route: RouteTimes {
                 default_lifetime: Some(Duration::from_secs(24 * 3_600)),
@@ -66,7 +66,7 @@ impl SimulatedFetch {
     }
 }
 
-pub(super) fn anonymous_request(host: &str, target: &str) -> CacheRequest {
+fn anonymous_request(host: &str, target: &str) -> CacheRequest {
     CacheRequest {
         key: CacheKey::new(host.as_bytes(), target.as_bytes(), Some(host)),
         is_personal: false,

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use evenkeel_core::route::{CacheOutcome, Purge, PurgeSelector};
 use evenkeel_core::sys::lock;
@@ -31,6 +31,9 @@ const TYPICAL_PAGE_BYTES: usize = 16 * 1024;
 const FETCH_BYTES: usize = 16 * 1024;
 /// Maximum number of fetches for one page at which requests can wait.
 const SHARED_FETCHES_MAX: usize = 32;
+/// Maximum time for which a personal request waits for a response that is not known to be shared. The other request may
+/// be the long poll of another person.
+const PERSONAL_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of purges by tag that a fetch remembers until its tags are known. More of them spoil it.
 const TAG_PURGES_MAX: usize = 256;
 
@@ -79,6 +82,7 @@ impl FetchId {
 
 struct RunningFetch {
     key: CacheKey,
+    is_personal: bool,
     /// The variation of its response, which is a guess until that has begun.
     variation: Variation,
     response: Option<Arc<StoredResponse>>,
@@ -110,11 +114,15 @@ pub(super) enum FetchProgress {
     Failed,
 }
 
-/// What a request does that has found no fresh response.
-pub(super) enum NextStep {
+/// The next step of a request that has found no fresh response.
+pub(super) enum MissStep {
     /// A fresh response has arrived meanwhile.
     Use(Arc<StoredResponse>),
-    Wait(watch::Receiver<FetchProgress>),
+    Wait {
+        progress: watch::Receiver<FetchProgress>,
+        /// `None`: only the timeouts of the other fetch limit the wait.
+        time_limit: Option<Duration>,
+    },
     Fetch(Box<Fetch>),
 }
 
@@ -213,7 +221,7 @@ impl ResponseCache {
         request: &CacheRequest,
         sharing: Sharing,
         now: Instant,
-    ) -> Result<NextStep, CacheOutcome> {
+    ) -> MissStep {
         let mut fetches = lock(&self.fetches);
         let page_hash = request.key.page_hash;
         let page = self.pages.peek(&page_hash).unwrap_or_default();
@@ -221,7 +229,7 @@ impl ResponseCache {
         if let Some(stored) = &lookup.stored
             && stored.content.freshness.is_fresh(now)
         {
-            return Ok(NextStep::Use(Arc::clone(stored)));
+            return MissStep::Use(Arc::clone(stored));
         }
 
         let shared = fetches.running.range(FetchId::range(page_hash, true));
@@ -229,9 +237,16 @@ impl ResponseCache {
         let same_key = shared.map(|(_, fetch)| fetch).filter(|fetch| fetch.key == request.key);
         let is_sharing = sharing == Sharing::Always || (sharing == Sharing::IfUseful && lookup.may_wait);
         let request_fields = request.node_fields.as_ref();
-        let can_join = |fetch: &&RunningFetch| !fetch.is_purged && fetch.variation.matches(request_fields);
+        let can_join = |fetch: &&RunningFetch| {
+            let is_promising = request.is_personal || !fetch.is_personal || fetch.response.is_some();
+            is_promising && !fetch.is_purged && fetch.variation.matches(request_fields)
+        };
         if is_sharing && let Some(fetch) = same_key.clone().find(can_join) {
-            return Ok(NextStep::Wait(fetch.progress.subscribe()));
+            let is_doubtful = request.is_personal && lookup.stored.is_none();
+            return MissStep::Wait {
+                progress: fetch.progress.subscribe(),
+                time_limit: is_doubtful.then_some(PERSONAL_WAIT_MAX),
+            };
         }
 
         // The new response probably depends on the same headers as the latest one.
@@ -244,16 +259,20 @@ impl ResponseCache {
             _ => Variation::default(),
         };
 
-        let head_bytes = request.key.memory_bytes() + request_fields.map_or(0, Fields::text_bytes);
-        let reservation = self.memory.reserve(FETCH_BYTES + 3 * head_bytes)?;
+        let reservation = if is_sharing && has_room {
+            self.reserve_for_fetch(request).ok()
+        } else {
+            None
+        };
         fetches.last_number += 1;
         let id = FetchId {
             page_hash,
-            is_shared: is_sharing && has_room,
+            is_shared: reservation.is_some(),
             number: fetches.last_number,
         };
         let running = RunningFetch {
             key: request.key.clone(),
+            is_personal: request.is_personal,
             variation,
             response: None,
             is_purged: false,
@@ -262,14 +281,20 @@ impl ResponseCache {
         };
         fetches.running.insert(id, running);
 
-        Ok(NextStep::Fetch(Box::new(Fetch {
+        MissStep::Fetch(Box::new(Fetch {
             cache: Arc::clone(self),
             id,
             request: request.clone(),
             stale: lookup.stored,
+            was_too_large: page.marked_reason(request, now) == Some(CacheOutcome::TooLarge),
             requested_at: now,
-            _reservation: reservation,
-        })))
+            reservation,
+        }))
+    }
+
+    fn reserve_for_fetch(&self, request: &CacheRequest) -> Result<Reservation, CacheOutcome> {
+        let head_bytes = request.key.memory_bytes() + request.node_fields.as_ref().map_or(0, Fields::text_bytes);
+        self.memory.reserve(FETCH_BYTES + 3 * head_bytes)
     }
 
     /// Counts the memory of a page again, after one of its bodies has got a compressed copy.
@@ -295,11 +320,22 @@ pub(super) struct Fetch {
     pub(super) request: CacheRequest,
     /// The stored response that the fetch is to confirm or replace.
     pub(super) stale: Option<Arc<StoredResponse>>,
+    /// True if a recent response to such a request did not fit.
+    pub(super) was_too_large: bool,
     pub(super) requested_at: Instant,
-    _reservation: Reservation,
+    /// `None` for as long as the fetch would end with its client. It then costs no more than any other request.
+    reservation: Option<Reservation>,
 }
 
 impl Fetch {
+    /// Reserves the memory with which the fetch may outlive its client.
+    pub(super) fn reserve_memory(&mut self) -> Result<(), CacheOutcome> {
+        if self.reservation.is_none() {
+            self.reservation = Some(self.cache.reserve_for_fetch(&self.request)?);
+        }
+        Ok(())
+    }
+
     /// Returns true if other requests can wait for the fetch.
     pub(super) fn is_shared(&self) -> bool {
         self.id.is_shared
@@ -347,22 +383,22 @@ impl Fetch {
 
     /// Ends a fetch whose response is not stored for this reason, and releases all requests that wait for it.
     pub(super) fn end_unshared(self, reason: CacheOutcome, now: Instant) {
-        use CacheOutcome::{Fallback, Memory, Purged, Request};
+        use CacheOutcome::{Fallback, Memory, Purged, Request, Stream};
         let Self { cache, request, id, .. } = &self;
         let mut fetches = lock(&cache.fetches);
 
         // A stale response must not come back in an outage after the node has withdrawn it. The response to a personal
-        // request says nothing about what others get.
+        // request says nothing about what others get, and a body that stalls may be the beginning of an outage.
         if let Some(stale) = &self.stale
             && !request.is_personal
-            && !matches!(reason, Fallback | Memory | Purged | Request)
+            && !matches!(reason, Fallback | Memory | Purged | Request | Stream)
         {
             let is_stale = |response: &StoredResponse| std::ptr::eq(response, &**stale);
             cache.change_page(id.page_hash, &fetches, |page| page.without(is_stale, &cache.memory));
         }
         if !matches!(reason, Purged | Request) {
             cache.change_page(id.page_hash, &fetches, |page| {
-                page.with_mark(request, &cache.memory, now)
+                page.with_mark(request, reason, &cache.memory, now)
             });
         }
 

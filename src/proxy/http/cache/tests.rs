@@ -7,7 +7,7 @@ use evenkeel_core::route::{CacheOutcome, PurgeSelector, purge_hash};
 use evenkeel_core::sys;
 
 use super::body::BodyWriter;
-use super::freshness::{Arrival, Freshness, RouteTimes};
+use super::freshness::{Freshness, ResponseArrival, RouteTimes};
 use super::memory::CacheMemory;
 use super::response::StoredHead;
 use super::store::ResponseCache;
@@ -29,8 +29,8 @@ fn fields(lines: &str) -> Fields {
 }
 
 /// Returns an arrival at a route with `default = "7s"` and `stale = "100s"`.
-fn arrival(now: Instant, is_personal: bool) -> Arrival {
-    Arrival {
+fn arrival(now: Instant, is_personal: bool) -> ResponseArrival {
+    ResponseArrival {
         is_personal,
         route: RouteTimes {
             default_lifetime: Some(Duration::from_secs(7)),
@@ -79,7 +79,7 @@ fn the_node_sets_the_times_and_the_route_only_fills_in() {
             [60, 60, 60],
         ),
         (r#"Cache-Control: no-cache, max-age=60 | ETag: "a""#, [0, 0, 0]),
-        ("Cache-Control: no-store | CDN-Cache-Control: max-age=60", [60, 60, 160]),
+        ("Cache-Control: no-cache | CDN-Cache-Control: max-age=60", [60, 60, 160]),
         (
             "Cache-Control: max-age=5 | CDN-Cache-Control: max-age=soon",
             [5, 5, 105],
@@ -89,8 +89,14 @@ fn the_node_sets_the_times_and_the_route_only_fills_in() {
     }
 
     assert_eq!(times(404, "", false), Ok([7, 7, 107]));
-    for status in [302, 400, 401, 403, 500] {
+    for status in [302, 401, 403, 500] {
         assert_eq!(times(status, "", false), Err(CacheOutcome::NoLifetime), "{status}");
+    }
+    for status in [206, 400, 414, 429] {
+        assert_eq!(
+            times(status, "Cache-Control: max-age=60", false),
+            Err(CacheOutcome::Request)
+        );
     }
 }
 
@@ -107,7 +113,12 @@ fn nothing_overrides_private_no_store_or_a_cookie() {
         ("Cache-Control: public, max-age=60 | Cache-Control: no-store", NoStore),
         ("Cache-Control: public, max-age=60 | set-cookie: a=1", SetCookie),
         ("Cache-Control: no-cache", NoLifetime),
+        ("Cache-Control: no-store | CDN-Cache-Control: s-maxage=60", NoStore),
+        ("Cache-Control: no-cache | CDN-Cache-Control: other", NoLifetime),
+        ("Cache-Control: private; max-age=0", Private),
+        ("Cache-Control: no-cache; no-store", NoStore),
         ("Pragma: no-cache", NoLifetime),
+        ("X-Accel-Expires: 0", NoLifetime),
     ] {
         assert_eq!(times(200, headers, false), Err(expected), "{headers}");
     }

@@ -60,9 +60,12 @@ impl Variation {
 
     /// Returns true if a request has the same values. With `None`, its headers are not known.
     pub(super) fn matches(&self, request: Option<&Fields>) -> bool {
-        let is_equal =
-            |field: &VaryingField| request.is_some_and(|of| normalized_value(&field.name, of) == field.value);
-        self.0.iter().all(is_equal)
+        let Some(request) = request else {
+            return self.is_empty();
+        };
+        self.0
+            .iter()
+            .all(|field| normalized_value(&field.name, request) == field.value)
     }
 
     pub(super) fn memory_bytes(&self) -> usize {

@@ -106,6 +106,14 @@ impl FieldEdits<'_> {
         self.changes().any(|(_, changes)| removes_field(changes, name))
     }
 
+    /// Returns true if routes set or add a field with this name.
+    pub(crate) fn adds(&self, name: &[u8]) -> bool {
+        let mut added = self
+            .changes()
+            .flat_map(|(_, changes)| changes.set.iter().chain(&changes.add));
+        added.any(|field| eq_ignore_case_and_separator(field.name.as_bytes(), name))
+    }
+
     /// Returns the changes in the order in which they apply, each with its route.
     fn changes(&self) -> impl Iterator<Item = (&Route, &FieldChanges)> {
         self.decision.routes().flat_map(|route| {

@@ -66,7 +66,7 @@ pub(crate) struct RoutingResult {
     pub(crate) is_mirrored: bool,
     /// True once the request has passed all steps before the nodes of its pool.
     pub(crate) is_forwarded: bool,
-    /// What the cache has done with the request; `None`: it is off, or has not decided yet.
+    /// The result of the cache; `None`: it is off, or has not decided yet.
     pub(crate) cache_outcome: Option<CacheOutcome>,
     /// Maximum size of the request body in bytes, of the routes or the pool; `None`: any size.
     pub(crate) max_body: Option<u64>,
