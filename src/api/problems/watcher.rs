@@ -112,7 +112,11 @@ fn search_and_publish(problems: &Problems, shared_version: Option<String>) -> Du
 
 fn summarize(handles: &Handles, problems: &[Problem], shared_version: Option<String>) -> PeerSummary {
     let Some(status) = handles.settings.load_full() else {
-        return summarize_peer(ServingSetup::default(), problems);
+        // An empty setup would tell the others that this peer serves nothing.
+        return PeerSummary {
+            setup: None,
+            ..summarize_peer(ServingSetup::default(), problems)
+        };
     };
 
     // Transient peers come and go, so their listeners and most of their problems do not concern the others. But one
