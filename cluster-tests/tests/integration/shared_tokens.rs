@@ -120,7 +120,7 @@ fn a_backup_has_no_token_and_neither_a_restore_nor_a_reused_name_revives_one() {
         ("tokens create ci --role viewer", "Token \"ci\" already exists"),
         ("tokens create a/b --role viewer", "is not allowed in a name"),
         ("tokens create long --role viewer --expires 731d", "730 days"),
-        ("tokens create app --role register", "viewer, operator or admin"),
+        ("tokens create app --role register", "viewer, operator, admin or purge"),
         ("tokens revoke cd", "Token \"cd\" does not exist"),
     ] {
         let output = sudo(line);
