@@ -1,4 +1,4 @@
-//! What the cache has done with a request, and the counters of a route for that.
+//! The results of requests at the cache, and the counters of a route for them.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
