@@ -144,7 +144,7 @@ fn a_site_outlives_its_node_and_the_outage_is_still_reported() {
     assert_eq!(summary(&get(&peer, "/", "")), "stale: page");
     wait_until("the report of the outage", || {
         let health = run(&peer, "health");
-        !health.status.success() && health.out.contains("shop.test")
+        !health.status.success() && health.out.contains("shop.test") && health.out.contains("still get the pages")
     });
 
     assert_eq!(summary(&get(&peer, "/", "")), "stale: page");

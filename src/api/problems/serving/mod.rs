@@ -7,10 +7,11 @@
 mod certificates;
 mod pools;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use evenkeel_control::problems::{HealthStatus, Problem, ProblemCode, Severity};
 use evenkeel_core::model::{FinalAction, FolderName, ListenerRole, Login, PoolName, Route, SharedKind};
+use evenkeel_core::settings::Switch;
 use evenkeel_core::view::View;
 use evenkeel_proxy::{ListenerSettings, Protocol};
 
@@ -104,9 +105,24 @@ impl OutageSearch<'_> {
         };
 
         let view = self.view;
-        for route in view.routes().entries().iter().map(|entry| &entry.route) {
+        let routes = || view.routes().entries().iter().map(|entry| &entry.route);
+        let keeping_stale_pages: BTreeSet<String> = routes()
+            .filter(|route| keeps_stale_pages(route))
+            .map(shown_name)
+            .collect();
+        let mut causes_with_stale_pages: BTreeSet<Cause> = BTreeSet::new();
+
+        for route in routes() {
             if !self.listeners.iter().any(|listener| applies_at(route, listener)) || is_in_maintenance(route) {
                 continue;
+            }
+
+            let of_destination = self.destination_cause(route);
+            if let Some(cause) = of_destination
+                && matches!(route.then.end, Some(FinalAction::Forward(_)))
+                && keeping_stale_pages.contains(&shown_name(route))
+            {
+                causes_with_stale_pages.insert(cause);
             }
 
             let causes = [
@@ -119,11 +135,17 @@ impl OutageSearch<'_> {
                     .as_ref()
                     .and_then(|login| self.login_cause(route, login)),
                 route.then.check.as_ref().and_then(|check| self.pool_cause(&check.pool)),
-                self.destination_cause(route),
+                of_destination,
             ];
             for cause in causes.into_iter().flatten() {
                 self.problems[cause].unserved.push(shown_name(route));
             }
+        }
+
+        for cause in causes_with_stale_pages {
+            let problem = &mut self.problems[cause];
+            problem.message += " Clients still get the pages that `cache.stale` keeps.";
+            problem.advice += " Change only the nodes of a site with a cache now: other changes drop its pages.";
         }
     }
 
@@ -248,6 +270,11 @@ fn applies_at(route: &Route, listener: &ListenerSettings) -> bool {
     } else {
         route.when.listeners.contains(&listener.name)
     }
+}
+
+/// Returns true if a route lets the cache answer while nodes are down.
+fn keeps_stale_pages(route: &Route) -> bool {
+    matches!(&route.then.cache, Some(Switch::On(policy)) if !policy.stale.is_zero())
 }
 
 /// Returns the name of the site of a route, or `route NAME`.
