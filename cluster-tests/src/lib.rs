@@ -19,6 +19,7 @@ pub mod dns;
 pub mod docker;
 pub mod environment;
 pub mod example;
+pub mod form_browser;
 pub mod forward_proxies;
 pub mod frames;
 pub mod front;

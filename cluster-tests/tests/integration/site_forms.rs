@@ -1,17 +1,13 @@
 //! The forms for sites and users, sent over HTTP as a browser sends them.
 
-use std::collections::BTreeMap;
-
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use cluster_tests::api::{Api, Request};
 use cluster_tests::binary;
+use cluster_tests::form_browser::{FormBrowser, form_fields, unescape};
 use cluster_tests::loopback::Loopback;
 use cluster_tests::node::TestNode;
 use cluster_tests::peer::{Peer, evenkeel};
-use cluster_tests::raw::{RawClient, Response};
+use cluster_tests::raw::Response;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
-use evenkeel_core::http_client::percent_encode;
 use evenkeel_core::sys;
 use serde_json::json;
 
@@ -106,8 +102,8 @@ impl EditedCluster {
         assert!([200, 201].contains(&response.status), "{response:?}");
     }
 
-    fn browser(&self, peer: usize, user: &str) -> FormBrowser<'_> {
-        FormBrowser::new(&self.peers[peer], "lb.test", user, PASSWORD)
+    fn browser(&self, peer: usize, user: &str) -> FormBrowser {
+        FormBrowser::behind_proxy(self.peers[peer].listener("web"), "lb.test", user, PASSWORD)
     }
 
     /// Returns the stored text, once all peers have the same one.
@@ -120,90 +116,6 @@ impl EditedCluster {
         });
         text_at(&self.peers[0]).as_str().expect("a text").to_owned()
     }
-}
-
-struct FormBrowser<'p> {
-    peer: &'p Peer,
-    headers: String,
-}
-
-impl<'p> FormBrowser<'p> {
-    fn new(peer: &'p Peer, host: &str, user: &str, password: &str) -> Self {
-        let credentials = STANDARD.encode(format!("{user}:{password}"));
-        let headers = format!("Host: {host}\r\nX-Forwarded-Proto: https\r\nAuthorization: Basic {credentials}\r\n");
-        Self { peer, headers }
-    }
-
-    fn send(&self, request: &str) -> Response {
-        RawClient::connect(self.peer.listener("web"))
-            .with_time_for_login()
-            .request(request)
-            .expect("the peer responds")
-    }
-
-    fn get(&self, path: &str) -> Response {
-        self.send(&format!("GET {path} HTTP/1.1\r\n{}\r\n", self.headers))
-    }
-
-    /// Sends the form of a page, with these values in place of its own.
-    #[track_caller]
-    fn submit(&self, page: &Response, values: &[(&str, &str)]) -> Response {
-        let html = page.text();
-        let Some((_, form)) = html.split_once("method=\"post\"") else {
-            panic!("no form in {html}");
-        };
-        let mut fields = form_fields(form);
-        for (name, value) in values {
-            fields.insert((*name).to_owned(), (*value).to_owned());
-        }
-
-        let pairs = fields
-            .iter()
-            .map(|(name, value)| format!("{name}={}", percent_encode(value)));
-        let body = pairs.collect::<Vec<_>>().join("&");
-        self.send(&format!(
-            "POST {} HTTP/1.1\r\n{}Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{body}",
-            attribute(form, "action"),
-            self.headers,
-            body.len()
-        ))
-    }
-
-    #[track_caller]
-    fn save(&self, preview: &Response) -> Response {
-        self.submit(preview, &[("step", "save")])
-    }
-
-    #[track_caller]
-    fn follow(&self, redirect: &Response) -> Response {
-        assert_eq!(redirect.status, 303, "{}", redirect.text());
-        self.get(redirect.field("location").expect("a location"))
-    }
-}
-
-fn unescape(html: &str) -> String {
-    html.replace("&quot;", "\"")
-        .replace("&lt;", "<")
-        .replace("&gt;", ">")
-        .replace("&amp;", "&")
-}
-
-fn attribute(tag: &str, name: &str) -> String {
-    let (_, rest) = tag.split_once(&format!(" {name}=\"")).unwrap_or_default();
-    unescape(rest.split('"').next().unwrap_or_default())
-}
-
-fn form_fields(html: &str) -> BTreeMap<String, String> {
-    let mut fields = BTreeMap::new();
-    for (tag, text) in html.split('<').filter_map(|element| element.split_once('>')) {
-        let is_unchecked = attribute(tag, "type") == "checkbox" && !tag.ends_with(" checked");
-        if tag.starts_with("textarea") {
-            fields.insert(attribute(tag, "name"), unescape(text));
-        } else if tag.starts_with("input") && !is_unchecked {
-            fields.insert(attribute(tag, "name"), attribute(tag, "value"));
-        }
-    }
-    fields
 }
 
 #[track_caller]
@@ -279,7 +191,7 @@ fn forms_move_between_peers_and_two_admins_lose_nothing() {
     }
     assert_eq!(cluster.text().matches("wiki.test").count(), 1);
     assert!(!cluster.text().contains("password"));
-    let cy = FormBrowser::new(&cluster.peers[1], "wiki.test", "cy", " first password ");
+    let cy = FormBrowser::behind_proxy(cluster.peers[1].listener("web"), "wiki.test", "cy", " first password ");
     wait_until("the new site", || cy.get("/").status == 200);
 
     // The same state remains if the first attempt fails between the site and its users.
@@ -346,7 +258,7 @@ fn only_admins_on_pages_of_a_site_with_edit_read_or_change_the_text() {
     assert_page(&removal, 200, "private remark");
     let users = ada.get("/ui/users");
 
-    let assert_refused = |browser: &FormBrowser<'_>, token: &str| {
+    let assert_refused = |browser: &FormBrowser, token: &str| {
         let mut pages = Vec::from([NEW_SITE, SHOP, REMOVE_SHOP, "/ui/users?user=vera"].map(|path| browser.get(path)));
         pages.push(browser.submit(&removal, &[("page_token", token), ("step", "save")]));
         pages.push(browser.submit(&users, &[("page_token", token), ("step", "remove"), ("user", "vera")]));
@@ -371,10 +283,7 @@ fn only_admins_on_pages_of_a_site_with_edit_read_or_change_the_text() {
     );
     assert_page(&cluster.peers[0].get(SHOP), 403, "own address");
 
-    let from_sibling = |header: &str| FormBrowser {
-        peer: ada.peer,
-        headers: format!("{}{header}\r\n", ada.headers),
-    };
+    let from_sibling = |header: &str| ada.clone().with_header(header);
     assert_refused(&from_sibling("Origin: https://wiki.lb.test"), &token_in(&removal));
     assert_eq!(from_sibling("Sec-Fetch-Site: same-site").save(&removal).status, 403);
     assert_eq!(cluster.text(), original);

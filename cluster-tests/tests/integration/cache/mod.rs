@@ -3,6 +3,7 @@
 mod fetches;
 mod memory;
 mod origin;
+mod other_features;
 mod privacy;
 mod purges;
 mod responses;
