@@ -49,6 +49,8 @@ struct SeenIncarnation {
     order: u64,
     /// `None` for this peer itself, and for an invalid id.
     peer: Option<PeerId>,
+    /// True once the failure detector of this peer has considered it alive.
+    was_alive: bool,
 }
 
 /// The result of reading the whole gossip state once.
@@ -175,7 +177,7 @@ impl GossipReader {
         live: &BTreeSet<ChitchatId>,
         now: Instant,
     ) -> GossipUpdate {
-        self.record_order(own, states);
+        self.record_incarnations(own, states, live);
         self.record_foreign(states);
         let incarnations = self.choose_incarnations(states, live);
 
@@ -224,8 +226,14 @@ impl GossipReader {
         peers.truncate(PEERS_MAX - 1);
     }
 
-    /// Numbers the new incarnations in the order of their appearance, and forgets those that are gone.
-    fn record_order(&mut self, own: &ChitchatId, states: &BTreeMap<ChitchatId, NodeState>) {
+    /// Numbers the new incarnations in the order of their appearance, notes the living ones, and forgets those that are
+    /// gone.
+    fn record_incarnations(
+        &mut self,
+        own: &ChitchatId,
+        states: &BTreeMap<ChitchatId, NodeState>,
+        live: &BTreeSet<ChitchatId>,
+    ) {
         self.incarnations.retain(|id, _| states.contains_key(id));
         for id in states.keys() {
             if !self.incarnations.contains_key(id) {
@@ -234,10 +242,18 @@ impl GossipReader {
                 } else {
                     id.node_id.parse().ok()
                 };
-                self.incarnations
-                    .insert(id.clone(), SeenIncarnation { order: self.next, peer });
+                let seen = SeenIncarnation {
+                    order: self.next,
+                    peer,
+                    was_alive: false,
+                };
+                self.incarnations.insert(id.clone(), seen);
                 self.next += 1;
             }
+        }
+
+        for (id, seen) in &mut self.incarnations {
+            seen.was_alive = seen.was_alive || live.contains(id);
         }
     }
 
@@ -254,7 +270,8 @@ impl GossipReader {
     }
 
     /// Chooses the incarnation to read for each other peer of this cluster; a peer that has restarted has several.
-    /// Prefers an incarnation that has values, then one that is alive, then the one that appeared last.
+    /// Prefers an incarnation that has values, then one that is alive, then the one that appeared last, unless that
+    /// is from the past.
     fn choose_incarnations<'s>(
         &self,
         states: &'s BTreeMap<ChitchatId, NodeState>,
@@ -264,7 +281,7 @@ impl GossipReader {
             // The heartbeats of a new process can arrive before its values.
             let has_values = states[id].max_version() > 0;
             let order = self.incarnations.get(id).map(|seen| seen.order);
-            (has_values, live.contains(id), order)
+            (has_values, live.contains(id), !self.is_from_past(id, states), order)
         };
 
         let mut chosen: BTreeMap<PeerId, &ChitchatId> = BTreeMap::new();
@@ -277,6 +294,19 @@ impl GossipReader {
             }
         }
         chosen
+    }
+
+    /// Returns true if an incarnation was never alive for this peer, and a higher one has values. A peer that has just
+    /// started hears of earlier processes in any order.
+    fn is_from_past(&self, id: &ChitchatId, states: &BTreeMap<ChitchatId, NodeState>) -> bool {
+        if self.incarnations.get(id).is_some_and(|seen| seen.was_alive) {
+            return false;
+        }
+
+        let mut of_same_peer = states.range(id..).take_while(|(other, _)| other.node_id == id.node_id);
+        of_same_peer.any(|(other, state)| {
+            other.generation_id > id.generation_id && state.max_version() > 0 && !self.foreign.contains(other)
+        })
     }
 
     fn forget_other_peers(&mut self, staying: &BTreeSet<&PeerId>, update: &mut GossipUpdate) {
@@ -393,6 +423,32 @@ mod tests {
                 expected
             );
         }
+    }
+
+    /// Lets incarnations of one peer appear one after the other, each alive or not. Returns the one that is read once
+    /// all are dead.
+    fn incarnation_after_death(appearances: &[(u64, bool)]) -> u64 {
+        let own = incarnation("own", 1, 1);
+        let mut reader = GossipReader::default();
+        let mut states = BTreeMap::new();
+        for (generation, is_alive) in appearances {
+            let id = incarnation("a", *generation, 2);
+            states.insert(id.clone(), state(None));
+            reader.read(&own, &states, &BTreeSet::from_iter(is_alive.then_some(id)), sys::now());
+        }
+        reader.read(&own, &states, &BTreeSet::new(), sys::now()).sightings[0].incarnation
+    }
+
+    #[test]
+    fn a_dead_peer_is_described_by_its_last_process() {
+        assert_eq!(incarnation_after_death(&[(10, true), (20, true)]), 20);
+        // The new process has died before it counted as alive.
+        assert_eq!(incarnation_after_death(&[(10, true), (20, false)]), 20);
+        // Others tell this peer of a process that had ended before its own start.
+        assert_eq!(incarnation_after_death(&[(20, true), (10, false)]), 20);
+        assert_eq!(incarnation_after_death(&[(20, false), (10, false)]), 20);
+        // The clock of the peer was set back.
+        assert_eq!(incarnation_after_death(&[(20, true), (10, true)]), 10);
     }
 
     #[test]
