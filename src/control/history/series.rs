@@ -98,13 +98,13 @@ section! {
     #[derive(Clone, Copy, Debug, Eq, PartialEq)]
     pub struct Retention {
         /// Retention time of samples at full resolution.
-        samples: Duration = duration("1h", "366d").default("24h").named("keep"),
+        samples: Duration = duration("10m", "366d").default("24h").named("keep"),
         /// Retention time of 5-minute samples.
         samples_5m: Duration = duration("1h", "366d").default("7d").named("keep_5m"),
         /// Retention time of 1-hour samples.
         samples_1h: Duration = duration("1h", "366d").default("30d").named("keep_1h"),
         /// Retention time of events and speed tests.
-        events: Duration = duration("1h", "366d").default("30d").named("keep_events"),
+        events: Duration = duration("10m", "366d").default("30d").named("keep_events"),
         /// Maximum disk space for the history. If it is not enough, the oldest data is deleted earlier, beginning with
         /// the kind of data that takes most. The history never takes more than half of the disk.
         bytes_max: u64 = QUOTA.default("1GiB").named("quota"),
