@@ -56,20 +56,9 @@ impl View {
         format!("according to the health checks of {}", names.join(", "))
     }
 
-    /// Returns the node that [`View::pick_node`] would pick now, without side effects: no region's demand or capacity
-    /// is used up, and the permit is released again. If nodes or regions take turns, the result is only one of the
+    /// Simulates the picks for a request and for its first retry, without side effects: no region's demand or capacity
+    /// is used up, and the permits are released again. If nodes or regions take turns, the result is only one of the
     /// possible nodes.
-    pub fn rehearse(&self, request: &PickRequest<'_>, rng: &mut Rng) -> Result<NodeId, UnavailableError> {
-        let rehearsal = Self {
-            regions: Arc::new(self.regions.with_separate_counters()),
-            ..self.clone()
-        };
-        rehearsal
-            .pick_node(request, &AttemptedNodes::default(), rng)
-            .map(|picked| picked.node().settings().id.clone())
-    }
-
-    /// Simulates the picks for a request and for its first retry, without side effects, like [`Self::rehearse`].
     ///
     /// Returns the node of the first attempt and the result of the pick for the retry. The outer error means that even
     /// the first attempt gets no node. `is_suitable` returns whether the retry may be sent to a node.

@@ -145,22 +145,13 @@ impl RequestQueue {
         })
     }
 
-    /// Gives a released slot to the first request without a turn. Costs one load if the queue is empty.
-    pub fn wake_one(&self) {
-        self.offer_slot(ReleasedSlot::Anywhere);
-    }
-
     /// Gives a slot that was released at `node` to the first request without a turn that may use it. Costs one load if
     /// the queue is empty.
     pub fn wake_one_for(&self, node: &NodeActivity) {
-        self.offer_slot(ReleasedSlot::at(node));
-    }
-
-    fn offer_slot(&self, slot: ReleasedSlot) {
         if self.0.length.load(Ordering::SeqCst) == 0 {
             return;
         }
-        let waker = self.0.lock().offer_slot(slot);
+        let waker = self.0.lock().offer_slot(ReleasedSlot::at(node));
         wake(waker);
     }
 
@@ -334,7 +325,7 @@ impl Waiter {
         match (self.state, offer) {
             (WaiterState::Fresh, _) => true,
             (WaiterState::Tried(wanted), Some(SlotOffer { slot, number })) => {
-                let is_wanted = wanted == slot || wanted == ReleasedSlot::Anywhere || slot == ReleasedSlot::Anywhere;
+                let is_wanted = wanted == slot || wanted == ReleasedSlot::Anywhere;
                 is_wanted && self.releases_before_turn < number
             }
             (WaiterState::Tried(_), None) | (WaiterState::Turn(_), _) => false,

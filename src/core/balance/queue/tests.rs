@@ -36,9 +36,9 @@ fn requests_get_turns_in_order_of_arrival() {
     let queue = RequestQueue::default();
     let mut positions = queue_requests(&queue, 3);
     assert_eq!(turns(&mut positions), [false; 3]);
-    queue.wake_one();
+    queue.wake_one_for(&NodeActivity::default());
     assert_eq!(turns(&mut positions), [true, false, false]);
-    queue.wake_one();
+    queue.wake_one_for(&NodeActivity::default());
     assert_eq!(turns(&mut positions), [true, true, false]);
     positions.remove(0).finish();
     assert_eq!(turns(&mut positions), [true, false]);
@@ -54,7 +54,7 @@ fn the_queue_is_bounded_and_dropped_requests_leave_it() {
     drop(positions);
     assert!(queue.is_empty());
     assert_eq!(queue.wait(0).unwrap_err(), QueueFullError);
-    queue.wake_one();
+    queue.wake_one_for(&NodeActivity::default());
     queue.wake_all();
 }
 
@@ -75,7 +75,7 @@ fn new_requests_get_their_first_turn_one_at_a_time() {
 fn a_dropped_turn_passes_to_the_next_request() {
     let queue = RequestQueue::default();
     let mut positions = queue_requests(&queue, 3);
-    queue.wake_one();
+    queue.wake_one_for(&NodeActivity::default());
     drop(positions.remove(0));
     assert_eq!(turns(&mut positions), [true, false]);
 }
@@ -84,13 +84,13 @@ fn a_dropped_turn_passes_to_the_next_request() {
 fn after_a_failed_turn_the_next_request_tries_and_the_order_is_kept() {
     let queue = RequestQueue::default();
     let mut positions = queue_requests(&queue, 3);
-    queue.wake_one();
+    queue.wake_one_for(&NodeActivity::default());
     positions[0].keep_waiting();
     assert_eq!(turns(&mut positions), [false, true, false]);
     positions[1].keep_waiting();
     positions[2].keep_waiting();
     assert_eq!(turns(&mut positions), [false; 3]);
-    queue.wake_one();
+    queue.wake_one_for(&NodeActivity::default());
     assert_eq!(turns(&mut positions), [true, false, false]);
 }
 
@@ -98,8 +98,8 @@ fn after_a_failed_turn_the_next_request_tries_and_the_order_is_kept() {
 fn a_slot_released_during_a_turn_is_not_lost() {
     let queue = RequestQueue::default();
     let mut positions = queue_requests(&queue, 1);
-    queue.wake_one();
-    queue.wake_one();
+    queue.wake_one_for(&NodeActivity::default());
+    queue.wake_one_for(&NodeActivity::default());
     positions[0].keep_waiting();
     assert_eq!(turns(&mut positions), [true]);
     positions[0].keep_waiting();
@@ -110,9 +110,9 @@ fn a_slot_released_during_a_turn_is_not_lost() {
 /// which the second one has its turn.
 fn queue_requests_with_turns(queue: &RequestQueue) -> Vec<QueuePosition> {
     let mut positions = queue_requests(queue, 2);
-    queue.wake_one();
+    queue.wake_one_for(&NodeActivity::default());
     assert_eq!(turns(&mut positions), [true, false]);
-    queue.wake_one();
+    queue.wake_one_for(&NodeActivity::default());
     assert_eq!(turns(&mut positions), [true, true]);
     positions
 }
@@ -153,7 +153,7 @@ fn a_slot_that_nobody_takes_during_a_turn_gives_another_turn() {
 fn a_slot_that_nobody_takes_gives_a_turn_to_one_new_request() {
     let queue = RequestQueue::default();
     let mut positions = queue_requests_with_turns(&queue);
-    queue.wake_one();
+    queue.wake_one_for(&NodeActivity::default());
     positions.extend([queue.wait(9).unwrap(), queue.wait(9).unwrap()]);
     assert_eq!(turns(&mut positions), [true, true, true, false]);
     positions.remove(2).finish();
@@ -207,7 +207,7 @@ fn a_slot_of_the_wanted_node_that_is_released_during_a_turn_is_not_lost() {
     let (home, pool) = (NodeActivity::default(), PoolActivity::default());
     assert!(pool.try_take_slot(&home, 1));
     let mut positions = queue_requests(&pool.queue, 1);
-    pool.queue.wake_one();
+    pool.queue.wake_one_for(&home);
     // The request finds its node full. Before it waits again, the slot is released.
     pool.release_slot(&home);
     positions[0].keep_waiting_for(&home, 1);
@@ -235,7 +235,7 @@ fn wake_all_gives_each_request_one_turn_in_order() {
 fn a_change_of_the_nodes_during_a_turn_gives_another_turn() {
     let queue = RequestQueue::default();
     let mut positions = queue_requests(&queue, 2);
-    queue.wake_one();
+    queue.wake_one_for(&NodeActivity::default());
     // The first request tries with the nodes from before the change, and then waits again.
     queue.wake_all();
     positions[0].keep_waiting();

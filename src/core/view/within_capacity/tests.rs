@@ -419,7 +419,7 @@ fn simulated_picks_do_not_count_as_demand() {
     let mut rng = Rng::from_seed(1);
     for _ in 0..10_000 {
         let request = PickRequest::one_of(&pool, PickContext::of(IpAddr::V4(Ipv4Addr::LOCALHOST), later));
-        let _ = view.rehearse(&request, &mut rng);
+        let _ = view.rehearse_with_retry(&request, |_| true, &mut rng);
     }
     view.measure_demand(STEP);
     assert!(
