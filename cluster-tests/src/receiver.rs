@@ -1,7 +1,8 @@
 //! Runs a server that receives webhook messages, as chat and paging services do.
 
+use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -35,9 +36,14 @@ pub struct PostedMessage {
 }
 
 impl WebhookServer {
-    /// Starts a server on a free port that responds to every message with 200 and `ok`.
+    /// Starts a server on a free port of loopback that responds to every message with 200 and `ok`.
     pub fn start() -> Self {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("can listen on loopback");
+        Self::start_at(Ipv4Addr::LOCALHOST.into())
+    }
+
+    /// Starts it on another address.
+    pub fn start_at(ip: IpAddr) -> Self {
+        let listener = TcpListener::bind((ip, 0)).expect("this machine has the address");
         let address = listener.local_addr().expect("a bound port has an address");
         let shared = Arc::new(Mutex::new(ServerState {
             response: (200, "ok".to_owned()),
@@ -67,6 +73,17 @@ impl WebhookServer {
     /// Returns the messages received so far.
     pub fn messages(&self) -> Vec<PostedMessage> {
         self.lock().messages.clone()
+    }
+
+    /// Returns the bodies of the messages. As receivers should, it ignores one that has the id of an earlier one.
+    pub fn notifications(&self) -> Vec<Value> {
+        let mut notifications: Vec<Value> = Vec::new();
+        for message in self.messages() {
+            if notifications.iter().all(|known| known["id"] != message.body["id"]) {
+                notifications.push(message.body);
+            }
+        }
+        notifications
     }
 
     /// Waits for a message for which `fits` returns true.
@@ -99,6 +116,17 @@ impl WebhookServer {
         // The client may have disconnected.
         let _ = (&*stream).write_all((head + &text).as_bytes());
     }
+}
+
+/// Returns the last notification of each alert that has not ended.
+pub fn open_alerts(notifications: &[Value]) -> Vec<&Value> {
+    let mut last_by_subject = BTreeMap::new();
+    for notification in notifications {
+        let subject = ["condition", "pool", "region"].map(|key| notification[key].to_string());
+        last_by_subject.insert(subject, notification);
+    }
+    let last = last_by_subject.into_values();
+    last.filter(|notification| notification["state"] != "cleared").collect()
 }
 
 fn read(stream: &TcpStream) -> Option<(String, Value)> {

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use cluster_tests::environment::variable;
 use cluster_tests::home_line::{HomeLine, LineMachine};
+use cluster_tests::released_program::{BINARY, released_program};
 use cluster_tests::wait::{pause, wait_until};
 use cluster_tests::{binary, procfs, report};
-
-use super::released_program::{BINARY, released_program};
 
 const LISTENER: &str = "[[listener]]\nname = 'web'\nlisten = '0.0.0.0:80'\n";
 /// Time in which the work of the start ends, and the threads for it.

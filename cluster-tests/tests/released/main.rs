@@ -17,7 +17,6 @@ mod mixed_shared_settings;
 mod mixed_shared_state;
 mod mixed_versions;
 mod openapi;
-mod released_program;
 mod rolling_upgrade;
 mod settings;
 mod shared_state;

@@ -7,10 +7,9 @@ use std::process::Command;
 use cluster_tests::binary;
 use cluster_tests::loopback::Loopback;
 use cluster_tests::peer::Peer;
+use cluster_tests::released_program::released_program;
 use cluster_tests::wait::wait_until;
 use evenkeel_cluster::catalog::TEXT_NOT_STORED;
-
-use super::released_program::released_program;
 
 const VERSION_0_2: &str = "e8904392";
 const PORTS: &str = "[api]\nlisten = '127.0.0.1:0'\n[[listener]]\nname = 'web'\nlisten = '127.0.0.1:0'\n";

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use cluster_tests::home_line::{HOST, HomeLine, LineMachine, SITE, status_of};
+use cluster_tests::released_program::latest_released_program;
 use cluster_tests::wait::{pause, wait_until};
 use cluster_tests::{binary, report};
-
-use super::released_program::latest_released_program;
 
 #[test]
 #[ignore = "soak: builds the release, and waits for ten minutes"]

@@ -8,9 +8,8 @@ use cluster_tests::loopback::Loopback;
 use cluster_tests::node::TestNode;
 use cluster_tests::peer::{CommandOutput, Peer, evenkeel};
 use cluster_tests::receiver::WebhookServer;
+use cluster_tests::released_program::latest_released_program;
 use cluster_tests::wait::{pause, wait_until};
-
-use super::released_program::latest_released_program;
 
 /// Time after which a lasting problem has caused its notification.
 const NOTIFIED_AFTER: Duration = Duration::from_secs(9);

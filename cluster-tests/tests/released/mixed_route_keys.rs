@@ -7,9 +7,8 @@ use cluster_tests::loopback::Loopback;
 use cluster_tests::node::TestNode;
 use cluster_tests::peer::{CommandOutput, Peer, evenkeel};
 use cluster_tests::raw::{RawClient, Response};
+use cluster_tests::released_program::released_program;
 use cluster_tests::wait::wait_until;
-
-use super::released_program::released_program;
 
 const VERSION_0_2: &str = "e8904392";
 const SECTIONS: &str = r"

@@ -5,9 +5,8 @@ use std::fs;
 use cluster_tests::binary;
 use cluster_tests::loopback::Loopback;
 use cluster_tests::peer::{Peer, evenkeel};
+use cluster_tests::released_program::released_program;
 use cluster_tests::wait::wait_until;
-
-use super::released_program::released_program;
 
 const VERSION_0_2: &str = "e8904392";
 const POOL: &str = "[[pool]]\nname = 'app'\n";

@@ -6,10 +6,10 @@ use std::fs;
 use cluster_tests::acme::{AcmeWorld, ServerKind, served_certificate};
 use cluster_tests::api::{Api, Request};
 use cluster_tests::binary;
+use cluster_tests::released_program::latest_released_program;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
 use serde_json::{Value, json};
 
-use super::released_program::latest_released_program;
 use super::shared_state::HASH;
 
 const HOST: &str = "wiki.p1.example.com";

@@ -8,11 +8,10 @@ use cluster_tests::loopback::Loopback;
 use cluster_tests::node::NodeProcess;
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::RawClient;
+use cluster_tests::released_program::released_programs;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
 use cluster_tests::{binary, report};
 use serde_json::{Value, json};
-
-use super::released_program::released_programs;
 
 /// Index of the peer that runs the release. The others run the program under test.
 const OLD: usize = 0;

@@ -12,11 +12,10 @@ use cluster_tests::loopback::Loopback;
 use cluster_tests::node::TestNode;
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::{RawClient, get_once};
+use cluster_tests::released_program::released_programs;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
 use cluster_tests::{binary, report};
 use serde_json::json;
-
-use super::released_program::released_programs;
 
 const PEERS: usize = 3;
 /// Number of clients that send one request after the other.

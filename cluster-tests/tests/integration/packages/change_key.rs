@@ -1,8 +1,8 @@
 //! Runs `evenkeel-change-key` over SSH, on machines that have the package.
 
+use cluster_tests::debian_machine::Machine;
 use cluster_tests::wait::wait_until;
 
-use super::debian::Machine;
 use super::peer_states;
 
 const KEY_FILE: &str = "/etc/evenkeel/cluster.key";

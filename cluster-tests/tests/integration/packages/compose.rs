@@ -10,12 +10,13 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use cluster_tests::docker::Engine;
+use cluster_tests::package::{Cleanup, SOURCE, own_name, package};
 use cluster_tests::raw::get_once;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for, wait_until};
 use cluster_tests::{need, ports, report};
 use serde_json::Value;
 
-use super::{Cleanup, SOURCE, own_name, package, peer_states};
+use super::peer_states;
 
 /// Time between two requests of a client.
 const REQUEST_EVERY: Duration = Duration::from_millis(10);

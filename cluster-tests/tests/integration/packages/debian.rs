@@ -1,18 +1,13 @@
 //! Tests of the Debian package under systemd, in a container.
 
 use std::path::Path;
-use std::sync::OnceLock;
 
+use cluster_tests::debian_machine::Machine;
 use cluster_tests::docker::Engine;
 use cluster_tests::environment::is_soak;
-use cluster_tests::need;
+use cluster_tests::package::{Cleanup, SOURCE};
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
 use serde_json::Value;
-
-use super::{Cleanup, SOURCE, own_name, package};
-
-/// An image of Debian with systemd, which `.ci/run` makes.
-const DEBIAN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/debian.tar");
 
 /// The response of a new installation.
 const NO_SITE: &str = "no site has this address";
@@ -112,177 +107,54 @@ const DROP_INS: [(&str, &str); 3] = [
     ("sudo.conf", "sudo -n /usr/local/sbin/as-root"),
 ];
 
-/// A container that runs Debian with systemd.
-pub(super) struct Machine<'e> {
-    engine: &'e Engine,
-    name: String,
+/// Returns the body of a response of the listener on port 80.
+fn page(machine: &Machine<'_>, path: &str) -> String {
+    machine.try_sh(&format!("curl --silent 'http://127.0.0.1{path}'"))
 }
 
-impl<'e> Machine<'e> {
-    /// Starts one with these options of `docker run`, and copies the package to `/root/evenkeel.deb`.
-    #[track_caller]
-    pub(super) fn start(cleanup: &mut Cleanup<'e>, name: &str, options: &[&str]) -> Self {
-        need::installed("debian.tar");
-        let engine = cleanup.engine;
-        let (image, name) = (own_name(&format!("{name}-image")), own_name(name));
-        cleanup.images.push(image.clone());
-        engine.run(["import", "--change", r#"CMD ["/sbin/init"]"#, DEBIAN, &image]);
-        let systemd = [
-            "--cap-add",
-            "SYS_ADMIN",
-            "--security-opt",
-            "seccomp=unconfined",
-            "--cgroupns",
-            "host",
-        ];
-        let folders = [
-            "--volume",
-            "/sys/fs/cgroup:/sys/fs/cgroup",
-            "--tmpfs",
-            "/run",
-            "--tmpfs",
-            "/tmp",
-        ];
-        cleanup.start(&name, &[&systemd[..], &folders, options, &[&image]].concat());
-
-        let machine = Self { engine, name };
-        machine.wait_booted();
-        engine.run(["cp", debian_package(), &format!("{}:/root/evenkeel.deb", machine.name)]);
-        machine
-    }
-
-    /// Ends all processes without warning, and starts the machine again.
-    #[track_caller]
-    pub(super) fn reboot(&self) {
-        self.engine.run(["restart", "-t", "0", &self.name]);
-        self.wait_booted();
-    }
-
-    #[track_caller]
-    fn wait_booted(&self) {
-        wait_until("systemd", || {
-            self.engine
-                .try_run(["exec", &self.name, "systemctl", "is-system-running"])
-                .contains("running")
-        });
-    }
-
-    /// Returns its own IPv4 address.
-    pub(super) fn address(&self) -> String {
-        self.sh("hostname -i").trim().to_owned()
-    }
-
-    /// Writes a text and a line break to a file, and creates the folder if necessary.
-    #[track_caller]
-    pub(super) fn write(&self, file: &str, text: &str) {
-        self.sh(&format!("mkdir -p $(dirname {file}); cat >{file} <<'END'\n{text}\nEND"));
-    }
-
-    /// Returns true if a program listens on this port.
-    pub(super) fn listens_on(&self, port: u16) -> bool {
-        let find_socket = format!("ss --no-header --tcp --udp --listening --numeric 'sport = :{port}'");
-        !self.sh(&find_socket).is_empty()
-    }
-
-    /// Runs a script as root, and returns its output. Its standard input is empty, so a question fails the test.
-    #[track_caller]
-    pub(super) fn sh(&self, script: &str) -> String {
-        self.engine.run(["exec", &self.name, "sh", "-ec", script])
-    }
-
-    /// Returns the body of a response of the listener on port 80.
-    fn page(&self, path: &str) -> String {
-        self.engine.try_run([
-            "exec",
-            &self.name,
-            "curl",
-            "--silent",
-            &format!("http://127.0.0.1{path}"),
-        ])
-    }
-
-    /// Returns a response of the API at its socket.
-    #[track_caller]
-    fn api(&self, path: &str) -> Value {
-        let response = self.sh(&format!("evenkeel api --api unix:/run/evenkeel/api.sock {path}"));
-        serde_json::from_str(&response).expect("JSON")
-    }
-
-    /// Waits until a page has this text.
-    #[track_caller]
-    fn wait_page(&self, path: &str, text: &str) {
-        wait_for(&format!("{text:?} at {path}"), WAIT_TIMEOUT, || {
-            self.page(path).contains(text).then_some(())
-        });
-    }
-
-    /// Waits until the peer has started. `systemctl restart` returns earlier, and a starting peer rejects a restart.
-    #[track_caller]
-    fn wait_started(&self) {
-        let status = "evenkeel api --api unix:/run/evenkeel/api.sock /api/v1/restart 2>/dev/null || echo null";
-        wait_until("the start of the peer", || {
-            serde_json::from_str::<Value>(&self.sh(status)).is_ok_and(|status| status["restarting"] == false)
-        });
-    }
-
-    /// Changes the default settings to a file that has the catalog too.
-    #[track_caller]
-    fn use_one_file(&self) {
-        self.sh(&format!("cat >> /etc/evenkeel/evenkeel.toml <<'END'{OWN_CATALOG}END"));
-        self.sh("sed -i /^follow_file/d /etc/evenkeel/evenkeel.toml; systemctl restart evenkeel");
-    }
-
-    /// Starts another server with these options of `systemd-socket-activate`, and waits until it has its port.
-    #[track_caller]
-    pub(super) fn start_other_server(&self, options: &str, port: u16) {
-        self.sh(&format!(
-            "systemd-run --quiet --unit=other systemd-socket-activate {options} /bin/true"
-        ));
-        wait_until("the port of the other server", || self.listens_on(port));
-    }
-
-    /// Runs a script as root while clients connect all the time, and asserts that each of them gets a page.
-    #[track_caller]
-    fn sh_under_requests(&self, script: &str) {
-        self.sh_under_requests_to("http://127.0.0.1/", script);
-    }
-
-    /// Does the same with these arguments of `curl`, and returns the output of the script.
-    #[track_caller]
-    pub(super) fn sh_under_requests_to(&self, request: &str, script: &str) -> String {
-        let client = format!("curl --silent --show-error --fail {request} >/dev/null 2>>/root/errors");
-        self.sh(&format!(
-            ": >/root/errors; : >/root/requests; systemd-run --quiet --collect --unit=clients \
-                sh -c 'while :; do {client}; echo >>/root/requests; done'"
-        ));
-        let requests = || {
-            self.sh("wc -l </root/requests")
-                .trim()
-                .parse::<usize>()
-                .expect("a number")
-        };
-        wait_until("a request before the script", || requests() > 0);
-        let output = self.sh(script);
-        let until_now = requests();
-        wait_until("a request after the script", || requests() > until_now);
-        self.sh("systemctl stop clients");
-        assert_eq!(self.sh("cat /root/errors"), "", "{script}");
-        output
-    }
-
-    /// Makes `/root/new.deb`: the package with a later version and with other default settings.
-    #[track_caller]
-    fn make_new_package(&self) {
-        self.sh("cd /root; dpkg-deb --raw-extract evenkeel.deb new; sed -i 's/^Version: .*/&.1/' new/DEBIAN/control");
-        self.sh("echo '# The new default' >> /root/new/usr/share/evenkeel/evenkeel.toml");
-        self.sh("cd /root; dpkg-deb -Znone --build new new.deb");
-    }
+/// Returns a response of the API at its socket.
+#[track_caller]
+fn api(machine: &Machine<'_>, path: &str) -> Value {
+    let response = machine.sh(&format!("evenkeel api --api unix:/run/evenkeel/api.sock {path}"));
+    serde_json::from_str(&response).expect("JSON")
 }
 
-/// Returns the file of the package, which the first test that needs it makes.
-fn debian_package() -> &'static str {
-    static PACKAGE: OnceLock<String> = OnceLock::new();
-    PACKAGE.get_or_init(|| package(&["deb"]))
+/// Waits until a page has this text.
+#[track_caller]
+fn wait_page(machine: &Machine<'_>, path: &str, text: &str) {
+    wait_for(&format!("{text:?} at {path}"), WAIT_TIMEOUT, || {
+        page(machine, path).contains(text).then_some(())
+    });
+}
+
+/// Waits until the peer has started. `systemctl restart` returns earlier, and a starting peer rejects a restart.
+#[track_caller]
+fn wait_started(machine: &Machine<'_>) {
+    let status = "evenkeel api --api unix:/run/evenkeel/api.sock /api/v1/restart 2>/dev/null || echo null";
+    wait_until("the start of the peer", || {
+        serde_json::from_str::<Value>(&machine.sh(status)).is_ok_and(|status| status["restarting"] == false)
+    });
+}
+
+/// Changes the default settings to a file that has the catalog too.
+#[track_caller]
+fn use_one_file(machine: &Machine<'_>) {
+    machine.sh(&format!("cat >> /etc/evenkeel/evenkeel.toml <<'END'{OWN_CATALOG}END"));
+    machine.sh("sed -i /^follow_file/d /etc/evenkeel/evenkeel.toml; systemctl restart evenkeel");
+}
+
+/// Runs a script as root while clients connect all the time, and asserts that each of them gets a page.
+#[track_caller]
+fn sh_under_requests(machine: &Machine<'_>, script: &str) {
+    machine.sh_under_requests_to("http://127.0.0.1/", script);
+}
+
+/// Makes `/root/new.deb`: the package with a later version and with other default settings.
+#[track_caller]
+fn make_new_package(machine: &Machine<'_>) {
+    machine.sh("cd /root; dpkg-deb --raw-extract evenkeel.deb new; sed -i 's/^Version: .*/&.1/' new/DEBIAN/control");
+    machine.sh("echo '# The new default' >> /root/new/usr/share/evenkeel/evenkeel.toml");
+    machine.sh("cd /root; dpkg-deb -Znone --build new new.deb");
 }
 
 #[test]
@@ -304,12 +176,12 @@ fn the_package_can_be_installed_upgraded_and_removed() {
     sh("sed -i 's/:3000/:8080/; s/www.example.com/127.0.0.1/' /etc/evenkeel/catalog.toml");
     sh("evenkeel apply --yes /etc/evenkeel/catalog.toml");
     sh("systemctl restart evenkeel");
-    machine.wait_page("/api/openapi.json", "openapi");
+    wait_page(&machine, "/api/openapi.json", "openapi");
     // A reload applies changed settings.
-    machine.use_one_file();
-    machine.wait_page("/", "It is mine");
+    use_one_file(&machine);
+    wait_page(&machine, "/", "It is mine");
     sh("sed -i 's/It is mine/It is new/' /etc/evenkeel/evenkeel.toml; systemctl reload evenkeel");
-    machine.wait_page("/", "It is new");
+    wait_page(&machine, "/", "It is new");
     // A reload of invalid settings fails, and the service goes on.
     sh("echo 'mistake = 1' >>/etc/evenkeel/evenkeel.toml; ! systemctl reload evenkeel");
     sh("sed -i '$d' /etc/evenkeel/evenkeel.toml; systemctl reload evenkeel");
@@ -318,25 +190,31 @@ fn the_package_can_be_installed_upgraded_and_removed() {
 
     // An upgrade keeps data, changed settings and active connections, asks no question, and restarts the service.
     wait_until("a leader", || {
-        machine.api("/api/v1/leader").to_string().contains("\"id\"")
+        api(&machine, "/api/v1/leader").to_string().contains("\"id\"")
     });
-    let admin_state = || machine.api("/api/v1/nodes/web-1")["state"]["admin"].clone();
+    let admin_state = || api(&machine, "/api/v1/nodes/web-1")["state"]["admin"].clone();
     sh("evenkeel drain web-1");
     let draining = admin_state();
     assert_ne!(draining, "enabled");
     let settings = sh("cat /etc/evenkeel/evenkeel.toml");
     let before = sh("systemctl show --property MainPID --value evenkeel");
-    machine.make_new_package();
+    make_new_package(&machine);
     sh("truncate --size 100M /srv/site/large");
     // The download lasts for 12 s.
     let download = "curl --silent --fail --limit-rate 8M --output /dev/null http://127.0.0.1/site/large";
-    machine.sh_under_requests(&format!("{download} & sleep 1; dpkg --install /root/new.deb; wait $!"));
-    machine.wait_page("/site/page.txt", "hello");
+    sh_under_requests(
+        &machine,
+        &format!("{download} & sleep 1; dpkg --install /root/new.deb; wait $!"),
+    );
+    wait_page(&machine, "/site/page.txt", "hello");
     let after = sh("systemctl show --property MainPID --value evenkeel");
     assert_ne!(after, before);
     // systemd keeps the sockets of the new process while it restarts the service.
     for _ in 0..if is_soak() { 20 } else { 2 } {
-        machine.sh_under_requests("systemctl restart evenkeel; sleep 2; systemctl is-active evenkeel");
+        sh_under_requests(
+            &machine,
+            "systemctl restart evenkeel; sleep 2; systemctl is-active evenkeel",
+        );
     }
     assert_eq!(sh("systemctl show --property NRestarts --value evenkeel").trim(), "0");
     assert_ne!(sh("systemctl show --property MainPID --value evenkeel"), after);
@@ -355,7 +233,7 @@ fn the_package_can_be_installed_upgraded_and_removed() {
     );
     assert_eq!(sh("cat /etc/evenkeel/evenkeel.toml"), settings);
     sh("dpkg --install /root/new.deb");
-    machine.wait_page("/site/page.txt", "hello");
+    wait_page(&machine, "/site/page.txt", "hello");
     sh("dpkg --purge evenkeel");
     assert_eq!(sh(list_files), "");
 
@@ -365,7 +243,7 @@ fn the_package_can_be_installed_upgraded_and_removed() {
         output.contains("sudo evenkeel apply") && !output.contains("Notice"),
         "{output}"
     );
-    machine.wait_page("/", NO_SITE);
+    wait_page(&machine, "/", NO_SITE);
     let defaults = sh("cat /usr/share/evenkeel/evenkeel.toml");
     sh("dpkg --install /root/new.deb; grep -q 'The new default' /usr/share/evenkeel/evenkeel.toml");
     assert_eq!(sh("cat /etc/evenkeel/evenkeel.toml"), defaults);
@@ -380,7 +258,7 @@ fn the_package_can_be_installed_upgraded_and_removed() {
     // The package is damaged, so dpkg fails while it unpacks the files.
     sh("cd /root; head --bytes=1000000 new.deb > damaged.deb; ! dpkg --install damaged.deb");
     sh("dpkg --purge evenkeel; dpkg --install /root/new.deb; grep -q 'The new default' /etc/evenkeel/evenkeel.toml");
-    machine.wait_page("/", NO_SITE);
+    wait_page(&machine, "/", NO_SITE);
 }
 
 #[test]
@@ -389,11 +267,7 @@ fn the_smoke_test_of_a_release_passes_on_a_new_machine_and_spares_a_used_one() {
     let engine = Engine::here();
     let mut cleanup = Cleanup::new(&engine);
     let machine = Machine::start(&mut cleanup, "smoke", &[]);
-    engine.run([
-        "cp",
-        &format!("{SOURCE}/deploy/check-installation"),
-        &format!("{}:/root/", machine.name),
-    ]);
+    machine.copy(&Path::new(SOURCE).join("deploy/check-installation"), "/root/");
 
     machine.sh("/root/check-installation /root/evenkeel.deb");
 
@@ -461,7 +335,7 @@ fn install_beside_other_servers(machine: &Machine<'_>) {
         machine.start_other_server(&format!("--listen={listen}"), port);
         let output = machine.sh("dpkg --install /root/evenkeel.deb 2>&1");
         machine.sh("systemctl stop other; systemctl reset-failed evenkeel || true; systemctl restart evenkeel");
-        machine.wait_page("/", NO_SITE);
+        wait_page(machine, "/", NO_SITE);
         output
     };
     let output = install("127.0.0.1:8080", 8_080);
@@ -483,9 +357,9 @@ fn use_documented_features(machine: &Machine<'_>) {
     machine.sh("mkdir /srv/site; echo hello > /srv/site/page.txt");
     machine.sh("printf '#!/bin/sh\\nexit 0\\n' > /usr/local/bin/look; chmod 755 /usr/local/bin/look");
     machine.sh("evenkeel check /etc/evenkeel/evenkeel.toml; systemctl restart evenkeel");
-    machine.wait_page("/site/page.txt", "hello");
+    wait_page(machine, "/site/page.txt", "hello");
     wait_until("a check by a command", || {
-        machine.api("/api/v1/nodes/web-1")["state"]["verdict"] == "up"
+        api(machine, "/api/v1/nodes/web-1")["state"]["verdict"] == "up"
     });
     let files = "/var/log/evenkeel/access.log /run/evenkeel/api.sock /etc/evenkeel/evenkeel.toml";
     let modes = machine.sh(&format!("stat --format '%a %U %G' {files}"));
@@ -506,7 +380,7 @@ fn restart_after_a_restart_in_place(machine: &Machine<'_>) {
     // Each download lasts for 5 s.
     let download = "curl --silent --fail --limit-rate 20M --output /dev/null http://127.0.0.1/site/large";
     let restart = "evenkeel restart >/dev/null";
-    machine.wait_started();
+    wait_started(machine);
     machine.sh(&format!(
         "date +%s >/root/began; {download} & old=$!; sleep 1; {restart}; {download} & new=$!; sleep 1; \
             systemctl restart evenkeel; wait $old; wait $new"
@@ -517,11 +391,11 @@ fn restart_after_a_restart_in_place(machine: &Machine<'_>) {
         "{journal}"
     );
 
-    machine.wait_started();
+    wait_started(machine);
     machine.sh(&format!(
         "{restart}; systemctl kill --kill-who=main --signal=KILL evenkeel"
     ));
-    machine.wait_page("/site/page.txt", "hello");
+    wait_page(machine, "/site/page.txt", "hello");
     machine.sh("systemctl is-active evenkeel");
 }
 
@@ -537,7 +411,7 @@ fn fail_to_restart(machine: &Machine<'_>) {
     assert!(!["", "28"].contains(&error.trim()), "{error:?}");
     machine.sh("systemctl stop other; cat /root/settings.toml > /etc/evenkeel/evenkeel.toml");
     machine.sh("systemctl restart evenkeel");
-    machine.wait_page("/site/page.txt", "hello");
+    wait_page(machine, "/site/page.txt", "hello");
 }
 
 /// Asserts that clients notice nothing if the service restarts with a wider address on the same port. systemd has the
@@ -546,9 +420,12 @@ fn widen_an_address(machine: &Machine<'_>) {
     machine.sh(&format!(
         "cat >> /etc/evenkeel/evenkeel.toml <<'END'{DNS_SETTINGS}END\nsystemctl restart evenkeel"
     ));
-    machine.wait_page("/site/page.txt", "hello");
+    wait_page(machine, "/site/page.txt", "hello");
     machine.sh("sed -i 's/127.0.0.1:5353/0.0.0.0:5353/' /etc/evenkeel/evenkeel.toml");
-    machine.sh_under_requests("systemctl restart evenkeel; sleep 2; systemctl is-active evenkeel");
+    sh_under_requests(
+        machine,
+        "systemctl restart evenkeel; sleep 2; systemctl is-active evenkeel",
+    );
     machine.sh("ss --udp --listening --numeric | grep --fixed-strings 0.0.0.0:5353");
 }
 
@@ -562,7 +439,7 @@ fn each_drop_in_gives_the_permission_that_it_is_for() {
     let machine = Machine::start(&mut cleanup, "drop-ins", &options);
     let sh = |script: &str| machine.sh(script);
     sh("dpkg --install /root/evenkeel.deb");
-    machine.use_one_file();
+    use_one_file(&machine);
     sh(&format!(
         "cat >> /etc/evenkeel/evenkeel.toml <<'END'{DRIVER_SETTINGS}END"
     ));
@@ -635,9 +512,7 @@ fn use_a_floating_address(machine: &Machine<'_>) {
 #[track_caller]
 fn move_node(machine: &Machine<'_>) -> Value {
     let status = || {
-        let output = machine
-            .engine
-            .try_run(["exec", &machine.name, "evenkeel", "api", "/api/v1/failover"]);
+        let output = machine.try_sh("evenkeel api /api/v1/failover");
         serde_json::from_str::<Value>(&output).unwrap_or_default()
     };
     let attempts = |status: &Value| status["attempts"].as_array().map(Vec::len);

@@ -3,15 +3,14 @@
 use std::fs;
 use std::path::Path;
 
+use cluster_tests::debian_machine::Machine;
 use cluster_tests::docker::Engine;
 use cluster_tests::need;
+use cluster_tests::package::{SOURCE, own_name};
 use cluster_tests::process::{Process, Spawn};
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
 use rustix::process::Signal;
 use serde_json::Value;
-
-use super::debian::Machine;
-use super::{SOURCE, own_name};
 
 /// Stands in for `ssh`: records its user and its arguments, and gives the node a version that responds with 500.
 const SSH: &str = r#"#!/bin/sh

@@ -15,13 +15,14 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use cluster_tests::docker::Engine;
 use cluster_tests::load::{Load, Plan};
+use cluster_tests::package::{Cleanup, SOURCE, own_name, package};
 use cluster_tests::process::{Process, Spawn};
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
 use cluster_tests::{binary, need, ports};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::{Cleanup, SOURCE, own_name, package, peer_states};
+use super::peer_states;
 
 /// The name of the sample application in the settings of the peers.
 const APPLICATION: &str = "web.default.svc.cluster.local";

@@ -4,13 +4,11 @@ use std::fs;
 use std::path::Path;
 
 use cluster_tests::certificates::Authority;
+use cluster_tests::debian_machine::{Machine, join_command};
 use cluster_tests::docker::Engine;
-use cluster_tests::need;
+use cluster_tests::package::{Cleanup, SOURCE};
 use cluster_tests::wait::wait_until;
-use serde_json::{Value, json};
-
-use super::debian::Machine;
-use super::{Cleanup, SOURCE, own_name};
+use serde_json::Value;
 
 const PASSWORD: &str = "correct-horse";
 const INSTALL: &str = "dpkg --install /root/evenkeel.deb";
@@ -98,17 +96,6 @@ fn wait_until_complete(machine: &Machine<'_>) {
     assert_eq!(sent["peer"], machine.sh("hostname").trim(), "{sent}");
 }
 
-/// Deletes all that a new machine would not have.
-fn erase(machine: &Machine<'_>) {
-    machine.sh("systemctl kill --signal=KILL evenkeel; dpkg --purge evenkeel; rm -r /var/www");
-    machine
-        .sh("test ! -e /etc/evenkeel; test ! -e /var/lib/evenkeel; test ! -e /etc/systemd/system/evenkeel.service.d");
-}
-
-fn join_command(options: &str, invitation: &str) -> String {
-    format!("evenkeel join {options} <<'END'\n{invitation}END")
-}
-
 /// Returns the catalog of the page, with the addresses of the test.
 fn read_catalog(nodes: &str, floating_address: &str) -> String {
     let page = fs::read_to_string(Path::new(SOURCE).join("docs/manual/cluster.md")).expect("the page exists");
@@ -134,24 +121,11 @@ fn read_catalog(nodes: &str, floating_address: &str) -> String {
 }
 
 /// Starts Pebble and the servers of the sites. The names of the sites lead to this address.
-fn start_surroundings(engine: &Engine, machine: &Machine<'_>, authority: &Authority, sites: &str) {
-    let pebble = need::program("pebble");
-    engine.run([
-        "cp",
-        pebble.to_str().expect("the path is UTF-8"),
-        &format!("{}:/root/pebble", own_name("others")),
-    ]);
-    let (certificate, key) = authority.issue(&["pebble.test"]);
-    let settings = json!({ "pebble": {
-        "listenAddress": "0.0.0.0:14000", "managementListenAddress": "0.0.0.0:15000",
-        "certificate": "/root/api.pem", "privateKey": "/root/api.pem", "httpPort": 80, "tlsPort": 443,
-    }});
-    machine.write("/root/api.pem", &format!("{certificate}\n{key}"));
-    machine.write("/root/pebble.json", &settings.to_string());
+fn start_surroundings(machine: &Machine<'_>, authority: &Authority, sites: &str) {
+    machine.start_pebble(authority, None);
     machine.write("/root/nodes.toml", NODES);
     machine.sh(&format!(
         "echo '{sites} shop.example.com wiki.example.com docs.example.com' >>/etc/hosts; \
-         systemd-run --quiet --setenv PEBBLE_VA_NOSLEEP=1 /root/pebble -config /root/pebble.json; \
          dpkg --install /root/evenkeel.deb; evenkeel apply --yes /root/nodes.toml"
     ));
 }
@@ -159,10 +133,7 @@ fn start_surroundings(engine: &Engine, machine: &Machine<'_>, authority: &Author
 impl<'e> PackagedCluster<'e> {
     /// Starts three machines that have the static files, but not the package.
     fn start(cleanup: &mut Cleanup<'e>) -> Self {
-        // In the default network, another test could get the floating address, or that of a machine that reboots.
-        let network = own_name("three-machines");
-        cleanup.networks.push(network.clone());
-        cleanup.engine.run(["network", "create", &network]);
+        let network = cleanup.create_network("three-machines");
         let [others, machines @ ..] = ["others", "lb-1", "lb-2", "lb-3"].map(|name| {
             let options = format!(
                 "--hostname {name} --network {network} --cap-add NET_ADMIN --sysctl net.ipv6.conf.all.disable_ipv6=0"
@@ -171,7 +142,7 @@ impl<'e> PackagedCluster<'e> {
         });
 
         let authority = Authority::new();
-        start_surroundings(cleanup.engine, &others, &authority, &machines[0].address());
+        start_surroundings(&others, &authority, &machines[0].address());
         let nodes = others.address();
         for machine in machines.iter().chain([&others]) {
             machine.write("/etc/ssl/certs/ca-certificates.crt", &authority.pem());
@@ -326,7 +297,7 @@ impl<'e> PackagedCluster<'e> {
         let [first, _, third] = &self.machines;
         first.sh("evenkeel electors remove lb-3");
         super::change_key::lock_out_third_machine(&self.machines);
-        erase(third);
+        third.erase();
         copy_static_files(third);
 
         let invitation = first.sh("evenkeel invite");
@@ -350,7 +321,7 @@ impl<'e> PackagedCluster<'e> {
         // A new order would fail.
         self.others.sh("systemctl stop 'run-*'");
         for machine in &self.machines {
-            erase(machine);
+            machine.erase();
         }
 
         third.write("/root/b", backup.trim_end());

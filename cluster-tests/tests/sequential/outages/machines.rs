@@ -11,7 +11,7 @@ use cluster_tests::binary;
 use cluster_tests::network::{self, Isolation};
 use cluster_tests::peer::{CommandOutput, Peer};
 use cluster_tests::process::{Process, Spawn};
-use cluster_tests::receiver::WebhookServer;
+use cluster_tests::receiver::{WebhookServer, open_alerts};
 use cluster_tests::wait::{WAIT_TIMEOUT, pause};
 use evenkeel::sys;
 use evenkeel_core::keys::ClusterKey;
@@ -198,25 +198,13 @@ impl Machines {
         })
     }
 
-    /// Returns all notifications so far. As receivers should, it ignores one that has the id of an earlier one.
     pub(super) fn notifications(&self) -> Vec<Value> {
-        let mut notifications: Vec<Value> = Vec::new();
-        for message in self.receiver.messages() {
-            if notifications.iter().all(|known| known["id"] != message.body["id"]) {
-                notifications.push(message.body);
-            }
-        }
-        notifications
+        self.receiver.notifications()
     }
 
     /// Returns true if the receiver has learned of the end of each alert.
     pub(super) fn are_alerts_resolved(&self) -> bool {
-        let mut is_resolved = BTreeMap::new();
-        for notification in self.notifications() {
-            let subject = ["condition", "pool", "region"].map(|key| notification[key].to_string());
-            is_resolved.insert(subject, notification["state"] == "cleared");
-        }
-        is_resolved.values().all(|is_resolved| *is_resolved)
+        open_alerts(&self.notifications()).is_empty()
     }
 
     /// Waits for a condition. If it fails, it prints what the peers and the receiver know.

@@ -1,19 +1,21 @@
 //! The programs of the releases, for tests with peers of different versions.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use cluster_tests::environment::variable;
-use cluster_tests::report;
+use crate::environment::variable;
+use crate::package::{SOURCE, package_from};
+use crate::report;
 
 /// Commits of the releases.
 const RELEASES: [&str; 4] = ["712bda5", "2723688d", "873e26b1", "e8904392"];
+const LATEST: &str = RELEASES[RELEASES.len() - 1];
 /// Variable that names an existing program of a release.
-pub(super) const BINARY: &str = "EVENKEEL_RELEASED_BINARY";
+pub const BINARY: &str = "EVENKEEL_RELEASED_BINARY";
 
 /// Returns the program of each release with its commit: the one that the variable names, or those built from the
 /// history of this repository.
-pub(super) fn released_programs() -> Vec<(String, PathBuf)> {
+pub fn released_programs() -> Vec<(String, PathBuf)> {
     if let Some(named) = variable(BINARY) {
         return vec![(named.to_string_lossy().into_owned(), named.into())];
     }
@@ -24,21 +26,49 @@ pub(super) fn released_programs() -> Vec<(String, PathBuf)> {
 }
 
 /// Returns the program of the latest release, or the one that the variable names.
-pub(super) fn latest_released_program() -> PathBuf {
-    released_program(RELEASES[RELEASES.len() - 1])
+pub fn latest_released_program() -> PathBuf {
+    released_program(LATEST)
 }
 
 /// Returns the program of the release with this commit, or the one that the variable names.
-pub(super) fn released_program(release: &str) -> PathBuf {
+pub fn released_program(release: &str) -> PathBuf {
     variable(BINARY).map_or_else(|| build(release), PathBuf::from)
+}
+
+/// Builds the Debian package of the latest release with that release's own script, and returns its file.
+pub fn latest_released_package() -> PathBuf {
+    package_from(&unpack(LATEST), &latest_released_program(), &["deb"]).into()
 }
 
 /// Builds the program of a release.
 fn build(release: &str) -> PathBuf {
-    let repository = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+    let source = unpack(release);
+    let target = source.with_file_name("target");
+    report::print_notice(&format!(
+        "builds evenkeel of {release} in {}: that takes some minutes once",
+        target.display()
+    ));
+
+    let mut build = Command::new(variable("CARGO").unwrap_or_else(|| "cargo".into()));
+    build.args([
+        "build",
+        "--quiet",
+        "--locked",
+        "--package",
+        "evenkeel",
+        "--bin",
+        "evenkeel",
+    ]);
+    build.arg("--target-dir").arg(&target).current_dir(&source);
+    assert!(build.status().expect("cargo runs").success(), "{release} builds");
+    target.join("debug/evenkeel")
+}
+
+/// Unpacks the source code of a release below the target folder, and returns its folder.
+fn unpack(release: &str) -> PathBuf {
     let git = |arguments: &[&str]| {
         let mut git = Command::new("git");
-        git.arg("-C").arg(repository).args(arguments);
+        git.arg("-C").arg(SOURCE).args(arguments);
         git
     };
     let commit = format!("{release}^{{commit}}");
@@ -50,13 +80,13 @@ fn build(release: &str) -> PathBuf {
         is_here,
         "the history has no {release}; `git fetch --unshallow` gets it, or {BINARY} names its program"
     );
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("released").join(release);
-    let source = folder.join("source");
+
+    // A test is the file `PROFILE/deps/NAME` of the target folder.
+    let own = std::env::current_exe().expect("can get the path of this program");
+    let target = own.ancestors().nth(3).expect("the target folder");
+    let source = target.join("tmp/released").join(release).join("source");
     std::fs::create_dir_all(&source).expect("a folder below the target folder");
-    report::print_notice(&format!(
-        "builds evenkeel of {release} in {}: that takes some minutes once",
-        folder.display()
-    ));
+
     let mut archive = git(&["archive", release])
         .stdout(Stdio::piped())
         .spawn()
@@ -73,23 +103,5 @@ fn build(release: &str) -> PathBuf {
         unpacked.success() && archive.wait().expect("git ends").success(),
         "the source of {release} is unpacked"
     );
-    let cargo = variable("CARGO").unwrap_or_else(|| "cargo".into());
-    let mut build = Command::new(cargo);
-    build.args([
-        "build",
-        "--quiet",
-        "--locked",
-        "--package",
-        "evenkeel",
-        "--bin",
-        "evenkeel",
-        "--target-dir",
-    ]);
-    let built = build
-        .arg(folder.join("target"))
-        .current_dir(&source)
-        .status()
-        .expect("cargo runs");
-    assert!(built.success(), "{release} builds");
-    folder.join("target/debug/evenkeel")
+    source
 }
