@@ -20,6 +20,7 @@ use super::upgrade::{INSTALL, OWN_SECTIONS};
 pub(super) const YEAR: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 const ACCEPT_SHARED: &str = r#"accept_shared = true\nfile_folders = ["/var/www"]\nlog_folders = ["/var/log/evenkeel"]"#;
+const SHORT_HISTORY: &str = "[history]\ninterval = '2s'\nkeep = '10m'\nkeep_5m = '1h'\nkeep_events = '10m'";
 /// Like a router, it lets only responses in.
 const HOME_FIREWALL: &str =
     "add table ip router { chain in { type filter hook input priority 0; iifname eth0 ct state new drop; }; }";
@@ -43,11 +44,7 @@ pub(super) fn add_own_settings(machine: &Machine<'_>) {
         client_id = 'lb'
         secret_file = '/etc/evenkeel/oidc.secret'
 
-        [history]
-        interval = '2s'
-        keep = '10m'
-        keep_5m = '1h'
-        keep_events = '10m'
+        {SHORT_HISTORY}
 
         [peer]
         cache_memory = '16MiB'
@@ -184,7 +181,8 @@ impl Cluster<'_> {
         self.servers.insert(address.port(), node);
 
         run_nft(self.home, HOME_FIREWALL);
-        self.home.sh(INSTALL);
+        self.home
+            .sh(&format!("{INSTALL}; cat >>{SETTINGS} <<'END'\n{SHORT_HISTORY}\nEND"));
         self.join_from_home("");
         self.add_site(
             PHOTOS,
