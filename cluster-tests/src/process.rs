@@ -214,6 +214,10 @@ impl Drop for Process {
                 self.name,
                 tail(&self.log())
             ));
+            // A crash leaves nothing in the log.
+            if let Ok(Some(status)) = self.child.try_wait() {
+                report::print_error(&format!("--- {} has ended: {status} ---", self.name));
+            }
             if let Some(folder) = self.folder.take() {
                 report::print_error(&format!("--- files are kept in {} ---", folder.keep().display()));
             }
