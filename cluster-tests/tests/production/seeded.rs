@@ -18,7 +18,7 @@ use super::sites::SHOP;
 const SHORT_FAULT: Duration = Duration::from_secs(5);
 
 #[test]
-#[ignore = "soak: builds the release, needs docker and pebble, and takes a quarter of an hour"]
+#[ignore = "soak: builds the release, needs docker and pebble, and takes ten minutes"]
 fn soak_an_upgraded_cluster_with_all_features_survives_faults_and_losses() {
     with_machines(None, |cluster| {
         cluster.install_latest_release();
