@@ -206,9 +206,9 @@ fn time_until_alert(problem: &Problem, subject: &AlertSubject, inputs: &AlertInp
         // Failover has already waited for the server, and this alert tells of the move.
         ProblemCode::ServerDown => Duration::ZERO,
         ProblemCode::AddressNotHeld => lasts_for.min(OUTAGE_LASTS_MAX),
-        // A path falls silent seconds before its carrier is declared dead. Until then, the carrier seems to serve the
-        // sites, so an earlier warning would be followed by a critical alert.
-        ProblemCode::PathMissing if problem.is_outage() && !is_any_critical(problem.code, inputs) => OUTAGE_LASTS_MAX,
+        // Another peer seems to serve the sites until its summary has the same problem, or until it is declared dead.
+        // Both take seconds, so an earlier warning would be followed by a critical alert.
+        _ if problem.is_outage() && !is_any_critical(problem.code, inputs) => OUTAGE_LASTS_MAX,
         _ if problem.is_outage() => lasts_for.min(OUTAGE_LASTS_MAX),
         _ => lasts_for,
     }
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn a_warning_about_a_path_waits_until_a_dead_carrier_would_be_noticed() {
+    fn a_warning_about_an_outage_waits_until_the_other_peers_would_have_reported_it() {
         for (lasts_for, severity, seconds) in [
             ("5s", Severity::Warning, 15),
             ("5s", Severity::Critical, 5),
@@ -410,13 +410,15 @@ mod tests {
         ] {
             let desired = json!({ "alerts": { "lasts_for": lasts_for } });
             let parsed = read_catalog(desired.as_object().unwrap(), UnknownKeys::Refused).unwrap();
-            let problem = Problem {
-                severity,
-                ..outage(ProblemCode::PathMissing, "a.example")
-            };
 
-            let found = conditions_with(&parsed.catalog, vec![problem], &ManagedState::default());
-            assert_eq!(found, [("path_missing", Some(seconds))], "{lasts_for} {severity:?}");
+            for code in [ProblemCode::PathMissing, ProblemCode::ProviderFailing] {
+                let problem = Problem {
+                    severity,
+                    ..outage(code, "a.example")
+                };
+                let found = conditions_with(&parsed.catalog, vec![problem], &ManagedState::default());
+                assert_eq!(found, [(code.name(), Some(seconds))], "{lasts_for} {severity:?}");
+            }
         }
     }
 
