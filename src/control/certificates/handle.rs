@@ -87,8 +87,7 @@ impl CertificateHandle {
 
         if !self.shared_entries.table().has_room() {
             let message = "No certificates for new names are ordered, because the peers keep too many earlier ones.";
-            let advice =
-                "Use earlier lists of names again, or wait: certificates are removed 30 days after they expire.";
+            let advice = "Wait a few minutes for the removal of unused ones, or remove imported certificates.";
             problems.push(Problem::new(
                 ProblemCode::CertificateLate,
                 message.to_owned(),

@@ -14,6 +14,7 @@
 //! | `order.rs`, `authority.rs`, `challenges.rs` | an order; connections to the authority; publishing of answers |
 //! | `authorization.rs` | proves the names of an order, and finds those that fail |
 //! | `store.rs` | names and formats in the shared entries |
+//! | `unused.rs` | removes the certificates that the catalog no longer needs |
 //! | `selection.rs` | decides which certificate serves a name; pure |
 //! | `install.rs`, `ticket_keys.rs` | give the listeners certificates, answers and keys for session tickets |
 //! | `failure.rs`, `check.rs` | the likely cause of a failed order, after it and before it |
@@ -39,6 +40,7 @@ mod simulation;
 mod slots;
 mod store;
 mod ticket_keys;
+mod unused;
 
 pub use check::{CheckFinding, check_name};
 pub use compromise::{AccountReplacement, CompromiseError, RevocationProgress, replace_account, revoke_replaced};
@@ -52,10 +54,11 @@ pub use store::{AccountBinding, CERTIFICATE_PREFIX, is_lasting_entry};
 use evenkeel_cluster::part::Inbox;
 use evenkeel_cluster::supervise::ChildSpec;
 
-/// Returns the children that order certificates, and give them to the listeners.
-pub fn certificate_children(handle: &CertificateHandle) -> [ChildSpec; 3] {
+/// Returns the children that order certificates, give them to the listeners, and remove them.
+pub fn certificate_children(handle: &CertificateHandle) -> [ChildSpec; 4] {
     [
         ChildSpec::task("certificate-use", handle.clone(), install::keep_installing),
+        ChildSpec::task("certificate-removal", handle.clone(), unused::keep_removing),
         ChildSpec::task("ticket-keys", handle.shared_entries.clone(), ticket_keys::keep_rotating),
         ChildSpec::part::<part::Orders>(handle.shared_entries.context(), handle.clone(), Inbox::default()),
     ]

@@ -1,5 +1,7 @@
 //! The entries of the shared table that belong to certificates, with their names and formats.
 
+use std::collections::BTreeSet;
+
 use evenkeel_cluster::shared_entries::{Delivery, EntryChange, EntryScope, EntryTable, SharedEntries, SharedEntry};
 use evenkeel_core::model::{SiteName, ValueHash, WantedCertificate};
 use evenkeel_core::sys;
@@ -26,7 +28,7 @@ pub(super) const COMPROMISED_PREFIX: &str = "compromised-";
 const ACCOUNT_PREFIX: &str = "account-";
 /// The name of the [`AccountBinding`].
 pub(super) const BINDING: &str = "account-binding";
-/// Time for which a certificate and its status are kept after it has expired, or after the last attempt.
+/// Longest time for which a certificate and its status are kept after it has expired, or after the last attempt.
 pub(super) const KEPT_FOR_MS: u64 = 30 * 24 * 3_600 * 1_000;
 
 /// The key with which an authority binds a new ACME account to a customer (RFC 8555 section 7.3.4).
@@ -70,8 +72,22 @@ pub(super) fn certificate_name(wanted: &WantedCertificate) -> String {
 }
 
 /// Returns the name of the status of the certificate with this name.
-fn status_name(certificate_name: &str) -> String {
+pub(super) fn status_name(certificate_name: &str) -> String {
     certificate_name.replacen(CERTIFICATE_PREFIX, STATUS_PREFIX, 1)
+}
+
+/// Returns the names of all ordered certificates, also of those that have only a status.
+pub(super) fn ordered_entries(table: &EntryTable) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for prefix in [CERTIFICATE_PREFIX, STATUS_PREFIX] {
+        for (name, entry) in table.with_prefix(prefix) {
+            let name = name.replacen(prefix, CERTIFICATE_PREFIX, 1);
+            if !entry.value.is_empty() && !name.starts_with(IMPORT_PREFIX) {
+                names.insert(name);
+            }
+        }
+    }
+    names
 }
 
 /// Reads a chain with its key.
