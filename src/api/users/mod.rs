@@ -195,6 +195,7 @@ fn to_api_error(error: UsersError) -> ApiError {
     let (code, hint) = match error {
         UsersError::NotKeptHere => ("no_listeners", "Ask a peer that has listeners."),
         UsersError::TooMany => ("too_many_users", "Use an OpenID provider for so many."),
+        UsersError::NoRoom => ("too_many_users", "`evenkeel health` says how to make room."),
     };
     ApiError::new(StatusCode::CONFLICT, code, error.to_string(), hint)
 }

@@ -137,7 +137,8 @@ impl EntryTable {
         self.room() > 64
     }
 
-    fn room(&self) -> usize {
+    /// Returns the number of new names that fit in. Changes with further ones are dropped.
+    pub fn room(&self) -> usize {
         let with_own_limit: usize = OWN_LIMITS
             .iter()
             .map(|(prefix, _)| self.with_prefix(prefix).count())

@@ -26,6 +26,9 @@ pub enum UsersError {
     /// There is no room for the new users.
     #[error("There can be at most {USERS_MAX} users, including those that were removed within a year")]
     TooMany,
+    /// Other entries have filled the shared table.
+    #[error("There is no room for new users, because the peers keep too many certificates")]
+    NoRoom,
 }
 
 /// The users and providers of a peer. All clones share them.
@@ -102,6 +105,9 @@ impl UsersHandle {
             .count();
         if added_count > 0 && table.with_prefix(USER_PREFIX).count() + added_count > USERS_MAX {
             return Err(UsersError::TooMany);
+        }
+        if added_count > table.room() {
+            return Err(UsersError::NoRoom);
         }
 
         Ok(self.shared_entries.share(changes).await)
@@ -222,6 +228,24 @@ mod tests {
             Arc::new(logins),
         )
         .0
+    }
+
+    #[tokio::test]
+    async fn users_that_do_not_fit_into_the_table_are_refused() {
+        let users = users_of("lb-1");
+        let filler = |number| EntryChange::new(format!("other-{number}"), String::new(), EntryScope::Saved, u64::MAX);
+        let room = users.shared_entries.table().room();
+        users.shared_entries.share((1..room).map(filler).collect()).await;
+
+        let lines = ["ada", "bob"].map(|name| format!("{name}:$apr1$salt${:022}", 1).parse::<UserLine>().unwrap());
+        assert_eq!(users.set(UserKind::Site, &lines).await.err(), Some(UsersError::NoRoom));
+        assert_eq!(users.list(UserKind::Site), Ok(Vec::new()));
+
+        // A new password needs no room.
+        for _ in 0..2 {
+            users.set(UserKind::Site, &lines[..1]).await.unwrap();
+        }
+        assert_eq!(users.list(UserKind::Site).unwrap().len(), 1);
     }
 
     #[tokio::test]
