@@ -251,7 +251,7 @@ fn to_api_error(error: SharedTokensError) -> ApiError {
         SharedTokensError::NotKeptHere => ("no_listeners", "Ask a peer that has listeners."),
         SharedTokensError::TooMany => (
             "too_many_tokens",
-            "Use an existing token. Each token counts until 7 days after its end.",
+            "Use an existing token. Each token counts for up to 7 days after its end.",
         ),
         SharedTokensError::NameInUse(_) => (
             "token_exists",

@@ -13,8 +13,11 @@ pub(super) const TOKEN_PREFIX: &str = "token.";
 const SECRET_PREFIX: &str = "evk_";
 
 const DAY_MS: u64 = 24 * 3_600 * 1_000;
-/// Time for which a token is kept after its end, so that its user learns why it is refused.
-const TOKEN_KEPT_MS: u64 = 7 * DAY_MS;
+/// A token is kept after its end for this multiple of its lifetime, so that its user learns why it is refused. With a
+/// fixed time, a pipeline that creates a token for each run would reach the limit of tokens.
+const TOKEN_KEPT_LIFETIMES: u64 = 10;
+const TOKEN_KEPT_MS_MIN: u64 = 10 * 60 * 1_000;
+const TOKEN_KEPT_MS_MAX: u64 = 7 * DAY_MS;
 /// Time for which a revocation outlives its token. It is so long that no wrong clock ends a revocation, and finite
 /// because the table displaces the revocations that expire first.
 const REVOCATION_KEPT_MS: u64 = 1_000 * 365 * DAY_MS;
@@ -99,7 +102,12 @@ impl TokenRecord {
     pub(super) fn to_change(&self) -> EntryChange {
         let name = format!("{TOKEN_PREFIX}{}", self.id);
         let value = serde_json::to_string(self).unwrap_or_default();
-        let expires_ms = self.expires_at_ms.saturating_add(TOKEN_KEPT_MS);
+
+        let lifetime_ms = self.expires_at_ms.saturating_sub(self.created_at_ms);
+        let kept_ms = lifetime_ms
+            .saturating_mul(TOKEN_KEPT_LIFETIMES)
+            .clamp(TOKEN_KEPT_MS_MIN, TOKEN_KEPT_MS_MAX);
+        let expires_ms = self.expires_at_ms.saturating_add(kept_ms);
         EntryChange::new(name, value, EntryScope::Saved, expires_ms)
     }
 

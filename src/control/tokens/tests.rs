@@ -178,3 +178,17 @@ async fn the_number_of_tokens_is_limited() {
         Some(SharedTokensError::TooMany)
     );
 }
+
+#[tokio::test]
+async fn a_token_with_a_short_life_is_forgotten_sooner() {
+    const MINUTE_MS: u64 = 60_000;
+
+    for (lifetime_ms, kept_minutes) in [(1_000, 10), (60 * MINUTE_MS, 600), (100_000 * MINUTE_MS, 7 * 24 * 60)] {
+        let mut new = request("ci");
+        new.expires_at_ms = new.created_at_ms + lifetime_ms;
+        let record = peer("lb-1").create(new).await.unwrap().record;
+
+        let kept_ms = record.to_change().expires_ms - record.expires_at_ms;
+        assert_eq!(kept_ms, kept_minutes * MINUTE_MS);
+    }
+}
