@@ -22,6 +22,8 @@ const ROUND: Duration = Duration::from_secs(20);
 const ROUNDS_PER_MINUTE: u32 = 3;
 /// The number of rounds for which a site or a user exists.
 const NAME_LIFETIME: u32 = 6;
+/// The number of names of users. Peers remember each removed name for a year, so that no backup brings a user back.
+const USER_NAMES: u32 = 60;
 const CERTIFICATE_VALIDITY: Duration = Duration::from_secs(10 * 60);
 /// The growth that the second half of the run must stay below.
 const GROWTH_PERCENT_MAX: f64 = 5.0;
@@ -127,9 +129,10 @@ fn replace_names(cluster: &mut Cluster<'_>, catalog: &str, round: u32) {
     cluster.sh_with_token(&apply_command(&catalog));
 
     let tags = Vec::from_iter((0..100).map(|tag| format!("tag-{round}-{tag}"))).join(",");
+    let user = user_of(round);
     let machine = cluster.any_machine();
     machine.sh(&format!(
-        "echo correct-horse | evenkeel users set user-{round}
+        "echo correct-horse | evenkeel users set {user}
          evenkeel tokens create token-{round} --role purge --expires 1m
          evenkeel bans add 198.18.{}.{} --for 1m
          evenkeel cache purge --tag {tags}",
@@ -140,7 +143,7 @@ fn replace_names(cluster: &mut Cluster<'_>, catalog: &str, round: u32) {
     cluster.programs.as_mut().expect("programs run").replace_service();
 
     if let Some(earlier) = round.checked_sub(NAME_LIFETIME) {
-        machine.sh(&format!("evenkeel users remove user-{earlier}"));
+        machine.sh(&format!("evenkeel users remove {}", user_of(earlier)));
         let site = site_of(round - NAME_LIFETIME / 2);
         cluster.office.sh(&format!(
             "curl --silent --show-error --fail --cacert /root/roots.pem https://{site}/"
@@ -150,6 +153,10 @@ fn replace_names(cluster: &mut Cluster<'_>, catalog: &str, round: u32) {
 
 fn site_of(round: u32) -> String {
     format!("site-{round}.example.com")
+}
+
+fn user_of(round: u32) -> String {
+    format!("user-{}", round % USER_NAMES)
 }
 
 fn measure(machine: &Machine<'_>) -> Vec<f64> {
