@@ -87,7 +87,8 @@ impl CertificateHandle {
 
         if !self.shared_entries.table().has_room() {
             let message = "No certificates for new names are ordered, because the peers keep too many earlier ones.";
-            let advice = "Wait a few minutes for the removal of unused ones, or remove imported certificates.";
+            let advice = "Use earlier lists of names again, or wait: unused certificates are removed after an hour, \
+                and removed imports 30 days after they expire.";
             problems.push(Problem::new(
                 ProblemCode::CertificateLate,
                 message.to_owned(),
