@@ -14,7 +14,7 @@ use evenkeel::sys;
 use super::ledger::{Ledger, Visitor};
 use super::page::{DOWNLOAD_PATH, EVERYBODY, PAGE_BYTES, PERSONAL_PATH, Page, person};
 use super::servers::provider_url;
-use super::sites::{BLOG, DOCS, PROVIDER_PORT, SHOP, STAFF, USERS, WIKI, password_of};
+use super::sites::{BLOG, DASHBOARD, DOCS, PROVIDER_PORT, SHOP, STAFF, USERS, WIKI, password_of};
 
 /// Time after which a client gives up.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -87,6 +87,10 @@ impl Client {
                 self.use_application(None)?;
                 self.expect_refusal("/internal/1", 403)
             }
+            DASHBOARD => {
+                self.expect_refusal("/ui/", 401)?;
+                self.expect_refusal("/api/v1/peers", 401)
+            }
             _ => self.use_application(None),
         }
     }
@@ -142,7 +146,15 @@ impl Client {
     }
 
     fn get_page(&mut self, page: Page<'_>, headers: &str) -> Result<u64, String> {
-        let response = self.send("GET", page.target, headers, b"")?;
+        let encoding = if self.rng.u8(..4) == 0 { "zstd" } else { "identity" };
+        let headers = format!("{headers}Accept-Encoding: {encoding}\r\n");
+        let mut response = self.send("GET", page.target, &headers, b"")?;
+
+        if response.field("content-encoding") == Some(encoding) {
+            let decoded = zstd::decode_all(&response.body[..]);
+            response.body = decoded.map_err(|error| self.violate(&format!("{page:?} is damaged: {error}")))?;
+            self.ledger.lock().compressed_responses += 1;
+        }
         self.check_page(page, &response)
     }
 
@@ -177,7 +189,15 @@ impl Client {
 
     /// Claims to be a user, without a password.
     fn expect_refusal(&mut self, target: &str, status: u16) -> Result<(), String> {
-        match self.send("GET", target, "Remote-User: ada\r\n", b"")?.status {
+        self.expect_status(target, "Remote-User: ada\r\n", status)
+    }
+
+    pub(super) fn expect_login_refused(&mut self, user: &str, password: &str) -> Result<(), String> {
+        self.expect_status(PERSONAL_PATH, &(basic_authorization(user, password) + "\r\n"), 401)
+    }
+
+    fn expect_status(&mut self, target: &str, headers: &str, status: u16) -> Result<(), String> {
+        match self.send("GET", target, headers, b"")?.status {
             200..300 => Err(self.violate(&format!("{target} was served to a stranger"))),
             refusal if refusal == status => Ok(()),
             other => Err(format!("status {other} in place of {status}")),

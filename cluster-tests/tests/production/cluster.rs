@@ -25,9 +25,11 @@ use super::clients::Client;
 use super::ledger::Ledger;
 use super::programs::Programs;
 use super::servers::Server;
-use super::sites::{DASHBOARD, NODES, PROVIDER_PORT, WITH_DNS_RECORD};
+use super::sites::{DASHBOARD, NODES, PROVIDER_PORT, REMOVED_USER, USERS, WIKI, WITH_DNS_RECORD, password_of};
 
 pub(super) const MACHINES: [&str; 3] = ["lb-1", "lb-2", "lb-3"];
+/// The name of the floating address among the entries.
+pub(super) const FLOATING_ENTRY: &str = "the floating address";
 pub(super) const SETTINGS: &str = "/etc/evenkeel/evenkeel.toml";
 /// The package of the latest release, on each machine.
 pub(super) const RELEASED_PACKAGE: &str = "/root/released.deb";
@@ -138,7 +140,7 @@ impl<'c> Cluster<'c> {
         let subnet = office.address().rsplit_once('.').expect("IPv4").0.to_owned();
         let floating_ip = format!("{subnet}.200").parse().expect("an address");
         let mut entries = Vec::from_iter(MACHINES.into_iter().zip(machines.iter().map(ip_of)));
-        entries.push(("the floating address", floating_ip));
+        entries.push((FLOATING_ENTRY, floating_ip));
 
         let authority = Authority::new();
         for machine in machines.iter().chain([office]) {
@@ -288,11 +290,24 @@ impl<'c> Cluster<'c> {
         report::line(&format!("{:>5} s: {text}", self.began_at.elapsed().as_secs()));
     }
 
-    fn conclude(&self) {
+    pub(super) fn expect_no_crash(&self) {
+        let search = "journalctl --output cat | grep -E --after-context 3 'panicked|status=[0-9]+/(SEGV|ABRT|BUS|ILL)'";
         for machine in self.machines.iter().chain([self.home]) {
-            let panics = machine.try_sh("journalctl --output cat | grep --after-context 3 'panicked'");
-            assert_eq!(panics, "");
+            assert_eq!(machine.try_sh(search), "");
         }
+    }
+
+    /// Tries a wrong password, and that of a removed user. More attempts would get the clients blocked.
+    pub(super) fn expect_wrong_logins_refused(&mut self) {
+        let mut clients = self.clients_of(WIKI);
+        let client = &mut clients[self.rng.usize(..self.entries.len())];
+        for (user, password_owner) in [(USERS[0], USERS[1]), (REMOVED_USER, REMOVED_USER)] {
+            assert_eq!(client.expect_login_refused(user, &password_of(password_owner)), Ok(()));
+        }
+    }
+
+    fn conclude(&self) {
+        self.expect_no_crash();
 
         let (violations, responses, orders) = {
             let records = self.ledger.lock();
@@ -307,6 +322,7 @@ impl<'c> Cluster<'c> {
         ));
         assert!(violations.is_empty(), "{violations:#?}");
         assert!(orders > 0 && responses.contains_key("hit"), "clients were served");
+        assert!(self.ledger.lock().compressed_responses > 0, "responses were compressed");
     }
 
     /// Returns what clients, peers and the receiver know.

@@ -31,6 +31,7 @@ const GROWTH_PERCENT_MAX: f64 = 5.0;
 const DASHBOARD_PAGES: [&str; 5] = ["/ui/", "/ui/sites", "/ui/nodes", "/ui/events", "/ui/peers"];
 const DASHBOARD_REFRESH: Duration = Duration::from_secs(1);
 
+const PRINT_PROCESS_ID: &str = "systemctl show --property MainPID --value evenkeel";
 /// The quantities that must not grow, each with the script that prints it for the process `$pid`.
 const QUANTITIES: [(&str, &str); 4] = [
     (
@@ -63,6 +64,7 @@ fn soak_nothing_grows_in_ninety_minutes() {
         cluster.upgrade();
         cluster.add_features();
 
+        let processes = read_process_ids(cluster);
         let browser = cluster.browser(MACHINES.len());
         let is_over = AtomicBool::new(false);
         let measurements = thread::scope(|scope| {
@@ -73,6 +75,8 @@ fn soak_nothing_grows_in_ninety_minutes() {
 
         cluster.wait_until_well("the last round");
         cluster.ledger.lock().expect_no_failure("the rounds");
+        assert_eq!(read_process_ids(cluster), processes, "no peer has restarted");
+
         for ((machine, quantity), values) in measurements {
             let [middle, end] = means_of_second_half(&values);
             let percent = 100.0 * (end / middle - 1.0);
@@ -83,6 +87,11 @@ fn soak_nothing_grows_in_ninety_minutes() {
             }
         }
     });
+}
+
+fn read_process_ids(cluster: &Cluster<'_>) -> Vec<String> {
+    let machines = cluster.machines.iter().chain([cluster.home]);
+    machines.map(|machine| machine.sh(PRINT_PROCESS_ID)).collect()
 }
 
 fn watch_dashboard(browser: &FormBrowser, is_over: &AtomicBool) {
@@ -139,7 +148,12 @@ fn replace_names(cluster: &mut Cluster<'_>, catalog: &str, round: u32) {
         round / 256,
         round % 256
     ));
-    cluster.publish(machine);
+    if !cluster.publish(machine) {
+        cluster
+            .ledger
+            .lock()
+            .add_violation(format!("the purge of round {round} was not confirmed"));
+    }
     cluster.programs.as_mut().expect("programs run").replace_service();
 
     if let Some(earlier) = round.checked_sub(NAME_LIFETIME) {
@@ -161,9 +175,7 @@ fn user_of(round: u32) -> String {
 
 fn measure(machine: &Machine<'_>) -> Vec<f64> {
     let scripts = QUANTITIES.map(|(_, script)| script).join("\n");
-    let output = machine.sh(&format!(
-        "pid=$(systemctl show --property MainPID --value evenkeel)\n{scripts}"
-    ));
+    let output = machine.sh(&format!("pid=$({PRINT_PROCESS_ID})\n{scripts}"));
     let values: Vec<f64> = output.lines().map(|line| line.parse().expect("a number")).collect();
     assert_eq!(values.len(), QUANTITIES.len(), "{output}");
     values

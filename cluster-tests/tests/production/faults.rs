@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use super::cluster::{Cluster, MACHINES, SETTINGS, run_nft};
+use super::cluster::{Cluster, FLOATING_ENTRY, MACHINES, SETTINGS, run_nft};
 use super::features::YEAR;
+use super::ledger::Visitor;
 use super::servers::Mode;
 use super::sites::{
     API, BANK, BLOG, BLOG_PORT, DOCS, NEAR_WORLD_PORT, PHOTOS, PROVIDER_PORT, SERVER_PORT, SHOP, SHOP_PORTS, STAFF,
@@ -91,6 +92,21 @@ impl Fault {
         }
     }
 
+    /// Returns true if a client cannot be served until the repair.
+    pub(super) fn excuses(self, (site, entry): Visitor) -> bool {
+        let is_at_victim = entry == MACHINES[self.victim];
+        match self.kind {
+            FaultKind::Freeze | FaultKind::Shutdown => is_at_victim,
+            // Only other peers know the way to these.
+            FaultKind::Cut => is_at_victim && [PHOTOS, API].contains(&site),
+            FaultKind::NoHttpsListener => is_at_victim || entry == FLOATING_ENTRY,
+            FaultKind::FolderNotInSettings | FaultKind::FolderNotOnDisk => {
+                site == DOCS && (is_at_victim || entry == FLOATING_ENTRY)
+            }
+            _ => self.broken_site() == Some(site),
+        }
+    }
+
     /// Returns the name that `evenkeel health` and an alert have to give; `None`: the fault passes by itself.
     pub(super) fn reported_name(self) -> Option<&'static str> {
         match self.kind {
@@ -132,10 +148,7 @@ impl Fault {
             FaultKind::Shutdown => _ = victim.sh("systemctl stop evenkeel"),
             FaultKind::RestartInPlace => _ = victim.sh("evenkeel restart"),
             FaultKind::ServiceRestart => _ = victim.sh("systemctl restart evenkeel"),
-            // The command fails at the holder.
-            FaultKind::AddressMove => {
-                _ = victim.try_sh(&format!("evenkeel addresses move {} $(hostname)", cluster.floating_ip));
-            }
+            FaultKind::AddressMove => move_address(cluster, self.victim),
             FaultKind::NewProgram => cluster.programs.as_mut().expect("programs run").replace_service(),
             FaultKind::DeadNode => drop(cluster.servers.remove(&SHOP_PORTS[0])),
             FaultKind::NodeDropsOrders => cluster.servers[&SHOP_PORTS[0]].set_mode(Mode::DropsOrders),
@@ -193,6 +206,23 @@ impl Fault {
             FaultKind::DeadServer => cluster.start_server(SERVER_PORT),
         }
     }
+}
+
+/// Moves the floating address to this machine, or to the next one if it is there already.
+fn move_address(cluster: &Cluster<'_>, mut target: usize) {
+    let address = cluster.floating_ip;
+    let is_at = |machine: usize| {
+        cluster.machines[machine]
+            .sh("ip address")
+            .contains(&format!(" {address}/"))
+    };
+    if is_at(target) {
+        target = (target + 1) % MACHINES.len();
+    }
+
+    cluster.machines[target].sh(&format!("evenkeel addresses move {address} {}", MACHINES[target]));
+    let has_moved = || (0..MACHINES.len()).all(|machine| is_at(machine) == (machine == target));
+    assert!(cluster.holds_in_time(has_moved), "the address has not moved");
 }
 
 /// Returns the command for a firewall that drops packets from and to these ports, in both directions.

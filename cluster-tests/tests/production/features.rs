@@ -69,6 +69,15 @@ impl Cluster<'_> {
 
         self.wait_until_well("the new features");
         self.ledger.lock().expect_no_failure("the new features");
+        self.expect_wrong_logins_refused();
+
+        let find_count = "evenkeel api /metrics | grep '^evenkeel_listener_responses_buffered_total.* [1-9]'";
+        let has_buffered = || {
+            self.machines
+                .iter()
+                .any(|machine| !machine.try_sh(find_count).is_empty())
+        };
+        assert!(self.holds_in_time(has_buffered), "no response was buffered");
     }
 
     /// Changes the text of the catalog at any machine.
@@ -223,6 +232,7 @@ impl Cluster<'_> {
 
         self.office.copy(&binary::evenkeel(), "/usr/bin/evenkeel");
         self.create_token();
+        self.start_clients(DASHBOARD);
     }
 
     pub(super) fn create_token(&mut self) {
@@ -310,15 +320,18 @@ impl Cluster<'_> {
     }
 
     /// Gives the pages a new version, and purges the shop. If all peers confirm that, clients accept no older version.
-    pub(super) fn publish(&self, machine: &Machine<'_>) {
+    /// Returns true in that case.
+    pub(super) fn publish(&self, machine: &Machine<'_>) -> bool {
         let version = self.ledger.lock().version + 1;
         self.ledger.lock().version = version;
 
         let purge = machine.try_sh(&format!(
             "evenkeel cache purge --site {SHOP} >/dev/null; echo confirmed"
         ));
-        if purge == "confirmed\n" {
+        let is_confirmed = purge == "confirmed\n";
+        if is_confirmed {
             self.ledger.lock().purged_version = version;
         }
+        is_confirmed
     }
 }

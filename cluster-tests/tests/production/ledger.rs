@@ -26,12 +26,15 @@ pub(super) struct Records {
     pub(super) purged_version: u64,
     /// The number of responses, by the result of the cache.
     pub(super) responses: BTreeMap<String, u64>,
+    pub(super) compressed_responses: u64,
     /// The targets of all POST requests that have reached a node.
     pub(super) orders: BTreeSet<String>,
     violations: Vec<String>,
     /// The first failed visits since they were last taken.
     failures: Vec<String>,
     last_visits: BTreeMap<Visitor, Visit>,
+    /// The time at which the last successful visit began.
+    served_at: BTreeMap<Visitor, Instant>,
 }
 
 struct Visit {
@@ -59,6 +62,10 @@ impl Records {
     }
 
     pub(super) fn add_visit(&mut self, visitor: Visitor, began_at: Instant, result: Result<(), String>) {
+        if result.is_ok() {
+            self.served_at.insert(visitor, began_at);
+        }
+
         let earlier_outage = self.last_visits.remove(&visitor).and_then(|visit| visit.outage);
         let outage = result.err().map(|reason| Outage {
             began_at: earlier_outage.map_or(began_at, |outage| outage.began_at),
@@ -107,6 +114,12 @@ impl Records {
     pub(super) fn are_all_served_since(&self, since: Instant) -> bool {
         let mut visits = self.last_visits.values();
         visits.all(|visit| visit.began_at > since && visit.outage.is_none())
+    }
+
+    /// Returns the clients for which no visit that began after this time has succeeded.
+    pub(super) fn unserved_since(&self, since: Instant) -> Vec<Visitor> {
+        let is_unserved = |visitor: &Visitor| self.served_at.get(visitor).is_none_or(|at| *at < since);
+        self.last_visits.keys().copied().filter(is_unserved).collect()
     }
 
     pub(super) fn is_failing(&self, site: &str) -> bool {

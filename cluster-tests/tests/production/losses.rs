@@ -6,6 +6,7 @@ use cluster_tests::debian_machine::{Machine, join_command};
 
 use super::cluster::{Cluster, MACHINES, NOBODY_NOTIFIES};
 use super::features::add_own_settings;
+use super::sites::SHOP;
 use super::upgrade::INSTALL;
 
 fn lose(machine: &Machine<'_>) {
@@ -30,11 +31,13 @@ impl Cluster<'_> {
         prepare_new_machine(machine);
         machine.sh(&join_command("", &other.sh("evenkeel invite")));
         self.wait_until_well(&format!("the replacement of {}", MACHINES[lost]));
+        self.expect_wrong_logins_refused();
     }
 
     pub(super) fn lose_all_machines_and_restore(&mut self) {
         let read_catalog = |machine: &Machine<'_>| machine.sh("evenkeel catalog show --source");
         let catalog = read_catalog(self.any_machine());
+        let serial_numbers = self.read_serial_numbers();
         let backup = self.any_machine().sh("evenkeel backup -");
 
         self.first_notification.store(NOBODY_NOTIFIES, Relaxed);
@@ -64,5 +67,15 @@ impl Cluster<'_> {
         self.first_notification.store(earlier_notifications, Relaxed);
         self.wait_until_well("the restore");
         assert_eq!(self.sh_with_token("evenkeel catalog show --source"), catalog);
+        assert_eq!(self.read_serial_numbers(), serial_numbers, "nothing was ordered again");
+        self.expect_wrong_logins_refused();
+    }
+
+    /// Returns the serial numbers in the chain of an ordered certificate.
+    fn read_serial_numbers(&self) -> String {
+        self.office.sh(&format!(
+            "curl --silent --cacert /root/roots.pem --output /dev/null --write-out '%{{certs}}' https://{SHOP}/ \
+             | grep '^Serial Number'"
+        ))
     }
 }

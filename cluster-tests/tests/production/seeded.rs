@@ -61,10 +61,12 @@ fn try_fault(cluster: &mut Cluster<'_>, fault: Fault) {
         }
         None => pause(SHORT_FAULT),
     }
+    expect_others_served(cluster, fault, &name);
     cluster.publish(&cluster.machines[(fault.victim + 1) % MACHINES.len()]);
 
     fault.repair(cluster);
     cluster.wait_until_well(&name);
+    cluster.expect_no_crash();
     wait_for_missed_purge(cluster);
     if fault.is_unnoticed() {
         cluster.ledger.lock().expect_no_failure(&name);
@@ -97,6 +99,27 @@ fn wait_for_reports(cluster: &Cluster<'_>, fault: Fault, name: &str) -> Result<(
         }
     }
     Ok(())
+}
+
+/// Waits until all clients that the fault spares have been served during it.
+fn expect_others_served(cluster: &Cluster<'_>, fault: Fault, name: &str) {
+    let since = sys::now();
+    let mut unserved = Vec::new();
+    let are_served = cluster.holds_in_time(|| {
+        unserved = cluster.ledger.lock().unserved_since(since);
+        unserved.retain(|visitor| !fault.excuses(*visitor));
+        unserved.is_empty()
+    });
+
+    if are_served {
+        cluster.report(&format!("the others were served within {:.1?}", since.elapsed()));
+    } else {
+        report::print_error(&cluster.describe());
+        cluster
+            .ledger
+            .lock()
+            .add_violation(format!("{name}: not served: {unserved:?}"));
+    }
 }
 
 /// Waits until each peer has applied the last purge, without another one.

@@ -59,6 +59,8 @@ pub(super) const NODES: [(u16, &str); 11] = [
 ];
 
 pub(super) const USERS: [&str; 2] = ["ada", "bob"];
+/// The site [`WIKI`] still names this user.
+pub(super) const REMOVED_USER: &str = "eve";
 
 pub(super) fn password_of(user: &str) -> String {
     format!("correct-horse-of-{user}")

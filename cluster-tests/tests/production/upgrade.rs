@@ -8,7 +8,7 @@ use cluster_tests::debian_machine::{Machine, join_command};
 use cluster_tests::wait::pause;
 
 use super::cluster::{Cluster, RELEASED_PACKAGE, SETTINGS, VISIT_PAUSE_MS};
-use super::sites::{SHOP, SHOP_PORTS, USERS, WIKI, WIKI_PORT, password_of};
+use super::sites::{REMOVED_USER, SHOP, SHOP_PORTS, USERS, WIKI, WIKI_PORT, password_of};
 
 /// The lines of `evenkeel.toml` around the sections that later move to the catalog.
 pub(super) const OWN_SECTIONS: [&str; 2] = ["# The same on each machine", "# The end of the same"];
@@ -45,9 +45,10 @@ impl Cluster<'_> {
 
         first.write("/etc/evenkeel/catalog.toml", &self.first_catalog());
         first.sh("evenkeel apply --yes /etc/evenkeel/catalog.toml");
-        for user in USERS {
+        for user in USERS.into_iter().chain([REMOVED_USER]) {
             first.sh(&format!("echo {} | evenkeel users set {user}", password_of(user)));
         }
+        first.sh(&format!("evenkeel users remove {REMOVED_USER}"));
 
         self.start_clients(SHOP);
         self.start_clients(WIKI);
@@ -65,6 +66,7 @@ impl Cluster<'_> {
 
     fn first_catalog(&self) -> String {
         let shop = SHOP_PORTS.map(|port| self.in_office(port).to_string());
+        let users = [USERS[0], USERS[1], REMOVED_USER];
         let wiki = self.in_office(WIKI_PORT);
         format!(
             r"
@@ -90,7 +92,7 @@ impl Cluster<'_> {
             [[site]]
             host = '{WIKI}'
             nodes = ['{wiki}']
-            login.users = {USERS:?}
+            login.users = {users:?}
             "
         )
     }
