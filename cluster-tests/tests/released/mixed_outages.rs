@@ -11,8 +11,8 @@ use cluster_tests::receiver::WebhookServer;
 use cluster_tests::released_program::latest_released_program;
 use cluster_tests::wait::{pause, wait_until};
 
-/// Time after which a lasting problem has caused its notification.
-const NOTIFIED_AFTER: Duration = Duration::from_secs(9);
+/// Time after which a lasting problem has caused its notification. A warning about an outage waits 15 s.
+const NOTIFIED_AFTER: Duration = Duration::from_secs(19);
 
 #[test]
 #[ignore = "soak: builds the release"]

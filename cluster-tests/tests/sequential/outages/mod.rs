@@ -16,5 +16,6 @@ use std::time::Duration;
 const REPORTED_WITHIN: Duration = Duration::from_secs(30);
 /// Keys of `[alerts]` that shorten a test.
 const SHORT_TIMERS: &str = "lasts_for = '5s'\nclear_after = '1s'";
-/// Time after which a lasting problem has caused its notification, with [`SHORT_TIMERS`].
-const NOTIFIED_AFTER: Duration = Duration::from_secs(9);
+/// Time after which a lasting problem has caused its notification, with [`SHORT_TIMERS`]. A warning about an outage
+/// waits 15 s.
+const NOTIFIED_AFTER: Duration = Duration::from_secs(19);
