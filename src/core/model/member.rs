@@ -107,10 +107,12 @@ impl Members {
         &self.sorted[self.own]
     }
 
-    /// Returns the region of nodes without a region, for decisions of the whole cluster: the region of the first peer
-    /// by id. When a peer selects a node for a request, such nodes are in its own region instead.
+    /// Returns the region of nodes without a region, for decisions of the whole cluster: the region of the first
+    /// ordinary peer by id. A guarded peer, such as one at home, comes last, because such nodes are not behind it. When
+    /// a peer selects a node for a request, such nodes are in its own region instead.
     pub fn default_node_region(&self) -> &RegionName {
-        &self.first().region
+        let unguarded = self.ordinary().find(|member| !self.is_guarded(&member.id));
+        &unguarded.unwrap_or(self.first()).region
     }
 
     /// Returns all living peers, sorted by id.
@@ -176,6 +178,21 @@ mod tests {
         assert!(members.contains(&"z".parse().unwrap()) && !members.contains(&"b".parse().unwrap()));
         assert_eq!(Members::new(member("m"), []), Members::alone(member("m")));
         assert!(Members::alone(member("m")).is_alone() && !members.is_alone());
+    }
+
+    #[test]
+    fn nodes_without_a_region_are_not_in_that_of_a_peer_at_home() {
+        let at_home = Member {
+            region: "home".parse().unwrap(),
+            ..member("attic")
+        };
+        let guarded = || BTreeSet::from([at_home.id.clone()]);
+
+        let both = Members::new(member("vps"), [at_home.clone()]).with_guarded(guarded());
+        assert_eq!(*both.default_node_region(), RegionName::default());
+
+        let alone = Members::alone(at_home.clone()).with_guarded(guarded());
+        assert_eq!(alone.default_node_region().as_str(), "home");
     }
 
     #[test]
