@@ -47,20 +47,19 @@ pub(super) fn check_private_region(
 }
 
 impl ManagedState {
-    /// Records a new region as private. A region that is private in `catalog` needs no change.
+    /// Records a region as private. It has to be new, or private in `catalog`.
     pub(super) fn add_private_region(
         &mut self,
         region: &RegionName,
         catalog: &Catalog,
     ) -> Result<(), CatalogWriteError> {
-        if catalog.is_private(region) {
-            return Ok(());
-        }
-        if is_in_use(catalog, region) {
-            return Err(public_region_error(catalog, region));
+        if !catalog.is_private(region) {
+            if is_in_use(catalog, region) {
+                return Err(public_region_error(catalog, region));
+            }
+            check_region_count(catalog.regions().len() + 1)?;
         }
 
-        check_region_count(catalog.regions().len() + 1)?;
         self.private_regions.insert(region.clone());
         Ok(())
     }

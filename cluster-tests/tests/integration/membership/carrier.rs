@@ -124,6 +124,26 @@ fn an_own_listener_a_closed_port_and_a_public_region_leave_the_machine_unchanged
 }
 
 #[test]
+fn a_region_that_a_file_has_made_private_stays_so_after_a_join() {
+    let [server, home] = [1, 2].map(|number| Machine::install(number, APPLIED));
+    let site = format!(
+        "[[site]]\nhost = 'a.test'\nregion = 'home'\nnodes = ['{}']\n",
+        ports::free()
+    );
+    server.apply(&format!("{site}[[region]]\nname = 'home'\nprivate = true\n"));
+
+    remove_listener(&home);
+    set_traffic_port(&home);
+    set_traffic_port(&server);
+    home.join(&server.invite(), &["--region", "home", "--carry-to", "127.0.0.1"])
+        .unwrap();
+
+    server.apply(&site);
+    let explained = server.run(&["explain", "http://a.test/"], "").unwrap();
+    assert!(explained.contains(&format!("through peer {}", home.id)), "{explained}");
+}
+
+#[test]
 fn the_host_name_of_an_invitation_becomes_a_seed() {
     let [first, second] = [1, 2].map(|number| Machine::install(number, APPLIED));
     let port = first.address.port();

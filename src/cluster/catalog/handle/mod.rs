@@ -17,6 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use super::applied::{AppliedCatalog, CatalogSource};
 use super::json::{self, Etag, JsonObject};
+use super::outdated_peers::common_level;
 use super::part::{CatalogEvent, CatalogPart, CatalogSetup, WriteRequest};
 use super::private_regions::check_private_region;
 use super::replicated_value::CatalogHistoryEntry;
@@ -168,8 +169,8 @@ impl CatalogHandle {
         receipt.warnings.push(obstacle.warning());
     }
 
-    /// Makes the new region of the peer `joiner` private, until a catalog has `private = false` for it. Changes nothing
-    /// if the region is private, and fails with [`CatalogWriteError::Conflict`] if it exists and is public.
+    /// Makes the region of the peer `joiner` private, until a catalog has `private = false` for it. Fails with
+    /// [`CatalogWriteError::Conflict`] if the region exists and is public.
     pub async fn make_region_private(
         &self,
         region: RegionName,
@@ -177,8 +178,11 @@ impl CatalogHandle {
         by: Author,
     ) -> Result<(), CatalogWriteError> {
         let state = self.context.state.load();
-        // This needs no leader, and so works with one of any version.
-        if state.applied.catalog.is_private(&region) {
+
+        // A region that a file has made private is recorded too, because the next file may lack it. But that must not
+        // keep a peer from joining.
+        let can_record = state.leader().is_some() && common_level(&state) >= CatalogLevel::V0_3;
+        if state.applied.catalog.is_private(&region) && !can_record {
             return Ok(());
         }
 

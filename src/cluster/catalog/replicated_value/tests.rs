@@ -501,6 +501,15 @@ fn the_region_of_a_joined_machine_is_private_until_a_catalog_says_otherwise() {
 }
 
 #[test]
+fn a_region_that_was_private_before_a_join_stays_so_without_its_section() {
+    let written = apply_document(&sample_body(), r#"{"region":[{"name":"home","private":true}]}"#);
+    assert!(!is_home_private(&apply_document(&written, "{}")));
+
+    let joined = apply_write(&written, &make_home_private());
+    assert!(is_home_private(&apply_document(&joined, "{}")));
+}
+
+#[test]
 fn a_rollback_makes_the_region_of_a_joined_machine_private_again() {
     let private = apply_write(&sample_body(), &make_home_private());
     let public = apply_document(&private, r#"{"region":[{"name":"home","private":false}]}"#);
