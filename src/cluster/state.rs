@@ -14,7 +14,10 @@ use tokio::sync::watch;
 
 use crate::catalog::{AppliedCatalog, Discovered};
 use crate::election::{CommittedValue, ElectionStatus};
-use crate::gossip::{ContainerReport, ElectionReport, PeerLevels, PeerRow, PeerSpeeds, ReportedContainers, lost_peers};
+use crate::gossip::{
+    ContainerReport, ElectionReport, PeerLevels, PeerRow, PeerSpeeds, ReportedContainers, leader_known_elsewhere,
+    lost_peers,
+};
 use crate::guard::{CarryPolicy, ConnectionGuard};
 
 /// A snapshot of what a peer knows about its cluster.
@@ -134,6 +137,12 @@ impl State {
     /// Returns the leader, if one is known.
     pub fn leader(&self) -> Option<&PeerId> {
         self.election.leader(&self.members.own().id)
+    }
+
+    /// Returns the leader that this peer knows, or else one that another living peer knows.
+    pub fn leader_known_anywhere(&self) -> Option<&PeerId> {
+        let own = &self.members.own().id;
+        self.leader().or(leader_known_elsewhere(own, &self.peers))
     }
 
     /// Returns the peers that are gone without a shutdown.

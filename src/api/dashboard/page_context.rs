@@ -9,7 +9,6 @@ use axum::extract::rejection::ExtensionRejection;
 use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use evenkeel_cluster::gossip::leader_known_elsewhere;
 use evenkeel_core::sys;
 use maud::{Markup, html};
 
@@ -97,7 +96,7 @@ impl PageContext {
     pub(crate) fn can_change(&self) -> bool {
         let handles = &self.dashboard.handles;
         let state = handles.state();
-        handles.cluster.is_none() || state.leader().or(leader_known_elsewhere(&state.peers)).is_some()
+        handles.cluster.is_none() || state.leader_known_anywhere().is_some()
     }
 
     /// Shows a button for each action that can work now, and that the visitor may perform.

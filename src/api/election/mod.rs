@@ -266,7 +266,8 @@ impl Operation for RemoveElector {
         // `forget` recovers from a lost quorum: it removes the elector on this peer only, without a leader.
         call.require_address_of_peer()?;
         wait_until_leader_state_settles(handles).await;
-        if let Some(reason) = reason_to_keep_elector(&peer, &handles.state().peers) {
+        let state = handles.state();
+        if let Some(reason) = reason_to_keep_elector(&state.members.own().id, &peer, &state.peers) {
             return Err(electors_error(&ChangeElectorsError::Declined(reason)));
         }
         handles

@@ -63,8 +63,8 @@ pub fn electors_without_votes(own: &PeerId, status: &ElectionStatus, rows: &[Pee
 }
 
 /// Returns the leader that another peer knows, although this one does not, as a text with the remedy.
-pub fn describe_leader_elsewhere(rows: &[PeerRow]) -> Option<String> {
-    let leader = leader_known_elsewhere(rows)?;
+pub fn describe_leader_elsewhere(own: &PeerId, rows: &[PeerRow]) -> Option<String> {
+    let leader = leader_known_elsewhere(own, rows)?;
     Some(format!(
         "{leader} is the leader, and this peer does not hear from it; check the network between them"
     ))
@@ -72,8 +72,8 @@ pub fn describe_leader_elsewhere(rows: &[PeerRow]) -> Option<String> {
 
 /// Returns the reason why an operator must not remove this elector on one peer only; `None` if it is lost, as far as
 /// this peer can know.
-pub fn reason_to_keep_elector(elector: &PeerId, rows: &[PeerRow]) -> Option<String> {
-    if let Some(elsewhere) = describe_leader_elsewhere(rows) {
+pub fn reason_to_keep_elector(own: &PeerId, elector: &PeerId, rows: &[PeerRow]) -> Option<String> {
+    if let Some(elsewhere) = describe_leader_elsewhere(own, rows) {
         return Some(format!(
             "there is a leader; use `evenkeel electors remove` instead of `forget`: {elsewhere}"
         ));
@@ -129,6 +129,7 @@ mod tests {
                 None,
             ),
             (&[("waw", DEAD, "complete")], None),
+            (&[("fra", DEAD, ""), ("nas", ALIVE, "complete ams")], None),
             (&[("fra", ALIVE, "lost"), ("waw", ALIVE, "lost")], None),
             (
                 &[("fra", ALIVE, "complete"), ("waw", DEAD, "")],
@@ -147,7 +148,7 @@ mod tests {
                 Some("lon is the leader"),
             ),
         ] {
-            let found = reason_to_keep_elector(&id("fra"), &rows(peers));
+            let found = reason_to_keep_elector(&id("ams"), &id("fra"), &rows(peers));
             assert_eq!(found.is_some(), reason.is_some(), "{peers:?}: {found:?}");
             assert!(
                 found.unwrap_or_default().contains(reason.unwrap_or_default()),

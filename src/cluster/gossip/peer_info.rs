@@ -120,9 +120,11 @@ impl PeerRow {
 }
 
 /// Returns the leader that a living peer knows.
-pub fn leader_known_elsewhere(rows: &[PeerRow]) -> Option<&PeerId> {
-    let mut living = rows.iter().filter(|row| row.state != PeerState::Dead);
-    living.find_map(|row| row.election.as_ref()?.leader.as_ref())
+pub fn leader_known_elsewhere<'r>(own: &PeerId, rows: &'r [PeerRow]) -> Option<&'r PeerId> {
+    let living = rows.iter().filter(|row| row.state != PeerState::Dead);
+    let mut leaders = living.filter_map(|row| row.election.as_ref()?.leader.as_ref());
+    // Others take this peer for the leader for a while after it has stepped down.
+    leaders.find(|leader| *leader != own)
 }
 
 /// Returns the peers that are gone without a shutdown: all dead peers, and electors that are not in `rows`. A dead peer

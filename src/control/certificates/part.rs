@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_cluster::context::PeerContext;
-use evenkeel_cluster::gossip::leader_known_elsewhere;
 use evenkeel_cluster::part::{Part, Step, follow};
 use evenkeel_cluster::shared_entries::EntryTable;
 use evenkeel_core::model::{AcmeAuthority, Catalog, StableSort, WantedCertificate};
@@ -107,7 +106,7 @@ impl Orders {
         }
 
         let keepers = shared_entries.keepers()?;
-        let leader = state.leader().or(leader_known_elsewhere(&state.peers));
+        let leader = state.leader_known_anywhere();
         // A new leader may not be a member here yet.
         let is_unknown = leader.is_some_and(|leader| !state.members.contains(leader)) && is_electing;
         Some(!is_unknown && choose_orderer(leader, &keepers) == Some(&state.members.own().id))

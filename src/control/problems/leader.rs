@@ -19,7 +19,7 @@ struct Elector {
 
 /// Describes the consequences of a missing leader, and what the cluster is waiting for.
 pub fn no_leader(state: &State, now: Now) -> Problem {
-    let (severity, consequence) = match leader_known_elsewhere(&state.peers) {
+    let (severity, consequence) = match leader_known_elsewhere(&state.members.own().id, &state.peers) {
         Some(_) => (Severity::Warning, "Changes go through other peers"),
         None => (Severity::Critical, "Failover, scaling and changes are unavailable"),
     };
@@ -50,7 +50,7 @@ pub fn missing_leader_reason(state: &State) -> String {
     let own = &state.members.own().id;
     let status = &state.election;
     let rows = &state.peers;
-    if let Some(reason) = describe_leader_elsewhere(rows) {
+    if let Some(reason) = describe_leader_elsewhere(own, rows) {
         return reason;
     }
     if is_cut_off_carrier(&state.members, &elector_ids(state), rows) {

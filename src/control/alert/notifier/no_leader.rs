@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use evenkeel_cluster::catalog::{AppliedCatalog, ManagedAlert};
-use evenkeel_cluster::gossip::leader_known_elsewhere;
 use evenkeel_cluster::state::State;
 use evenkeel_core::model::{Alert, AlertCondition, AlertSubject, ReceiverName};
 use evenkeel_core::sys;
@@ -26,7 +25,7 @@ impl AlertRunner {
         let now_ms = sys::wall_now_ms();
 
         // A leader that only other peers can reach counts too.
-        let has_leader = state.leader().or(leader_known_elsewhere(&state.peers)).is_some();
+        let has_leader = state.leader_known_anywhere().is_some();
         if has_leader {
             self.led_at = now;
         }
