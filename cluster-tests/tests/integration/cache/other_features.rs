@@ -4,11 +4,11 @@ use cluster_tests::form_browser::FormBrowser;
 use cluster_tests::loopback::Loopback;
 use cluster_tests::peer::Peer;
 use cluster_tests::raw::RawClient;
-use cluster_tests::wait::wait_until;
+use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
 use cluster_tests::{binary, ports};
 
 use super::origin::Origin;
-use super::{HOST, ONE_MINUTE, get, output_of, run, settings, start_peer, summary};
+use super::{HOST, ONE_MINUTE, begin, finish, get, output_of, run, settings, start_peer, summary};
 
 #[test]
 fn a_site_at_home_outlives_its_peer() {
@@ -34,12 +34,18 @@ fn a_site_at_home_outlives_its_peer() {
     let page = get(&public, "/", "").text();
     assert_eq!(summary(&get(&public, "/", "")), format!("hit: {page}"));
 
+    // Until the first checks arrive from home, the peer reports an outage too.
+    wait_until("a healthy peer", || run(&public, "health").status.success());
     home.kill();
     wait_until("the report of the outage", || {
         run(&public, "health").out.contains("still get the pages")
     });
     assert_eq!(summary(&get(&public, "/old", "")), "stale: old");
-    assert_eq!(get(&public, "/unknown", "").status, 503);
+
+    // A request without a stored page waits for the silent path.
+    let waiting = begin(&public, "GET /unknown", "");
+    waiting.set_timeout(WAIT_TIMEOUT);
+    assert_eq!(finish(waiting).status, 503);
 
     // The peer at home has no listener, so no purge waits for it.
     assert!(output_of(&public, "cache purge --all").starts_with("Purged at 1 of 1 peer\n"));
