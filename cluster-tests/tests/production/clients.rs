@@ -20,6 +20,8 @@ use super::sites::{BLOG, DASHBOARD, DOCS, PROVIDER_PORT, SHOP, STAFF, USERS, WIK
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for which a slow client leaves its download unread.
 const SLOW_READ: Duration = Duration::from_millis(300);
+/// Time for which a peer that restarts may have no API. It serves all other sites meanwhile.
+const API_RESTART: Duration = Duration::from_secs(3);
 
 /// The source of numbers for orders and sessions.
 static NEXT_NUMBER: AtomicU64 = AtomicU64::new(0);
@@ -89,10 +91,21 @@ impl Client {
             }
             DASHBOARD => {
                 self.expect_refusal("/ui/", 401)?;
-                self.expect_refusal("/api/v1/peers", 401)
+                self.call_api_without_token()
             }
             _ => self.use_application(None),
         }
+    }
+
+    fn call_api_without_token(&mut self) -> Result<(), String> {
+        const TARGET: &str = "/api/v1/peers";
+        if self.expect_refusal(TARGET, 401).is_ok() {
+            return Ok(());
+        }
+
+        pause(API_RESTART);
+        self.connection = None;
+        self.expect_refusal(TARGET, 401)
     }
 
     fn use_application(&mut self, user: Option<&str>) -> Result<(), String> {

@@ -77,7 +77,8 @@ impl Cluster<'_> {
             [alerts]
             notify = ['ops']
             lasts_for = '5s'
-            clear_after = '1s'
+            # Peers move the requests of a failing region one after the other, and one alert is to cover them all.
+            clear_after = '10s'
             # These depend on the other work of the test's machine, or would outlast each repair by a minute.
             latency_ms = 'never'
             response_ms = 'never'
