@@ -30,7 +30,22 @@ fn a_site_at_home_outlives_its_peer() {
         &(traffic_port() + "[api]\nlisten = '127.0.0.1:0'"),
     );
 
-    wait_until("the path to the node", || get(&public, "/old", "").status == 200);
+    // The peer at home has no listener, so no purge waits for it.
+    let is_purged_alone = || {
+        run(&public, "cache purge --all")
+            .out
+            .starts_with("Purged at 1 of 1 peer\n")
+    };
+    wait_until("the path to the node", || get(&public, "/first", "").status == 200);
+    wait_until("the peer at home", || {
+        let peers = output_of(&public, "peers");
+        peers
+            .lines()
+            .any(|line| line.starts_with("attic") && line.contains("alive"))
+    });
+    wait_until("the summary of the peer at home", is_purged_alone);
+
+    assert_eq!(get(&public, "/old", "").text(), "old");
     let page = get(&public, "/", "").text();
     assert_eq!(summary(&get(&public, "/", "")), format!("hit: {page}"));
 
@@ -40,15 +55,17 @@ fn a_site_at_home_outlives_its_peer() {
     wait_until("the report of the outage", || {
         run(&public, "health").out.contains("still get the pages")
     });
-    assert_eq!(summary(&get(&public, "/old", "")), "stale: old");
 
-    // A request without a stored page waits for the silent path.
-    let waiting = begin(&public, "GET /unknown", "");
-    waiting.set_timeout(WAIT_TIMEOUT);
-    assert_eq!(finish(waiting).status, 503);
+    // Requests may wait for the silent path.
+    let get_patiently = |request: &str| {
+        let client = begin(&public, request, "");
+        client.set_timeout(WAIT_TIMEOUT);
+        finish(client)
+    };
+    assert_eq!(summary(&get_patiently("GET /old")), "stale: old");
+    assert_eq!(get_patiently("GET /unknown").status, 503);
 
-    // The peer at home has no listener, so no purge waits for it.
-    assert!(output_of(&public, "cache purge --all").starts_with("Purged at 1 of 1 peer\n"));
+    assert!(is_purged_alone());
     assert_eq!(get(&public, "/old", "").status, 503);
 }
 
