@@ -27,6 +27,8 @@ const USER_NAMES: u32 = 60;
 const CERTIFICATE_VALIDITY: Duration = Duration::from_secs(10 * 60);
 /// The growth that the second half of the run must stay below.
 const GROWTH_PERCENT_MAX: f64 = 5.0;
+/// The rounds of one retention time. Single values go up and down: a window of the history is 5 % of the data folder.
+const AVERAGED_ROUNDS: usize = 10 * ROUNDS_PER_MINUTE as usize;
 
 const DASHBOARD_PAGES: [&str; 5] = ["/ui/", "/ui/sites", "/ui/nodes", "/ui/events", "/ui/peers"];
 const DASHBOARD_REFRESH: Duration = Duration::from_secs(1);
@@ -181,8 +183,8 @@ fn measure(machine: &Machine<'_>) -> Vec<f64> {
     values
 }
 
-/// Returns the means of the last tenth of each half. Single values go up and down as the history expires.
+/// Returns the means at the end of each half.
 fn means_of_second_half(values: &[f64]) -> [f64; 2] {
-    let count = values.len().div_ceil(20);
+    let count = AVERAGED_ROUNDS.min(values.len() / 2);
     [values.len() / 2, values.len()].map(|end| values[end - count..end].iter().sum::<f64>() / count as f64)
 }
