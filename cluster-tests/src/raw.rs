@@ -13,6 +13,9 @@ use crate::head::{self, Body, Framing, Head};
 /// Default timeout for reads and writes.
 pub const SILENCE_MAX: Duration = Duration::from_secs(10);
 
+/// Timeout for reads after a password. Its check has a low priority, and so gets little of a busy machine.
+const LOGIN_SILENCE_MAX: Duration = Duration::from_secs(60);
+
 /// Size of the read buffer.
 const READ_BYTES: usize = 128 * 1024;
 /// Greatest length of a response head.
@@ -88,9 +91,9 @@ impl RawClient {
         Self::try_connect(to).unwrap_or_else(|error| panic!("cannot connect to {to}: {error}"))
     }
 
-    /// Allows time for the check of a password, which has a low priority and so gets little of a busy machine.
+    /// Allows time for the check of a password. [`Self::send`] does so by itself for Basic authentication.
     pub fn with_time_for_login(self) -> Self {
-        self.set_timeout(Duration::from_secs(60));
+        self.set_timeout(LOGIN_SILENCE_MAX);
         self
     }
 
@@ -151,6 +154,10 @@ impl RawClient {
     /// Sends all bytes. An error does not always mean that the test failed: a server may close the connection before it
     /// has read a request that it rejects.
     pub fn send(&mut self, bytes: impl AsRef<[u8]>) -> std::io::Result<()> {
+        if has_basic_login(bytes.as_ref()) {
+            self.set_timeout(LOGIN_SILENCE_MAX);
+        }
+
         match &mut self.tls {
             None => self.stream.write_all(bytes.as_ref()),
             Some(tls) => {
@@ -343,6 +350,12 @@ impl RawClient {
             };
         }
     }
+}
+
+/// Returns whether these bytes begin with a request that has a password for a site or a proxy.
+fn has_basic_login(bytes: &[u8]) -> bool {
+    let beginning = String::from_utf8_lossy(&bytes[..bytes.len().min(1024)]);
+    beginning.contains("Authorization: Basic ")
 }
 
 impl Response {

@@ -76,7 +76,6 @@ fn send_as(peer: &Peer, user: &str, line: &str, form: &str) -> Response {
         form.len()
     );
     RawClient::connect(peer.listener("web"))
-        .with_time_for_login()
         .request(request)
         .expect("the peer responds")
 }

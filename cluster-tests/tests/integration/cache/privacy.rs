@@ -104,7 +104,7 @@ fn a_login_a_limit_and_a_maintenance_come_before_a_hit() {
     let credentials = STANDARD.encode(format!("ada:{PASSWORD}"));
     let as_ada = format!("X-Forwarded-Proto: https | Authorization: Basic {credentials}");
     wait_until("the stored page", || {
-        let mut client = super::begin(&peer, "GET /team", &as_ada).with_time_for_login();
+        let mut client = super::begin(&peer, "GET /team", &as_ada);
         outcome(&client.read_response("GET").unwrap()) == "hit"
     });
     assert_eq!(get(&peer, "/team", "X-Forwarded-Proto: https").status, 401);

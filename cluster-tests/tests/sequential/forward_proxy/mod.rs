@@ -97,7 +97,7 @@ fn connect_by_socks(proxy: SocketAddr, user: &str, host: &str, port: u16) -> Res
         &counted(host),
         &port.to_be_bytes(),
     ];
-    let mut client = RawClient::connect(proxy);
+    let mut client = RawClient::connect(proxy).with_time_for_login();
     client.send(request.concat()).expect("the peer reads");
     match client.bytes(14).expect("the peer responds")[..] {
         [5, 2, 1, 0, 5, 0, ..] => Ok(client),
