@@ -18,7 +18,7 @@ use super::sites::SHOP;
 const SHORT_FAULT: Duration = Duration::from_secs(5);
 
 #[test]
-#[ignore = "soak: builds the release, needs docker and pebble, and takes ten minutes"]
+#[ignore = "soak: builds the release, needs docker and pebble, and takes 15 minutes"]
 fn soak_an_upgraded_cluster_with_all_features_survives_faults_and_losses() {
     with_machines(None, |cluster| {
         cluster.install_latest_release();
@@ -105,14 +105,22 @@ fn wait_for_reports(cluster: &Cluster<'_>, fault: Fault, name: &str) -> Result<(
 fn expect_others_served(cluster: &Cluster<'_>, fault: Fault, name: &str) {
     let since = sys::now();
     let mut unserved = Vec::new();
+    let mut outages = String::new();
     let are_served = cluster.holds_in_time(|| {
-        unserved = cluster.ledger.lock().unserved_since(since);
+        let ledger = cluster.ledger.lock();
+        unserved = ledger.unserved_since(since);
         unserved.retain(|visitor| !fault.excuses(*visitor));
+        if !unserved.is_empty() {
+            outages = ledger.describe_outages();
+        }
         unserved.is_empty()
     });
 
     if are_served {
         cluster.report(&format!("the others were served within {:.1?}", since.elapsed()));
+        if since.elapsed() > SHORT_FAULT {
+            cluster.report(&format!("the last outages:\n{outages}"));
+        }
     } else {
         report::print_error(&cluster.describe());
         cluster
