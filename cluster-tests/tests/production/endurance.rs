@@ -43,10 +43,21 @@ const QUANTITIES: [(&str, &str); 4] = [
     ("descriptors", "ls /proc/$pid/fd | wc --lines"),
     ("metric series", "evenkeel api /metrics | grep --count '^[a-z]'"),
     (
-        "KiB in the data folder",
-        "du --summarize /var/lib/evenkeel 2>/dev/null | cut --fields 1",
+        "KiB in the data folder, without coarse samples",
+        "du --summarize --exclude='samples-5m-*' --exclude='samples-1h-*' /var/lib/evenkeel 2>/dev/null \
+         | cut --fields 1",
     ),
 ];
+
+/// Prints the KiB and the path of each entry of the data folder, with the windows in place of the history.
+const PRINT_DATA_SIZES: &str = "cd /var/lib/evenkeel
+    du --summarize history/v1/* 2>/dev/null || true
+    du --summarize --exclude=history * 2>/dev/null || true";
+/// The series that are kept for at least an hour, and so cannot stop growing within a run. Their growth depends on the
+/// time of day: sled fills a window up to 512 KiB when it is opened again, as for the samples of the second full hour.
+const COARSE_SERIES: [&str; 2] = ["samples-5m", "samples-1h"];
+/// The size that each of these series may reach within [`MINUTES`].
+const COARSE_KIB_MAX: u64 = 2 * 1024;
 
 /// One value for each round, by machine and quantity.
 type Measurements = BTreeMap<(&'static str, &'static str), Vec<f64>>;
@@ -88,7 +99,27 @@ fn soak_nothing_grows_in_ninety_minutes() {
                 cluster.ledger.lock().add_violation(growth);
             }
         }
+        expect_few_coarse_samples(cluster, minutes);
     });
+}
+
+fn expect_few_coarse_samples(cluster: &Cluster<'_>, minutes: u32) {
+    let kib_max = COARSE_KIB_MAX * u64::from(minutes.div_ceil(MINUTES));
+
+    let names = MACHINES.into_iter().chain(["home"]);
+    for (name, machine) in names.zip(cluster.machines.iter().chain([cluster.home])) {
+        let sizes = measure_data(machine);
+        cluster.report(&format!("{name}: KiB: {sizes:?}"));
+
+        for (part, kib) in sizes {
+            if COARSE_SERIES.contains(&part.as_str()) && kib > kib_max {
+                cluster
+                    .ledger
+                    .lock()
+                    .add_violation(format!("{name}: {kib} KiB of {part}"));
+            }
+        }
+    }
 }
 
 fn read_process_ids(cluster: &Cluster<'_>) -> Vec<String> {
@@ -119,7 +150,7 @@ fn run_rounds(cluster: &mut Cluster<'_>, rounds: u32) -> Measurements {
         for (name, machine) in names.zip(cluster.machines.iter().chain([cluster.home])) {
             let values = measure(machine);
             if round % (5 * ROUNDS_PER_MINUTE) == 0 {
-                cluster.report(&format!("{name}: {values:?}"));
+                cluster.report(&format!("{name}: {values:?}, KiB: {:?}", measure_data(machine)));
             }
             for ((quantity, _), value) in QUANTITIES.iter().zip(values) {
                 measurements.entry((name, quantity)).or_default().push(value);
@@ -181,6 +212,20 @@ fn measure(machine: &Machine<'_>) -> Vec<f64> {
     let values: Vec<f64> = output.lines().map(|line| line.parse().expect("a number")).collect();
     assert_eq!(values.len(), QUANTITIES.len(), "{output}");
     values
+}
+
+/// Returns the KiB of each series of the history, and of each other entry of the data folder.
+fn measure_data(machine: &Machine<'_>) -> BTreeMap<String, u64> {
+    let mut sizes = BTreeMap::new();
+    for line in machine.sh(PRINT_DATA_SIZES).lines() {
+        let (kib, path) = line.split_once('\t').expect("du prints two columns");
+        let part = match path.strip_prefix("history/v1/") {
+            Some(window) => window.rsplit_once('-').map_or(window, |(series, _)| series),
+            None => path,
+        };
+        *sizes.entry(part.to_owned()).or_default() += kib.parse::<u64>().expect("a number");
+    }
+    sizes
 }
 
 /// Returns the means at the end of each half.
