@@ -43,9 +43,8 @@ const QUANTITIES: [(&str, &str); 4] = [
     ("descriptors", "ls /proc/$pid/fd | wc --lines"),
     ("metric series", "evenkeel api /metrics | grep --count '^[a-z]'"),
     (
-        "KiB in the data folder, without coarse samples",
-        "du --summarize --exclude='samples-5m-*' --exclude='samples-1h-*' /var/lib/evenkeel 2>/dev/null \
-         | cut --fields 1",
+        "KiB in the data folder",
+        "du --summarize /var/lib/evenkeel 2>/dev/null | cut --fields 1",
     ),
 ];
 
@@ -53,11 +52,6 @@ const QUANTITIES: [(&str, &str); 4] = [
 const PRINT_DATA_SIZES: &str = "cd /var/lib/evenkeel
     du --summarize history/v1/* 2>/dev/null || true
     du --summarize --exclude=history * 2>/dev/null || true";
-/// The series that are kept for at least an hour, and so cannot stop growing within a run. Their growth depends on the
-/// time of day: sled fills a window up to 512 KiB when it is opened again, as for the samples of the second full hour.
-const COARSE_SERIES: [&str; 2] = ["samples-5m", "samples-1h"];
-/// The size that each of these series may reach within [`MINUTES`].
-const COARSE_KIB_MAX: u64 = 2 * 1024;
 
 /// One value for each round, by machine and quantity.
 type Measurements = BTreeMap<(&'static str, &'static str), Vec<f64>>;
@@ -99,27 +93,7 @@ fn soak_nothing_grows_in_ninety_minutes() {
                 cluster.ledger.lock().add_violation(growth);
             }
         }
-        expect_few_coarse_samples(cluster, minutes);
     });
-}
-
-fn expect_few_coarse_samples(cluster: &Cluster<'_>, minutes: u32) {
-    let kib_max = COARSE_KIB_MAX * u64::from(minutes.div_ceil(MINUTES));
-
-    let names = MACHINES.into_iter().chain(["home"]);
-    for (name, machine) in names.zip(cluster.machines.iter().chain([cluster.home])) {
-        let sizes = measure_data(machine);
-        cluster.report(&format!("{name}: KiB: {sizes:?}"));
-
-        for (part, kib) in sizes {
-            if COARSE_SERIES.contains(&part.as_str()) && kib > kib_max {
-                cluster
-                    .ledger
-                    .lock()
-                    .add_violation(format!("{name}: {kib} KiB of {part}"));
-            }
-        }
-    }
 }
 
 fn read_process_ids(cluster: &Cluster<'_>) -> Vec<String> {
