@@ -239,13 +239,14 @@ impl Client {
             Some(connection) => connection,
             None => RawClient::try_connect_tls(self.address, &self.tls).map_err(|error| format!("connect: {error}"))?,
         };
-        connection.set_timeout(RESPONSE_TIMEOUT);
 
         let head = format!(
             "{method} {target} HTTP/1.1\r\nHost: {}\r\n{headers}\r\n",
             self.visitor.0
         );
         let sent = connection.send([head.as_bytes(), body].concat());
+        // `send` allows more time after a password, but these clients do not.
+        connection.set_timeout(RESPONSE_TIMEOUT);
         if target == DOWNLOAD_PATH {
             pause(SLOW_READ);
         }
