@@ -20,8 +20,9 @@ use super::upgrade::{INSTALL, OWN_SECTIONS};
 pub(super) const YEAR: Duration = Duration::from_secs(365 * 24 * 3_600);
 
 const ACCEPT_SHARED: &str = r#"accept_shared = true\nfile_folders = ["/var/www"]\nlog_folders = ["/var/log/evenkeel"]"#;
-/// The coarser samples cannot be kept for less than an hour, so they have their defaults.
-const SHORT_HISTORY: &str = "[history]\ninterval = '2s'\nkeep = '10m'\nkeep_events = '10m'";
+/// The shortest lifetimes that the settings allow, except for the samples of five minutes. With their shortest one, an
+/// hour, they would still be adding windows in the second half of a run.
+const SHORT_HISTORY: &str = "[history]\ninterval = '2s'\nkeep = '10m'\nkeep_1h = '1h'\nkeep_events = '10m'";
 /// Like a router, it lets only responses in.
 const HOME_FIREWALL: &str =
     "add table ip router { chain in { type filter hook input priority 0; iifname eth0 ct state new drop; }; }";
