@@ -45,7 +45,7 @@ struct FileFacts {
 }
 
 /// How a broken reference is reported.
-enum Severity {
+enum ReferenceSeverity {
     Ignored,
     /// A warning, with the consequence of the missing section.
     Warning(&'static str),
@@ -82,16 +82,16 @@ pub(super) fn report_broken_references(
         }
 
         match severity(&reference, &file) {
-            Severity::Ignored => {}
-            Severity::Warning(consequence) => warn_of_reference(reader, reference, consequence),
-            Severity::Error => reader.report_reference(&reference),
+            ReferenceSeverity::Ignored => {}
+            ReferenceSeverity::Warning(consequence) => warn_of_reference(reader, reference, consequence),
+            ReferenceSeverity::Error => reader.report_reference(&reference),
         }
     }
 }
 
 /// Decides how to report a reference to a section that the file does not have.
-fn severity(reference: &Reference, file: &FileFacts) -> Severity {
-    use Severity::{Error, Ignored, Warning};
+fn severity(reference: &Reference, file: &FileFacts) -> ReferenceSeverity {
+    use ReferenceSeverity::{Error, Ignored, Warning};
 
     let missing_section = reference.targets[0];
     let referring_section = reference.section.as_str();
@@ -124,7 +124,7 @@ fn severity(reference: &Reference, file: &FileFacts) -> Severity {
 
 /// Decides how to report a missing pool. Only a section outside the catalog, such as a listener, may name a pool that
 /// arrives later with another catalog.
-fn severity_of_missing_pool(referring_section: &str, file: &FileFacts) -> Severity {
+fn severity_of_missing_pool(referring_section: &str, file: &FileFacts) -> ReferenceSeverity {
     let is_from_catalog = referring_section
         .split('.')
         .next()
@@ -132,20 +132,20 @@ fn severity_of_missing_pool(referring_section: &str, file: &FileFacts) -> Severi
     let is_file_only_source_of_pools = file.follows_file && !file.has_cluster;
 
     if is_from_catalog || is_file_only_source_of_pools {
-        Severity::Error
+        ReferenceSeverity::Error
     } else if file.has_pools {
         // The file may have only the initial catalog, to which the pool can be added later.
-        Severity::Warning("`evenkeel apply` has to add it")
+        ReferenceSeverity::Warning("`evenkeel apply` has to add it")
     } else {
         // A peer without pools of its own serves those of the cluster, or those that somebody applies.
-        Severity::Ignored
+        ReferenceSeverity::Ignored
     }
 }
 
 /// Decides how to report a reference to a driver that the settings of a peer do not have.
-fn severity_of_missing_driver(reference: &Reference, file: &FileFacts) -> Severity {
+fn severity_of_missing_driver(reference: &Reference, file: &FileFacts) -> ReferenceSeverity {
     if reference.name == FailoverDriver::STATIC {
-        return Severity::Ignored;
+        return ReferenceSeverity::Ignored;
     }
 
     let is_for_health_check = reference.section.as_str() == "pool.health";
@@ -155,14 +155,14 @@ fn severity_of_missing_driver(reference: &Reference, file: &FileFacts) -> Severi
         } else {
             "no node is moved, started or stopped"
         };
-        return Severity::Warning(consequence);
+        return ReferenceSeverity::Warning(consequence);
     }
 
     // In a cluster, other peers may run the driver.
     if is_for_health_check || !file.has_drivers {
-        Severity::Ignored
+        ReferenceSeverity::Ignored
     } else {
-        Severity::Warning("another peer must have it")
+        ReferenceSeverity::Warning("another peer must have it")
     }
 }
 

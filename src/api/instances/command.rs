@@ -131,7 +131,7 @@ fn exit_code(status: ExitStatus) -> u8 {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum LeaseState {
+enum RequestedLeaseState {
     Serving,
     Draining,
 }
@@ -145,7 +145,7 @@ impl RegisterArgs {
             .load_address_and_credentials()
             .map_err(|error| CliError::new(error.message, error.hint))?;
 
-        match self.renew(LeaseState::Serving).await {
+        match self.renew(RequestedLeaseState::Serving).await {
             Err((error, Some(http_status))) if http_status.is_client_error() => Err(error),
             _ => Ok(()),
         }
@@ -168,7 +168,7 @@ impl RegisterArgs {
     async fn keep_registered(&self) {
         let mut previous_was_ok = None;
         loop {
-            let result = self.renew(LeaseState::Serving).await;
+            let result = self.renew(RequestedLeaseState::Serving).await;
             let should_report = previous_was_ok.is_none_or(|was_ok: bool| was_ok != result.is_ok());
             previous_was_ok = Some(result.is_ok());
             match &result {
@@ -209,7 +209,7 @@ impl RegisterArgs {
     /// Waits until no peer has a request at the node.
     async fn drain(&self) {
         loop {
-            if let Ok(reply) = self.renew(LeaseState::Draining).await
+            if let Ok(reply) = self.renew(RequestedLeaseState::Draining).await
                 && let Ok(lease) = reply.read()
                 && lease.active_requests == Some(0)
             {
@@ -219,7 +219,7 @@ impl RegisterArgs {
         }
     }
 
-    async fn renew(&self, state: LeaseState) -> Result<Reply<LeaseResponse>, (CliError, Option<StatusCode>)> {
+    async fn renew(&self, state: RequestedLeaseState) -> Result<Reply<LeaseResponse>, (CliError, Option<StatusCode>)> {
         let operation = RegisterInstance {
             pool: self.pool.to_string(),
             port: self.port,
@@ -227,7 +227,7 @@ impl RegisterArgs {
             weight: self.weight,
             region: self.region.clone(),
             ttl: Some(format!("{}ms", self.ttl.as_millis())),
-            draining: state == LeaseState::Draining,
+            draining: state == RequestedLeaseState::Draining,
         };
         self.call(&operation).await
     }

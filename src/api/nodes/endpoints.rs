@@ -81,7 +81,7 @@ impl Operation for ListEndpoints {
 
         let candidates = ranked_candidates(&view, pool.as_ref(), client_region);
         let items = candidates.into_iter().take(self.limit.unwrap_or(LIMIT_DEFAULT)).map(
-            |Candidate { region, pool, node, .. }| EndpointResponse {
+            |EndpointCandidate { region, pool, node, .. }| EndpointResponse {
                 id: node.settings().id.clone(),
                 address: node.settings().address.clone().into(),
                 region: region.clone(),
@@ -103,7 +103,7 @@ impl Operation for ListEndpoints {
 }
 
 /// A node to which a client may connect.
-struct Candidate<'v> {
+struct EndpointCandidate<'v> {
     /// The position of `region` among the regions that the client prefers. 0 is the best; unlisted regions come last.
     region_rank: usize,
     region: &'v RegionName,
@@ -116,7 +116,7 @@ fn ranked_candidates<'v>(
     view: &'v View,
     only_pool: Option<&PoolName>,
     client_region: &RegionName,
-) -> Vec<Candidate<'v>> {
+) -> Vec<EndpointCandidate<'v>> {
     let mut candidates = Vec::new();
     for (region, nodes) in group_by_region(view, only_pool) {
         let region_rank = view
@@ -127,7 +127,7 @@ fn ranked_candidates<'v>(
         for (pool, node) in nodes {
             // Backups are listed only if their pool currently uses them.
             if node.is_usable() && (!node.settings().backup || uses_backups(pool)) {
-                candidates.push(Candidate {
+                candidates.push(EndpointCandidate {
                     region_rank,
                     region,
                     pool,

@@ -66,7 +66,7 @@ const _: () = assert!(PAGE_BITS_MAX <= u8::BITS, "the first byte of a key names 
 
 /// The reason why a page cannot be read.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-pub(super) enum PageError {
+pub(super) enum ObservationPageError {
     /// The text is not base64.
     #[error("it is not base64")]
     Text,
@@ -347,22 +347,22 @@ impl EncodedMeasurements {
 }
 
 /// Parses a page. Flags of later versions are ignored.
-pub(super) fn decode_page(text: &str) -> Result<Vec<(NodeKey, NodeHealthReport)>, PageError> {
+pub(super) fn decode_page(text: &str) -> Result<Vec<(NodeKey, NodeHealthReport)>, ObservationPageError> {
     if text.len() > GOSSIP_VALUE_BYTES_MAX {
-        return Err(PageError::Length(text.len()));
+        return Err(ObservationPageError::Length(text.len()));
     }
-    let bytes = BASE64.decode(text).map_err(|_| PageError::Text)?;
-    let (&version, entries) = bytes.split_first().ok_or(PageError::Length(0))?;
+    let bytes = BASE64.decode(text).map_err(|_| ObservationPageError::Text)?;
+    let (&version, entries) = bytes.split_first().ok_or(ObservationPageError::Length(0))?;
     if version != VERSION {
-        return Err(PageError::Version(version));
+        return Err(ObservationPageError::Version(version));
     }
 
     let mut rest = entries;
     let mut nodes = Vec::new();
     while !rest.is_empty() {
-        let (node, entry) = EncodedNode::read(&mut rest).ok_or(PageError::Length(bytes.len()))?;
+        let (node, entry) = EncodedNode::read(&mut rest).ok_or(ObservationPageError::Length(bytes.len()))?;
         if nodes.len() >= OBSERVATIONS_PER_PAGE_MAX {
-            return Err(PageError::Length(bytes.len()));
+            return Err(ObservationPageError::Length(bytes.len()));
         }
         nodes.push((node, entry.to_report()));
     }
@@ -674,15 +674,15 @@ mod tests {
     #[test]
     fn invalid_pages_are_rejected() {
         for (text, error) in [
-            ("", PageError::Length(0)),
-            ("not base64!", PageError::Text),
-            ("AQ", PageError::Version(1)),
-            ("AgA", PageError::Length(2)),
+            ("", ObservationPageError::Length(0)),
+            ("not base64!", ObservationPageError::Text),
+            ("AQ", ObservationPageError::Version(1)),
+            ("AgA", ObservationPageError::Length(2)),
         ] {
             assert_eq!(decode_page(text), Err(error), "{text:?}");
         }
         let long = BASE64.encode([&[VERSION][..], &[0; ENTRY_BYTES * (OBSERVATIONS_PER_PAGE_MAX + 1)]].concat());
-        assert!(matches!(decode_page(&long), Err(PageError::Length(_))));
+        assert!(matches!(decode_page(&long), Err(ObservationPageError::Length(_))));
     }
 
     proptest! {

@@ -15,7 +15,7 @@ pub(super) enum ConnectionSide {
 
 /// The properties of a connection that decide whether it stays.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct ConnectionInfo {
+pub(super) struct CompetingConnection {
     pub(super) side: ConnectionSide,
     pub(super) incarnation: u64,
 }
@@ -39,8 +39,8 @@ pub(super) enum ConnectionChoice {
 pub(super) fn choose_connection(
     own: &PeerId,
     other: &PeerId,
-    old: ConnectionInfo,
-    new: ConnectionInfo,
+    old: CompetingConnection,
+    new: CompetingConnection,
 ) -> ConnectionChoice {
     let preferred = if own < other {
         ConnectionSide::Dialed
@@ -77,7 +77,7 @@ mod tests {
             (&ams, &waw, (Accepted, 2), (Accepted, 1), id_taken),
             (&waw, &ams, (Dialed, 1), (Accepted, 2), id_taken),
         ] {
-            let connection = |(side, incarnation)| ConnectionInfo { side, incarnation };
+            let connection = |(side, incarnation)| CompetingConnection { side, incarnation };
             assert_eq!(
                 choose_connection(own, other, connection(old), connection(new)),
                 expected,
@@ -90,7 +90,7 @@ mod tests {
     #[test]
     fn both_peers_keep_the_same_connection() {
         let [ams, waw] = ["ams", "waw"].map(|id| id.parse::<PeerId>().unwrap());
-        let connection = |side| ConnectionInfo { side, incarnation: 1 };
+        let connection = |side| CompetingConnection { side, incarnation: 1 };
         let (by_ams, by_waw) = (
             (ConnectionSide::Dialed, ConnectionSide::Accepted),
             (ConnectionSide::Accepted, ConnectionSide::Dialed),

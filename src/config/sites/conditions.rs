@@ -6,7 +6,7 @@ use evenkeel_core::settings::{DocumentValue, ValueOrigin};
 
 use super::keys::Site;
 use super::paths::{PathExtent, PathScope};
-use super::table_builder::TableBuilder;
+use super::table_builder::DocumentTableBuilder;
 
 /// The `when` of a route of a site.
 pub(super) struct SiteConditions<'s> {
@@ -38,7 +38,7 @@ pub(super) struct SiteHost {
 impl SiteConditions<'_> {
     /// Returns the conditions as they would be written in a file.
     pub(super) fn to_document(&self, origin: &ValueOrigin) -> DocumentValue {
-        let mut when = TableBuilder::new(origin);
+        let mut when = DocumentTableBuilder::new(origin);
         let mut exclusions = Vec::new();
 
         match self.hosts {
@@ -65,7 +65,11 @@ impl SiteConditions<'_> {
         let excluded_paths: Vec<String> = self.excluded_paths.iter().flat_map(|path| path.patterns()).collect();
         exclusions.extend(split_into_conditions("path", &excluded_paths, origin));
         if let Some(clients) = &self.excluded_clients {
-            exclusions.push(TableBuilder::new(origin).value("client", clients.clone()).build());
+            exclusions.push(
+                DocumentTableBuilder::new(origin)
+                    .value("client", clients.clone())
+                    .build(),
+            );
         }
         if !exclusions.is_empty() {
             when = when.list("not", exclusions);
@@ -119,7 +123,7 @@ impl SiteHost {
     }
 
     fn to_document(&self, origin: &ValueOrigin) -> DocumentValue {
-        let mut when = TableBuilder::new(origin).text("host", &self.pattern);
+        let mut when = DocumentTableBuilder::new(origin).text("host", &self.pattern);
         if !self.excluded.is_empty() {
             when = when.list("not", split_into_conditions("host", &self.excluded, origin));
         }
@@ -131,6 +135,6 @@ impl SiteHost {
 fn split_into_conditions(key: &str, values: &[String], origin: &ValueOrigin) -> Vec<DocumentValue> {
     values
         .chunks(ROUTE_VALUES_MAX)
-        .map(|chunk| TableBuilder::new(origin).texts(key, chunk).build())
+        .map(|chunk| DocumentTableBuilder::new(origin).texts(key, chunk).build())
         .collect()
 }

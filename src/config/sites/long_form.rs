@@ -12,7 +12,7 @@ use super::conditions::{SiteConditions, SiteHosts};
 use super::keys::{KeyUse, PassedKeys, Site};
 use super::last_slash::prefix_to_complete;
 use super::paths::{PathExtent, PathScope};
-use super::table_builder::TableBuilder;
+use super::table_builder::DocumentTableBuilder;
 use crate::config::short_forms::generated_name;
 
 /// The elements that sites add to the lists of a catalog.
@@ -158,8 +158,8 @@ impl<'s> Scope<'s> {
     }
 
     /// Starts a table that has the line of the site or path.
-    fn table(&self) -> TableBuilder<'s> {
-        TableBuilder::new(&self.keys.origin)
+    fn table(&self) -> DocumentTableBuilder<'s> {
+        DocumentTableBuilder::new(&self.keys.origin)
     }
 
     /// Turns plain addresses into `{ REGION = [ADDRESSES] }` if the site has a region.

@@ -3,12 +3,12 @@
 use evenkeel_core::settings::{DocumentTable, DocumentValue, ValueContent, ValueOrigin};
 
 /// Builds a table whose keys are in the order of the calls. Generated values get the origin of the table.
-pub(super) struct TableBuilder<'o> {
+pub(super) struct DocumentTableBuilder<'o> {
     table: DocumentTable,
     origin: &'o ValueOrigin,
 }
 
-impl<'o> TableBuilder<'o> {
+impl<'o> DocumentTableBuilder<'o> {
     pub(super) fn new(origin: &'o ValueOrigin) -> Self {
         Self {
             table: DocumentTable::default(),

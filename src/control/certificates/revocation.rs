@@ -22,7 +22,7 @@ const ATTEMPTS_MAX: usize = 3;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Directory {
+struct AcmeDirectory {
     new_nonce: String,
     revoke_cert: String,
 }
@@ -73,7 +73,7 @@ pub(super) async fn revoke(client: &AuthorityClient, directory: &str, pem: &str)
 
 async fn send_revocation(client: &AuthorityClient, directory: &str, pem: &str) -> Result<Response<Bytes>, BoxError> {
     let response = client.send(Request::get(directory).body(Bytes::new())?).await?;
-    let urls: Directory = serde_json::from_slice(response.body())?;
+    let urls: AcmeDirectory = serde_json::from_slice(response.body())?;
 
     let response = client.send(Request::head(&urls.new_nonce).body(Bytes::new())?).await?;
     let nonce = response

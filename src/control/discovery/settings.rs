@@ -28,7 +28,7 @@ pub enum SourceSettings {
 
 section! {
     /// The keys of `[[discover]]`.
-    struct SourceKeys {
+    struct DiscoverKeys {
         /// `docker`: containers with the label `evenkeel.host` or `evenkeel.pool`, also of Podman. `exec`: the nodes or
         /// servers that a command prints.
         from: &'static str = FROM.required(FROM.0[0]),
@@ -44,7 +44,7 @@ impl SourceSettings {
 
     /// Reads a `[[discover]]`.
     pub fn read(s: &mut SectionReader<'_>) -> Option<Self> {
-        let SourceKeys { from, docker, exec } = SourceKeys::read(s)?;
+        let DiscoverKeys { from, docker, exec } = DiscoverKeys::read(s)?;
         let source = if from == "exec" { Self::Exec(exec) } else { docker? };
         match &source {
             #[cfg(feature = "docker")]

@@ -42,8 +42,9 @@ pub(super) const LIFE_EVENTS: [&str; 5] = ["start", "die", "died", "destroy", "r
 /// The highest type of a stream in the output of a program.
 const STDERR: u8 = 2;
 
-/// A client for an engine that has responded to a ping. Requests about the containers of nodes need a [`NodeScope`].
-pub(super) struct DockerClient<'a, S = NodeScope<'a>> {
+/// A client for an engine that has responded to a ping. Requests about the containers of nodes need a
+/// [`ContainerScope`].
+pub(super) struct DockerClient<'a, S = ContainerScope<'a>> {
     wire: &'a DockerTransport,
     version: (u32, u32),
     pub(super) is_podman: bool,
@@ -51,7 +52,7 @@ pub(super) struct DockerClient<'a, S = NodeScope<'a>> {
 }
 
 /// The containers of a driver: their owner, and the port of the node inside each of them.
-pub(super) struct NodeScope<'a> {
+pub(super) struct ContainerScope<'a> {
     pub(super) port: u16,
     pub(super) owner: &'a ContainerOwner,
 }

@@ -32,7 +32,7 @@ use futures_util::{StreamExt, stream};
 use tokio::time::{sleep, timeout};
 
 use self::api_types::{ContainerStatsResponse, HostConfig};
-use self::client::{DockerClient, DockerError, NodeScope};
+use self::client::{ContainerScope, DockerClient, DockerError};
 use self::container::{Container, ContainerDetails, ContainerPhase, NodeContainers, PreviousContainer, StartProgress};
 use self::create::ContainerTexts;
 use self::usage::UsageSamples;
@@ -132,7 +132,7 @@ impl Docker {
     async fn connect(&self) -> Result<DockerClient<'_>, DockerError> {
         DockerClient::connect(
             &self.wire,
-            NodeScope {
+            ContainerScope {
                 port: self.settings.port,
                 owner: &self.owner,
             },

@@ -45,7 +45,7 @@ pub(super) async fn forward(
         ..
     } = client;
 
-    let mut upload = Upload::new(request, exit);
+    let mut upload = RequestUpload::new(request, exit);
     let mut download = Download::new();
 
     let mut last_activity = None;
@@ -88,13 +88,13 @@ pub(super) async fn forward(
 }
 
 /// A request on its way to the server.
-struct Upload {
+struct RequestUpload {
     pump: Pump,
     /// True once the whole request is sent, or the server takes no more of it.
     is_over: bool,
 }
 
-impl Upload {
+impl RequestUpload {
     fn new(request: &RequestHead, exit: Option<&ExitSettings>) -> Self {
         let decoder = Decoder::for_request(request, None);
         let encoder = Encoder::new(request.length, HttpVersion::Http1);

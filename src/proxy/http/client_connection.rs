@@ -39,7 +39,7 @@ pub(crate) struct ConnectionContext<'a> {
     pub(crate) settings: &'a HttpSettings,
     pub(crate) origin: RequestOrigin,
     pub(super) info: &'a ConnectionInfo,
-    pub(super) own_connections: OwnConnections<'a>,
+    pub(super) own_connections: OwnNodeConnections<'a>,
     /// The IP address of the sender as text, which nodes get with each request.
     pub(crate) sender: Box<str>,
 }
@@ -52,7 +52,7 @@ impl<'a> ConnectionContext<'a> {
         origin: RequestOrigin,
         info: &'a ConnectionInfo,
     ) -> Self {
-        let own_connections = OwnConnections::new(worker, info);
+        let own_connections = OwnNodeConnections::new(worker, info);
         Self {
             worker,
             listener,
@@ -168,7 +168,7 @@ const HEADERS_MAX: usize = 16;
 
 /// The PROXY headers that a client connection has used lately. Dropping this closes the idle connections with them,
 /// which would otherwise occupy their nodes.
-pub(crate) struct OwnConnections<'a> {
+pub(crate) struct OwnNodeConnections<'a> {
     worker: &'a Worker,
     info: &'a ConnectionInfo,
     headers: RefCell<VecDeque<UsedHeader>>,
@@ -179,7 +179,7 @@ struct UsedHeader {
     header: Box<[u8]>,
 }
 
-impl<'a> OwnConnections<'a> {
+impl<'a> OwnNodeConnections<'a> {
     fn new(worker: &'a Worker, info: &'a ConnectionInfo) -> Self {
         Self {
             worker,
@@ -236,7 +236,7 @@ impl<'a> OwnConnections<'a> {
     }
 }
 
-impl Drop for OwnConnections<'_> {
+impl Drop for OwnNodeConnections<'_> {
     fn drop(&mut self) {
         for used in self.headers.borrow().iter() {
             self.close(used);

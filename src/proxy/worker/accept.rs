@@ -184,7 +184,7 @@ fn concerns_one_connection(error: &io::Error) -> bool {
 }
 
 /// Counts a client connection until this guard is dropped, whatever ends the connection.
-struct ConnectionGuard {
+struct CountedConnection {
     worker: Rc<Worker>,
     listener: Arc<OpenListener>,
     permits: ConnectionPermits,
@@ -197,7 +197,7 @@ struct ConnectionPermits {
     client: Option<ConcurrencyPermit>,
 }
 
-impl Drop for ConnectionGuard {
+impl Drop for CountedConnection {
     fn drop(&mut self) {
         self.listener.counts.connections_open.fetch_sub(1, Relaxed);
         self.worker.connections.set(self.worker.connections.get() - 1);
@@ -211,7 +211,7 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
     increment(&listener.counts.connections_total);
     let open_before = listener.counts.connections_open.fetch_add(1, Relaxed);
     worker.connections.set(worker.connections.get() + 1);
-    let mut guard = ConnectionGuard {
+    let mut guard = CountedConnection {
         worker: Rc::clone(worker),
         listener: Arc::clone(listener),
         permits: ConnectionPermits::default(),
@@ -245,10 +245,10 @@ fn serve_connection(worker: &Rc<Worker>, listener: &Arc<OpenListener>, stream: T
 }
 
 /// Starts the task that reads the first bytes of a connection, and then serves it with the protocol of its listener.
-fn spawn_connection_task(mut guard: ConnectionGuard, mut arrival: Arrival) -> JoinHandle<()> {
+fn spawn_connection_task(mut guard: CountedConnection, mut arrival: Arrival) -> JoinHandle<()> {
     // Boxed here, because a future is moved several times on its way into a task, and this one has several KiB.
     spawn_local(Box::pin(async move {
-        let ConnectionGuard {
+        let CountedConnection {
             worker,
             listener,
             permits,

@@ -26,7 +26,7 @@ use self::dialing::{BACKOFF_FIRST, DialTarget};
 use super::gate::{LinkGate, TRY_AGAIN};
 use super::outbox::Outbox;
 use super::rejections::Refusals;
-use super::tie_break::{ConnectionChoice, ConnectionInfo, ConnectionSide, choose_connection};
+use super::tie_break::{CompetingConnection, ConnectionChoice, ConnectionSide, choose_connection};
 use super::{Channel, LinkCounts, LinkEvent, LinkState, LinkTiming, LinksSnapshot, MessageTarget, PeerLink};
 use crate::wire::{Hello, RejectReason};
 
@@ -291,11 +291,11 @@ impl LinkMachine {
         };
 
         // The peer is already linked, and only one of the two connections can stay.
-        let existing = ConnectionInfo {
+        let existing = CompetingConnection {
             side,
             incarnation: peer.hello.incarnation,
         };
-        let new = ConnectionInfo {
+        let new = CompetingConnection {
             side: newcomer.side,
             incarnation: newcomer.hello.incarnation,
         };

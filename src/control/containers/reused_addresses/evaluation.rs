@@ -84,7 +84,7 @@ impl KnownContainers<'_> {
 
         let mut findings = AddressFindings::default();
         let mut to_remember = BTreeSet::new();
-        let mut located = LocatedNodes::default();
+        let mut located = LocatedNodeKeys::default();
         let polled = self.own.polled_nodes();
         for pool in view.pools() {
             let checks_identify_nodes = pool.settings().checks.identify_nodes();
@@ -255,12 +255,12 @@ fn must_be_located(node: &NodeView, checks_identify_nodes: bool) -> bool {
 
 /// The nodes whose containers the drivers of this peer have located, with and without a record in the catalog.
 #[derive(Default)]
-struct LocatedNodes {
+struct LocatedNodeKeys {
     recorded: Vec<NodeKey>,
     unrecorded: Vec<NodeKey>,
 }
 
-impl LocatedNodes {
+impl LocatedNodeKeys {
     fn add(&mut self, node: NodeKey, record: Option<&NodeContainer>) {
         match record {
             Some(_) => self.recorded.push(node),

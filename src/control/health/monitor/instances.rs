@@ -51,7 +51,7 @@ pub(super) struct MachineState {
 
 /// Relation of a node to the machines behind a host name.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Expansion {
+pub(super) struct HostExpansion {
     /// Set if this is one of several machines behind the host name of a node.
     pub(super) machine: Option<MachineState>,
     /// The family of the addresses that the node uses.
@@ -73,7 +73,7 @@ impl MonitoredNode {
             former: None,
             claims: Vec::new(),
             machines: Vec::new(),
-            expansion: Expansion::default(),
+            expansion: HostExpansion::default(),
             checks: Vec::new(),
             address_problem: None,
             addresses_changed: false,
@@ -285,9 +285,9 @@ impl HealthMonitor {
         let added = MonitoredNode {
             key,
             addresses: machine.addresses.clone(),
-            expansion: Expansion {
+            expansion: HostExpansion {
                 machine: Some(state),
-                ..Expansion::default()
+                ..HostExpansion::default()
             },
             ..MonitoredNode::new(
                 &node.id,

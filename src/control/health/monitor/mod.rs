@@ -28,7 +28,7 @@ use evenkeel_core::view::observers::ObservedNode;
 use evenkeel_driver::AddressProblem;
 
 use self::claims::AddressClaim;
-use self::instances::Expansion;
+use self::instances::HostExpansion;
 use self::node_check::{DatabaseStatus, FirstRoundStatus, NodeCheck, PAUSE_MIN};
 use super::check_addresses::{CheckRequest, CheckResult};
 use super::dns::NameSchedule;
@@ -126,7 +126,7 @@ struct MonitoredNode {
     /// Numbers of the machines behind the host name, if it stands for several. They have the addresses then.
     machines: Vec<usize>,
     /// State of these machines, and of the choice among their addresses.
-    expansion: Expansion,
+    expansion: HostExpansion,
     /// Numbers of the node's checks; never empty. The first check connects to the port for requests, so it is also
     /// the one that investigates suspicions of traffic.
     checks: Vec<usize>,
