@@ -69,6 +69,8 @@ pub struct ClusterOptions {
     pub spares: u16,
     /// Returns additional sections for the settings file of a peer, by its number.
     pub sections: Option<fn(usize) -> String>,
+    /// Runs when the hosts and nodes exist, before the first peer starts.
+    pub before_peers: Option<fn(&Cluster)>,
 }
 
 /// A running cluster.
@@ -140,6 +142,10 @@ impl Cluster {
             cluster.spares.push(None);
             cluster.start_spare(spare);
         }
+        if let Some(prepare) = cluster.special.before_peers {
+            prepare(&cluster);
+        }
+
         let spawned: Vec<Process> = (0..usize::from(cluster.shape.peers))
             .map(|peer| cluster.spawn_peer(peer))
             .collect();

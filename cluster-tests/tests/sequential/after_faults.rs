@@ -233,6 +233,8 @@ fn start_cluster() -> Cluster {
     let special = ClusterOptions {
         catalog: CATALOG,
         sections: Some(driver),
+        // A leader that finds the node down would start it on another machine.
+        before_peers: Some(|cluster| drop(run_driver(cluster, MACHINE, "switch"))),
         ..ClusterOptions::default()
     };
     Cluster::start_with_options(
@@ -280,7 +282,6 @@ fn differences(cluster: &Cluster) -> Vec<String> {
 /// Causes a fault, and asserts that all is as before soon after its end.
 fn run((name, cause, spared): Fault) {
     let mut cluster = start_cluster();
-    run_driver(&cluster, MACHINE, "switch");
     wait_for(&format!("a healthy cluster before: {name}"), WHOLE_AGAIN_MAX, || {
         differences(&cluster).is_empty().then_some(())
     });
