@@ -34,6 +34,22 @@ impl CounterReading {
         let counters = read_counters(handles, CounterSelection::default()).await.items.into();
         Self { time, counters }
     }
+
+    /// Adds the peers of a later reading that this one lacks, or that have restarted since. Without this, their traffic
+    /// would be missing until the baseline is replaced.
+    fn with_new_peers(self, later: &Self) -> Self {
+        let mut counters = Vec::from_iter(self.counters.iter().cloned());
+        for peer in &*later.counters {
+            if !counters.iter().any(|earlier| earlier.is_earlier_in_run_of(peer)) {
+                counters.retain(|earlier| earlier.peer != peer.peer);
+                counters.push(peer.clone());
+            }
+        }
+        Self {
+            time: self.time,
+            counters: counters.into(),
+        }
+    }
 }
 
 /// Requests per second.
@@ -99,17 +115,58 @@ pub(super) async fn load(handles: Handles, previous: Option<Arc<LiveTraffic>>) -
             .collect()
     };
 
-    let keeps_baseline = latest.time < next_baseline.time + WINDOW;
+    let next_baseline = next_baseline.with_new_peers(&latest);
+    let baselines = if latest.time < next_baseline.time + WINDOW {
+        [baseline.clone().with_new_peers(&latest), next_baseline]
+    } else {
+        [next_baseline, latest.clone()]
+    };
+
     LiveTraffic {
+        baselines,
         caches,
         sites: rates(readings, |counters| counters.sites.clone()),
         site_errors: rates(readings, |counters| counters.site_errors.clone()),
         flows: rates(readings, flows),
         addresses: describe_addresses(&address_reports),
-        baselines: if keeps_baseline {
-            [baseline, next_baseline]
-        } else {
-            [next_baseline, latest]
-        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::api::tests::complete;
+
+    fn reading(peers: &[(&str, f64, u64)]) -> CounterReading {
+        let counters = peers.iter().map(|(peer, uptime_s, count)| {
+            complete(&json!({ "peer": peer, "region": "eu", "uptime_s": uptime_s, "sites": { *peer: count } }))
+        });
+        CounterReading {
+            time: sys::now(),
+            counters: counters.collect(),
+        }
+    }
+
+    #[test]
+    fn a_new_or_restarted_peer_counts_from_its_second_reading() {
+        let first = reading(&[("steady", 10.0, 0), ("restarted", 900.0, 5), ("late", 10.0, 0)]);
+        let second = reading(&[("steady", 12.0, 100), ("restarted", 1.0, 70), ("new", 9.0, 1_000)]);
+        let third = reading(&[
+            ("steady", 14.0, 100),
+            ("restarted", 3.0, 90),
+            ("new", 11.0, 1_060),
+            ("late", 14.0, 8),
+        ]);
+
+        let baseline = first.with_new_peers(&second);
+        let rates = rates([&baseline.counters, &third.counters], |counters| counters.sites.clone());
+
+        let expected = [("late", 2.0), ("new", 30.0), ("restarted", 10.0), ("steady", 25.0)];
+        assert_eq!(
+            rates,
+            BTreeMap::from(expected.map(|(site, rate)| (site.to_owned(), rate)))
+        );
     }
 }

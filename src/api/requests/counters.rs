@@ -18,6 +18,13 @@ pub(crate) struct PeerCounters {
     pub(crate) counters: RequestCounters,
 }
 
+impl PeerCounters {
+    /// Returns true if these are earlier counters of the same peer, and it has not restarted since.
+    pub(crate) fn is_earlier_in_run_of(&self, later: &Self) -> bool {
+        self.peer == later.peer && self.counters.uptime_s < later.counters.uptime_s
+    }
+}
+
 #[derive(Deserialize, JsonSchema, Serialize)]
 pub(crate) struct ListCounters {}
 
@@ -53,13 +60,12 @@ pub(crate) fn rates<K: Ord>(
     select: impl Fn(&RequestCounters) -> BTreeMap<K, u64>,
 ) -> BTreeMap<K, f64> {
     let mut rates = BTreeMap::new();
-    for PeerCounters { peer, counters } in later {
-        let is_same_run =
-            |reading: &&PeerCounters| reading.peer == *peer && reading.counters.uptime_s < counters.uptime_s;
-        let Some(previous) = earlier.iter().find(is_same_run) else {
+    for latest in later {
+        let Some(previous) = earlier.iter().find(|reading| reading.is_earlier_in_run_of(latest)) else {
             continue;
         };
 
+        let counters = &latest.counters;
         let elapsed_s = counters.uptime_s - previous.counters.uptime_s;
         let previous_counts = select(&previous.counters);
         for (key, count) in select(counters) {
