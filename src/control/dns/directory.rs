@@ -18,7 +18,7 @@ use evenkeel_core::sys::Rng;
 use evenkeel_core::view::{NodeRank, NodeView, RegionLoad, View};
 
 use super::addresses::{AddressTable, WeightedTarget};
-use super::name::{DnsName, name_and_parents, remove_first_labels};
+use super::name::{DnsName, WireName, name_and_parents};
 use super::peers::{DnsCandidate, dead_or_silent_regions, silent_regions};
 use super::region_choice::{RegionConditions, RegionOutcome, choose_region, region_order};
 use super::region_distances::RegionDistances;
@@ -140,11 +140,11 @@ impl Directory {
         &self.peers
     }
 
-    /// Searches for a name in the form that messages have.
-    pub(super) fn find(&self, name: &[u8]) -> FoundName<'_> {
+    /// Searches for the name of a query.
+    pub(super) fn find(&self, name: &WireName<'_>) -> FoundName<'_> {
         let length_max = self.lengths.last().copied().unwrap_or_default();
-        let end = remove_first_labels(name, length_max).to_ascii_lowercase();
-        let is_whole = end.len() == name.len();
+        let end = name.last_labels(length_max).to_ascii_lowercase();
+        let is_whole = end.len() == name.as_bytes().len();
         if is_whole {
             if let Some(listed) = self.names.get(&end) {
                 return FoundName::Listed(listed);
@@ -424,7 +424,8 @@ mod tests {
     }
 
     fn find<'d>(directory: &'d Directory, name: &str) -> FoundName<'d> {
-        directory.find(&name.parse::<DnsName>().unwrap().to_wire())
+        let bytes = name.parse::<DnsName>().unwrap().to_wire();
+        directory.find(&WireName::read(&bytes).unwrap())
     }
 
     /// Returns the addresses that 300 queries of a client get.

@@ -10,7 +10,7 @@ use evenkeel_core::sys::Rng;
 
 use super::counters::DnsCounters;
 use super::directory::{AddressFamily, Directory, FoundName};
-use super::name::DnsName;
+use super::name::{DnsName, WireName};
 use super::region_choice::RegionOutcome;
 use super::settings::NameSettings;
 
@@ -61,7 +61,8 @@ impl DnsHandle {
         rng: &mut Rng,
     ) -> Option<DnsExplanation> {
         let directory = self.directory.load_full();
-        let FoundName::Listed(listed) = directory.find(&name.to_wire()) else {
+        let wire_name = name.to_wire();
+        let FoundName::Listed(listed) = directory.find(&WireName::read(&wire_name)?) else {
             return None;
         };
 

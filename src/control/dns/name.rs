@@ -6,6 +6,8 @@ use std::sync::Arc;
 
 /// Maximum length of a domain name as text (RFC 1035 section 3.1: 255 bytes with the lengths of its labels).
 const NAME_BYTES_MAX: usize = 253;
+/// Maximum length of a name in a message (RFC 1035 section 2.3.4).
+pub(super) const WIRE_NAME_BYTES_MAX: usize = 255;
 /// Maximum length of a label (RFC 1035 section 2.3.4).
 pub(super) const LABEL_BYTES_MAX: usize = 63;
 
@@ -49,15 +51,46 @@ impl DnsName {
     }
 }
 
-/// Removes the first labels of a name in the form of messages, until at most `length_max` bytes are left.
+/// A name in the form that messages have, with the positions of its labels.
 ///
-/// A name of 255 bytes can have 127 labels. Without them, it costs no more to look up than a short one.
-pub(super) fn remove_first_labels(name: &[u8], length_max: usize) -> &[u8] {
-    let mut start = 0;
-    while start + length_max < name.len() {
-        start += 1 + usize::from(name[start]);
+/// A name of 255 bytes can have 127 labels, and each one is found only through the one before it. That is slow, so it
+/// is done only once.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WireName<'m> {
+    bytes: &'m [u8],
+    starts_label: [bool; WIRE_NAME_BYTES_MAX],
+}
+
+impl<'m> WireName<'m> {
+    /// Reads the name with which `bytes` begin; `None` if it is malformed, or refers to an earlier name.
+    pub(super) fn read(bytes: &'m [u8]) -> Option<Self> {
+        let mut starts_label = [false; WIRE_NAME_BYTES_MAX];
+        let mut position = 0;
+        loop {
+            *starts_label.get_mut(position)? = true;
+            match usize::from(*bytes.get(position)?) {
+                0 => break,
+                length @ 1..=LABEL_BYTES_MAX => position += 1 + length,
+                _ => return None,
+            }
+        }
+
+        Some(Self {
+            bytes: &bytes[..=position],
+            starts_label,
+        })
     }
-    name.get(start..).unwrap_or_default()
+
+    pub(super) fn as_bytes(&self) -> &'m [u8] {
+        self.bytes
+    }
+
+    /// Returns the last labels that fit into `length_max` bytes. They cost no more to look up than a short name.
+    pub(super) fn last_labels(&self, length_max: usize) -> &'m [u8] {
+        let earliest = self.bytes.len().saturating_sub(length_max);
+        let start = (earliest..self.bytes.len()).find(|position| self.starts_label[*position]);
+        start.map_or(&[], |start| &self.bytes[start..])
+    }
 }
 
 /// Returns a name in the form of messages, and all names above it, up to the root.
@@ -119,8 +152,17 @@ mod tests {
         assert_eq!(name, b"\x01a\x02bc\x07example\x00");
         let all: Vec<&[u8]> = name_and_parents(&name).collect();
         assert_eq!(all, [&name[..], b"\x02bc\x07example\x00", b"\x07example\x00", b"\x00"]);
-        let ends = [14, 13, 12, 11, 9, 8, 1, 0].map(|length_max| remove_first_labels(&name, length_max).len());
-        assert_eq!(ends, [14, 12, 12, 9, 9, 1, 1, 0]);
+        let read = WireName::read(&name).unwrap();
+        let ends = [15, 14, 13, 12, 11, 9, 8, 1, 0].map(|length_max| read.last_labels(length_max).len());
+        assert_eq!(ends, [14, 14, 12, 12, 9, 9, 1, 1, 0]);
+    }
+
+    #[test]
+    fn bytes_inside_a_label_do_not_start_a_name() {
+        let name = WireName::read(b"\x04a\x02bc\x07example\x00rest").unwrap();
+
+        assert_eq!(name.as_bytes(), b"\x04a\x02bc\x07example\x00");
+        assert_eq!(name.last_labels(12), b"\x07example\x00");
     }
 
     #[test]

@@ -7,14 +7,12 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::counters::QueryResult;
-use super::name::LABEL_BYTES_MAX;
+use super::name::{LABEL_BYTES_MAX, WIRE_NAME_BYTES_MAX, WireName};
 use super::response::{EDNS_BYTES, UDP_PAYLOAD_BYTES, response_options};
 
 pub(super) const HEADER_BYTES: usize = 12;
 /// Length of the type and the class, which follow the name in a question.
 const TYPE_AND_CLASS_BYTES: usize = 4;
-/// Maximum length of a name in a message (RFC 1035 section 2.3.4).
-pub(super) const WIRE_NAME_BYTES_MAX: usize = 255;
 /// The first byte of a pointer to an earlier name is this or greater (RFC 1035 section 4.1.4).
 const POINTER_MIN: usize = 0xc0;
 /// Flag in the third byte of a message: it is a response.
@@ -86,6 +84,7 @@ impl QueryError {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RawQuery<'m> {
     message: &'m [u8],
+    name: WireName<'m>,
     question_end: usize,
 }
 
@@ -102,6 +101,7 @@ struct RawRecord<'m> {
 #[derive(Debug)]
 pub(super) struct DnsQuery<'m> {
     pub(super) message: &'m [u8],
+    pub(super) name: WireName<'m>,
     /// Length of the header and the question, in bytes.
     pub(super) question_end: usize,
     pub(super) record_type: u16,
@@ -172,8 +172,7 @@ impl<'m> RawQuery<'m> {
             return Err(QueryError::Malformed);
         }
 
-        let question_end = find_question_end(message).ok_or(QueryError::Malformed)?;
-        let query = Self { message, question_end };
+        let query = Self::read_question(message).ok_or(QueryError::Malformed)?;
         let [record_type, _] = query.type_and_class();
         if TRANSFERS.contains(&record_type) {
             return Err(QueryError::Transfer);
@@ -184,12 +183,24 @@ impl<'m> RawQuery<'m> {
         Ok(query)
     }
 
+    /// Reads the first question: its name, type and class.
+    fn read_question(message: &'m [u8]) -> Option<Self> {
+        let name = WireName::read(message.get(HEADER_BYTES..)?)?;
+        let question_end = HEADER_BYTES + name.as_bytes().len() + TYPE_AND_CLASS_BYTES;
+        (question_end <= message.len()).then_some(Self {
+            message,
+            name,
+            question_end,
+        })
+    }
+
     /// Decodes the query.
     pub(super) fn decode(&self) -> Result<DnsQuery<'m>, QueryError> {
         let edns = self.read_edns()?;
         let [record_type, class] = self.type_and_class();
         Ok(DnsQuery {
             message: self.message,
+            name: self.name,
             question_end: self.question_end,
             record_type,
             class,
@@ -266,27 +277,20 @@ impl<'m> RawQuery<'m> {
     }
 }
 
-impl DnsQuery<'_> {
-    /// Returns the name in the question, in the form that messages have.
-    pub(super) fn name(&self) -> &[u8] {
-        &self.message[HEADER_BYTES..self.question_end - TYPE_AND_CLASS_BYTES]
-    }
-}
-
 /// Writes the response to a message with this error. It repeats the question if there is a single, valid one. Returns
 /// false if the message must not be answered.
 pub(super) fn write_error_response(message: &[u8], error: QueryError, out: &mut Vec<u8>) -> bool {
     let Some(code) = error.response_code() else {
         return false;
     };
-    let question_end = if message[4..6] == [0, 1] {
-        find_question_end(message)
+    let query = if message[4..6] == [0, 1] {
+        RawQuery::read_question(message)
     } else {
         None
     };
-    write_empty_response(message, question_end, 0, code, out);
-    if let Some(question_end) = question_end {
-        RawQuery { message, question_end }.answer_edns_record(out);
+    write_empty_response(message, query.map(|query| query.question_end), 0, code, out);
+    if let Some(query) = query {
+        query.answer_edns_record(out);
     }
     true
 }
@@ -319,16 +323,9 @@ pub(super) fn write_edns_record(code: u8, dnssec_ok: bool, options: &[u8], out: 
     out[HEADER_BYTES - 1] = 1;
 }
 
-/// Returns the end of the first question: after its name, type and class.
-fn find_question_end(message: &[u8]) -> Option<usize> {
-    // The first name of a message cannot refer to an earlier one.
-    let end = HEADER_BYTES + name_length(message.get(HEADER_BYTES..)?, false)? + TYPE_AND_CLASS_BYTES;
-    (end <= message.len()).then_some(end)
-}
-
 /// Returns the record with which `bytes` begin, and the bytes after it; `None` if the record is malformed.
 fn split_record(bytes: &[u8]) -> Option<(RawRecord<'_>, &[u8])> {
-    let (name, rest) = bytes.split_at_checked(name_length(bytes, true)?)?;
+    let (name, rest) = bytes.split_at_checked(record_name_length(bytes)?)?;
     let (&record_type, rest) = rest.split_first_chunk::<2>()?;
     let (&class, rest) = rest.split_first_chunk::<2>()?;
     let (&ttl, rest) = rest.split_first_chunk::<4>()?;
@@ -345,15 +342,15 @@ fn split_record(bytes: &[u8]) -> Option<(RawRecord<'_>, &[u8])> {
     Some((record, rest))
 }
 
-/// Returns the length of the name with which `bytes` begin. A name ends with a zero, or with a pointer to an earlier
-/// name if `allows_pointer` is true.
-fn name_length(bytes: &[u8], allows_pointer: bool) -> Option<usize> {
+/// Returns the length of the name with which `bytes` begin. In a record, a name ends with a zero or with a pointer to an
+/// earlier name.
+fn record_name_length(bytes: &[u8]) -> Option<usize> {
     let mut position = 0;
     while position < bytes.len() && position < WIRE_NAME_BYTES_MAX {
         match usize::from(bytes[position]) {
             0 => return Some(position + 1),
             length @ 1..=LABEL_BYTES_MAX => position += 1 + length,
-            POINTER_MIN.. if allows_pointer => return Some(position + 2),
+            POINTER_MIN.. => return Some(position + 2),
             _ => return None,
         }
     }
@@ -446,7 +443,7 @@ mod tests {
         let message = query_bytes("Edge.example", RecordType::AAAA);
         let query = read(&message).unwrap();
         assert_eq!(
-            (query.name(), query.record_type, query.class),
+            (query.name.as_bytes(), query.record_type, query.class),
             (&b"\x04Edge\x07example\x00"[..], 28, 1)
         );
         assert_eq!((query.edns, query.question_end), (None, 30));
@@ -493,7 +490,7 @@ mod tests {
     #[test]
     fn long_names_and_records_are_read_up_to_their_limits() {
         let deep = query_bytes(&"a.".repeat(127), RecordType::A);
-        assert_eq!(read(&deep).unwrap().name().len(), WIRE_NAME_BYTES_MAX);
+        assert_eq!(read(&deep).unwrap().name.as_bytes().len(), WIRE_NAME_BYTES_MAX);
         let too_long = [&deep[..HEADER_BYTES], &[1, b'a'], &deep[HEADER_BYTES..]].concat();
         assert_eq!(read(&too_long).unwrap_err(), QueryError::Malformed);
         let options = |count: usize| {

@@ -115,7 +115,7 @@ impl Responder {
         if query.class != CLASS_IN {
             return DnsAnswer::Refused;
         }
-        if let Some(texts) = self.tls.challenges().for_dns(query.name()) {
+        if let Some(texts) = self.tls.challenges().for_dns(query.name.as_bytes()) {
             return challenge_answer(query, texts);
         }
 
@@ -123,11 +123,11 @@ impl Responder {
             name_length: name.settings.name.wire_length(),
             ttl: name.settings.ttl,
         };
-        let name = match directory.find(query.name()) {
+        let name = match directory.find(&query.name) {
             FoundName::Listed(name) => name,
             FoundName::Parent(ttl) => {
                 return DnsAnswer::NoData(DnsZone {
-                    name_length: query.name().len(),
+                    name_length: query.name.as_bytes().len(),
                     ttl,
                 });
             }
@@ -198,7 +198,7 @@ fn identify_client(directory: &Directory, query: &DnsQuery<'_>, sender: IpAddr) 
 /// Returns the answer to a query for the name of a DNS challenge, which is a zone of its own.
 fn challenge_answer(query: &DnsQuery<'_>, mut texts: Vec<String>) -> DnsAnswer {
     let zone = DnsZone {
-        name_length: query.name().len(),
+        name_length: query.name.as_bytes().len(),
         ttl: CHALLENGE_TTL,
     };
     texts.truncate(CHALLENGE_RECORDS_MAX);

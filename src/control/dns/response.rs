@@ -6,9 +6,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::directory::AddressFamily;
-use super::query::{
-    CLIENT_SUBNET, DnsQuery, HEADER_BYTES, QueryEdns, WIRE_NAME_BYTES_MAX, write_edns_record, write_empty_response,
-};
+use super::name::WIRE_NAME_BYTES_MAX;
+use super::query::{CLIENT_SUBNET, DnsQuery, HEADER_BYTES, QueryEdns, write_edns_record, write_empty_response};
 
 /// Ratio of the length of a response over UDP to that of its query.
 const AMPLIFICATION_MAX: usize = 3;
@@ -191,7 +190,7 @@ fn write_record(name_at: usize, record_type: u16, ttl: Duration, data: &[u8], ou
 /// Adds the SOA record of a zone. Its name is the one in the question, so its letters have the same case, which many
 /// resolvers choose at random.
 fn write_soa_record(query: &DnsQuery<'_>, zone: DnsZone, out: &mut Vec<u8>) {
-    let name_at = HEADER_BYTES + query.name().len() - zone.name_length;
+    let name_at = HEADER_BYTES + query.name.as_bytes().len() - zone.name_length;
     let name = pointer_to(name_at).to_be_bytes();
     let mut data = name.to_vec();
     // The email address would be too long if the name has the maximum length.
