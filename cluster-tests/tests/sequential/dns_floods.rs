@@ -239,7 +239,9 @@ fn soak_floods_cost_no_more_than_ordinary_queries() {
         let mut limited = Cost::default();
         for _ in 0..ROUNDS {
             for ((_, cost), (_, source)) in costs.iter_mut().zip(kinds) {
-                cost.add(&peer, || send_udp(&peer, repeat_with(source).take(UDP_QUERIES)));
+                // A long message takes longer to create, and a server that has to wait for it is slower afterwards.
+                let messages: Vec<Vec<u8>> = repeat_with(source).take(UDP_QUERIES).collect();
+                cost.add(&peer, || send_udp(&peer, messages.into_iter()));
             }
             limited.add(&limited_peer, || {
                 send_udp(&limited_peer, repeat_with(kinds[0].1).take(UDP_QUERIES));
