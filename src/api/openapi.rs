@@ -3,6 +3,8 @@
 use std::env;
 use std::sync::LazyLock;
 
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
 use evenkeel_cluster::catalog::JsonObject;
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
@@ -26,12 +28,16 @@ struct GetOpenApi {}
 impl Operation for GetOpenApi {
     const ROUTE: ApiRoute =
         ApiRoute::get("/api/openapi.json", "Get this OpenAPI document").with_access(RequiredAccess::Nothing);
-    type Response = &'static JsonObject;
+    type Response = JsonObject;
 
     async fn run(self, _: &mut Call) -> Result<Self::Response, ApiError> {
-        static DOCUMENT: LazyLock<JsonObject> =
-            LazyLock::new(|| serde_json::from_value(document()).unwrap_or_default());
-        Ok(&DOCUMENT)
+        Ok(serde_json::from_value(document()).unwrap_or_default())
+    }
+
+    /// The document is long, and anyone may ask for it. So all responses share one text.
+    async fn respond(self, _: Call) -> Result<Response, ApiError> {
+        static TEXT: LazyLock<String> = LazyLock::new(|| document().to_string());
+        Ok(([(header::CONTENT_TYPE, "application/json")], TEXT.as_str()).into_response())
     }
 }
 

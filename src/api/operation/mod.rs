@@ -86,7 +86,8 @@ pub(crate) trait Operation: DeserializeOwned + JsonSchema + Send + 'static {
     /// Carries the operation out. The caller has the role that the route requires.
     fn run(self, call: &mut Call) -> impl Future<Output = Result<Self::Response, ApiError>> + Send;
 
-    /// Responds to an HTTP request. Only operations whose response is not one JSON document override this.
+    /// Responds to an HTTP request. Only operations whose response is constant, or not one JSON document, override
+    /// this.
     fn respond(self, mut call: Call) -> impl Future<Output = Result<Response, ApiError>> + Send {
         async move {
             let body = self.run(&mut call).await?;
