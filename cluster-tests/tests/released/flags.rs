@@ -1,8 +1,9 @@
 //! Tests that commands still accept their released arguments and flags, because scripts depend on them.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::sync::Mutex;
 
 use cluster_tests::certificates::Authority;
 use cluster_tests::node::TestNode;
@@ -293,11 +294,21 @@ impl Samples {
 
 /// Checks that the command line is valid. `--help` at its end keeps the command from doing anything.
 fn check_command_line(words: &[&str], flags: &[&str]) -> Result<(), String> {
-    let printed = evenkeel(&[words, flags, &["--help"]].concat(), &[]);
-    match printed.status.code() {
-        Some(0) => Ok(()),
-        _ => Err(printed.err.lines().next().unwrap_or_default().to_owned()),
+    // Releases have most command lines in common, and each attempt starts a process.
+    static VALID: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let arguments = [words, flags, &["--help"]].concat();
+    let line = format!("{arguments:?}");
+    let mut valid = VALID.lock().expect("no thread panics with it");
+    if valid.contains(&line) {
+        return Ok(());
     }
+
+    let printed = evenkeel(&arguments, &[]);
+    if !printed.status.success() {
+        return Err(printed.err.lines().next().unwrap_or_default().to_owned());
+    }
+    valid.insert(line);
+    Ok(())
 }
 
 #[test]
