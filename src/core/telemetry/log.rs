@@ -1,6 +1,7 @@
 //! The log of the process: one line for each event, on standard error. A thread writes the lines, so that no other one
 //! waits while nobody reads them.
 
+use std::cell::Cell;
 use std::io::{self, IsTerminal, Write};
 use std::mem::take;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
@@ -19,6 +20,11 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The log lines of this process.
 static LOG: LogQueue = LogQueue::new();
+
+thread_local! {
+    /// True on the thread that writes the lines.
+    static IS_WRITER: Cell<bool> = const { Cell::new(false) };
+}
 
 const LEVEL: Choice<LogLevel> = Choice {
     words: &[
@@ -118,8 +124,16 @@ struct WaitingLines {
     text: Vec<u8>,
     /// Number of lines after `text` that were dropped because there was no space for them.
     dropped: u64,
+    /// The line that reports dropped ones. It is apart from `text`, which other threads may have filled again.
+    report: Vec<u8>,
     /// True while the thread writes lines that it has taken.
     is_writing: bool,
+}
+
+impl WaitingLines {
+    fn is_empty(&self) -> bool {
+        self.text.is_empty() && self.dropped == 0
+    }
 }
 
 impl LogQueue {
@@ -127,6 +141,7 @@ impl LogQueue {
         let waiting = WaitingLines {
             text: Vec::new(),
             dropped: 0,
+            report: Vec::new(),
             is_writing: false,
         };
         Self {
@@ -141,18 +156,19 @@ impl LogQueue {
 
     /// Writes the lines as they arrive, for as long as the process runs.
     fn write_lines(&self, mut output: impl Write) {
+        IS_WRITER.set(true);
         loop {
-            let is_idle = |waiting: &mut WaitingLines| waiting.text.is_empty();
-            let waiting = self.has_changed.wait_while(self.lock(), is_idle);
+            let waiting = self.has_changed.wait_while(self.lock(), |waiting| waiting.is_empty());
             let mut waiting = waiting.unwrap_or_else(PoisonError::into_inner);
-            let text = take(&mut waiting.text);
+            let mut text = take(&mut waiting.text);
             let dropped = take(&mut waiting.dropped);
             waiting.is_writing = true;
             drop(waiting);
 
-            // This message goes into the emptied queue, so it is written after `text`, where the lines are missing.
+            // The report stands where the lines are missing.
             if dropped > 0 {
                 tracing::error!(lines = dropped, "Dropped log lines: nobody read standard error");
+                text.append(&mut self.lock().report);
             }
             // There is no other place to report an error.
             let _ = output.write_all(&text);
@@ -163,7 +179,7 @@ impl LogQueue {
     }
 
     fn flush(&self, max_wait: Duration) -> bool {
-        let is_busy = |waiting: &mut WaitingLines| waiting.is_writing || !waiting.text.is_empty();
+        let is_busy = |waiting: &mut WaitingLines| waiting.is_writing || !waiting.is_empty();
         let waited = self.has_changed.wait_timeout_while(self.lock(), max_wait, is_busy);
         !waited.unwrap_or_else(PoisonError::into_inner).1.timed_out()
     }
@@ -173,13 +189,18 @@ impl Write for &LogQueue {
     /// Queues a line. Drops it if too many wait.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let mut waiting = self.lock();
+        if IS_WRITER.get() {
+            waiting.report.extend_from_slice(line);
+            return Ok(line.len());
+        }
+
         // After a dropped line, the others are dropped too, until the thread can say how many.
         if waiting.dropped > 0 || waiting.text.len() + line.len() > LOG_BYTES_WAITING_MAX {
             waiting.dropped += 1;
         } else {
             waiting.text.extend_from_slice(line);
-            self.has_changed.notify_all();
         }
+        self.has_changed.notify_all();
         Ok(line.len())
     }
 
@@ -292,5 +313,32 @@ mod tests {
         (&QUEUE).write_all(b"end\n").unwrap();
         QUEUE.flush(FLUSH_TIMEOUT);
         assert_eq!(lines.next().unwrap(), "end\n");
+    }
+
+    #[test]
+    fn a_line_that_is_longer_than_the_queue_is_reported_before_later_lines() {
+        static QUEUE: LogQueue = LogQueue::new();
+        let (reader, writer) = io::pipe().unwrap();
+        // Another thread logs just before the report is ready.
+        let interrupted_queue = || {
+            thread::spawn(|| (&QUEUE).write_all(b"later\n").unwrap())
+                .join()
+                .unwrap();
+            &QUEUE
+        };
+        let subscriber = tracing_subscriber::fmt()
+            .with_writer(interrupted_queue)
+            .with_ansi(false)
+            .finish();
+        thread::spawn(|| tracing::subscriber::with_default(subscriber, || QUEUE.write_lines(writer)));
+
+        (&QUEUE).write_all(&vec![b'x'; LOG_BYTES_WAITING_MAX + 1]).unwrap();
+
+        assert!(QUEUE.flush(Duration::from_secs(20)));
+        assert_eq!(QUEUE.lock().dropped, 0);
+        let mut lines = io::BufReader::new(reader).lines().map(Result::unwrap);
+        let report = lines.next().unwrap();
+        assert!(report.ends_with("nobody read standard error lines=1"), "{report}");
+        assert_eq!(lines.next().unwrap(), "later");
     }
 }
