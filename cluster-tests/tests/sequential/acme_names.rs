@@ -112,7 +112,7 @@ fn the_main_name_fails_no_handshake_when_its_alias_moves_away() {
             world.wait_for_certificate(ALIAS);
 
             world.set_records(&format!("{ALIAS}. 1 A 127.0.0.99"));
-            let mut of_alias = Vec::new();
+            let mut of_alias: Vec<Vec<u8>> = Vec::new();
             wait_for(
                 "the end of the certificate of the alias",
                 Duration::from_secs(180),
@@ -121,14 +121,20 @@ fn the_main_name_fails_no_handshake_when_its_alias_moves_away() {
                     served_certificate(0, &world.server.client(MAIN)).expect("a handshake for the main name");
 
                     let Some(served) = served else { return Some(()) };
-                    of_alias = served;
+                    if of_alias.last() != Some(&served) {
+                        of_alias.push(served);
+                    }
                     None
                 },
             );
 
-            let end_ms = ValidityPeriod::from_certificate(&of_alias).unwrap().end_ms();
+            let last = of_alias.last().expect("a certificate of the alias");
+            let end_ms = ValidityPeriod::from_certificate(last).unwrap().end_ms();
             assert!(end_ms <= sys::wall_now_ms(), "the alias has lost a valid certificate");
-            assert_eq!(count_orders(&world, &[MAIN]), 1);
+            // Pebble reuses one of a hundred authorizations even if that is off. The alias then gets another certificate,
+            // and is left out once more when that one is due.
+            let orders = count_orders(&world, &[MAIN]);
+            assert!((1..=of_alias.len()).contains(&orders), "{orders} orders");
             let expected = "There is no valid certificate for alias.example.org:";
             wait_until(expected, || world.peer(0).get("/api/health").text().contains(expected));
 
