@@ -299,11 +299,12 @@ fn start_resolver(unbound: &Path, records: &str) -> Process {
     let folder = tempfile::tempdir().expect("can create a temporary folder");
     let (zone, settings) = (folder.path().join("zone"), folder.path().join("unbound.conf"));
     fs::write(&zone, format!("{ZONE}{records}\n")).expect("can write to the temporary folder");
-    // Tests stop peers. The resolver must find a running one within the 10 s for which the authority waits.
+    // Tests stop peers, and the resolver may need some seconds to find a running one. By default it would drop an answer
+    // after 1.9 s, for the client to ask again. But the authority asks only once, and waits for 10 s.
     let text = format!(
         "server:\n interface: {RESOLVER}\n username: \"\"\n chroot: \"\"\n pidfile: \"\"\n use-syslog: no\n do-ip6: no\n \
          module-config: \"iterator\"\n do-not-query-localhost: no\n use-caps-for-id: yes\n \
-         infra-host-ttl: 0\n unknown-server-time-limit: 100\n caps-exempt: pair.example.com\n\
+         discard-timeout: 0\n caps-exempt: pair.example.com\n\
          auth-zone:\n name: \".\"\n zonefile: {zone:?}\n for-downstream: no\n fallback-enabled: no\n"
     );
     fs::write(&settings, text).expect("can write to the temporary folder");
