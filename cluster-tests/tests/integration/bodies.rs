@@ -136,10 +136,11 @@ fn bodies_of_every_size_pass_in_both_directions() {
 #[ignore = "system: creates load"]
 fn large_bodies_do_not_increase_memory() {
     let mut setup = Setup::start();
-    let mut client = setup.connect();
     let size = if environment::is_soak() { 4 * GIB } else { GIB / 4 };
     let mib = size / MIB;
     for chunked in [false, true] {
+        // Without optimization, the digest of an upload can take longer than the peer keeps an idle connection.
+        let mut client = setup.connect();
         let framing = if chunked { "chunked" } else { "bytes" };
         let began = sys::now();
         download(&mut client, &format!("/{framing}/{size}"), size, || ());
