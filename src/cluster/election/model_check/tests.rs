@@ -87,10 +87,10 @@ fn max_states() -> usize {
     evenkeel_testing::size(75_000, usize::MAX)
 }
 
-fn check(scenario: Scenario) -> impl Checker<Space> {
+fn check(scenario: Scenario, max_states: usize) -> impl Checker<Space> {
     let name = scenario.name;
     let start = sys::now();
-    let checker = Space::new(scenario).checker().target_state_count(max_states());
+    let checker = Space::new(scenario).checker().target_state_count(max_states);
     let checker = checker.finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
     let seconds = sys::now().duration_since(start).as_secs_f64();
     let (states, steps) = (checker.unique_state_count(), checker.state_count());
@@ -103,7 +103,12 @@ fn check(scenario: Scenario) -> impl Checker<Space> {
 
 /// Checks that no reachable state violates a property, and that the expected examples occur.
 fn assert_holds(scenario: Scenario) -> impl Checker<Space> {
-    let checker = check(scenario);
+    assert_holds_within(scenario, max_states())
+}
+
+/// Checks the same for this number of the nearest states.
+fn assert_holds_within(scenario: Scenario, max_states: usize) -> impl Checker<Space> {
+    let checker = check(scenario, max_states);
     for (property, path) in checker.discoveries() {
         let is_example = [ELECTED, ELECTED_AGAIN, COMMITTED, CHANGED, RECOVERED].contains(&property);
         assert!(
@@ -113,7 +118,7 @@ fn assert_holds(scenario: Scenario) -> impl Checker<Space> {
         );
     }
     // Late events may be beyond the limit of states.
-    if checker.state_count() < max_states() {
+    if checker.state_count() < max_states {
         checker.assert_properties();
     }
     checker
@@ -121,10 +126,11 @@ fn assert_holds(scenario: Scenario) -> impl Checker<Space> {
 
 /// Checks that the checker finds a violation of this property if a safety rule is disabled.
 fn assert_violated_without(rule: SafetyRule, scenario: Scenario, property: &'static str) {
-    let checker = check(Scenario {
+    let without_rule = Scenario {
         rules: SafetyRules::without(rule),
         ..scenario
-    });
+    };
+    let checker = check(without_rule, max_states());
     let path = checker
         .discovery(property)
         .unwrap_or_else(|| panic!("the checker finds no violation without {rule:?}"));
@@ -283,6 +289,8 @@ fn removing_an_elector_while_another_loses_its_disk() {
 /// If two electors lost their disks and wait for each other, the leader removes one, and then adds it again.
 #[test]
 fn removing_and_adding_an_elector_that_lost_its_disk() {
+    // All states would take over 16 GiB of memory.
+    let max_states = max_states().min(2_000_000);
     let lost: PeerId = "e".parse().unwrap();
     for (electors, change) in [
         ("a,b,c,d,e", ElectorsChange::Remove(lost.clone())),
@@ -299,12 +307,13 @@ fn removing_and_adding_an_elector_that_lost_its_disk() {
                 peers: peers.clone(),
                 ..with_leader()
             };
-            let checker = assert_holds(Scenario {
+            let with_change = Scenario {
                 changes: vec![change.clone()],
                 crashes: 1,
                 crash_peers,
                 ..scenario
-            });
+            };
+            let checker = assert_holds_within(with_change, max_states);
             assert!(checker.discovery(CHANGED).is_some(), "{change:?}");
         }
     }
