@@ -78,6 +78,18 @@ impl Compose {
         });
         output
     }
+
+    /// Stops the services one after the other. Docker 20.10 can deadlock when containers leave a network at the same
+    /// time, as they do with `down`.
+    fn stop_each(&self) {
+        let Ok(services) = self.command(&["ps", "--services"]).output() else {
+            return;
+        };
+        for service in String::from_utf8_lossy(&services.stdout).lines() {
+            // The `down` that follows stops whatever is left.
+            let _ = self.command(&["stop", service]).output();
+        }
+    }
 }
 
 impl Drop for Compose {
@@ -89,6 +101,7 @@ impl Drop for Compose {
         {
             report::line(&String::from_utf8_lossy(&logs.stdout));
         }
+        self.stop_each();
         let _ = self.command(&["down", "--volumes"]).output();
     }
 }
@@ -334,6 +347,7 @@ fn replace_containers(engine: &Engine, compose: &Compose) {
         "unless-stopped"
     );
     compose.evenkeel("peer-1", &["drain", "node-3"]);
+    compose.stop_each();
     compose.run(&["down"]);
     compose.run(&["up", "--detach"]);
     wait_until("the restored drain", || {
