@@ -156,13 +156,15 @@ impl Held {
     }
 
     /// Continues with an address that an earlier process has left. If that one was killed, another peer may hold the
-    /// address by now, so this one listens before it announces anything.
+    /// address by now, so this one listens before it announces anything. It does announce after that, because such a
+    /// peer may have released the address again unheard, and the network would go on sending the clients there.
     fn inherit(now: Now) -> Self {
         let announced = Some(now.at + RENEWAL_INTERVAL);
         Self {
             is_contested: false,
             is_confirmed: true,
             announced,
+            announces_until: now.at + ANNOUNCE_FOR,
             ..Self::new(MoveCause::Restart, now)
         }
     }

@@ -291,6 +291,11 @@ fn one_peer_holds_the_address_after_each_change() {
         // The new process finds the address of the killed one, and takes no clients from the new holder.
         (&[Kill(0), Wait(1_000), Start(0), Wait(50)], (1, MoveCause::Failure)),
         (&[Kill(0), Wait(300), Start(0), Wait(9_000)], (0, MoveCause::Restart)),
+        // A new holder that is less fit releases the address before the new process has heard of it.
+        (
+            &[Kill(0), Wait(1_000), Pools(1, Some(0)), Start(0), Wait(1_000)],
+            (0, MoveCause::Restart),
+        ),
         (
             &[Kill(0), Start(0), Wait(3_000), Move(2), Wait(2_200)],
             (2, MoveCause::Operator),
