@@ -10,6 +10,8 @@ use cluster_tests::environment::is_soak;
 use cluster_tests::peer::Peer;
 use cluster_tests::turns::run_alone;
 use cluster_tests::{assert_in_time, procfs, report};
+use rustix::process::Pid;
+use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
 
 const NAME: &str = "service.example.com";
 /// Record types in queries.
@@ -193,6 +195,23 @@ fn send_tcp(peer: &Peer, message: &[u8]) {
     }
 }
 
+/// Runs `send` on the same core as the peer. A query that wakes another core costs over twice as much, which would hide
+/// the difference between two queries.
+fn on_one_core(peer: &Peer, send: impl FnOnce()) {
+    let allowed = sched_getaffinity(None).expect("can read the CPU affinity");
+    let mut core = CpuSet::new();
+    core.set(sched_getcpu());
+
+    sched_setaffinity(None, &core).expect("can bind this thread to its core");
+    for (thread, _) in procfs::cpu_time_by_thread(peer.pid()) {
+        // A thread may have ended meanwhile.
+        let _ = sched_setaffinity(Pid::from_raw(thread.cast_signed()), &core);
+    }
+
+    send();
+    sched_setaffinity(None, &allowed).expect("can restore the CPU affinity");
+}
+
 /// Checks that no query costs more than the first one.
 #[track_caller]
 fn expect_first_is_dearest(costs: &[(&str, Cost)]) {
@@ -257,11 +276,13 @@ fn a_zone_transfer_over_tcp_costs_no_more_than_an_ordinary_query() {
     run_alone(|| {
         let peer = start_peer("1000/s");
         let mut costs = [("ordinary", Cost::default()), ("AXFR", Cost::default())];
-        for _ in 0..ROUNDS {
-            for ((_, cost), record_type) in costs.iter_mut().zip([A, AXFR]) {
-                cost.add(&peer, || send_tcp(&peer, &query(NAME, record_type)));
+        on_one_core(&peer, || {
+            for _ in 0..ROUNDS {
+                for ((_, cost), record_type) in costs.iter_mut().zip([A, AXFR]) {
+                    cost.add(&peer, || send_tcp(&peer, &query(NAME, record_type)));
+                }
             }
-        }
+        });
         expect_first_is_dearest(&costs);
     });
 }
