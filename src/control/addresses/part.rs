@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 use super::claim::{AddressReport, Claim, Holding, MoveCause};
 use super::handle::{AddressHandle, AddressRequest, AddressResponse, Status};
 use super::kernel::{KernelObservation, KernelOperation};
-use super::machine::{Effects, PeerMachine, PeerPhase, REPORT_INTERVAL, Service, Vacating};
+use super::machine::{Effects, PeerMachine, PeerPhase, PeerStart, REPORT_INTERVAL, Service, Vacating};
 use super::obstacle::{HoldError, MoveError};
 use super::settings::FloatingAddress;
 use crate::problems::{Now, Problem};
@@ -106,7 +106,11 @@ impl Part for AddressPart {
     async fn start(context: PeerContext, (handle, traffic): Self::Setup) -> Result<Self, String> {
         let now = evenkeel_core::sys::now();
         let settings = handle.settings();
-        let machine = PeerMachine::new(context.own.id.clone(), &settings, context.link.is_none(), now);
+        let start = PeerStart {
+            is_alone: context.link.is_none(),
+            is_planned_restart: context.state.load().report.is_restarting,
+        };
+        let machine = PeerMachine::new(context.own.id.clone(), &settings, start, now);
         // A part that has failed may have left addresses behind.
         let needs_cleanup = handle.is_in_use();
 

@@ -55,6 +55,16 @@ impl Drop for NewProcess {
     }
 }
 
+/// Replaces the process of a peer, as an upgrade does.
+#[track_caller]
+fn restart(site: &Site, peer: usize) -> NewProcess {
+    let output = site.command(peer, &["restart", "--json"]);
+    let begun: Value = serde_json::from_str(&output.out).unwrap_or_else(|_| panic!("{output:?}"));
+
+    let id = begun["new_process"].as_i64().and_then(|id| id.try_into().ok());
+    NewProcess(id.and_then(Pid::from_raw).expect("the id of the new process"))
+}
+
 fn hand_over_under_load(peers: u8, address: IpAddr) {
     let mut site = Site::with_address(peers, address);
     let first = site.wait_for_holder(address);
@@ -89,12 +99,7 @@ fn hand_over_under_load(peers: u8, address: IpAddr) {
 
     let mut new_process = None;
     assert_no_request_fails(&mut site, address, |site| {
-        let output = site.command(second, &["restart", "--json"]);
-        let begun: Value = serde_json::from_str(&output.out).unwrap_or_else(|_| panic!("{output:?}"));
-        new_process = begun["new_process"]
-            .as_i64()
-            .and_then(|id| Pid::from_raw(id.try_into().ok()?))
-            .map(NewProcess);
+        new_process = Some(restart(site, second));
         // The address would have expired by then.
         pause(Duration::from_secs(2));
     });
@@ -123,7 +128,7 @@ fn hand_over_under_load(peers: u8, address: IpAddr) {
             .eq(expected.clone())
     });
 
-    let new_process = new_process.expect("the id of the new process");
+    let new_process = new_process.expect("the peer has restarted");
     let slowest = assert_no_request_fails(&mut site, address, |site| {
         kill_process(new_process.0, Signal::TERM).expect("the process runs");
         wait_until("the end of the peer", || {
@@ -245,6 +250,19 @@ fn a_command_moves_the_address_where_arp_does_not() {
         assert_eq!(site.wait_for_holder(address), first);
         let expected = [first, 1 - first, first].map(|peer| format!("{} {address}\n", site.id(peer)));
         assert_eq!(std::fs::read_to_string(&routes).unwrap(), expected.concat());
+
+        // The other peer tells the new process of the earlier moves, which are no reason to run the command.
+        site.restart_peer(1 - first);
+        assert_eq!(site.wait_for_holder(address), first);
+        let new_process = restart(&site, first);
+        wait_until("the new process", || {
+            site.describe(1 - first, address)["cause"] == "restart"
+        });
+        pause(Duration::from_secs(3));
+        assert_eq!(site.wait_for_holder(address), first);
+        assert_eq!(std::fs::read_to_string(&routes).unwrap(), expected.concat());
+
+        drop(new_process);
         site.end(address);
     });
 }

@@ -63,6 +63,8 @@ pub(super) struct Surroundings<'a> {
     pub(super) is_heard: bool,
     /// True while this peer may not have heard all living peers yet.
     pub(super) is_starting: bool,
+    /// True if this process has taken the place of a running one.
+    pub(super) is_planned_restart: bool,
     pub(super) may_hand_over: bool,
     pub(super) now: Now,
 }
@@ -703,14 +705,15 @@ impl AddressMachine {
         }
 
         let has_rival = has_rival_holder(peers, address);
-        self.catch_up_with_term(peers, has_rival, now);
+        self.catch_up_with_term(around, has_rival);
         self.reclaim_clients(has_rival, now, effects);
         self.announce_if_due(around, effects);
     }
 
     /// Adopts a later term that others know: one whose holder is gone, or one of an earlier process of this peer.
-    fn catch_up_with_term(&mut self, peers: &LivingPeers<'_>, has_rival: bool, now: Instant) {
-        let latest = self.latest_reported_term(peers);
+    fn catch_up_with_term(&mut self, around: &Surroundings<'_>, has_rival: bool) {
+        let now = around.now.at;
+        let latest = self.latest_reported_term(&around.peers);
         let Stage::Held(held) = &mut self.stage else { return };
 
         if latest > self.term && !has_rival {
@@ -721,8 +724,10 @@ impl AddressMachine {
 
         // A living holder has time to show up first, because with its term this peer could win against it.
         if held.behind_since.is_some_and(|since| now >= since + TAKER_WAIT_MAX) {
+            // After a crash, the term may be that of a peer that has routed the address and released it unheard.
             let is_just_inherited = held.cause == MoveCause::Restart && self.term <= 1;
-            held.is_contested |= !is_just_inherited;
+            let is_own_term = is_just_inherited && around.is_planned_restart;
+            held.is_contested |= !is_own_term;
             self.term = latest;
         }
     }

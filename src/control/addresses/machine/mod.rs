@@ -54,6 +54,15 @@ pub(super) enum PeerPhase {
     Restarting,
 }
 
+/// The circumstances in which a peer starts.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PeerStart {
+    /// True if the peer has no cluster.
+    pub(super) is_alone: bool,
+    /// True if the peer takes the place of a running process, so that the others have had no reason to take over.
+    pub(super) is_planned_restart: bool,
+}
+
 /// The service that this peer gives to clients at an address.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Service {
@@ -83,19 +92,21 @@ pub(super) struct PeerMachine {
     peers: BTreeMap<PeerId, (AddressReport, Instant)>,
     phase: PeerPhase,
     takes_from: Instant,
+    is_planned_restart: bool,
 }
 
 impl PeerMachine {
-    /// Creates the machine of a peer that starts. `is_alone`: it has no cluster.
-    pub(super) fn new(own: PeerId, addresses: &[FloatingAddress], is_alone: bool, now: Instant) -> Self {
+    /// Creates the machine of a peer that starts.
+    pub(super) fn new(own: PeerId, addresses: &[FloatingAddress], start: PeerStart, now: Instant) -> Self {
         let addresses = addresses.iter().cloned().map(AddressMachine::new).collect();
-        let takes_from = if is_alone { now } else { now + START_WAIT };
+        let takes_from = if start.is_alone { now } else { now + START_WAIT };
         Self {
             own,
             addresses,
             peers: BTreeMap::new(),
             phase: PeerPhase::Starting,
             takes_from,
+            is_planned_restart: start.is_planned_restart,
         }
     }
 
@@ -235,6 +246,7 @@ impl PeerMachine {
                 is_heard: self.hears_all_sharing_peers(machine.ip(), now.at),
                 peers: living_peers(&self.own, &own_report, &self.peers, silence_max, now.at),
                 is_starting: now.at < self.takes_from,
+                is_planned_restart: self.is_planned_restart,
                 may_hand_over: phase == PeerPhase::Running,
                 now,
             };

@@ -1,6 +1,8 @@
 //! Simulates peers in one network, in steps of 50 ms.
 
-use Change::{Configure, CutLink, FailCommand, Freeze, Heal, Kill, Move, Pools, Start, Stranger, Thaw, Unplug, Wait};
+use Change::{
+    Configure, CutLink, FailCommand, Freeze, Heal, Kill, Move, Pools, Restart, Start, Stranger, Thaw, Unplug, Wait,
+};
 use evenkeel_core::sys;
 
 use super::*;
@@ -17,6 +19,8 @@ const STRANGER: HardwareAddress = HardwareAddress([9; 6]);
 #[derive(Clone, Copy, Debug)]
 enum Change {
     Start(usize),
+    /// A new process takes the place of the running one.
+    Restart(usize),
     /// The settings of a running peer now have this many of the addresses.
     Configure(usize, usize),
     Kill(usize),
@@ -54,6 +58,9 @@ struct Network {
     peers: Vec<SimulatedPeer>,
     addresses: Vec<FloatingAddress>,
     preferred: Option<usize>,
+    command_time: Duration,
+    /// The number of commands that peers have started.
+    commands_run: usize,
     has_stranger: bool,
     /// The peer to which the network sends the clients of each address.
     routes: BTreeMap<IpAddr, usize>,
@@ -81,6 +88,8 @@ impl Network {
             peers: (0..3).map(|_| SimulatedPeer::default()).collect(),
             addresses: (0..addresses).map(address).collect(),
             preferred,
+            command_time: COMMAND_TIME,
+            commands_run: 0,
             has_stranger: false,
             routes: BTreeMap::new(),
             now: Now { at: sys::now(), ms: 0 },
@@ -92,7 +101,8 @@ impl Network {
         self.changes.extend(changes);
         for change in changes {
             match *change {
-                Start(peer) => self.start(peer),
+                Start(peer) => self.start(peer, false),
+                Restart(peer) => self.start(peer, true),
                 Configure(peer, count) => self.configure(peer, count),
                 Kill(peer) => self.peers[peer].machine = None,
                 Freeze(peer) => self.peers[peer].is_frozen = true,
@@ -113,14 +123,18 @@ impl Network {
         self
     }
 
-    fn start(&mut self, index: usize) {
+    fn start(&mut self, index: usize, is_planned_restart: bool) {
         let (prefer, peer) = (self.preferred == Some(index), &mut self.peers[index]);
         let addresses: Vec<_> = self
             .addresses
             .iter()
             .map(|of| FloatingAddress { prefer, ..of.clone() })
             .collect();
-        let mut machine = PeerMachine::new(id(index), &addresses, false, self.now.at);
+        let start = PeerStart {
+            is_alone: false,
+            is_planned_restart,
+        };
+        let mut machine = PeerMachine::new(id(index), &addresses, start, self.now.at);
         for of in &addresses {
             let has_address = peer.interface.contains_key(&of.ip());
             let interface = KernelObservation::Interface {
@@ -191,11 +205,12 @@ impl Network {
                 connections: peer.connections,
             };
             let effects = machine.advance(PeerPhase::Running, |_| service, now);
+            self.commands_run += effects.commands.len();
             peer.commands.extend(
                 effects
                     .commands
                     .iter()
-                    .map(|(address, _)| (*address, now.at + COMMAND_TIME)),
+                    .map(|(address, _)| (*address, now.at + self.command_time)),
             );
             let (report, is_linked) = (machine.report(), !peer.is_unlinked);
             effects
@@ -413,6 +428,33 @@ fn a_command_routes_the_address_to_its_last_holder() {
             "{changes:?}"
         );
     }
+}
+
+#[test]
+fn a_holder_that_returns_from_a_crash_routes_the_address_back() {
+    for command_ms in [50, 200, 1_000] {
+        for absence_ms in (0..2_500).step_by(50) {
+            let mut network = Network::new(1, Some("route"), None);
+            network.command_time = Duration::from_millis(command_ms);
+            network.apply(&START_ALL).apply(&[Kill(0), Wait(absence_ms)]);
+
+            // The others are less fit, so one that has taken the address releases it as soon as it hears of the holder.
+            network.apply(&[Pools(1, Some(0)), Pools(2, Some(0)), Start(0), Wait(9_000)]);
+            let holders = network.holders();
+            assert!(matches!(holders[..], [(0, _)]), "{holders:?} after {absence_ms} ms");
+        }
+    }
+}
+
+#[test]
+fn a_planned_restart_runs_no_command() {
+    let mut network = Network::new(1, Some("route"), None);
+    network.apply(&START_ALL).apply(&[Move(1), Wait(9_000)]);
+    assert_eq!(network.commands_run, 2);
+
+    network.apply(&[Restart(1), Wait(9_000)]);
+    assert_eq!(network.holders(), [(1, MoveCause::Restart)]);
+    assert_eq!(network.commands_run, 2);
 }
 
 #[test]
