@@ -9,8 +9,10 @@ use std::ffi::OsStr;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::time::Duration;
 
+use evenkeel::sys;
 use serde_json::Value;
 
 use crate::{binary, need};
@@ -25,6 +27,8 @@ const TEST_LABEL: &str = "evenkeel-test";
 const HEALTH_FILE: &str = "/well";
 /// Programs that a speed test runs inside a container.
 const SPEED_TEST_PROGRAMS: [&str; 3] = ["sh", "head", "curl"];
+/// Time limit of a command. Importing a whole Debian on a busy machine takes a fraction of it.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A working Docker engine, with the images of this process.
 #[derive(Debug)]
@@ -59,8 +63,12 @@ impl Engine {
     pub fn here() -> Self {
         let docker = need::program("docker");
         let (tar, ldd) = (need::program("tar"), need::program("ldd"));
-        let responds = UnixStream::connect(SOCKET).is_ok() && run(&docker, ["version"]).status.success();
-        assert!(responds, "no Docker engine responds at {SOCKET}");
+        assert!(
+            UnixStream::connect(SOCKET).is_ok(),
+            "no Docker engine listens at {SOCKET}"
+        );
+        stdout_of(&run(&docker, ["version"]));
+
         static IMAGES: Mutex<Weak<Images>> = Mutex::new(Weak::new());
         let mut known: MutexGuard<'_, Weak<Images>> = IMAGES.lock().unwrap_or_else(PoisonError::into_inner);
         let images = known.upgrade().unwrap_or_else(|| {
@@ -202,13 +210,9 @@ impl Images {
         let label = format!("LABEL {TEST_LABEL}={own}");
         let listen = format!(r#"CMD ["--listen", "0.0.0.0:{PORT}"]"#);
         let changes = [r#"ENTRYPOINT ["/test-node"]"#, &listen, &label].map(|change| ["--change", change]);
-        let mut import = command(&images.docker, ["import"]);
-        import.args(changes.as_flattened()).args(["-", &images.plain]);
-        let imported = import
-            .stdin(packed.stdout.take().expect("standard output is piped"))
-            .output()
-            .expect("docker runs");
-        stdout_of(&imported);
+        let import = [&["import"], changes.as_flattened(), &["-", &images.plain]].concat();
+        let archive = packed.stdout.take().expect("standard output is piped");
+        stdout_of(&run_with_input(&images.docker, import, archive.into()));
         assert!(
             packed.wait().expect("can wait for tar").success(),
             "tar failed to pack the files of the image"
@@ -318,28 +322,41 @@ fn remove_created_by(docker: &Path, owner: &str) {
                 .copied()
                 .chain(["--quiet", "--no-trunc", "--filter", &filter]),
         );
-        let output = String::from_utf8_lossy(&output.stdout).into_owned();
-        if !output.trim().is_empty() {
-            run(docker, remove.iter().copied().chain(output.lines()));
+        // One command would remove them at the same time, at which Docker 20.10 can deadlock.
+        for id in String::from_utf8_lossy(&output.stdout).lines() {
+            run(docker, remove.iter().copied().chain([id]));
         }
     }
 }
 
-fn command<W: AsRef<OsStr>>(docker: &Path, arguments: impl IntoIterator<Item = W>) -> Command {
-    let mut command = Command::new(docker);
-    // The environment is cleared so that `DOCKER_HOST` cannot select another engine than the driver uses.
-    command
-        .env_clear()
-        .args(["--host", &format!("unix://{SOCKET}")])
-        .args(arguments);
-    command
+fn run<W: AsRef<OsStr>>(docker: &Path, arguments: impl IntoIterator<Item = W>) -> Output {
+    run_with_input(docker, arguments, Stdio::null())
 }
 
-fn run<W: AsRef<OsStr>>(docker: &Path, arguments: impl IntoIterator<Item = W>) -> Output {
-    command(docker, arguments)
-        .stdin(Stdio::null())
-        .output()
-        .expect("docker runs")
+/// Runs a command with a time limit. An engine that has a deadlock does not recover, so once a command has missed the
+/// limit, all later ones fail at once with its error.
+fn run_with_input<W: AsRef<OsStr>>(docker: &Path, arguments: impl IntoIterator<Item = W>, input: Stdio) -> Output {
+    static TIMED_OUT: OnceLock<Output> = OnceLock::new();
+    if let Some(failure) = TIMED_OUT.get() {
+        return failure.clone();
+    }
+
+    let mut command = Command::new(need::program("timeout"));
+    command.args(["--foreground", "--signal=KILL", &COMMAND_TIMEOUT.as_secs().to_string()]);
+    command.arg(docker).args(["--host", &format!("unix://{SOCKET}")]);
+    command.args(arguments).stdin(input);
+    // The environment is cleared so that `DOCKER_HOST` cannot select another engine than the driver uses.
+    command.env_clear();
+
+    let began = sys::now();
+    let mut output = command.output().expect("docker runs");
+    if output.status.success() || began.elapsed() < COMMAND_TIMEOUT {
+        return output;
+    }
+
+    let error = format!("a command did not end in {COMMAND_TIMEOUT:?}; if the engine hangs, restart it: {command:?}");
+    output.stderr = error.into_bytes();
+    TIMED_OUT.get_or_init(|| output).clone()
 }
 
 #[track_caller]

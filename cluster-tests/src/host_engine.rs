@@ -175,7 +175,10 @@ impl Drop for HostEngine {
             EngineKind::Docker => &["rm", "--force"],
             EngineKind::Podman => &["rm", "--force", "--depend", "--time=0"],
         };
-        self.try_run(&remove.iter().copied().chain(containers.lines()).collect::<Vec<_>>());
+        // One command would remove them at the same time, at which Docker 20.10 can deadlock.
+        for container in containers.lines() {
+            self.try_run(&[remove, &[container]].concat());
+        }
     }
 }
 

@@ -104,7 +104,8 @@ fn no_client_reaches_another_region_when_containers_swap_addresses() {
                     }
                 });
             }
-            engine.run(["kill", &containers[0], &containers[1]]);
+            engine.kill(&containers[1]);
+            engine.kill(&containers[0]);
             engine.run(["start", &containers[1]]);
             engine.run(["start", &containers[0]]);
             let began = sys::now();
