@@ -19,6 +19,7 @@ use std::time::{Duration, Instant};
 use evenkeel::sys;
 
 use crate::raw::{End, RawClient, Response, ResponseError, TlsClient};
+use crate::wait::wait_until;
 
 /// Greatest number of clients. If they are all busy, requests are sent late, which [`LoadStatistics`] shows.
 const CLIENTS_MAX: usize = 1_000;
@@ -158,6 +159,16 @@ impl Load {
     /// Returns the number of requests that have ended.
     pub fn count(&self) -> usize {
         self.inspect(<[Outcome]>::len)
+    }
+
+    /// Waits until this number of requests have ended. The time limit applies to each hundred, so that a stall fails
+    /// the test, and a busy machine does not.
+    #[track_caller]
+    pub fn wait_for_count(&self, count: usize) {
+        while self.count() < count {
+            let next = count.min(self.count() + 100);
+            wait_until(&format!("{next} of {count} responses"), || self.count() >= next);
+        }
     }
 
     /// Stops the clients after their current requests, and returns all outcomes in the order in which the requests

@@ -35,7 +35,7 @@ fn request_counts(nodes: &[TestNode]) -> Vec<u64> {
 /// Sends at least `count` requests over `clients` connections.
 fn send_requests(peer: &Peer, clients: u32, count: usize) {
     let load = Load::start(&Plan::busy(peer.listener("web"), clients));
-    wait_until("the requests to be served", || load.count() >= count);
+    load.wait_for_count(count);
     assert_eq!(failures(&load.stop(), 5), [""; 0]);
 }
 

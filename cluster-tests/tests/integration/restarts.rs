@@ -43,7 +43,7 @@ fn the_first_requests_of_a_peer_avoid_nodes_that_are_down_or_drained() {
     let outcomes = cluster.client().within(|| {
         wait_until("the listener of the peer", || RawClient::try_connect(address).is_ok());
         let load = Load::start(&Plan::busy(address, 8));
-        wait_until("1,000 responses", || load.count() >= 1_000);
+        load.wait_for_count(1_000);
         load.stop()
     });
     cluster.await_peer(2, starting);
