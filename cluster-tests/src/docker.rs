@@ -9,7 +9,7 @@ use std::ffi::OsStr;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use evenkeel::sys;
@@ -30,14 +30,24 @@ const SPEED_TEST_PROGRAMS: [&str; 3] = ["sh", "head", "curl"];
 /// Time limit of a command. Importing a whole Debian on a busy machine takes a fraction of it.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 
+/// Locked while the images are created or removed. Removal goes by the label of the process, so it would also take
+/// images that another test creates in the meantime.
+static SHARED_IMAGES: Mutex<SharedImages> = Mutex::new(SharedImages { images: None, users: 0 });
+
 /// A working Docker engine, with the images of this process.
 #[derive(Debug)]
 pub struct Engine {
-    images: Arc<Images>,
+    images: Images,
 }
 
-/// The images of this process, removed when the last test that uses them ends.
-#[derive(Debug)]
+/// The images exist as long as a test has an [`Engine`].
+struct SharedImages {
+    images: Option<Images>,
+    users: usize,
+}
+
+/// The images of this process.
+#[derive(Clone, Debug)]
 struct Images {
     docker: PathBuf,
     plain: String,
@@ -69,13 +79,12 @@ impl Engine {
         );
         stdout_of(&run(&docker, ["version"]));
 
-        static IMAGES: Mutex<Weak<Images>> = Mutex::new(Weak::new());
-        let mut known: MutexGuard<'_, Weak<Images>> = IMAGES.lock().unwrap_or_else(PoisonError::into_inner);
-        let images = known.upgrade().unwrap_or_else(|| {
-            let made = Arc::new(Images::make(docker, &tar, &ldd));
-            *known = Arc::downgrade(&made);
-            made
-        });
+        let mut shared = SHARED_IMAGES.lock().unwrap_or_else(PoisonError::into_inner);
+        let images = shared
+            .images
+            .get_or_insert_with(|| Images::make(docker, &tar, &ldd))
+            .clone();
+        shared.users += 1;
         Self { images }
     }
 
@@ -188,6 +197,17 @@ impl Engine {
     }
 }
 
+impl Drop for Engine {
+    fn drop(&mut self) {
+        let mut shared = SHARED_IMAGES.lock().unwrap_or_else(PoisonError::into_inner);
+        shared.users -= 1;
+        if shared.users == 0 {
+            shared.images = None;
+            remove_created_by(&self.images.docker, &std::process::id().to_string());
+        }
+    }
+}
+
 impl Images {
     #[track_caller]
     fn make(docker: PathBuf, tar: &Path, ldd: &Path) -> Self {
@@ -230,12 +250,6 @@ impl Images {
         ));
         stdout_of(&run(&images.docker, ["rm", container.trim()]));
         images
-    }
-}
-
-impl Drop for Images {
-    fn drop(&mut self) {
-        remove_created_by(&self.docker, &std::process::id().to_string());
     }
 }
 
@@ -363,4 +377,34 @@ fn run_with_input<W: AsRef<OsStr>>(docker: &Path, arguments: impl IntoIterator<I
 fn stdout_of(output: &Output) -> String {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+
+    use super::*;
+
+    #[test]
+    #[ignore = "system: needs Docker"]
+    fn a_test_that_begins_while_the_last_one_cleans_up_keeps_its_images() {
+        // Removing these takes longer than creating the images.
+        let ending = Engine::here();
+        for number in 0..3 {
+            let node = format!("cleanup-{}-{number}", std::process::id());
+            ending.run_first(&node, ending.image(), &[]);
+        }
+        for _ in 0..40 {
+            ending.run(["create", ending.image()]);
+        }
+
+        let cleanup = thread::spawn(move || drop(ending));
+        crate::wait::pause(Duration::from_millis(50));
+        let beginning = Engine::here();
+        cleanup.join().unwrap();
+
+        for image in [beginning.image(), beginning.image_with_health()] {
+            assert_eq!(beginning.run(["images", "--quiet", image]).lines().count(), 1);
+        }
+    }
 }
