@@ -26,14 +26,17 @@ impl CatalogLevel {
     pub const V0_2: Self = Self(2);
     /// Version 0.3.
     pub const V0_3: Self = Self(3);
+    /// Version 0.4.
+    pub const V0_4: Self = Self(4);
     /// The level of this program.
-    pub const OWN: Self = Self::V0_3;
+    pub const OWN: Self = Self::V0_4;
 
     /// Returns the first version of which every build has this level, for messages.
     pub fn version(self) -> &'static str {
         match self {
             Self::FIRST | Self::LOGINS | Self::V0_2 => "0.2",
             Self::V0_3 => "0.3",
+            Self::V0_4 => "0.4",
             _ => "a later one",
         }
     }
