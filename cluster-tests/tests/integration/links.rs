@@ -88,7 +88,7 @@ fn links_to_files_are_valid() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"))
         .parent()
         .expect("the crate is in a workspace");
-    let mut documents = vec![root.join("README.md"), root.join(".github/CONTRIBUTING.md")];
+    let mut documents = Vec::from(["README.md", "CHANGELOG.md", ".github/CONTRIBUTING.md"].map(|file| root.join(file)));
     documents_below(&root.join("docs"), &mut documents);
     let texts = documents
         .iter()
