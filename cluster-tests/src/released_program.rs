@@ -7,8 +7,8 @@ use crate::environment::variable;
 use crate::package::{SOURCE, package_from};
 use crate::report;
 
-/// Commits of the releases.
-const RELEASES: [&str; 4] = ["712bda5", "2723688d", "873e26b1", "e8904392"];
+/// Commits of the releases whose peers work together with those of this version.
+const RELEASES: [&str; 1] = ["37a7f42d"];
 const LATEST: &str = RELEASES[RELEASES.len() - 1];
 /// Variable that names an existing program of a release.
 pub const BINARY: &str = "EVENKEEL_RELEASED_BINARY";

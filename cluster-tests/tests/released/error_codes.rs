@@ -16,7 +16,7 @@ use cluster_tests::settings::{Pool, Settings};
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
 use cluster_tests::{ports, released};
 use evenkeel::api::SERVER_ERROR_CODES;
-use evenkeel::model::bounds::API_STREAMS_MAX;
+use evenkeel_core::model::bounds::API_STREAMS_MAX;
 use serde_json::{Map, Value, json};
 use socket2::{Domain, Socket, Type};
 

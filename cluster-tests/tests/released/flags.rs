@@ -13,7 +13,17 @@ use cluster_tests::settings::Settings;
 use serde_json::{Map, Value, json};
 
 /// Sample values: every flag accepts one of them, or one of the values that its help lists.
-const SAMPLES: [&str; 8] = ["1", "5s", "web", "127.0.0.1:1", "127.0.0.1", "/nowhere", "x: y", "1MB"];
+const SAMPLES: [&str; 9] = [
+    "1",
+    "5s",
+    "web",
+    "127.0.0.1:1",
+    "127.0.0.1",
+    "/nowhere",
+    "x: y",
+    "1MB",
+    "viewer",
+];
 
 #[test]
 fn released_commands_and_flags_are_accepted() {
@@ -256,7 +266,8 @@ impl Samples {
     /// Runs a command with each form of a flag that a release accepted.
     fn try_flag(&mut self, words: &[&str], name: &str, flag: &Value) -> Result<(), String> {
         if let Some(short) = flag["short"].as_str() {
-            check_command_line(words, &[short])?;
+            let value = (flag["value"] == "required").then_some(SAMPLES[0]);
+            check_command_line(words, &[&[short], value.as_slice()].concat())?;
         }
         let named: Vec<&str> = flag["values"]
             .as_array()

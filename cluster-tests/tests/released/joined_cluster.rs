@@ -1,5 +1,6 @@
 //! Tests that this version continues with machines that have joined by invitation under a release, and restores their
-//! backup. They have sites, a login, a certificate, a maintenance and a private region.
+//! backup. They have sites, a login, a certificate, a maintenance and a private region. From 0.3 on, they also have a
+//! stored text, a shared listener, an imported certificate, tokens and a purge.
 //!
 //! `record-joined-cluster` writes the data. Its keys protect nothing else.
 
@@ -13,7 +14,7 @@ use cluster_tests::binary;
 use cluster_tests::node::TestNode;
 use cluster_tests::peer::{Peer, evenkeel};
 use cluster_tests::process::{Process, Spawn};
-use cluster_tests::raw::{RawClient, Response};
+use cluster_tests::raw::{RawClient, Response, TlsClient};
 use cluster_tests::released::{Recorded, recorded};
 use cluster_tests::wait::wait_until;
 use evenkeel_cluster::link::Invitation;
@@ -78,6 +79,24 @@ fn expect_catalog_and_secrets(peer: &Peer, release: &str, catalog: &Value) {
     }
 }
 
+/// Returns the status of a request with a token, at the site that has the API and the imported certificate.
+fn status_with_token(peer: &Peer, api: &Value, token: &str) -> u16 {
+    let [root, token] = ["root", token].map(|key| api[key].as_str().expect("a text"));
+    let request = format!("GET /api/v1/pools HTTP/1.1\r\nHost: admin.test\r\nAuthorization: Bearer {token}\r\n\r\n");
+    let mut client = RawClient::connect_tls(peer.listener("https"), &TlsClient::trusting(root, "admin.test"));
+    client.request(request).expect("the peer responds").status
+}
+
+/// Returns the files with the logs of purges in the data folder of a machine.
+fn purge_logs(folder: &Path, id: &str) -> Vec<PathBuf> {
+    let files = fs::read_dir(folder.join(id).join("data/secrets")).expect("the folder of shared entries");
+    let is_log = |file: &fs::DirEntry| {
+        let name = file.file_name().to_string_lossy().into_owned();
+        name.starts_with("purge.") && name.ends_with(".json")
+    };
+    files.flatten().filter(is_log).map(|file| file.path()).collect()
+}
+
 #[test]
 fn machines_that_joined_under_a_release_continue_with_their_settings_and_data() {
     let _node = TestNode::start_at("shop", "127.71.3.9:9071".parse().unwrap());
@@ -95,6 +114,12 @@ fn machines_that_joined_under_a_release_continue_with_their_settings_and_data() 
                 .success()
         );
 
+        // A peer gets these back only if the others have read theirs.
+        let removed_logs = purge_logs(folder.path(), "lb-1");
+        for log in &removed_logs {
+            fs::remove_file(log).unwrap();
+        }
+
         // Without the inviter, which is their only seed, the others find each other by the saved electors.
         let [second, third] = ["lb-2", "lb-3"]
             .map(|id| spawn(folder.path(), id))
@@ -109,6 +134,18 @@ fn machines_that_joined_under_a_release_continue_with_their_settings_and_data() 
             });
             assert_eq!(get(peer, "www.blog.test").status, 503, "the maintenance continues");
         }
+
+        let Some(api) = data.get("api") else { continue };
+        for peer in [&first, &second, &third] {
+            assert_eq!(peer.json("/api/v1/catalog/source")["source"], data["text"]);
+            assert_eq!(status_with_token(peer, api, "token"), 200);
+            assert_eq!(status_with_token(peer, api, "revoked"), 401);
+        }
+        assert_eq!(second.listener("shared").to_string(), "127.71.3.2:9076");
+        assert_eq!(removed_logs.len(), 1);
+        wait_until("the log of purges", || {
+            purge_logs(folder.path(), "lb-1") == removed_logs
+        });
     }
 }
 
@@ -146,6 +183,10 @@ fn the_backup_of_every_release_is_restored() {
         assert!(restored.status.success(), "{restored:?}");
         expect_catalog_and_secrets(&peer, &release, &data);
         assert_eq!(get(&peer, "www.blog.test").field("location"), Some("/blog"));
+
+        let Some(api) = data.get("api") else { continue };
+        assert_eq!(peer.json("/api/v1/catalog/source")["source"], data["text"]);
+        assert_eq!(status_with_token(&peer, api, "token"), 401, "no backup has tokens");
     }
 }
 

@@ -1,4 +1,4 @@
-//! Tests that peers of the latest release, which know no quiet peers, get all the heartbeats that they expect.
+//! Tests that peers of the latest release get all the heartbeats that they expect, also from a quiet peer.
 
 use std::time::Duration;
 

@@ -220,9 +220,10 @@ impl Cluster {
     }
 
     fn expect_no_new_key_until_the_release_is_gone(&mut self) {
-        // No release knows `forwarded_proto`.
-        let pool = json!({ "name": "wiki", "health": { "type": "http", "forwarded_proto": "https" } });
-        let add = |cluster: &Self| cluster.request(1, &Request::write("POST", "/api/v1/pools", pool.clone()));
+        // The release does not know `exact_paths`.
+        let route =
+            json!({ "name": "wiki", "when": { "path": "/wiki" }, "then": { "refuse": 403, "exact_paths": true } });
+        let add = |cluster: &Self| cluster.request(1, &Request::write("POST", "/api/v1/routes", route.clone()));
         let refused = add(self);
         assert!(
             refused.status == 409 && refused.json.to_string().contains("would misread it: p1;"),
@@ -237,7 +238,7 @@ impl Cluster {
         self.peers[OLD] = Peer::await_ready_of(self.loopback.spawn(OLD, &self.programs[OLD], &self.sections));
         self.expect_health();
         self.peers[OLD].process().terminate();
-        wait_until("the pool", || add(self).status == 201);
+        wait_until("the route", || add(self).status == 201);
         self.peers[OLD] = Peer::await_ready_of(self.loopback.spawn(OLD, &self.programs[OLD], &self.sections));
         wait_until("the problem", || {
             self.peers[1].get("/api/v1/problems").text().contains("peers_outdated")

@@ -15,7 +15,7 @@ use cluster_tests::node::TestNode;
 use cluster_tests::peer::{Peer, evenkeel, write_settings};
 use cluster_tests::released::{self, Recorded};
 use cluster_tests::settings::Settings;
-use evenkeel::config::{self, Environment, Loaded, Origin, Refused, Sources};
+use evenkeel::config::{self, Environment, LoadedSettings, SettingsError, SettingsSources, ValueOrigin};
 use evenkeel_core::model::CatalogParts;
 use evenkeel_core::settings::{CatalogLevel, describe};
 use serde::{Deserialize, Serialize};
@@ -107,7 +107,7 @@ fn each_new_key_of_the_catalog_declares_its_level() {
         .iter()
         .flat_map(|of| of.keys.iter().map(|key| (format!("{}.{}", of.name, key.name), key)));
     let new = missing_keys(&released);
-    let undeclared = keys.filter(|(name, key)| new.contains(name) && key.level <= Some(CatalogLevel::V0_2));
+    let undeclared = keys.filter(|(name, key)| new.contains(name) && key.level <= Some(CatalogLevel::V0_3));
     assert_eq!(
         undeclared.map(|(name, _)| name).collect::<Vec<_>>(),
         [""; 0],
@@ -260,14 +260,14 @@ impl Fixture {
 
     /// Loads a settings file with environment variables. It starts no process, because the test loads about a thousand
     /// files.
-    fn load(&self, toml: &str, variables: &[(&str, &str)]) -> Result<Loaded, Refused> {
+    fn load(&self, toml: &str, variables: &[(&str, &str)]) -> Result<LoadedSettings, SettingsError> {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let file = write_settings(folder.path(), &self.fill_in(toml));
         let environment = variables.iter().copied().collect::<Environment>();
-        config::load(&Sources {
+        config::load(&SettingsSources {
             file: Some(file),
             environment,
-            ..Sources::default()
+            ..SettingsSources::default()
         })
     }
 
@@ -352,11 +352,12 @@ impl Fixture {
     fn loaded_default_of(&self, setting: &Setting<'_>) -> Option<String> {
         let (toml, at) = setting.file(setting.key.values.first().map(String::as_str));
         let set = self.load(&toml, &[]).ok()?;
-        let is_here = |origin: &Origin| matches!(origin, Origin::File { line, .. } if usize::try_from(*line) == Ok(at));
+        let is_here =
+            |origin: &ValueOrigin| matches!(origin, ValueOrigin::File { line, .. } if usize::try_from(*line) == Ok(at));
         let here = set.values.into_iter().find(|value| is_here(&value.origin))?;
         let unset = self.load(&setting.file(None).0, &[]).ok()?;
         let found = unset.values.into_iter().find(|value| value.key == here.key)?;
-        (found.origin == Origin::Default).then_some(found.value)
+        (found.origin == ValueOrigin::Default).then_some(found.value)
     }
 
     /// Returns the table with the current defaults of its keys.
@@ -372,7 +373,7 @@ impl Fixture {
     }
 }
 
-fn shown(refused: &Refused) -> String {
+fn shown(refused: &SettingsError) -> String {
     let faults = refused
         .faults
         .faults
@@ -381,11 +382,11 @@ fn shown(refused: &Refused) -> String {
     faults.collect::<Vec<_>>().join("; ")
 }
 
-fn is_set_by(loaded: &Loaded, variable: &str) -> bool {
+fn is_set_by(loaded: &LoadedSettings, variable: &str) -> bool {
     loaded
         .values
         .iter()
-        .any(|value| matches!(&value.origin, Origin::Environment { name } if name == variable))
+        .any(|value| matches!(&value.origin, ValueOrigin::Environment { name } if name == variable))
 }
 
 /// Returns the text in quotes that belongs to a key.

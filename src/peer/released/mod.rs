@@ -7,10 +7,11 @@ use evenkeel_testing::{Rewrite, check, rewrite};
 
 use super::requests::{CounterSelection, RequestCounters, RequestFilter};
 use super::saved_electors::SavedElectors;
+use super::settings_query::{SettingsQuery, SettingsReport};
 
 #[test]
 fn released_requests_and_files_keep_their_keys() {
-    let json: [(&str, Rewrite); 8] = [
+    let json: [(&str, Rewrite); 10] = [
         ("address_check", rewrite::<AddressCheck>),
         ("path_request", rewrite::<TrunkRequest>),
         ("path_outcome", rewrite::<TrunkOutcome>),
@@ -19,6 +20,8 @@ fn released_requests_and_files_keep_their_keys() {
         ("counter_selection", rewrite::<CounterSelection>),
         ("counters", rewrite::<RequestCounters>),
         ("electors", rewrite::<SavedElectors>),
+        ("settings_query", rewrite::<SettingsQuery>),
+        ("settings_report", rewrite::<SettingsReport>),
     ];
     check(concat!(env!("CARGO_MANIFEST_DIR"), "/src/peer/released"), &[], &json);
 }
