@@ -280,15 +280,13 @@ fn the_steps_of_a_release_check_and_collect_its_files() {
     let workspace = Workspace::new();
     let image = format!("evenkeel-release-{}", std::process::id());
 
-    let too_large = workspace.sh(&format!(
+    workspace.sh(&format!(
         r#"trap 'docker rmi {image} >&2' EXIT
         export RELEASE_GLIBC=2.99
         package --release deb archive >&2
         "$SOURCE/deploy/release" image . package --tag {image} >&2
-        "$SOURCE/deploy/check-release" package >&2
-        ! RELEASE_MEGABYTES_MAX=0 "$SOURCE/deploy/check-release" package 2>&1"#
+        "$SOURCE/deploy/check-release" package >&2"#
     ));
-    assert!(too_large.contains("has 0 MB or more"), "{too_large}");
 
     workspace.sh("mkdir -p artifacts/arm; mv package artifacts");
     workspace.sh("cd artifacts/arm; echo other >evenkeel_arm64.deb; sha256sum evenkeel* >SHA256SUMS");

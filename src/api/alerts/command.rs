@@ -73,11 +73,10 @@ async fn list_active(PoolArgs { request, pool }: &PoolArgs, color: bool) -> Resu
         pool: pool.clone().map(NameText),
         region: None,
     };
-    // Peers of earlier releases do not have this list.
     let problems = if request.json {
         Vec::new()
     } else {
-        request.api.list_if_supported(&problems).await
+        request.api.list_or_nothing(&problems).await
     };
     request.print_reply(&alerts, |list| {
         alerts_text(&list, color) + &problems_without_alert_text(&problems)

@@ -45,7 +45,7 @@ pub(super) async fn describe_dropped_comments(api: &ApiConnection, stored: &str,
         count => format!("{count} comments"),
     };
 
-    let history = api.list_if_supported(&ListRevisions {}).await;
+    let history = api.list_or_nothing(&ListRevisions {}).await;
     if !has_several_authors(&history) {
         return None;
     }

@@ -10,8 +10,8 @@ use evenkeel_cluster::election::IdempotencyId;
 use evenkeel_core::http_client::percent_encode;
 use evenkeel_core::model::bounds::API_BODY_BYTES_MAX;
 use evenkeel_core::sys::Rng;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::connection::ApiConnection;
@@ -19,7 +19,6 @@ use super::error::CliError;
 use super::transport::{ApiRequest, ApiRequestError, StreamEnd, name_for_header, read_lines, send};
 use crate::api::operation::error::ErrorResponse;
 use crate::api::operation::input::InputLayout;
-use crate::api::operation::json_reader::{JsonShapeError, read_json};
 use crate::api::operation::list::ListResponse;
 use crate::api::operation::{ApiRoute, Operation};
 use crate::config;
@@ -51,9 +50,9 @@ impl<T: DeserializeOwned> Reply<T> {
     pub(crate) fn read(&self) -> Result<T, CliError> {
         let mut json = without_control_characters(&self.json);
         loop {
-            match read_json(&json) {
+            match serde_path_to_error::deserialize(&json) {
                 Ok(response) => return Ok(response),
-                Err(error) => remove_unknown_item(&mut json, error)?,
+                Err(error) => remove_unknown_item(&mut json, &error)?,
             }
         }
     }
@@ -65,7 +64,7 @@ impl<T: DeserializeOwned> Reply<T> {
 
     /// Returns the response with its texts as they are.
     pub(crate) fn read_verbatim(&self) -> Result<T, CliError> {
-        read_json(&self.json).map_err(unreadable_response)
+        serde_path_to_error::deserialize(&self.json).map_err(unreadable_response)
     }
 }
 
@@ -76,14 +75,17 @@ fn unreadable_response(error: impl std::fmt::Display) -> CliError {
 
 /// If `error` is about an unknown enum variant, as a peer of a later version may send, removes the list item that
 /// contains the variant and warns once. Any other error makes the response unreadable.
-fn remove_unknown_item(json: &mut Value, error: JsonShapeError) -> Result<(), CliError> {
+fn remove_unknown_item(
+    json: &mut Value,
+    error: &serde_path_to_error::Error<serde_json::Error>,
+) -> Result<(), CliError> {
     static WARNING: Once = Once::new();
 
-    if !error.reason.starts_with("unknown variant") {
+    if !error.inner().to_string().starts_with("unknown variant") {
         return Err(unreadable_response(error));
     }
 
-    let path = error.path_text();
+    let path = error.path().to_string();
     let Some((items, index)) = find_list_item(json, &path) else {
         return Err(unreadable_response(error));
     };
@@ -115,7 +117,7 @@ impl<T: DeserializeOwned> Reply<ListResponse<T>> {
 /// Removes items from a list in the output of `--json`, if the function `keep` returns false for them.
 pub(crate) fn retain_items<T: DeserializeOwned>(json: &mut Value, list: &str, keep: impl Fn(&T) -> bool) {
     if let Some(items) = json.get_mut(list).and_then(Value::as_array_mut) {
-        items.retain(|item| read_json::<T>(item).ok().is_none_or(|item| keep(&item)));
+        items.retain(|item| T::deserialize(item).ok().is_none_or(|item| keep(&item)));
     }
 }
 
@@ -316,7 +318,7 @@ impl ApiConnection {
     }
 
     /// Returns the items of a list that only adds to the output of a command; none if that fails.
-    pub(crate) async fn list_if_supported<T: DeserializeOwned>(
+    pub(crate) async fn list_or_nothing<T: DeserializeOwned>(
         &self,
         operation: &impl Callable<Response = ListResponse<T>>,
     ) -> Vec<T> {
@@ -431,7 +433,7 @@ impl ApiConnection {
         let mut request = first.clone();
         loop {
             let mut body = self.send_once(&request, route).await?;
-            let Ok(mut page) = read_json::<ListResponse<Value>>(&body) else {
+            let Ok(mut page) = ListResponse::<Value>::deserialize(&body) else {
                 return Err(ApiCallError::Rejected(StatusCode::OK, body));
             };
 

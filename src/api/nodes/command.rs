@@ -29,7 +29,7 @@ pub(crate) async fn nodes(args: &PoolArgs, color: bool) -> Result<(), CliError> 
 
 /// Says whose requests the table counts, if there are other peers.
 async fn counting_hint(args: &PoolArgs) -> &'static str {
-    let peers = args.request.api.list_if_supported(&ListPeers {}).await;
+    let peers = args.request.api.list_or_nothing(&ListPeers {}).await;
     if peers.len() > 1 {
         "  Requests are counted at this peer only. `evenkeel top` shows those of all peers.\n"
     } else {
@@ -39,8 +39,7 @@ async fn counting_hint(args: &PoolArgs) -> &'static str {
 
 /// Names the instances that are no nodes at the peer, with the reasons.
 async fn refusal_hints(args: &PoolArgs) -> String {
-    // Peers of earlier releases do not have this path.
-    let mut instances = args.request.api.list_if_supported(&ListInstances {}).await;
+    let mut instances = args.request.api.list_or_nothing(&ListInstances {}).await;
     let pool = selected_pool(args).await;
     instances.retain(|instance| pool.is_none() || instance.pool.as_ref().map(PoolName::as_str) == pool.as_deref());
 

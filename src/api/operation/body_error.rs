@@ -43,7 +43,7 @@ pub(crate) fn describe_body_error(body: &Value, schema: Option<&Value>, path: &[
 }
 
 /// Formats a path in a JSON value, such as `nodes[0].port`.
-pub(super) fn format_path(path: &[&Segment]) -> String {
+fn format_path(path: &[&Segment]) -> String {
     path.iter().fold(String::new(), |text, segment| match segment {
         Segment::Map { key } if !text.is_empty() => format!("{text}.{key}"),
         _ => format!("{text}{segment}"),

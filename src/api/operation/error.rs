@@ -439,7 +439,7 @@ pub(crate) struct PlanRejection {
 impl ErrorResponse {
     /// Reads the body of a response; `None`: it is no error of the API.
     pub(crate) fn from_json(body: &Value) -> Option<Self> {
-        super::json_reader::read_json(&body["error"]).ok()
+        Deserialize::deserialize(&body["error"]).ok()
     }
 }
 

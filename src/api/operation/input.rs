@@ -23,7 +23,6 @@ use serde_json::{Value, json};
 use super::body_error::{describe_body_error, describe_unknown_field};
 use super::endpoint::SchemaBuilder;
 use super::error::ApiError;
-use super::json_reader::{JsonShapeError, read_json};
 use super::list::PageRequest;
 use super::write::parse_object;
 use super::{ApiRoute, Operation};
@@ -214,7 +213,7 @@ impl InputLayout {
 
     /// Converts the fields of a request to its operation. The error names the first invalid or missing one.
     pub(crate) fn convert<O: DeserializeOwned>(&self, fields: &Value) -> Result<O, ApiError> {
-        read_json(fields).map_err(|error| self.describe_error(fields, error))
+        serde_path_to_error::deserialize(fields).map_err(|error| self.describe_error(fields, &error))
     }
 
     fn is_in_body(&self, name: &str) -> bool {
@@ -226,9 +225,9 @@ impl InputLayout {
     }
 
     /// Converts an error from deserializing `fields` to an API error about a query parameter or about the body.
-    fn describe_error(&self, fields: &Value, error: JsonShapeError) -> ApiError {
-        let error_path = Vec::from_iter(&error.path);
-        let reason = error.reason;
+    fn describe_error(&self, fields: &Value, error: &serde_path_to_error::Error<serde_json::Error>) -> ApiError {
+        let error_path = Vec::from_iter(error.path());
+        let reason = error.inner().to_string();
         let name = match error_path.first() {
             Some(field) => field.to_string(),
             // For a missing field, the path is empty, and serde names the field in its message: "missing field `pool`".

@@ -9,7 +9,6 @@ pub(crate) mod body_error;
 pub(crate) mod endpoint;
 pub(crate) mod error;
 pub(crate) mod input;
-pub(crate) mod json_reader;
 pub(crate) mod list;
 pub(crate) mod lookup;
 pub(crate) mod streaming;

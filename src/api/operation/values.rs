@@ -12,8 +12,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::json_reader::read_json;
-
 /// End of the year 9999, in milliseconds since 1970. Later times are shown as this one.
 const MS_MAX: u64 = 253_402_300_799_999;
 
@@ -103,7 +101,7 @@ impl<T> Open<T> {
     where
         T: DeserializeOwned,
     {
-        read_json(&self.0.as_str().into()).ok()
+        T::deserialize(&json!(self.0)).ok()
     }
 
     /// Returns the name with spaces in place of underscores, for people.

@@ -19,7 +19,7 @@ pub(crate) struct TopSnapshot {
     pub(crate) leader: LeaderResponse,
     pub(crate) alerts: Vec<AlertResponse>,
     pub(crate) nodes: Vec<NodeResponse>,
-    /// Empty if the contacted peer is of an earlier version.
+    /// Empty if they could not be read.
     pub(crate) counters: Vec<PeerCounters>,
 }
 
@@ -34,7 +34,7 @@ pub(crate) async fn fetch_snapshot(api: &ApiConnection) -> Result<(TopSnapshot, 
         })
         .await?;
     let nodes = api.call(&ListNodes { pool: None }).await?;
-    let counters = api.list_if_supported(&ListCounters {}).await;
+    let counters = api.list_or_nothing(&ListCounters {}).await;
 
     let json = json!({
         "cluster": cluster.json,
