@@ -9,11 +9,11 @@ use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use evenkeel::model::NodeSample;
 use evenkeel::sys::{now, wall_now_ms};
 use evenkeel_control::history::{
     History, HistoryFilter, HistoryKind, HistoryQuery, HistoryResponse, HistorySettings, Resolution,
 };
+use evenkeel_core::model::NodeSample;
 use evenkeel_core::telemetry::events::EventLog;
 
 const NODES: u32 = 1_000;

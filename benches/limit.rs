@@ -12,8 +12,8 @@ use std::num::NonZeroU32;
 use std::sync::{Arc, Barrier};
 use std::time::{Duration, Instant};
 
-use evenkeel::model::{ConnectionLimit, Ipv6Prefix, LimitKeySource, LimitPolicy, RateLimit};
 use evenkeel::sys::now;
+use evenkeel_core::model::{ConnectionLimit, Ipv6Prefix, LimitKeySource, LimitPolicy, RateLimit};
 use evenkeel_core::rate_limit::{CounterScope, LimitKey, Limiter};
 
 const CHECKS: u32 = 2_000_000;

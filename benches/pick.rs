@@ -14,13 +14,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
-use evenkeel::model::{
+use evenkeel::sys::{Rng, now};
+use evenkeel_core::balance::hash;
+use evenkeel_core::model::{
     Catalog, Check, CheckKind, Health, Member, Members, Node, NodeAddress, NodeKey, Observation, Pool, RegionName,
     Strategy, Weight,
 };
-use evenkeel::sys::{Rng, now};
-use evenkeel::view::{AttemptedNodes, Event, PickContext, PickedNode, PoolView, View, ViewChanges, first_view};
-use evenkeel_core::balance::hash;
+use evenkeel_core::view::{AttemptedNodes, Event, PickContext, PickedNode, PoolView, View, ViewChanges, first_view};
 
 const SIZES: [u16; 4] = [3, 64, 1_000, 10_000];
 const PICKS: usize = 100_000;

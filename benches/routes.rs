@@ -13,11 +13,11 @@
 use std::hint::black_box;
 use std::net::{IpAddr, Ipv4Addr};
 
-use evenkeel::model::{
+use evenkeel::sys::{Rng, now};
+use evenkeel_core::model::{
     Actions, Conditions, HostPattern, ListenerName, Method, NamedMatcher, PathPattern, PoolName, RegionName, Route,
     Scheme, TextPattern,
 };
-use evenkeel::sys::{Rng, now};
 use evenkeel_core::route::{RequestFacts, RequestTarget, Table};
 use jiff::Timestamp;
 

@@ -107,8 +107,6 @@ mod start;
 /// # Ok::<(), evenkeel::model::IdError>(())
 /// ```
 pub mod model {
-    #[doc(hidden)]
-    pub use evenkeel_core::model::*;
     #[doc(inline)]
     pub use evenkeel_core::model::{
         AddressError, Alert, AlertCondition, AlertLevel, AlertSubject, DrillCounts, DrillEvent, DrillOutcome, Event,
@@ -144,9 +142,9 @@ pub mod examples {
 }
 
 pub use evenkeel_core::model::Preset;
-pub use evenkeel_core::telemetry::events::{EventSubscription, SkippedError};
 #[doc(hidden)]
-pub use evenkeel_core::{sys, view};
+pub use evenkeel_core::sys;
+pub use evenkeel_core::telemetry::events::{EventSubscription, SkippedError};
 pub use evenkeel_proxy::call::{CallError, Node, NodeStream, PoolResponseBody, PoolService, RespondingNode};
 
 pub use embed::{
@@ -156,7 +154,3 @@ pub use embed::{
 #[doc(inline)]
 pub use peer::PeerStartError;
 pub use start::{Peer, StartError, start};
-
-/// Earlier names, for programs that embed a peer.
-#[doc(hidden)]
-pub use self::{Peer as Running, Peer as RunningPeer};

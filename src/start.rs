@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_cluster::link::TrustError;
+use evenkeel_cluster::supervise::AddChildError;
 use evenkeel_control::problems::{Problem, ProblemCode};
 use evenkeel_core::sys::{self, FileWatcher, SharedSockets, spawn_blocking};
 use evenkeel_core::telemetry::events::EventSubscription;
@@ -20,7 +21,6 @@ use crate::api::{self, BoundApi, ListenAddress};
 use crate::config::{Settings, Warning, find_catalog_warnings, reread_key_files};
 use crate::peer::goodbye::Goodbye;
 use crate::peer::leases::Registrations;
-use crate::peer::supervise::AddChildError;
 use crate::peer::{self, ClusterSettings, Handles, PeerSockets, ReleasedPeer};
 
 /// Number of threads for the API.

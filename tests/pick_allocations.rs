@@ -12,12 +12,12 @@ use std::cell::Cell;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use evenkeel::model::bounds::NODES_MAX;
-use evenkeel::model::{
+use evenkeel::sys::{Rng, now};
+use evenkeel_core::model::bounds::NODES_MAX;
+use evenkeel_core::model::{
     Catalog, Check, CheckKind, Member, Members, Node, NodeAddress, NodeId, Pool, PoolName, RegionName, Strategy,
 };
-use evenkeel::sys::{Rng, now};
-use evenkeel::view::{AttemptedNodes, PickContext, PoolView, UnavailableError, first_view};
+use evenkeel_core::view::{AttemptedNodes, PickContext, PoolView, UnavailableError, first_view};
 
 thread_local! {
     /// Allocations of this thread; those of the test harness beside it do not matter.

@@ -5,9 +5,9 @@ use std::fs;
 use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 
-use evenkeel::model::{Event, EventKind, NodeSample, PeerId};
 use evenkeel::sys;
 use evenkeel_control::history::{History, HistorySettings};
+use evenkeel_core::model::{Event, EventKind, NodeSample, PeerId};
 use evenkeel_core::telemetry::events::EventLog;
 
 use crate::wait::{WAIT_TIMEOUT, wait_until};

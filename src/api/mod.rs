@@ -64,8 +64,6 @@ pub(crate) mod tokens;
 pub(crate) mod top;
 pub(crate) mod users;
 
-use evenkeel_core::settings::Setting;
-
 pub use crate::config::api_settings::{ApiSettings, InsecureSettingsError, ListenAddress};
 #[doc(hidden)]
 pub use operation::error::SERVER_ERROR_CODES;
@@ -80,20 +78,3 @@ pub use server::simulation::SimulatedApi;
 
 #[cfg(test)]
 mod tests;
-
-#[doc(hidden)]
-pub use {ApiSettings as Settings, ListenAddress as Listen};
-
-impl BoundApi {
-    /// Earlier name of [`BoundApi::set_shown_settings`].
-    #[doc(hidden)]
-    pub fn tell(&self, settings: Vec<Setting>) {
-        self.set_shown_settings(settings);
-    }
-
-    /// Earlier name of [`BoundApi::set_users_and_tls`].
-    #[doc(hidden)]
-    pub fn set(&self, settings: &ApiSettings) -> Result<ApiSettings, InsecureSettingsError> {
-        self.set_users_and_tls(settings)
-    }
-}

@@ -218,20 +218,3 @@ fn warn_of_probable_mistakes(
     }
     compat::warn_of_confused_strategies(reader, peer.catalog.pools(), &sources.environment);
 }
-
-#[doc(hidden)]
-pub use DocumentError as Faults;
-#[doc(hidden)]
-pub use DocumentFault as Fault;
-#[doc(hidden)]
-pub use LoadedSettings as Loaded;
-#[doc(hidden)]
-pub use MachineDefaults as Machine;
-#[doc(hidden)]
-pub use SettingsError as Refused;
-#[doc(hidden)]
-pub use SettingsFlags as Flags;
-#[doc(hidden)]
-pub use SettingsSources as Sources;
-#[doc(hidden)]
-pub use ValueOrigin as Origin;

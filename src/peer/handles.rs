@@ -16,7 +16,7 @@ use evenkeel_cluster::link::Link;
 use evenkeel_cluster::link::QuicLink;
 use evenkeel_cluster::readiness::{NotReadyError, Readiness};
 use evenkeel_cluster::shared_entries::SharedEntries;
-use evenkeel_cluster::state::{State, StateCell};
+use evenkeel_cluster::state::State;
 use evenkeel_cluster::supervise::ChildStatusBoard;
 use evenkeel_control::addresses::AddressHandle;
 use evenkeel_control::alert::AlertHandle;
@@ -65,8 +65,6 @@ pub struct Handles {
     pub readiness: Readiness,
     /// Handles to the cluster side; `None`: a cluster of one.
     pub cluster: Option<ClusterHandles>,
-    #[doc(hidden)]
-    pub agreed: ConsensusHandles,
     /// The catalog of the cluster. Public for the tests of the workspace only.
     #[doc(hidden)]
     pub catalog: CatalogHandle,
@@ -227,24 +225,5 @@ impl fmt::Debug for ClusterHandles {
             .field("name", &self.name)
             .field("advertise", &self.advertise)
             .finish_non_exhaustive()
-    }
-}
-
-/// The earlier place of [`Handles::election_status`], for programs that embed a peer.
-#[derive(Clone)]
-#[doc(hidden)]
-pub struct ConsensusHandles(pub(crate) StateCell);
-
-/// Leaves out the state of the peer, which is large and has secrets.
-impl fmt::Debug for ConsensusHandles {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ConsensusHandles").finish_non_exhaustive()
-    }
-}
-
-impl ConsensusHandles {
-    /// Returns the election status of this peer.
-    pub fn election_status(&self) -> Arc<ElectionStatus> {
-        Arc::clone(&self.0.load().election)
     }
 }

@@ -51,10 +51,7 @@ pub use bound_listeners::{BoundListener, BoundListeners};
 pub(crate) use checks::CheckOrigin;
 pub(crate) use earlier_requests::{EarlierRequests, count_active_requests};
 pub use evenkeel_cluster::readiness::{NotReadyError, Readiness};
-#[doc(hidden)]
-pub use evenkeel_cluster::supervise;
 pub(crate) use fresh_start::{NextStart, SHARED_SETTINGS_FILE};
-pub use handles::ConsensusHandles;
 pub use handles::{ClusterHandles, Handles};
 pub(crate) use released_peer::ReleasedPeer;
 pub(crate) use resources::PeerSockets;
@@ -69,7 +66,3 @@ pub use shared_base::SharedSettingsBase;
 #[doc(hidden)]
 pub use simulation::SimulatedParts;
 pub use start_error::PeerStartError;
-
-pub use NotReadyError as NotReady;
-pub use PeerSettings as Settings;
-pub use PeerStartError as StartError;

@@ -12,7 +12,6 @@ use super::builder::PartBuilder;
 use super::cluster::ClusterLink;
 use super::cluster_thread::ClusterThread;
 use super::control_plane::ControlPlane;
-use super::handles::ConsensusHandles;
 use super::resources::{PeerResources, PeerSockets};
 use super::running_peer::Peer;
 use super::settings::PeerSettings;
@@ -73,7 +72,6 @@ impl Peer {
             children: board,
             readiness: context.readiness.clone(),
             cluster: cluster.as_ref().map(|cluster| cluster.handles.clone()),
-            agreed: ConsensusHandles(context.state.clone()),
             catalog: catalog.clone(),
             catalog_file,
             shared_entries: shared_entries.clone(),

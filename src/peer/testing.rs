@@ -25,8 +25,8 @@ use evenkeel_proxy::CookieKeys;
 use evenkeel_proxy::explain::{ExplainContext, Explainer};
 use tokio::sync::{mpsc, watch};
 
+use super::Handles;
 use super::bound_listeners::BoundListener;
-use super::{ConsensusHandles, Handles};
 
 /// Returns handles whose requests fail at once, except writes to the catalog: they wait while its child exists.
 pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, ChildSpec) {
@@ -106,7 +106,6 @@ pub(crate) fn idle_handles(context: &PeerContext, folder: &Path) -> (Handles, Ch
         children: ChildStatusBoard::default(),
         readiness: context.readiness.clone(),
         cluster: None,
-        agreed: ConsensusHandles(context.state.clone()),
         catalog,
         catalog_file: file,
         shared_entries: certificates.shared_entries.clone(),

@@ -73,7 +73,3 @@ pub use site_api_request::{REVISION_FIELD, SiteApiContent, SiteApiRequest, SiteA
 pub use sticky::{CookieKeys, CookieKeysCell};
 pub use worker::context::{TrafficPhase, WorkerContext};
 pub use worker_thread::start_worker;
-
-/// Earlier name of `ListenersError`, for programs that embed a peer.
-#[doc(hidden)]
-pub use self::ListenersError as BindErrors;

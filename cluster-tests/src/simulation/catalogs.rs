@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel::model::{AdminState, Catalog, Node, NodeId, Pool, Revision, Verdict, Weight};
 use evenkeel::sys::Rng;
+use evenkeel_core::model::{AdminState, Catalog, Node, NodeId, Pool, Revision, Verdict, Weight};
 
 use super::Violation;
 use super::nodes::{self, NodeCondition};

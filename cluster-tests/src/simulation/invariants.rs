@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use evenkeel::model::{Member, Members, Node, NodeId, ObserverPolicy, PeerState, RegionName, Verdict};
-use evenkeel::view::observers::ObservedNode;
+use evenkeel_core::model::{Member, Members, Node, NodeId, ObserverPolicy, PeerState, RegionName, Verdict};
+use evenkeel_core::view::observers::ObservedNode;
 
 use super::Violation;
 use super::nodes::{self, NodeCondition};

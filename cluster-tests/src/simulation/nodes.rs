@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use evenkeel::model::{Check, CheckTarget, NodeId};
 use evenkeel::sys::{self, Rng};
+use evenkeel_core::model::{Check, CheckTarget, NodeId};
 use evenkeel_core::probe::{CheckFuture, ProbeError, ProbePhase, ProbeReport, ProbeSuccess, SimulatedNodes};
 use tokio::time::sleep;
 

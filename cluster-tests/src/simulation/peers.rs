@@ -9,10 +9,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use evenkeel::model::{AdminState, Catalog, NodeId, PeerState, TrafficFailure, Verdict};
 use evenkeel::sys::simulation::{ClosedPorts, SimulatedMachine};
 use evenkeel::sys::{self, Rng};
 use evenkeel_cluster::link::memory::{NetworkPath, SimulatedNetwork};
+use evenkeel_core::model::{AdminState, Catalog, NodeId, PeerState, TrafficFailure, Verdict};
 use evenkeel_driver::Driver;
 use http::Extensions;
 use tokio::runtime::Runtime;

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use evenkeel::api::SimulatedApi;
 use evenkeel::config::Settings;
-use evenkeel::model::DriverName;
 use evenkeel::peer::{Handles, Peer, SimulatedParts};
 use evenkeel::sys::simulation::with_fakes;
+use evenkeel_core::model::DriverName;
 use evenkeel_driver::Driver;
 use http::Extensions;
 use serde_json::Value;

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use evenkeel::model::PeerState;
 use evenkeel::sys::Rng;
+use evenkeel_core::model::PeerState;
 use serde_json::{Value, json};
 
 use super::invariants::InvariantChecker;

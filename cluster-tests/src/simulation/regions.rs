@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use evenkeel::model::{PoolName, Verdict};
 use evenkeel::sys::{self, Rng};
-use evenkeel::view::{PickContext, PickRequest, View};
+use evenkeel_core::view::{PickContext, PickRequest, View};
 use serde_json::{Value, json};
 
 use super::Violation;

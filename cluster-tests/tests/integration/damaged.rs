@@ -13,8 +13,8 @@ use cluster_tests::disk::Disk;
 use cluster_tests::raw::get_once;
 use cluster_tests::report;
 use cluster_tests::wait::{WAIT_TIMEOUT, pause, wait_for};
-use evenkeel::model::{PeerId, Term};
 use evenkeel_cluster::election::{Ballot, Vote};
+use evenkeel_core::model::{PeerId, Term};
 use serde_json::{Value, json};
 
 fn start_cluster() -> Cluster {

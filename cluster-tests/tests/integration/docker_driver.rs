@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use cluster_tests::docker::{self, Engine};
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
-use evenkeel::model::{ClusterId, NodeId, PlanId, Term};
+use evenkeel_core::model::{ClusterId, NodeId, PlanId, Term};
 use evenkeel_driver::{
     ContainerOwner, Docker, DockerSettings, Driver, DriverAction, Effect, EffectNode, EffectResult, EffectServer,
     NodeUsage, PublishMode,

@@ -11,7 +11,7 @@ use cluster_tests::raw::{End, RawClient, Response};
 use cluster_tests::settings::{Pool, Settings};
 use cluster_tests::wait::{pause, wait_until};
 use cluster_tests::{procfs, report};
-use evenkeel::model::bounds::LIMITER_BYTES_MAX;
+use evenkeel_core::model::bounds::LIMITER_BYTES_MAX;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

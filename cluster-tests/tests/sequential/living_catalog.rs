@@ -13,12 +13,12 @@ use cluster_tests::raw::{End, RawClient};
 use cluster_tests::turns::{run_alone, run_beside_others};
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_until};
 use cluster_tests::{assert_in_time, report};
-use evenkeel::model::{
+use evenkeel::sys::Rng;
+use evenkeel::{api, config, peer};
+use evenkeel_core::balance::NodeActivity;
+use evenkeel_core::model::{
     AdminState, Catalog, Check, CheckKind, HttpCheck, Node, NodeId, Pool, RegionName, Revision, Strategy, Weight,
 };
-use evenkeel::sys::Rng;
-use evenkeel::{RunningPeer, api, config, peer};
-use evenkeel_core::balance::NodeActivity;
 use evenkeel_core::telemetry::log;
 use evenkeel_proxy as proxy;
 use evenkeel_proxy::{ConnectionPoolSettings, HttpSettings, ListenerSettings, Protocol, TcpSettings};
@@ -29,7 +29,7 @@ const UPGRADE: &str = "GET /upgrade HTTP/1.1\r\nHost: test\r\nConnection: Upgrad
 
 /// Peer that runs in this process, with one listener per pool.
 struct Peer {
-    running: Option<RunningPeer>,
+    running: Option<evenkeel::Peer>,
     runtime: Runtime,
     /// Data folder of the peer.
     _folder: TempDir,
@@ -113,7 +113,7 @@ impl Peer {
         peer
     }
 
-    fn running(&self) -> &RunningPeer {
+    fn running(&self) -> &evenkeel::Peer {
         self.running.as_ref().expect("the peer is running")
     }
 

@@ -15,7 +15,6 @@ use cluster_tests::settings::{Pool, Settings};
 use cluster_tests::turns::run_alone;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
 use cluster_tests::{assert_in_time, report};
-use evenkeel::RunningPeer;
 use evenkeel::config::{self, SettingsSources};
 use evenkeel::sys;
 use serde_json::Value;
@@ -28,7 +27,7 @@ const RESTARTED_WITHIN: Duration = Duration::from_secs(2);
 
 /// Peer that runs in this process.
 struct Embedded {
-    running: Option<RunningPeer>,
+    running: Option<evenkeel::Peer>,
     /// Runtime on which the peer starts and stops.
     runtime: Runtime,
     /// Data folder of the peer.
@@ -60,7 +59,7 @@ impl Embedded {
         }
     }
 
-    fn running(&self) -> &RunningPeer {
+    fn running(&self) -> &evenkeel::Peer {
         self.running.as_ref().expect("the peer runs until it is stopped")
     }
 

@@ -10,12 +10,12 @@ use cluster_tests::api::{Api, ApiResponse, Request};
 use cluster_tests::peer::Peer;
 use cluster_tests::report;
 use cluster_tests::wait::{WAIT_TIMEOUT, wait_for, wait_until};
-use evenkeel::model::{Catalog, PeerId, RegionName};
-use evenkeel::{RunningPeer, api, config, peer};
+use evenkeel::{api, config, peer};
 use evenkeel_cluster::catalog::JsonObject;
 use evenkeel_cluster::election::Founders;
 use evenkeel_cluster::gossip::Seed;
 use evenkeel_cluster::link::{Channel, Link, MessageTarget, Protocols, TrustSource};
+use evenkeel_core::model::{Catalog, PeerId, RegionName};
 use evenkeel_core::telemetry;
 use evenkeel_proxy as proxy;
 use serde_json::{Value, json};
@@ -23,7 +23,7 @@ use tokio::runtime::Runtime;
 
 /// Peer that acts as a later version: the software of this version with additional messages and keys.
 struct LaterVersion {
-    running: RunningPeer,
+    running: evenkeel::Peer,
     runtime: Runtime,
     _folder: tempfile::TempDir,
 }
@@ -73,7 +73,7 @@ impl LaterVersion {
                     listen: seed,
                     advertise: None,
                     seeds: vec![Seed::Address(seed)],
-                    preset: evenkeel::model::Preset::Wan,
+                    preset: evenkeel_core::model::Preset::Wan,
                     election_timeout: None,
                     protocols: Protocols::new(1, 2).expect("two versions"),
                     cookie_keys: None,

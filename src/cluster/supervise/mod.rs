@@ -30,10 +30,6 @@ pub(crate) use board::ChildMeter;
 pub use board::{ChildState, ChildStatus, ChildStatusBoard};
 pub use task::next_change;
 
-/// Earlier name of [`AddChildError`], for programs that embed a peer.
-#[doc(hidden)]
-pub use self::AddChildError as AddError;
-
 /// Longest time that one start of a child may take. A start only binds and connects; work that waits for others comes
 /// later.
 const START_TIMEOUT: Duration = Duration::from_secs(10);

@@ -145,7 +145,7 @@ pub(super) fn view(
         let node = NodeKey::of(&id.parse().unwrap(), &address.parse().unwrap());
         changes.add(&view, Event::Observed { node, observation });
     }
-    let view = view.after(changes, sys::now());
+    let view = view.with_changes(changes, sys::now());
 
     // The nodes in state `h` are up now. An empty observation withdraws their only vote.
     let mut changes = ViewChanges::default();
@@ -159,7 +159,7 @@ pub(super) fn view(
             },
         );
     }
-    Arc::new(view.after(changes, sys::now()))
+    Arc::new(view.with_changes(changes, sys::now()))
 }
 
 pub(super) fn ip(text: &str) -> IpAddr {

@@ -26,9 +26,6 @@ pub const LABELS_MAX: usize = 32;
 pub const LABEL_BYTES_MAX: usize = 256;
 /// Maximum number of running and abandoned plans to move, start or stop nodes. Another plan ends an abandoned one.
 pub const PLANS_MAX: usize = 64;
-/// The earlier name, for programs that embed a peer.
-#[doc(hidden)]
-pub const INTENTS_MAX: usize = PLANS_MAX;
 /// Maximum number of finished plans to move, start or stop nodes that the catalog keeps.
 pub const ATTEMPTS_MAX: usize = 64;
 /// Maximum number of moves of a node whose times are kept. This is also the highest allowed limit of moves per hour.

@@ -59,12 +59,6 @@ impl NodeKey {
         u64::from_str_radix(digits, 16).ok().map(Self)
     }
 
-    /// Earlier name of [`Self::of_placement`], for programs that embed a peer.
-    #[doc(hidden)]
-    pub fn standing(id: &NodeId, address: &NodeAddress, server: Option<&ServerId>) -> Self {
-        Self::of_placement(id, address, server)
-    }
-
     fn hash_text(text: &str) -> Self {
         Self(xxhash_rust::xxh3::xxh3_64(text.as_bytes()) & (u64::MAX >> 16))
     }

@@ -125,10 +125,4 @@ impl Observation {
             ejected: false,
         }
     }
-
-    /// Earlier name of [`Self::to_report`], for programs that embed a peer.
-    #[doc(hidden)]
-    pub fn heard(&self) -> NodeHealthReport {
-        self.to_report()
-    }
 }

@@ -47,13 +47,6 @@ impl View {
         draft.remove_idle_former_instances(now);
         draft.build(now)
     }
-
-    /// Earlier name of [`Self::with_changes`], for programs that embed a peer.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn after(&self, changes: ViewChanges, now: Instant) -> Self {
-        self.with_changes(changes, now)
-    }
 }
 
 impl PoolView {

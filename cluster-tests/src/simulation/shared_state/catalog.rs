@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use evenkeel::model::Term;
+use evenkeel_core::model::Term;
 use serde_json::json;
 use tokio::sync::oneshot::error::TryRecvError;
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use evenkeel::model::NodeId;
-use evenkeel::view::View;
+use evenkeel_core::view::View;
 
 /// Time after a start or a fault within which a peer and all others hear each other.
 pub(super) const HEARD_WITHIN: Duration = Duration::from_secs(25);
