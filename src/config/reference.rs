@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use evenkeel_core::model::{NAME_ALLOWED, NAME_CHARACTERS};
-use evenkeel_core::settings::{CatalogLevel, KeyDescription, SectionDescription};
+use evenkeel_core::settings::{KeyDescription, SectionDescription};
 
 use super::compat::VARIABLES;
 use super::descriptions::descriptions;
@@ -46,8 +46,7 @@ fn format_description(section: &str, key: &KeyDescription) -> String {
     if let Some(condition) = key.only_with {
         text += &format!(" Only with {}.", format_cell(condition));
     }
-    // `LOGINS` is the level of version 0.1, so only later keys need a note.
-    if let Some(level) = key.level.filter(|level| *level > CatalogLevel::LOGINS) {
+    if let Some(level) = key.level {
         text += &format!(" All peers need version {}.", level.version());
     }
     if let Some((flag, _)) = SettingsFlags::default().get(section, key.name) {

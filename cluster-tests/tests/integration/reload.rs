@@ -9,7 +9,7 @@ use std::time::Instant;
 use cluster_tests::api::{Api, Request};
 use cluster_tests::binary;
 use cluster_tests::load::{Load, Plan, failures};
-use cluster_tests::node::{Behavior, TestNode, Then};
+use cluster_tests::node::TestNode;
 use cluster_tests::peer::{Peer, evenkeel, write_settings};
 use cluster_tests::process::Spawn;
 use cluster_tests::raw::RawClient;
@@ -488,12 +488,9 @@ fn the_reload_command_waits_for_the_result_and_fails_if_the_settings_are_rejecte
 }
 
 #[test]
-fn the_reload_command_sends_sighup_to_a_process_whose_api_cannot_reload() {
+fn the_reload_command_sends_sighup_to_a_process_whose_api_does_not_respond() {
     let mut peer = Peer::start(&Settings::default().serve("http", Pool::new("web").unchecked()));
-    let old_api = TestNode::start("old");
-    let not_found = "HTTP/1.1 404 Not Found\r\nContent-Length: 2\r\n\r\n{}";
-    old_api.set_behavior("/api/v1/reload", Behavior::raw(not_found, Then::Close));
-    let api = old_api.address().to_string();
+    let api = cluster_tests::ports::free().to_string();
 
     assert_eq!(evenkeel(&["reload", "--api", &api], &[]).status.code(), Some(1));
     let output = evenkeel(&["reload", "--api", &api, "--process", &peer.pid().to_string()], &[]);

@@ -7,7 +7,6 @@ use clap::Args;
 use evenkeel_cluster::catalog::{
     CatalogDiff, Etag, JsonObject, TEXT_BYTES_MAX, TEXT_NOT_STORED, WriteReceipt, site_checks,
 };
-use evenkeel_core::settings::CatalogLevel;
 use serde_json::{Value, json};
 
 use super::command::{add_warnings, confirmation_prompt, fetch_text, find_text_warning, written_text};
@@ -121,7 +120,7 @@ pub(crate) async fn apply(args: &ApplyArgs) -> Result<(), CliError> {
 
     if args.dry_run {
         if difference.is_empty() {
-            if stored.is_ok_and(|stored| stored.can_store && file.has_other_text_than(&stored)) {
+            if stored.is_ok_and(|stored| file.has_other_text_than(&stored)) {
                 preview += "Only comments or layout differ. `apply` would store the text of the file.\n";
             }
             preview += NO_CHANGES;
@@ -215,12 +214,6 @@ async fn write_changed_text(
         return Ok(None);
     }
 
-    if !stored.can_store {
-        return Err(CliError::new(
-            "not all peers are known to run version 0.3; apply the file again when they do",
-            "",
-        ));
-    }
     // Without an ETag, this unconfirmed write could replace a catalog that the peer has not received yet.
     if file.etag.is_none() {
         return Err(CliError::new(
@@ -252,8 +245,6 @@ struct PreparedFile {
     desired: JsonObject,
     /// The catalog's sections as they are written; `None` if they are not to be stored.
     text: Option<String>,
-    /// False for a peer before version 0.3, which rejects the key for the text.
-    peer_knows_text: bool,
     sites: SitePlaces,
     /// The ETag of the catalog that it would replace.
     etag: Option<Etag>,
@@ -285,18 +276,15 @@ impl PreparedFile {
     }
 
     fn to_operation(&self) -> PutCatalog {
-        let mut body = CatalogRequest::new(self.desired.clone());
-        if self.peer_knows_text {
-            body = body.with_text(self.text.clone());
-        }
+        let body = CatalogRequest::new(self.desired.clone()).with_text(self.text.clone());
         PutCatalog { body }
     }
 }
 
-/// Reads the catalog sections of a settings file, and fits its sites to the versions of the peers.
+/// Reads the catalog sections of a settings file.
 async fn prepare_file(file: &Path, request: &RequestArgs) -> Result<PreparedFile, CliError> {
     let CatalogSections {
-        mut desired,
+        desired,
         sites,
         skipped,
         text,
@@ -305,19 +293,10 @@ async fn prepare_file(file: &Path, request: &RequestArgs) -> Result<PreparedFile
     let stored = request.api.call(&GetCatalog {}).await?.read()?;
 
     let mut warnings = describe_skipped(&skipped, request).await;
-    if stored.level.is_none_or(|level| level < CatalogLevel::V0_3) {
-        warnings.extend(site_checks::leave_out_new_keys(&mut desired, &stored.desired));
-    }
     warnings.extend(site_checks::describe_changed_checks(&desired, &stored.desired));
     warnings.extend(describe_lockouts(&stored.desired, &desired));
 
-    let peer_knows_text = stored.level.is_some();
-    let text = if !peer_knows_text {
-        warnings.push(format!(
-            "{TEXT_NOT_STORED}: the peer runs a version before 0.3; keep the file"
-        ));
-        None
-    } else if text.len() > TEXT_BYTES_MAX {
+    let text = if text.len() > TEXT_BYTES_MAX {
         warnings.push(format!(
             "{TEXT_NOT_STORED}: it is larger than {} MiB; keep the file",
             TEXT_BYTES_MAX >> 20
@@ -330,7 +309,6 @@ async fn prepare_file(file: &Path, request: &RequestArgs) -> Result<PreparedFile
     Ok(PreparedFile {
         desired,
         text,
-        peer_knows_text,
         sites,
         etag: stored.etag,
         warnings,

@@ -100,9 +100,7 @@ fn describe_text(stored: &TextResponse) -> String {
         notes +=
             &format!("Peer {peer} has `catalog.follow_file`: its next reload undoes this edit. Edit its file too.\n");
     }
-    if !stored.can_store {
-        notes += "Not all peers are known to run version 0.3: your changes apply, but the text is not stored.\n";
-    } else if !stored.is_stored && !stored.source.is_empty() {
+    if !stored.is_stored && !stored.source.is_empty() {
         notes += "The cluster has no text of this catalog, so each site is shown as its pools and routes.\n";
     }
     if stored.error.is_some() {

@@ -139,7 +139,7 @@ pub(crate) struct CatalogResponse {
     behind: Option<UnusableRevision>,
     warnings: Vec<String>,
     pub(crate) file: CatalogFileResponse,
-    /// The keys that all peers understand: 2 for those of version 0.2, and 3 for those of 0.3.
+    /// The keys that all peers understand: 3 for those of version 0.3, and 4 for those of 0.4.
     #[serde(default)]
     #[schemars(with = "Option<u16>")]
     pub(crate) level: Option<CatalogLevel>,
@@ -208,7 +208,7 @@ impl CatalogRequest {
         }
     }
 
-    /// Replaces the stored text too; `None` removes it. A peer of version 0.2 rejects such a request.
+    /// Replaces the stored text too; `None` removes it.
     pub(crate) fn with_text(mut self, text: Option<String>) -> Self {
         self.source_text = Some(text.unwrap_or_default());
         if serde_json::to_vec(&self).is_ok_and(|body| body.len() > VALUE_BODY_BYTES_MAX) {
@@ -258,7 +258,6 @@ impl Operation for PutCatalog {
         let desired = self.body.into_desired()?;
         let applied = call.handles.catalog.applied();
         shared_changes::check_if_changed(call.caller.as_ref(), &applied, &desired).map_err(write_error)?;
-        shared_changes::check_version_of_leader(&call.handles.state(), &desired).map_err(write_error)?;
 
         let headers = call.write_headers()?;
         replace_catalog(call, headers, CatalogChange::Apply { desired }, text).await

@@ -311,7 +311,7 @@ fn describe_revision(lines: &str, difference: Option<&CatalogDiff>) -> Markup {
 /// Shows how a rollback would change the stored text; `None` if the text would stay.
 async fn describe_text_rollback(dashboard: &Dashboard, restored: TextResponse) -> Option<Markup> {
     let current = dashboard.handles.catalog.applied().text().cloned();
-    if !restored.is_stored || !restored.can_store {
+    if !restored.is_stored {
         return current.map(|_| html! { p.warning { "! The stored text would be removed, with its comments." } });
     }
 

@@ -1,9 +1,7 @@
 //! Checks and warnings for a catalog that changes the shared settings.
 
 use evenkeel_cluster::catalog::{AppliedCatalog, CatalogWriteError, JsonObject};
-use evenkeel_cluster::state::State;
-use evenkeel_core::model::{Catalog, PeerId, SharedItem, SharedKind};
-use evenkeel_core::settings::CatalogLevel;
+use evenkeel_core::model::{Catalog, SharedItem, SharedKind};
 
 use super::visible::visible_catalog;
 use crate::api::access::Caller;
@@ -28,21 +26,6 @@ pub(super) fn check_if_changed(
     // The catalog has the better message for a hidden secret that is written back.
     applied.check(desired)?;
     Err(CatalogWriteError::invalid(faults))
-}
-
-/// Rejects shared settings that the leader does not know. It would report an unknown section, and not name itself.
-pub(super) fn check_version_of_leader(state: &State, desired: &JsonObject) -> Result<(), CatalogWriteError> {
-    let outdated: Vec<&str> = state.levels.below(CatalogLevel::V0_3).map(PeerId::as_str).collect();
-    let is_leader_outdated = state.leader().is_some_and(|leader| outdated.contains(&leader.as_str()));
-    if !is_leader_outdated || !desired.contains_key("shared") {
-        return Ok(());
-    }
-
-    let message = format!(
-        "[shared] needs version 0.3, and these peers would misread it: {}; upgrade them or shut them down first",
-        outdated.join(", ")
-    );
-    Err(CatalogWriteError::Conflict { message })
 }
 
 /// Removes the warnings that name a shared listener which is added, changed or removed. They describe the listeners

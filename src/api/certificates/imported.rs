@@ -2,7 +2,6 @@
 
 use axum::http::StatusCode;
 use evenkeel_control::certificates::{ImportError, NewImport, remove_import};
-use evenkeel_core::settings::CatalogLevel;
 use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -10,7 +9,6 @@ use zeroize::Zeroizing;
 
 use super::{CertificateResponse, delivery_warnings, require_keys};
 use crate::api::operation::{Admin, ApiError, ApiRoute, Call, Operation, join_values};
-use crate::peer::Handles;
 
 /// A certificate that was imported or removed.
 #[derive(Deserialize, JsonSchema, Serialize)]
@@ -44,7 +42,6 @@ impl Operation for ImportCertificate {
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let handles = &call.handles;
         require_keys(handles)?;
-        require_current_peers(handles)?;
 
         let key = self.key.as_deref().map(String::as_str);
         let import = NewImport::parse(&self.chain, key, sys::wall_now()).map_err(|error| to_api_error(&error))?;
@@ -75,23 +72,6 @@ impl Operation for ImportCertificate {
         let certificate = CertificateResponse::from_imported(&import.certificate, sys::wall_now_ms());
         Ok(ImportResponse { certificate, warnings })
     }
-}
-
-/// Rejects an import while a peer would go on with an ordered certificate, which nobody renews any more.
-fn require_current_peers(handles: &Handles) -> Result<(), ApiError> {
-    let state = handles.state();
-    let outdated = join_values(state.levels.below(CatalogLevel::V0_3));
-    if outdated.is_empty() {
-        return Ok(());
-    }
-
-    let message = format!("Imported certificates need version 0.3, and these peers have an earlier one: {outdated}");
-    Err(ApiError::new(
-        StatusCode::CONFLICT,
-        "peers_outdated",
-        message,
-        "Upgrade them or shut them down first.",
-    ))
 }
 
 fn to_api_error(error: &ImportError) -> ApiError {

@@ -116,7 +116,7 @@ fn published_listeners(state: PeerState, summary: Option<&PeerSummary>) -> Resul
         PeerState::Alive | PeerState::Suspect => {}
     }
 
-    let summary = summary.ok_or("Unknown: the peer runs version 0.2, or has only just started.")?;
+    let summary = summary.ok_or("Unknown: the peer has only just started.")?;
     let setup = summary
         .setup
         .as_ref()
@@ -152,7 +152,7 @@ mod tests {
         };
         for (state, summary, expected) in [
             (PeerState::Dead, Some(&empty), "has stopped"),
-            (PeerState::Alive, None, "version 0.2"),
+            (PeerState::Alive, None, "just started"),
             (PeerState::Alive, Some(&shortened), "too many"),
             (PeerState::Suspect, Some(&empty), "no listener"),
         ] {

@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use evenkeel_cluster::shared_entries::Delivery;
-use evenkeel_core::model::{Catalog, Cidr, HostPattern, PeerState, Route};
+use evenkeel_core::model::{Catalog, Cidr, HostPattern, Route};
 use evenkeel_core::route::{Maintenance, matches_pattern};
-use evenkeel_core::settings::CatalogLevel;
 use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -171,7 +170,6 @@ impl Operation for BeginMaintenance {
             "A maintenance has begun"
         );
 
-        warnings.extend(outdated_peer_warnings(handles));
         MaintenanceChangeResponse::new(period, &delivery, warnings)
     }
 }
@@ -183,16 +181,6 @@ fn removed_range_warnings(replaced: &[Maintenance], new_period: &Maintenance) ->
         .flat_map(|earlier| &earlier.allow)
         .filter(|range| !new_period.allow.contains(range))
         .map(|range| format!("{range} is no longer in the list of allowed clients."))
-        .collect()
-}
-
-/// Returns a warning for each running peer whose version does not support maintenance.
-fn outdated_peer_warnings(handles: &Handles) -> Vec<String> {
-    let state = handles.state();
-    let running = state.peers.iter().filter(|peer| peer.state != PeerState::Dead);
-    let outdated = running.filter(|peer| peer.level.is_some_and(|level| level < CatalogLevel::V0_2));
-    outdated
-        .map(|peer| format!("Peer {} runs version 0.1, and still serves the host.", peer.id))
         .collect()
 }
 

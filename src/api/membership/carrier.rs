@@ -75,12 +75,7 @@ impl Inviter<'_> {
         details: &ClusterDetails,
     ) -> Result<(), CliError> {
         let inviter = &details.inviter;
-        let Some(port) = details.traffic_port else {
-            return Err(CliError::new(
-                format_args!("Cannot join: the version of {inviter} does not know --carry-to"),
-                format_args!("{UNCHANGED} Upgrade the cluster, and get a new invitation."),
-            ));
-        };
+        let port = details.traffic_port;
 
         self.request(id, &GuestRequest::OpenTrafficPort).await?;
         let ip = self.address.ip();

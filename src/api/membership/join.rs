@@ -130,12 +130,10 @@ pub(crate) async fn join(args: &JoinArgs) -> Result<(), CliError> {
         round_trip,
     };
     let keys = Zeroizing::new(admission.keys);
-    let mut details = serde_json::from_value::<ClusterDetails>(admission.details).map_err(unusable_cluster)?;
+    let mut details = read_details(admission.details)?;
     let is_carrier = joins_as_carrier(args, &file, &details);
     let mut warnings = Vec::new();
-    if is_carrier {
-        warnings.extend(upgrade_warning(&details));
-    } else if !args.witness {
+    if !is_carrier && !args.witness {
         warnings.extend(ordinary_peer_warning(args.region.as_ref(), &details));
     }
 
@@ -269,22 +267,16 @@ fn wan_preset_warning(details: &ClusterDetails, round_trip: Duration) -> String 
     )
 }
 
-/// Returns a warning for a carrier that cannot become quiet, because the cluster has peers of an earlier release.
-fn upgrade_warning(details: &ClusterDetails) -> Option<String> {
-    let is_inviter_outdated = details.traffic_port.is_none();
-    if details.preset != Preset::Lan || (!is_inviter_outdated && details.outdated_peers.is_empty()) {
-        return None;
+/// Reads what the inviting peer says about its cluster.
+fn read_details(details: serde_json::Value) -> Result<ClusterDetails, CliError> {
+    // The response names no version, but this field came with 0.3. Links would refuse the cluster after the join.
+    if details.get("traffic_port").is_none() {
+        return Err(CliError::new(
+            "Cannot join: the cluster runs version 0.2, which does not work together with this one",
+            "Upgrade all its peers to version 0.3, and get a new invitation.",
+        ));
     }
-
-    let outdated = if is_inviter_outdated {
-        details.inviter.to_string()
-    } else {
-        join_values(details.outdated_peers.iter())
-    };
-    Some(format!(
-        "an earlier release runs on {outdated}. Upgrade all peers of the cluster. Until then, this peer uses the \
-         timers of \"lan\": it causes more traffic, and may be taken for dead on a slow line."
-    ))
+    serde_json::from_value(details).map_err(unusable_cluster)
 }
 
 /// Returns a warning for a peer that is no carrier, if `region` is private.
@@ -635,7 +627,8 @@ mod tests {
     #[test]
     fn an_ordinary_peer_is_warned_only_in_a_private_region() {
         let text = r#"{ "inviter": "a", "seen_at": "192.0.2.1", "name": "evenkeel", "preset": "lan",
-            "has_cookie_key_file": false, "peers": {}, "seeds": [], "listeners": [], "private_regions": ["home"] }"#;
+            "has_cookie_key_file": false, "peers": {}, "seeds": [], "listeners": [], "traffic_port": 7941,
+            "private_regions": ["home"] }"#;
         let details: ClusterDetails = serde_json::from_str(text).unwrap();
         let warning = |region: &str| ordinary_peer_warning(Some(&region.parse().unwrap()), &details);
 
@@ -655,19 +648,12 @@ mod tests {
     }
 
     #[test]
-    fn a_carrier_is_warned_of_peers_that_keep_it_from_being_quiet() {
+    fn a_cluster_of_version_0_2_is_refused() {
         let released = r#"{ "inviter": "a", "seen_at": "192.0.2.1", "name": "evenkeel", "preset": "lan",
             "has_cookie_key_file": false, "peers": {}, "seeds": [], "listeners": [] }"#;
-        let mut details: ClusterDetails = serde_json::from_str(released).unwrap();
-        assert!(upgrade_warning(&details).unwrap().contains("runs on a. Upgrade"));
 
-        details.traffic_port = Some(7_941);
-        assert_eq!(upgrade_warning(&details), None);
+        let error = read_details(serde_json::from_str(released).unwrap()).err().unwrap();
 
-        details.outdated_peers.push("b".parse().unwrap());
-        assert!(upgrade_warning(&details).unwrap().contains("runs on b. Upgrade"));
-
-        details.preset = Preset::Wan;
-        assert_eq!(upgrade_warning(&details), None);
+        assert!(error.to_string().contains("runs version 0.2"), "{error}");
     }
 }

@@ -47,7 +47,7 @@ use evenkeel_cluster::gossip::Seed;
 use evenkeel_cluster::link::{OnAdmission, QuicLink, TrustSource};
 use evenkeel_core::keys::KeyRing;
 use evenkeel_core::model::{ClusterName, Event, EventKind, PeerId, PeerState, Preset, RegionName};
-use evenkeel_core::settings::{CatalogLevel, ValueOrigin};
+use evenkeel_core::settings::ValueOrigin;
 use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -98,8 +98,6 @@ struct MachineResponse {
     /// The floating addresses that it holds.
     held_addresses: Vec<IpAddr>,
     election: LeaderResponse,
-    /// A process of version 0.2 does not send it.
-    #[serde(default)]
     setup: MachineSetup,
 }
 
@@ -238,13 +236,9 @@ struct ClusterDetails {
     /// The address of the inviting peer, and those of the other electors.
     seeds: Vec<SocketAddr>,
     listeners: BTreeSet<String>,
-    /// The traffic port of the inviting peer; `None`: it has version 0.2, and takes no further requests.
-    traffic_port: Option<u16>,
-    #[serde(default)]
+    /// The traffic port of the inviting peer.
+    traffic_port: u16,
     private_regions: Vec<RegionName>,
-    /// The other peers whose release is too old for quiet peers.
-    #[serde(default)]
-    outdated_peers: Vec<PeerId>,
 }
 
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
@@ -361,9 +355,8 @@ fn on_admission(handles: &Handles, settings: ClusterSettings) -> OnAdmission {
                 .chain(other_electors.map(|row| row.address))
                 .collect(),
             listeners: describe_listeners(&listeners.now()),
-            traffic_port: Some(settings.traffic_address().port()),
+            traffic_port: settings.traffic_address().port(),
             private_regions: private_regions.map(|region| region.name.clone()).collect(),
-            outdated_peers: state.levels.below(CatalogLevel::V0_3).cloned().collect(),
         })
     })
 }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use clap::Args;
 use evenkeel_core::sys;
-use hyper::StatusCode;
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::sleep;
@@ -23,7 +22,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 Does the same as SIGHUP, and waits for the result. Exits with 1 if the peer rejects its settings; the peer keeps \
 running. To change the catalog of a cluster, use `evenkeel apply`.")]
 pub(crate) struct ReloadArgs {
-    /// For service managers: wait for the API of this process, and send SIGHUP if the API cannot reload
+    /// For service managers: wait for the API of this process, and send SIGHUP if the API does not respond
     #[arg(long, value_name = "PID", value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "json")]
     process: Option<u32>,
     #[command(flatten)]
@@ -51,14 +50,8 @@ pub(crate) async fn reload(ReloadArgs { process, request }: &ReloadArgs) -> Resu
         sleep(RETRY_INTERVAL).await;
     };
 
-    // After an upgrade of the package, a process of version 0.2 may still be running.
-    let is_unsupported = matches!(error, ApiCallError::Rejected(StatusCode::NOT_FOUND, _));
     match process {
-        Some(process) if is_unsupported || is_unreachable(&error) => send_hangup(*process),
-        None if is_unsupported => Err(CliError::new(
-            "This API cannot reload settings",
-            "Check the address of the API. If the peer has an earlier version, send SIGHUP to its process.",
-        )),
+        Some(process) if is_unreachable(&error) => send_hangup(*process),
         _ => Err(error.into_cli_error(&request.api, Reload::ROUTE.path)),
     }
 }
@@ -78,7 +71,7 @@ fn send_hangup(process: u32) -> Result<(), CliError> {
     }
 
     report_progress(format_args!(
-        "warning: sent SIGHUP to process {process}, because its API cannot reload. Its log has the result."
+        "warning: sent SIGHUP to process {process}, because its API does not respond. Its log has the result."
     ));
     Ok(())
 }

@@ -15,7 +15,6 @@ pub(crate) mod rollout;
 use evenkeel_cluster::catalog::JsonObject;
 use evenkeel_cluster::context::living_peers;
 use evenkeel_core::model::{PeerId, Revision, SharedKind};
-use evenkeel_core::settings::CatalogLevel;
 use evenkeel_core::sys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -162,15 +161,14 @@ fn lasting_peers(handles: &Handles) -> Vec<PeerId> {
     peers.into_iter().collect()
 }
 
-/// Asks peers at the same time. Dead peers, peers before version 0.3, and those in `not_awaited` have no report.
+/// Asks peers at the same time. Dead peers and those in `not_awaited` have no report.
 async fn ask_peers(handles: &Handles, query: SettingsQuery, peers: &[PeerId], not_awaited: &[String]) -> PeerReports {
     let state = handles.state();
 
     let mut calls = Vec::new();
     for peer in peers {
         let is_living = living_peers(&state.peers).any(|id| id == peer);
-        let is_too_old = state.levels.get(peer).is_some_and(|level| level < CatalogLevel::V0_3);
-        if is_living && !is_too_old {
+        if is_living {
             // The timeout ends the task, also if nobody waits for it.
             let call = handles.context().call(peer, query.clone(), SETTINGS_QUERY_TIMEOUT);
             calls.push(Some(tokio::spawn(call)));

@@ -21,7 +21,7 @@ pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The name of the protocol in TLS, so that no link ends at the port for traffic.
 const PROTOCOL: &[u8] = b"evenkeel-path/1";
 /// Time without a packet after which QUIC closes a trunk, in milliseconds. It is longer than the silence after
-/// which a trunk closes itself. The lower value of both ends applies, and peers of 0.2 have 6 s.
+/// which a trunk closes itself. The lower value of both ends applies.
 const IDLE_TIMEOUT_MS: u32 = 75_000;
 /// The assumed round-trip time to a new peer. A first packet is sent again after three times this time.
 const INITIAL_RTT: Duration = Duration::from_millis(100);

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use super::handle::CatalogHandle;
 use super::json::{Etag, JsonObject};
-use super::site_checks::{describe_changed_checks, leave_out_new_keys};
+use super::site_checks::describe_changed_checks;
 use super::text::{CatalogText, TEXT_NOT_STORED, TextChange};
 use super::write::{Author, CatalogChange, CatalogWrite, CatalogWriteError, WriteReceipt};
 use crate::supervise::{ChildSpec, next_change};
@@ -206,7 +206,7 @@ impl CatalogFile {
         // An attempt is never canceled for a newer file. Otherwise the writes of both files could be in progress at
         // once, and the older file could win.
         while Arc::ptr_eq(&self.state.borrow().to_apply, &to_apply) {
-            match try_apply_file(&self.catalog, &mut write).await {
+            match try_apply_file(&self.catalog, &write).await {
                 ApplyOutcome::Committed { revision } => return self.record_result(&to_apply, Ok(revision)),
                 ApplyOutcome::Rejected { reason } => return self.record_result(&to_apply, Err(reason)),
                 ApplyOutcome::ChangedByUsers => {
@@ -250,9 +250,9 @@ enum ApplyOutcome {
 }
 
 /// Sends the catalog from a settings file to the leader. Logs and returns the outcome.
-async fn try_apply_file(handle: &CatalogHandle, write: &mut CatalogWrite) -> ApplyOutcome {
+async fn try_apply_file(handle: &CatalogHandle, write: &CatalogWrite) -> ApplyOutcome {
     let previous_catalog = handle.applied();
-    match write_with_fallback(handle, write).await {
+    match handle.write(write.clone()).await {
         Ok(written) if written.changed => {
             if let Some(warning) = describe_changed_checks(handle.applied().desired(), previous_catalog.desired()) {
                 tracing::warn!(warning, "The settings file changes health checks");
@@ -300,46 +300,6 @@ async fn try_apply_file(handle: &CatalogHandle, write: &mut CatalogWrite) -> App
                 reason: refused.to_string(),
             }
         }
-    }
-}
-
-/// Sends `write` to the leader. If the leader rejects it, removes the keys that earlier versions do not know from
-/// `write`, and sends the rest.
-async fn write_with_fallback(
-    handle: &CatalogHandle,
-    write: &mut CatalogWrite,
-) -> Result<WriteReceipt, CatalogWriteError> {
-    // The whole file is tried first, because a peer that has just started does not know the versions of the others.
-    let rejection = match handle.write(write.clone()).await {
-        // A key that is too new causes `Conflict` if another peer is outdated, and `Invalid` if the leader is.
-        Err(error @ (CatalogWriteError::Conflict { .. } | CatalogWriteError::Invalid { .. })) => error,
-        result => return result,
-    };
-
-    let CatalogChange::Apply { desired } = &mut write.change else {
-        return Err(rejection);
-    };
-    let Some(warning) = leave_out_new_keys(desired, &committed_document(handle)) else {
-        return Err(rejection);
-    };
-    tracing::warn!(warning, "A part of the settings file is left out");
-
-    // The text would describe the whole file.
-    *write = CatalogWrite {
-        text: TextChange::Remove,
-        if_match: write.if_match,
-        ..handle.new_write(write.change.clone(), write.by.clone())
-    };
-    handle.write(write.clone()).await
-}
-
-/// Returns the catalog of the cluster. It is empty while this peer still serves its own file.
-fn committed_document(handle: &CatalogHandle) -> JsonObject {
-    let applied = handle.applied();
-    if applied.revision().is_some() {
-        applied.desired().clone()
-    } else {
-        JsonObject::new()
     }
 }
 

@@ -72,7 +72,7 @@ pub use managed::{
     NodeLoad, NodeMove, PlacementObstacle, Plan, PlanAttempt, PlanChange, ScalingResults, ServerFailures,
     ServerSnapshot, ShiftChange, SilenceChange, StartedNode, StrategySwitch,
 };
-pub use outdated_peers::{can_store_text, common_level};
+pub use outdated_peers::common_level;
 pub use part::{CatalogSetup, UpcomingCatalog};
 pub use read::{load_committed, load_with_file};
 pub use replicated_value::{CatalogBody, CatalogHistoryEntry, ResolvedCatalog, WriteEffect};

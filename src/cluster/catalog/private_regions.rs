@@ -5,7 +5,6 @@
 
 use evenkeel_core::model::bounds::REGIONS_MAX;
 use evenkeel_core::model::{Catalog, PeerId, RegionName};
-use evenkeel_core::settings::CatalogLevel;
 
 use super::json::JsonObject;
 use super::managed::ManagedState;
@@ -33,15 +32,6 @@ pub(super) fn check_private_region(
         .any(|row| row.id != *joiner && row.region.as_ref() == Some(region));
     if has_this_peer || has_other_peer || is_in_use(&state.applied.catalog, region) {
         return Err(public_region_error(&state.applied.catalog, region));
-    }
-
-    // A leader of such a version could not even read the change.
-    if let Some(outdated) = state.levels.below(CatalogLevel::V0_3).next() {
-        let message = format!(
-            "{outdated} has a version before 0.3, and would not know that region \"{region}\" is private; upgrade \
-             it, or first apply a [[region]] with name = \"{region}\" and private = true"
-        );
-        return Err(CatalogWriteError::Conflict { message });
     }
     Ok(())
 }
@@ -132,18 +122,17 @@ mod tests {
 
     use super::*;
     use crate::catalog::AppliedCatalog;
-    use crate::gossip::{PeerLevels, PeerRow};
+    use crate::gossip::PeerRow;
     use crate::state::StateCell;
 
     #[test]
-    fn a_region_becomes_private_only_without_other_peers_in_it_and_without_old_peers() {
-        for (region, joiner, level, expected) in [
-            ("home", "nas", CatalogLevel::V0_3, None),
-            ("eu", "ams", CatalogLevel::V0_3, None),
-            ("us", "nyc", CatalogLevel::V0_3, None),
-            ("eu", "nas", CatalogLevel::V0_3, Some("region \"eu\" exists")),
-            ("us", "nas", CatalogLevel::V0_3, Some("region \"us\" exists")),
-            ("home", "nas", CatalogLevel::V0_2, Some("nyc has a version before 0.3")),
+    fn a_region_becomes_private_only_without_other_peers_in_it() {
+        for (region, joiner, expected) in [
+            ("home", "nas", None),
+            ("eu", "ams", None),
+            ("us", "nyc", None),
+            ("eu", "nas", Some("region \"eu\" exists")),
+            ("us", "nas", Some("region \"us\" exists")),
         ] {
             let own = Member {
                 id: "ams".parse().unwrap(),
@@ -151,14 +140,10 @@ mod tests {
             };
             let rows = vec![PeerRow {
                 region: Some("us".parse().unwrap()),
-                level: Some(level),
                 ..PeerRow::new("nyc".parse().unwrap(), "192.0.2.1:7940".parse().unwrap(), sys::now())
             }];
             let cell = StateCell::new(own, AppliedCatalog::default());
-            cell.update(|state| {
-                state.levels = Arc::new(PeerLevels::default().updated(&rows, None));
-                state.peers = Arc::new(rows);
-            });
+            cell.update(|state| state.peers = Arc::new(rows));
 
             let result = check_private_region(&cell.load(), &region.parse().unwrap(), &joiner.parse().unwrap());
             match expected {

@@ -7,48 +7,8 @@ use serde_json::Value;
 use super::json::JsonObject;
 use super::resource::{ResourceKind, list_resources};
 
-/// The key that peers of version 0.2 do not know.
+/// The key with the scheme that a check names in `X-Forwarded-Proto`.
 const FORWARDED_PROTO: &str = "forwarded_proto";
-
-/// Removes the keys of sites that peers of version 0.2 do not know, so that an unchanged file still applies beside
-/// them. A pool keeps a key that it has in the stored catalog. Returns a warning if anything is removed.
-pub fn leave_out_new_keys(desired: &mut JsonObject, stored: &JsonObject) -> Option<String> {
-    let stored_pools = pools_by_name(stored);
-    let pools = desired.get_mut(ResourceKind::Pool.key())?.as_array_mut()?;
-    let mut sites = BTreeSet::new();
-
-    for pool in pools.iter_mut().filter_map(Value::as_object_mut) {
-        let Some(name) = text(pool, "name") else { continue };
-        let Some(site) = text(pool, "site") else { continue };
-
-        let is_key_stored = stored_pools
-            .get(name)
-            .is_some_and(|stored_pool| has_key(stored_pool, FORWARDED_PROTO));
-        if has_key(pool, FORWARDED_PROTO) && !is_key_stored {
-            sites.insert(site.to_owned());
-            remove_forwarded_proto(pool);
-        }
-    }
-
-    // Without affected sites, there is no warning.
-    let site_names = name_sites(&sites)?;
-    Some(format!(
-        "the health checks of {site_names} do not send X-Forwarded-Proto yet, because not all peers are known to run \
-         version 0.3; apply the file again when they do"
-    ))
-}
-
-/// Removes the key [`FORWARDED_PROTO`] from all health checks of a pool.
-fn remove_forwarded_proto(pool: &mut JsonObject) {
-    let checks = match pool.get_mut("health") {
-        Some(Value::Array(checks)) => checks.iter_mut().collect(),
-        Some(single_check) => vec![single_check],
-        None => Vec::new(),
-    };
-    for check in checks.into_iter().filter_map(Value::as_object_mut) {
-        check.retain(|key, _| key != FORWARDED_PROTO);
-    }
-}
 
 /// Returns a warning if existing HTTP checks of sites begin to send the host or the scheme of their site.
 pub fn describe_changed_checks(desired: &JsonObject, stored: &JsonObject) -> Option<String> {
@@ -114,25 +74,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_sites_that_do_not_have_the_new_key_yet_lose_it() {
+    fn only_the_sites_whose_checks_gain_a_key_are_named() {
         let old = json!({ "type": "http", "host": "a.test" });
         let new = json!({ "type": "http", "host": "a.test", "forwarded_proto": "https" });
-        let catalog = |of_second_site: &Value| {
+        let catalog = |check: &Value| {
             let pools = json!([
                 { "name": "a.test", "site": "a.test", "health": new },
-                { "name": "b.test", "site": "b.test", "health": [{ "type": "tcp" }, of_second_site] },
-                { "name": "written", "health": new },
+                { "name": "b.test", "site": "b.test", "health": [{ "type": "tcp" }, check] },
+                { "name": "written", "health": check },
             ]);
             JsonObject::from_iter([("pool".to_owned(), pools)])
         };
-        let mut stored = catalog(&old);
-        stored["pool"].as_array_mut().unwrap().pop();
-        let mut desired = catalog(&new);
 
-        let warning = leave_out_new_keys(&mut desired, &stored).unwrap();
+        let warning = describe_changed_checks(&catalog(&new), &catalog(&old)).unwrap();
 
-        assert!(warning.contains("of site \"b.test\" do not send"), "{warning}");
-        assert_eq!(desired, catalog(&old));
-        assert_eq!(leave_out_new_keys(&mut desired, &stored), None);
+        assert!(warning.contains("of site \"b.test\" change"), "{warning}");
+        assert_eq!(describe_changed_checks(&catalog(&new), &catalog(&new)), None);
     }
 }

@@ -136,23 +136,9 @@ pub struct EditCondition {
     pub stored: Option<TextHash>,
 }
 
-/// The reason why a write succeeds without a text.
-#[derive(Clone, Copy)]
-pub(super) enum TextObstacle {
-    NoRoom,
-    OutdatedPeer,
-}
-
-impl TextObstacle {
-    pub(super) fn warning(self) -> String {
-        let reason = match self {
-            Self::NoRoom => "the catalog is too large to have room for it. Keep your file.",
-            Self::OutdatedPeer => {
-                "a peer has version 0.2 or earlier. Keep your file, and apply it again after the last upgrade."
-            }
-        };
-        format!("{TEXT_NOT_STORED}: {reason}")
-    }
+/// Returns the warning for a write that succeeds without its text.
+pub(super) fn no_room_warning() -> String {
+    format!("{TEXT_NOT_STORED}: the catalog is too large to have room for it. Keep your file.")
 }
 
 #[cfg(test)]

@@ -221,7 +221,7 @@ impl CatalogChange {
 pub struct CatalogWrite {
     /// The change to the catalog.
     pub change: CatalogChange,
-    /// The change to the stored text. It is no part of the fingerprint, which leaders of 0.2 compute without it.
+    /// The change to the stored text. It is no part of the fingerprint, whose format is released.
     #[serde(default, skip_serializing_if = "TextChange::is_keep")]
     pub text: TextChange,
     /// Set if the write is an edit of the stored text.

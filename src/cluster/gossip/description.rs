@@ -1,4 +1,4 @@
-//! The description of a peer: one JSON object with named fields, and the words that peers of 0.2 read instead.
+//! The description of a peer: one JSON object with named fields, and its unchanging part as words.
 
 use evenkeel_core::model::Preset;
 use evenkeel_core::settings::CatalogLevel;
@@ -16,7 +16,7 @@ pub struct PeerSetup {
     pub has_joined: bool,
     /// True if it has no data folder. Such a peer never counts as joined.
     pub is_transient: bool,
-    /// True if it has `catalog.follow_file`. Peers of version 0.2 do not say so.
+    /// True if it has `catalog.follow_file`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub follows_file: bool,
 }
@@ -26,8 +26,7 @@ pub struct PeerSetup {
 pub(super) struct PeerDescription {
     /// The level of the catalog that the peer understands.
     pub(super) level: CatalogLevel,
-    /// `None` for peers of version 0.1.
-    pub(super) setup: Option<PeerSetup>,
+    pub(super) setup: PeerSetup,
     /// True if the peer checks only the addresses in its `carry_to`.
     #[serde(default)]
     pub(super) guards_checks: bool,
@@ -42,7 +41,7 @@ impl PeerDescription {
         setup.has_joined &= !setup.is_transient;
         Self {
             level: CatalogLevel::OWN,
-            setup: Some(setup),
+            setup,
             guards_checks: false,
             is_quiet: false,
         }
@@ -58,10 +57,7 @@ impl PeerDescription {
 
     /// Returns the value of the key `logins`, such as `3 lan empty joined`. It gets no further words.
     pub(super) fn to_words(&self) -> String {
-        let Some(setup) = self.setup else {
-            return self.level.to_string();
-        };
-
+        let setup = self.setup;
         let pools = if setup.has_pools { "pools" } else { "empty" };
         let mut words = format!("{} {} {pools}", self.level, setup.preset.name());
         if setup.is_transient {
@@ -74,10 +70,10 @@ impl PeerDescription {
 
     /// Reads the value of the key `logins`.
     pub(super) fn from_words(text: &str) -> Option<Self> {
-        let (level, setup) = text.split_once(' ').unwrap_or((text, ""));
+        let (level, setup) = text.split_once(' ')?;
         Some(Self {
             level: level.parse().ok()?,
-            setup: setup_from_words(setup),
+            setup: setup_from_words(setup)?,
             guards_checks: false,
             is_quiet: false,
         })

@@ -11,8 +11,7 @@ pub(super) const API: &str = "api";
 pub(super) const SOFTWARE: &str = "software";
 /// The description of the peer, with named fields. New facts about a peer go there, because keys are scarce.
 pub(super) const ABOUT: &str = "about";
-/// The part of [`ABOUT`] that version 0.2 reads, as words. Version 0.1 reads only whether the key is present, and then
-/// takes it that the peer knows routes with a login.
+/// The unchanging part of [`ABOUT`], as words. Peers of 0.3 learn only from this key that a peer is transient.
 pub(super) const LEVEL: &str = "logins";
 /// Id of the cluster to which the peer belongs. It is missing until the peer knows it.
 pub(super) const CLUSTER: &str = "cluster";
@@ -48,10 +47,8 @@ const SPEED: &str = "speed.";
 pub(super) const SPEED_PAGES: u8 = 64;
 /// Prefix for the number of a page of exact measurements.
 const FIGURES: &str = "figures.";
-/// Number of pages of exact measurements that this peer writes. Nodes that find no room have only rounded values.
+/// Number of pages of exact measurements. Nodes that find no room have only rounded values.
 pub(super) const FIGURE_PAGES: u8 = 32;
-/// Number of those that it reads: peers of 0.2 write more.
-const FIGURE_PAGES_READ: u8 = 36;
 /// Prefix for the number of a page of exact connection counts.
 const CONNECTIONS: &str = "connections.";
 /// Number of pages of exact connection counts.
@@ -95,7 +92,7 @@ pub(super) fn parse_figures_key(key: &str) -> Option<u8> {
     key.strip_prefix(FIGURES)?
         .parse()
         .ok()
-        .filter(|page| *page < FIGURE_PAGES_READ)
+        .filter(|page| *page < FIGURE_PAGES)
 }
 
 /// Returns the key of a page of exact connection counts.
@@ -160,8 +157,8 @@ mod tests {
             (Some(63), None)
         );
         assert_eq!(
-            (parse_figures_key(&figures_key(35)), parse_figures_key("figures.36")),
-            (Some(35), None)
+            (parse_figures_key(&figures_key(31)), parse_figures_key("figures.32")),
+            (Some(31), None)
         );
         assert_eq!(parse_connections_key(&connections_key(11)), Some(11));
         assert_eq!(parse_connections_key("connections.12"), None);

@@ -15,7 +15,7 @@ pub(super) struct PeerFacts {
     pub(super) api: Option<String>,
     pub(super) software: Option<String>,
     description: Option<PeerDescription>,
-    /// The description that earlier versions publish and read.
+    /// The part of the description that a peer publishes first.
     description_in_words: Option<PeerDescription>,
     /// The addresses at which clients reach the peer.
     pub(super) public_addresses: Vec<IpAddr>,
@@ -68,12 +68,7 @@ impl PeerFacts {
 
     /// Returns the level of the catalog that the peer understands; `None` until that is known.
     pub(super) fn level(&self) -> Option<CatalogLevel> {
-        // The description arrives before the software, so only then is it known to be missing.
-        self.software.as_ref()?;
-        Some(
-            self.description()
-                .map_or(CatalogLevel::FIRST, |description| description.level),
-        )
+        self.description().map(|description| description.level)
     }
 }
 
@@ -89,17 +84,13 @@ mod tests {
 
     #[test]
     fn the_level_of_a_peer_follows_from_the_keys_that_it_publishes() {
-        let software = (keys::SOFTWARE, "evenkeel");
         for (values, expected) in [
-            (vec![("logins", "1")], None),
-            (vec![software], Some(0)),
-            (vec![("logins", "1"), software], Some(1)),
-            (vec![software, ("logins", "7 wan empty later")], Some(7)),
+            (vec![(keys::SOFTWARE, "evenkeel")], None),
+            (vec![("logins", "7 wan empty later")], Some(7)),
             (
                 vec![
                     ("about", r#"{"level":8,"setup":{"later":1},"more":[]}"#),
-                    ("logins", "2"),
-                    software,
+                    ("logins", "3 lan pools"),
                 ],
                 Some(8),
             ),

@@ -32,13 +32,13 @@ pub struct PeerRow {
     pub software: Option<String>,
     /// The level of the catalog that it understands, while gossip has that.
     pub level: Option<CatalogLevel>,
-    /// Its setup, once published. Peers of earlier releases do not publish it.
+    /// Its setup, once published.
     pub setup: Option<PeerSetup>,
     /// Addresses at which clients reach it; empty: DNS answers do not name it.
     pub public_addresses: Vec<IpAddr>,
     /// The catalog revision that it serves, once published.
     pub catalog: Option<Revision>,
-    /// Its listeners and problems, once published. Peers of earlier releases do not publish them.
+    /// Its listeners and problems, once published.
     pub summary: Option<Arc<PeerSummary>>,
     /// Number of its incarnation. Each start of a peer has another one.
     pub incarnation: u64,
@@ -52,7 +52,7 @@ pub struct PeerRow {
     pub leaving: bool,
     /// True if the peer restarts, or is about to.
     pub restarting: bool,
-    /// Its part in elections, once published. Peers of earlier releases do not publish it.
+    /// Its part in elections, once published.
     pub election: Option<ElectionReport>,
 }
 

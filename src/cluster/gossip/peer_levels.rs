@@ -87,12 +87,12 @@ mod tests {
     }
 
     fn outdated(levels: &PeerLevels) -> Vec<&str> {
-        levels.below(CatalogLevel::V0_2).map(PeerId::as_str).collect()
+        levels.below(CatalogLevel::V0_4).map(PeerId::as_str).collect()
     }
 
     #[test]
     fn an_old_peer_counts_until_it_is_shut_down_upgraded_or_removed() {
-        let (old, new) = (Some(CatalogLevel::LOGINS), Some(CatalogLevel::V0_2));
+        let (old, new) = (Some(CatalogLevel::V0_3), Some(CatalogLevel::V0_4));
         let electors = Electors::new(["crashed", "stopped", "upgraded"].map(|id| id.parse().unwrap())).unwrap();
         let all = ["crashed", "no-elector", "restarting", "stopped", "upgraded"];
         let levels = PeerLevels::default().updated(&all.map(|id| row(id, old, PeerState::Alive, [false; 2])), None);

@@ -4,7 +4,6 @@
 //! it, so no peer misses heartbeats that it still expects.
 
 use evenkeel_core::model::Preset;
-use evenkeel_core::settings::CatalogLevel;
 
 use super::partners::Pace;
 use crate::state::State;
@@ -14,10 +13,8 @@ pub(super) fn is_quiet(state: &State, preset: Preset) -> bool {
     let own = state.members.own();
     let electors = state.election.electors.as_ref();
     let has_no_vote = electors.is_some_and(|electors| !electors.contains(&own.id));
-    // Earlier releases would take a quiet peer for dead.
-    let has_earlier_release = state.levels.below(CatalogLevel::V0_3).next().is_some();
 
-    preset != Preset::Local && has_no_vote && !has_earlier_release && state.applied.catalog.is_private(&own.region)
+    preset != Preset::Local && has_no_vote && state.applied.catalog.is_private(&own.region)
 }
 
 /// The facts that decide the timers between this peer and another one.

@@ -141,7 +141,10 @@ impl GossipReader {
 
     /// Returns true if a peer has published that it has no data folder.
     pub(super) fn is_transient(&self, peer: &PeerId) -> bool {
-        let setup = self.peers.get(peer).and_then(|state| state.facts.description()?.setup);
+        let setup = self
+            .peers
+            .get(peer)
+            .and_then(|state| Some(state.facts.description()?.setup));
         setup.is_some_and(|setup| setup.is_transient)
     }
 
@@ -338,12 +341,10 @@ fn read_sighting(peer: PeerId, id: &ChitchatId, state: &NodeState, is_alive: boo
     }
 }
 
-/// Reads the words, which peers of 0.2 publish too. They are quicker to parse than JSON, and each round reads them.
+/// Reads the words, because they are quicker to parse than JSON, and each round reads them.
 fn is_transient(state: &NodeState) -> bool {
-    let setup = state
-        .get(keys::LEVEL)
-        .and_then(|words| PeerDescription::from_words(words)?.setup);
-    setup.is_some_and(|setup| setup.is_transient)
+    let description = state.get(keys::LEVEL).and_then(PeerDescription::from_words);
+    description.is_some_and(|description| description.setup.is_transient)
 }
 
 #[cfg(test)]

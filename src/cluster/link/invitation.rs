@@ -132,7 +132,7 @@ impl Invitation {
         Err(last_error)
     }
 
-    /// Sends a further request to the address that has admitted the peer `id`. A peer of version 0.2 rejects it.
+    /// Sends a further request to the address that has admitted the peer `id`.
     pub async fn request<T: DeserializeOwned>(
         &self,
         address: SocketAddr,

@@ -33,7 +33,7 @@ const ENTRIES_PER_MESSAGE: usize = 24;
 struct Parcel {
     /// True if the sender gets secrets, and not only public entries.
     keeps_secrets: bool,
-    /// Missing in the messages of earlier releases.
+    /// Always true. Without it, a peer of 0.3 would leave out some entries.
     knows_origins: bool,
     /// Entries for the receiver.
     entries: Vec<(String, SharedEntry)>,
@@ -45,7 +45,6 @@ impl Parcel {
     fn sender(&self) -> Reader {
         Reader {
             keeps_secrets: self.keeps_secrets,
-            knows_origins: self.knows_origins,
         }
     }
 }

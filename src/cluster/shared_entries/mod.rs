@@ -147,7 +147,6 @@ impl SharedEntries {
     fn own_kind(&self) -> Reader {
         Reader {
             keeps_secrets: self.is_kept_here(),
-            knows_origins: true,
         }
     }
 

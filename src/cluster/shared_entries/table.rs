@@ -49,24 +49,20 @@ pub(super) struct Clocks {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Reader {
     pub(super) keeps_secrets: bool,
-    /// False for a peer of an earlier release, which knows only versions.
-    pub(super) knows_origins: bool,
 }
 
 impl Reader {
     /// Returns the entry as this reader may have it.
     pub(super) fn read(self, name: &str, secret: &SharedEntry) -> Option<SharedEntry> {
-        if !self.knows_origins && (secret.withheld.is_some() || name.starts_with(DEREGISTERED_PREFIX)) {
-            None
-        } else if self.keeps_secrets || secret.scope == EntryScope::Public {
+        if self.keeps_secrets || secret.scope == EntryScope::Public {
             Some(secret.clone())
         } else {
-            (self.knows_origins && name.starts_with(USER_PREFIX)).then(|| secret.withhold())
+            name.starts_with(USER_PREFIX).then(|| secret.withhold())
         }
     }
 
     fn index(self) -> usize {
-        2 * usize::from(self.keeps_secrets) + usize::from(self.knows_origins)
+        usize::from(self.keeps_secrets)
     }
 }
 
@@ -77,7 +73,7 @@ struct StoredEntry {
     /// The time that the entry had left when it arrived.
     lifetime: Duration,
     /// Its rank for each kind of reader.
-    ranks: [OnceLock<Option<EntryRank>>; 4],
+    ranks: [OnceLock<Option<EntryRank>>; 2],
 }
 
 impl StoredEntry {
@@ -114,7 +110,7 @@ impl StoredEntry {
 pub struct EntryTable {
     entries: BTreeMap<String, Arc<StoredEntry>>,
     /// The hash of all ranks for each kind of reader.
-    summaries: [OnceLock<ValueHash>; 4],
+    summaries: [OnceLock<ValueHash>; 2],
 }
 
 impl EntryTable {
@@ -149,9 +145,6 @@ impl EntryTable {
     /// Returns the rank of each entry that a reader may have.
     pub(super) fn ranks(&self, reader: Reader) -> BTreeMap<String, EntryRank> {
         let rank = |secret: SharedEntry| {
-            if !reader.knows_origins {
-                return secret.rank();
-            }
             let encoded = Zeroizing::new(serde_json::to_vec(&secret).unwrap_or_default());
             (secret.version, ValueHash::of(&encoded))
         };
@@ -368,16 +361,9 @@ mod tests {
             entry("user.a", 1, 9, "hash"),
         ];
         let table = EntryTable::default().merged(entries, now).unwrap();
-        let read = |table: &EntryTable, keeps_secrets: bool, knows_origins: bool| {
+        let read = |table: &EntryTable, keeps_secrets: bool| {
             let read = |name: &String| {
-                let (secret, left) = table.read(
-                    name,
-                    Reader {
-                        keeps_secrets,
-                        knows_origins,
-                    },
-                    now,
-                )?;
+                let (secret, left) = table.read(name, Reader { keeps_secrets }, now)?;
                 Some((name.clone(), secret, left))
             };
             table.entries.keys().filter_map(read).collect::<Vec<_>>()
@@ -388,14 +374,13 @@ mod tests {
                 .map(|(name, secret, _)| format!("{name}={}", **secret.value))
                 .collect::<Vec<_>>()
         };
-        assert_eq!(values(read(&table, false, true)), ["deregistered.a=1", "user.a="]);
-        assert_eq!(values(read(&table, true, false)), ["certificate-a=key", "user.a=hash"]);
-        let witness = EntryTable::default().merged(read(&table, false, true), now).unwrap();
-        assert!(read(&witness, true, false).is_empty() && read(&table, false, false).is_empty());
-        let both = Reader {
-            keeps_secrets: false,
-            knows_origins: true,
-        };
+        assert_eq!(values(read(&table, false)), ["deregistered.a=1", "user.a="]);
+        assert_eq!(
+            values(read(&table, true)),
+            ["certificate-a=key", "deregistered.a=1", "user.a=hash"]
+        );
+        let witness = EntryTable::default().merged(read(&table, false), now).unwrap();
+        let both = Reader { keeps_secrets: false };
         assert_eq!(witness.summary(both), table.summary(both));
     }
 }

@@ -26,7 +26,7 @@ pub struct Hello {
     pub advertised: AdvertisedAddress,
     /// The id of the cluster, which its first commit creates; `None` if the peer does not know it yet.
     pub cluster_id: Option<ClusterId>,
-    /// The name and the version of the software, for people.
+    /// The name and the version of the software.
     pub software: SoftwareVersion,
 }
 
@@ -85,7 +85,7 @@ pub enum RejectReason {
     Itself,
     /// The clusters have the same name, but were started independently: each has committed a first catalog.
     OtherCluster,
-    /// The peers have no protocol version in common.
+    /// The versions of the peers are too far apart, or have no protocol in common.
     Version,
     /// The maximum number of peers is reached.
     Full,
@@ -148,7 +148,10 @@ impl RejectReason {
                 "two clusters with the same name were created separately; run `evenkeel invite` in the one that is \
                     to stay, and `evenkeel join --discard` on the other machine"
             }
-            Self::Version => "the peers support no common protocol version; update the older one",
+            Self::Version => {
+                "the versions of the peers do not work together; upgrade the older one. A cluster of 0.1 or 0.2 needs \
+                    version 0.3 on all its peers before any of them gets a later one"
+            }
             Self::Full => "the cluster has the maximum number of peers; stop a peer that is not needed",
             Self::Malformed => {
                 "the first message of the other side is invalid or late; check that it is an Evenkeel peer of a \
@@ -204,6 +207,13 @@ impl SoftwareVersion {
     /// Returns the name and the version of this software.
     pub fn own() -> Self {
         Self(Box::from(concat!("evenkeel ", env!("CARGO_PKG_VERSION"))))
+    }
+
+    /// Returns true for the versions whose peers would misread the catalog and the messages of this one.
+    pub fn is_too_old(&self) -> bool {
+        ["evenkeel 0.1.", "evenkeel 0.2."]
+            .iter()
+            .any(|start| self.0.starts_with(start))
     }
 
     /// Returns the name and the version of the software as text.

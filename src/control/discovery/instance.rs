@@ -160,7 +160,7 @@ pub(super) struct ProgramService {
     pub(super) is_unready: bool,
     /// True if its region is private. A peer that has just started may not have the catalog, which says that too.
     pub(super) is_private: bool,
-    /// True if its drain has timed out, so that peers end the requests that are left. Peers of 0.2 ignore it.
+    /// True if its drain has timed out, so that peers end the requests that are left.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_drain_over: bool,
 }

@@ -87,7 +87,7 @@ impl DiscoveryHandle {
         let id = self.registered_id(pool, address)?;
         let end = end_of(&id, self.next_time_ms(&id), sys::wall_now_ms());
 
-        // The responses say whether there was a lease, and peers of earlier releases know only this request.
+        // The responses say whether there was a lease.
         let request = DiscoveryRequest::Deregister(id.clone());
         let own = self.handle_request(self.own.peer.clone(), request.clone());
         let ((responses, _), delivery) = tokio::join!(
@@ -124,12 +124,8 @@ impl DiscoveryHandle {
             return None;
         }
 
-        let is_declared = view
-            .node(id)
-            .is_none_or(|(pool, _)| !state.is_made_by_programs(&pool.settings().name));
-        // A peer that shuts down still has requests. A peer of an earlier release, whose row has no `setup`, knows only
-        // the declared pools, and not the pools that programs create.
-        let may_call = |row: &PeerRow| row.state != PeerState::Dead && (is_declared || row.setup.is_some());
+        // A peer that shuts down still has requests.
+        let may_call = |row: &PeerRow| row.state != PeerState::Dead;
 
         let mut active = 0;
         for (peer, progress) in self.context.drain_left(id).await {

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use evenkeel_cluster::context::{PeerContext, living_peers};
 use evenkeel_cluster::gossip::PeerRow;
-use evenkeel_cluster::link::{CallError, PeerRequestError};
 use evenkeel_cluster::part::{Inbox, Part, Step, follow};
 use evenkeel_cluster::shared_entries::SharedEntries;
 use evenkeel_cluster::state::State;
@@ -118,22 +117,14 @@ impl LimitsHandle {
     async fn send_updates(&self, peer: &PeerId, last_delivered: Option<u64>, should_compare: bool) -> Option<u64> {
         let link = self.context.link.as_ref()?;
         let digest = should_compare.then(|| self.lock_table().digest());
-        let peer_summary = match link.call(peer, &LimitsRequest::Compare(digest), UPDATE_TIMEOUT).await {
-            // An earlier release does not know the request.
-            Err(CallError::Link(PeerRequestError::NotTaken)) => None,
-            response => response.ok()?,
-        };
+        let response = link.call(peer, &LimitsRequest::Compare(digest), UPDATE_TIMEOUT).await;
+        let peer_summary = response.ok().flatten()?;
 
         let (latest_change, updates) = {
             let table = self.lock_table();
-            let updates = match peer_summary {
-                Some(peer_summary) => {
-                    // Before the first delivery, no entry is selected by its number: the comparison finds them all.
-                    let changed_after = last_delivered.unwrap_or(u64::MAX);
-                    table.updates_for(&peer_summary, changed_after, sys::wall_now_ms())
-                }
-                None => table.updates_after(last_delivered),
-            };
+            // Before the first delivery, no entry is selected by its number: the comparison finds them all.
+            let changed_after = last_delivered.unwrap_or(u64::MAX);
+            let updates = table.updates_for(&peer_summary, changed_after, sys::wall_now_ms());
             (table.own_changes, updates)
         };
 

@@ -4,7 +4,6 @@ use std::collections::HashMap;
 
 use evenkeel_cluster::state::State;
 use evenkeel_core::model::{PeerId, Route, ServingSetup};
-use evenkeel_core::settings::CatalogLevel;
 
 use super::causes::{cause_at_peer, describe_at_peers, describe_subject};
 use super::listeners::PeerSetups;
@@ -39,7 +38,7 @@ impl ClusterProblems {
         };
         for row in state.peers.iter().filter(|row| !row.is_transient || is_running(row)) {
             let Some(summary) = &row.summary else {
-                all.is_partial |= !row.is_transient && is_running(row) && row.level >= Some(CatalogLevel::V0_3);
+                all.is_partial |= !row.is_transient && is_running(row) && row.level.is_some();
                 continue;
             };
 

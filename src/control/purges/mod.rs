@@ -19,7 +19,6 @@ use evenkeel_cluster::wire::Query;
 use evenkeel_core::model::bounds::CACHE_KEPT_MAX;
 use evenkeel_core::model::{PeerId, ServingSetup};
 use evenkeel_core::route::PurgeSelector;
-use evenkeel_core::settings::CatalogLevel;
 use evenkeel_core::sys::{self, Rng};
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::sleep;
@@ -165,10 +164,8 @@ impl Purges {
         };
 
         // A peer without listeners is asked too, because it may have got some since its last report.
-        let is_asked =
-            |peer: &PeerId| *peer == context.own.id || !rows.iter().any(|row| row.id == *peer && is_outdated(row));
         let here = async { Some(self.apply(log).await) };
-        let (responses, missing) = context.call_all(log, is_asked, RESPONSE_TIMEOUT, here).await;
+        let (responses, missing) = context.call_all(log, |_| true, RESPONSE_TIMEOUT, here).await;
 
         let mut unreached = BTreeSet::from_iter(context.with_lost_peers(missing));
         // A peer that was shut down may have started again without finding the others.
@@ -228,15 +225,10 @@ impl Purges {
     }
 }
 
-/// Returns true if a peer has a version without a cache, which does not know the request for a purge.
-fn is_outdated(row: &PeerRow) -> bool {
-    row.level.is_some_and(|level| level < CatalogLevel::V0_3)
-}
-
-/// Returns false if a peer is known to serve no HTTP, or to have no cache in its version.
+/// Returns false if a peer is known to serve no HTTP.
 fn may_have_cache(row: &PeerRow) -> bool {
     let setup = row.summary.as_ref().and_then(|summary| summary.setup.as_ref());
-    !is_outdated(row) && setup.is_none_or(ServingSetup::has_http)
+    setup.is_none_or(ServingSetup::has_http)
 }
 
 fn entry_name(log_id: u64) -> String {

@@ -8,8 +8,8 @@ use super::bounds::RECEIVERS_MAX;
 use super::strategy::Strategy;
 use crate::model::ReceiverName;
 use crate::settings::{
-    CatalogLevel, Choice, Declaration, ListOf, Never, Positive, SectionReader, SettingType, Text, ValueError, defaults,
-    duration, inline, integer, parse_text, quote, section, table,
+    Choice, Declaration, ListOf, Never, Positive, SectionReader, SettingType, Text, ValueError, defaults, duration,
+    inline, integer, parse_text, quote, section, table,
 };
 
 const REMEDY: Choice<Option<Remedy>> = Choice::new(&[
@@ -57,8 +57,7 @@ section! {
         clear_after: Duration = duration("1s", "24h").default("1m"),
         /// The balancing strategy of a pool while it has an alert with the remedy `switch_strategy`.
         strategy: Strategy = Strategy::SETTING
-            .default("least_latency")
-            .since_if(CatalogLevel::V0_3, Strategy::is_since_v0_3),
+            .default("least_latency"),
         /// Automatic reaction when an alert of a pool begins, for each kind of alert. `switch_strategy` uses `strategy`
         /// until the alert is over, `scale` starts one more node if the pool has `scaling`, `failover` moves the worst
         /// node to another server.

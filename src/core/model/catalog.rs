@@ -16,7 +16,7 @@ use super::shared_settings::{SharedItem, SharedSettings};
 use super::shift::{RegionFailoverPolicy, Shift};
 use super::strategy::Strategy;
 use crate::model::{NodeId, PoolName, RegionName, Route, RouteName, ServerId};
-use crate::settings::{CatalogLevel, Field, KeyLevels, SectionReader, list, long_list, optional_table, section, table};
+use crate::settings::{Field, KeyLevels, SectionReader, list, long_list, optional_table, section, table};
 
 /// The reason why pools, regions, servers and routes do not form a valid catalog.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -327,7 +327,7 @@ impl Catalog {
             .any(|region| region.private && region.name == *name)
     }
 
-    /// Makes a region private although its settings do not say so. Peers before version 0.3 do not know of that.
+    /// Makes a region private although its settings do not say so.
     pub fn make_private(&mut self, name: &RegionName) {
         match self.0.regions.iter_mut().find(|region| region.name == *name) {
             Some(region) => region.private = true,
@@ -336,9 +336,6 @@ impl Catalog {
                 ..Region::new(name.clone())
             }),
         }
-
-        let key = format!("region \"{name}\" private (set by `join`)");
-        Arc::make_mut(&mut self.0.key_levels).insert(key, CatalogLevel::V0_3);
     }
 
     /// Returns the catalog as `peer` sees it: nodes in private regions get the scope of their region, and `is_carried`

@@ -10,8 +10,7 @@ use super::bounds::{CHECK_ANSWER_BYTES_MAX, TARGET_BYTES_MAX};
 use super::check_headers::CheckHeaders;
 use super::route::FieldName;
 use crate::settings::{
-    CatalogLevel, OneOf, SectionReader, SettingType, Text, ValueError, check_length, defaults, inline, parse_text,
-    quote, section,
+    OneOf, SectionReader, SettingType, Text, ValueError, check_length, defaults, inline, parse_text, quote, section,
 };
 
 /// Setting type for the path and the query of a request that a peer sends.
@@ -93,11 +92,10 @@ section! {
         host: Option<Arc<str>> = HOST.optional("the host of the node; in a `[[site]]`, its first host without a wildcard"),
         /// Value of the `X-Forwarded-Proto` header. Without it, many applications only redirect the check to HTTPS.
         forwarded_proto: Option<&'static str> = OneOf(&["http", "https"])
-            .optional("none; in a `[[site]]`, the scheme of the site")
-            .since(CatalogLevel::V0_3),
+            .optional("none; in a `[[site]]`, the scheme of the site"),
         /// Further headers of the request. They replace `User-Agent` and `X-Forwarded-Proto`. Their values are
         /// secrets, which only admins can read.
-        request_headers: CheckHeaders = CheckHeaders::SETTING.default_empty().since(CatalogLevel::V0_3),
+        request_headers: CheckHeaders = CheckHeaders::SETTING.default_empty(),
         /// Response statuses that mean up.
         statuses: StatusRange = StatusRange::SETTING.default_value(StatusRange::SUCCESS),
         /// Header that the response must have. `{node}` in its value is replaced by the id of the node, as in

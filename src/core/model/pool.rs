@@ -19,8 +19,8 @@ use super::sticky::{Sticky, StickySettings};
 use super::strategy::{HashKey, Strategy};
 use crate::model::{PoolName, RegionName, TlsName};
 use crate::settings::{
-    BYTES, Bool, CatalogLevel, Choice, Field, SectionReader, SettingType, defaults, duration, integer, long_list,
-    optional_table, section,
+    BYTES, Bool, Choice, Field, SectionReader, SettingType, defaults, duration, integer, long_list, optional_table,
+    section,
 };
 
 /// The source of the `Host` header in requests to nodes.
@@ -74,12 +74,10 @@ section! {
         /// `consistent_hash` sends the same client or resource to the same node. `fastest` prefers nodes by the download
         /// speed that `speed_test` measures, and needs version 0.3 at all peers.
         strategy: Strategy = Strategy::SETTING
-            .default_value(Strategy::default())
-            .since_if(CatalogLevel::V0_3, Strategy::is_since_v0_3),
+            .default_value(Strategy::default()),
         /// Other strategies for some regions, by name of the region.
         strategies: BTreeMap<RegionName, Strategy> = Strategy::BY_REGION
-            .default_empty()
-            .since_if(CatalogLevel::V0_3, |strategies| strategies.values().any(Strategy::is_since_v0_3)),
+            .default_empty(),
         /// Strategy that selects a region, if the pool has nodes in several. `nearest`: the region of the client, then
         /// those in its `prefer`, then that of the peer, then the others by their distance. Regions without a node that
         /// can take the request are skipped.
@@ -91,7 +89,7 @@ section! {
         exact: bool = Bool.default(false),
         /// Sends all traffic for backup nodes to the first usable one, in the order in which they are written. If that
         /// node is full, requests wait for it. With `false`, the strategy selects among all backups.
-        ordered_backups: bool = Bool.default(false).since(CatalogLevel::V0_3),
+        ordered_backups: bool = Bool.default(false),
         /// Session persistence: keeps a session on its node. Without this section, the strategy selects a node for each
         /// request.
         sticky: Option<StickySettings> = optional_table(|s| StickySettings::read(s, name.as_ref())),
@@ -143,8 +141,7 @@ section! {
         /// Moves the requests of a region to other regions while its nodes fail nearly all of them, and samples of the
         /// same requests succeed elsewhere. See docs/reference/regions.md.
         avoid_failing_regions: bool = Bool
-            .derived_default(avoid_failing_nodes != Some(false), "the value of `avoid_failing_nodes`")
-            .since(CatalogLevel::V0_3),
+            .derived_default(avoid_failing_nodes != Some(false), "the value of `avoid_failing_nodes`"),
         /// Sends requests and HTTP checks to the nodes over HTTP/2, as gRPC servers need it: negotiated by ALPN over
         /// TLS, otherwise in clear text. Requests share connections. WebSockets always use HTTP/1.1.
         http2: bool = Bool.default(false),
@@ -162,7 +159,7 @@ section! {
         /// Time that a request body without `Content-Length` may take to arrive in `buffer`, so that the node is told
         /// its length. Slower ones are forwarded in chunks, which some applications take for an empty body. With
         /// `"0s"` or `http2 = true`, the time is 50 ms, and does not apply to requests with `Expect`.
-        buffer_wait: Duration = duration("0s", "1h").default("5s").since(CatalogLevel::V0_2),
+        buffer_wait: Duration = duration("0s", "1h").default("5s"),
         /// Maximum number of idle HTTP/1.1 connections to a node from each worker. 0 keeps none.
         idle_connections: Option<u32> = integer(0, 65_536).optional("`idle_connections` of `[upstream]`"),
         /// Maximum number of requests that wait while every node has `max_connections`. Further requests get 503. With

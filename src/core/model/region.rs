@@ -9,8 +9,7 @@ use super::drill::ScheduledDrill;
 use super::geography::{Continent, Country};
 use crate::model::RegionName;
 use crate::settings::{
-    Bool, CatalogLevel, Decimal, ListOf, SectionReader, SettingType, Text, ValueError, defaults, optional_table,
-    section,
+    Bool, Decimal, ListOf, SectionReader, SettingType, Text, ValueError, defaults, optional_table, section,
 };
 
 /// The capacity of a region while all of its nodes are usable, in requests per second: 1 to 4,294,967,295.
@@ -124,7 +123,7 @@ section! {
         /// Only the peers of this region connect to its nodes and check them. Other peers send their connections
         /// through these peers, encrypted, which need `carry_to` in `[peer]`. A region that `evenkeel join` has made
         /// private stays so until you write `false`.
-        private: bool = Bool.default(false).since(CatalogLevel::V0_2),
+        private: bool = Bool.default(false),
         /// Regions that get the traffic that this region cannot take, the preferred ones first. They need neither a
         /// `[[region]]` nor nodes.
         prefer: Vec<RegionName> = ListOf(RegionName::SETTING, REGIONS_MAX).default_empty(),

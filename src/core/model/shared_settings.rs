@@ -10,9 +10,7 @@ use serde_json::{Map, Value};
 
 use super::bounds::{FLOATING_ADDRESSES_MAX, FOLDERS_MAX, LISTENERS_MAX, RECEIVERS_MAX};
 use crate::model::{Cidr, FolderName, ListenerName, Member, PeerId, PoolName, ReceiverName, RegionName};
-use crate::settings::{
-    CatalogLevel, DocumentValue, Field, OneOrMore, SectionReader, SettingType, inline, list, section,
-};
+use crate::settings::{DocumentValue, Field, OneOrMore, SectionReader, SettingType, inline, list, section};
 
 /// Maximum number of regions or peers that one item names.
 const SELECTED_MAX: usize = 256;
@@ -247,9 +245,7 @@ section! {
 }
 
 fn items_of<'f>(kind: SharedKind) -> Field<'f, Vec<SharedItem>> {
-    list(move |s| SharedItem::read(s, kind))
-        .at_most(kind.count_max())
-        .since(CatalogLevel::V0_3)
+    list(move |s| SharedItem::read(s, kind)).at_most(kind.count_max())
 }
 
 section! {

@@ -98,11 +98,6 @@ impl Strategy {
         matches!(self, Self::IpHash | Self::ConsistentHash)
     }
 
-    /// Returns true if peers before version 0.3 do not know the strategy.
-    pub(super) fn is_since_v0_3(&self) -> bool {
-        *self == Self::Fastest
-    }
-
     /// Returns the name of the balancing strategy in settings.
     pub fn name(self) -> &'static str {
         Self::ALL

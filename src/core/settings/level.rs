@@ -18,23 +18,16 @@ pub struct CatalogLevel(u16);
 pub type KeyLevels = BTreeMap<String, CatalogLevel>;
 
 impl CatalogLevel {
-    /// The first builds of version 0.1, which know no logins.
-    pub const FIRST: Self = Self(0);
-    /// The last build of version 0.1.
-    pub const LOGINS: Self = Self(1);
-    /// Version 0.2.
-    pub const V0_2: Self = Self(2);
-    /// Version 0.3.
+    /// Version 0.3. Links refuse earlier peers, so the keys of this level need no declaration.
     pub const V0_3: Self = Self(3);
     /// Version 0.4.
     pub const V0_4: Self = Self(4);
     /// The level of this program.
     pub const OWN: Self = Self::V0_4;
 
-    /// Returns the first version of which every build has this level, for messages.
+    /// Returns the first version that has this level, for messages.
     pub fn version(self) -> &'static str {
         match self {
-            Self::FIRST | Self::LOGINS | Self::V0_2 => "0.2",
             Self::V0_3 => "0.3",
             Self::V0_4 => "0.4",
             _ => "a later one",

@@ -16,9 +16,9 @@ use serde::{Deserialize, Serialize};
 use super::EditConflict;
 use super::conflict::{conflict_error, name_authors};
 use super::plan::{EditPlan, StoredCatalog};
-use super::store::{PreparedText, are_peers_current};
+use super::store::PreparedText;
 use crate::api::access::Caller;
-use crate::api::catalog::{replace_catalog, review_catalog, shared_changes};
+use crate::api::catalog::{replace_catalog, review_catalog};
 use crate::api::operation::write::{RETRY_TIME_MAX, WriteHeaders, describe_followed_file, write_error};
 use crate::api::operation::{Admin, ApiError, ApiRoute, Call, Operation, run_blocking};
 use crate::config::catalog_text;
@@ -152,7 +152,6 @@ impl EditText {
         let stored = StoredCatalog {
             desired: applied.desired(),
             text: stored_text.as_deref(),
-            are_peers_current: are_peers_current(&handles.state()),
         };
         let mut plan = stored
             .plan_edit(&self.base, &self.source)
@@ -160,7 +159,6 @@ impl EditText {
 
         let review = review_catalog(handles, caller, applied, &plan.desired)
             .map_err(|error| locate_errors(error, &plan, &self.source))?;
-        shared_changes::check_version_of_leader(&handles.state(), &plan.desired).map_err(write_error)?;
         for warning in &review.warnings {
             plan.warnings.push(plan.sites.reword(warning));
         }

@@ -15,8 +15,6 @@ use crate::config::{LongFormCheck, SitePlaces};
 pub(super) struct StoredCatalog<'c> {
     pub(super) desired: &'c JsonObject,
     pub(super) text: Option<&'c str>,
-    /// False if a peer may run version 0.2.
-    pub(super) are_peers_current: bool,
 }
 
 /// The result of an edit whose conflicts are all overruled.
@@ -53,12 +51,17 @@ struct OutdatedEdit {
     wanted: CatalogItems,
 }
 
+/// Returns the catalog that an earlier text stands for. It serves only for comparisons.
+fn expand(text: &str) -> Result<JsonObject, DocumentError> {
+    Ok(catalog_text::read_with("text", text, LongFormCheck::Skip)?.desired)
+}
+
 impl StoredCatalog<'_> {
     /// Plans the edit that has turned `base` into `source`. The resulting catalog is not checked yet.
     pub(super) fn plan_edit(&self, base: &str, source: &str) -> Result<EditPlan, DocumentError> {
         // Without a stored text, all that has happened since `base` counts as changes through the API.
         let before = self.text.unwrap_or(base);
-        let expanded = self.expand(before);
+        let expanded = expand(before);
         let is_only_change = before == base && expanded.as_ref().is_ok_and(|expanded| expanded == self.desired);
 
         // The check of the resulting catalog covers the text, unless the changes of others can hide its errors.
@@ -75,20 +78,19 @@ impl StoredCatalog<'_> {
             let merged = catalog_text::merge(base, &edited.text, before);
             conflicts.extend(merged.conflicts.into_iter().map(PlannedConflict::from_text));
             outdated = Some(OutdatedEdit {
-                seen: CatalogItems::new(self.expand(base).unwrap_or_default()),
+                seen: CatalogItems::new(expand(base).unwrap_or_default()),
                 wanted: CatalogItems::new(edited.desired),
             });
             edited = catalog_text::read("text with the changes of others", &merged.text)?;
         }
 
         reject_empty(&edited.desired)?;
-        let warnings = Vec::from_iter(self.fit_to_peers(&mut edited.desired));
         let mut plan = EditPlan {
             lines: catalog_text::changed_lines(before, &edited.text),
             text: edited.text,
             desired: edited.desired,
             conflicts,
-            warnings,
+            warnings: Vec::new(),
             sites: edited.sites,
         };
 
@@ -133,24 +135,9 @@ impl StoredCatalog<'_> {
     pub(super) fn difference_to(&self, text: &str) -> Result<CatalogDiff, DocumentError> {
         Ok(compare_documents(
             self.desired,
-            &self.expand(text)?,
+            &expand(text)?,
             &ManagedState::default(),
         ))
-    }
-
-    /// Returns the catalog that an earlier text stands for in this cluster. It serves only for comparisons.
-    fn expand(&self, text: &str) -> Result<JsonObject, DocumentError> {
-        let mut desired = catalog_text::read_with("text", text, LongFormCheck::Skip)?.desired;
-        self.fit_to_peers(&mut desired);
-        Ok(desired)
-    }
-
-    /// Removes the generated keys that a peer would not understand, and returns a warning if there are any.
-    fn fit_to_peers(&self, desired: &mut JsonObject) -> Option<String> {
-        if self.are_peers_current {
-            return None;
-        }
-        site_checks::leave_out_new_keys(desired, self.desired)
     }
 
     /// Describes the conflicts of a merge that has resulted in `merged`, without secrets.

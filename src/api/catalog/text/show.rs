@@ -1,12 +1,11 @@
 //! Returns the text of a revision, and how the catalog differs from it.
 
-use evenkeel_cluster::catalog::{CatalogDiff, CatalogHistoryEntry, CatalogText, JsonObject, can_store_text};
+use evenkeel_cluster::catalog::{CatalogDiff, CatalogHistoryEntry, CatalogText, JsonObject};
 use evenkeel_core::model::Revision;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::plan::StoredCatalog;
-use super::store::are_peers_current;
 use crate::api::access::RequiredAccess;
 use crate::api::catalog::{desired_at, entry_before};
 use crate::api::operation::{Admin, ApiError, ApiRoute, Call, Operation, run_blocking};
@@ -30,7 +29,7 @@ pub(crate) struct TextResponse {
     pub(crate) source: String,
     /// False if the revision has no text. Then `source` is the long form of the catalog.
     pub(crate) is_stored: bool,
-    /// False while a peer runs version 0.2.
+    /// Always true.
     pub(crate) can_store: bool,
     /// A peer that replaces the catalog with its settings file at each start and reload.
     pub(crate) following_peer: Option<String>,
@@ -86,17 +85,15 @@ impl TextResponse {
 
     /// Reads the text of a revision, and compares it with the catalog. Blocks.
     fn new(revision: Option<u64>, desired: &JsonObject, text: Option<&CatalogText>, handles: &Handles) -> Self {
-        let state = handles.state();
         let text = text.and_then(CatalogText::read);
         let stored = StoredCatalog {
             desired,
             text: text.as_deref(),
-            are_peers_current: are_peers_current(&state),
         };
         let mut response = Self {
             revision,
             is_stored: text.is_some(),
-            can_store: can_store_text(&state),
+            can_store: true,
             following_peer: handles.peer_following_file().map(|peer| peer.to_string()),
             ..Self::default()
         };

@@ -1,8 +1,6 @@
 //! Prepares the text that a write of the whole catalog stores.
 
-use evenkeel_cluster::catalog::{CatalogHistoryEntry, CatalogText, TEXT_NOT_STORED, TextChange, common_level};
-use evenkeel_cluster::state::State;
-use evenkeel_core::settings::CatalogLevel;
+use evenkeel_cluster::catalog::{CatalogHistoryEntry, CatalogText, TEXT_NOT_STORED, TextChange};
 
 use crate::config::catalog_text;
 use crate::peer::Handles;
@@ -63,9 +61,4 @@ impl PreparedText {
             warning: Some(format!("{TEXT_NOT_STORED}: {reason}")),
         }
     }
-}
-
-/// Returns true if all peers are known to understand the keys that sites expand to.
-pub(super) fn are_peers_current(state: &State) -> bool {
-    common_level(state) >= CatalogLevel::V0_3
 }

@@ -76,7 +76,6 @@ impl EditedCatalog {
         StoredCatalog {
             desired: &self.0.desired,
             text,
-            are_peers_current: true,
         }
     }
 
@@ -273,25 +272,6 @@ fn the_repair_of_an_unreadable_text_is_a_conflict_if_it_changes_the_catalog() {
         conflict_keys(&stored.plan_edit(&unreadable, WEB).unwrap()),
         ["the whole catalog"]
     );
-}
-
-#[test]
-fn beside_an_older_peer_a_site_gets_no_new_keys() {
-    let catalog = EditedCatalog::new(SITE);
-    let stored = StoredCatalog {
-        are_peers_current: false,
-        ..catalog.with_text(None)
-    };
-
-    let plan = stored
-        .plan_edit(SITE, &format!("{SITE}health = {{ type = 'http' }}\n"))
-        .unwrap();
-
-    assert_eq!(
-        plan.desired["pool"][0]["health"],
-        json!({ "type": "http", "host": "a.test" })
-    );
-    assert!(plan.warnings[0].contains("do not send X-Forwarded-Proto yet"));
 }
 
 #[test]

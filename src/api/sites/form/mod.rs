@@ -148,12 +148,6 @@ async fn load_text(page: &PageContext) -> Result<(TextResponse, Arc<Catalog>), P
         .dashboard
         .call(&page.visitor, GetText { revision: None }, None)
         .await?;
-    if !text.can_store {
-        return Err(PageError::bad_request(
-            "The cluster cannot keep the text of sites while a peer runs version 0.2",
-            "Upgrade all peers. Until then, change your file and run `evenkeel apply`.",
-        ));
-    }
     if let Some(error) = &text.error {
         let message = format!("The text of the catalog cannot be read: {error}");
         return Err(PageError::bad_request(&message, "Run `evenkeel apply` with your file."));

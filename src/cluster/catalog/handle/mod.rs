@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use evenkeel_core::model::bounds::WRITES_WAITING_MAX;
 use evenkeel_core::model::{PeerId, RegionName, Revision, Term, ValueHash};
-use evenkeel_core::settings::CatalogLevel;
 use evenkeel_core::sys::{self, Rng, spawn_blocking};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
@@ -17,11 +16,10 @@ use tokio::time::{sleep, timeout};
 
 use super::applied::{AppliedCatalog, CatalogSource};
 use super::json::{self, Etag, JsonObject};
-use super::outdated_peers::common_level;
 use super::part::{CatalogEvent, CatalogPart, CatalogSetup, WriteRequest};
 use super::private_regions::check_private_region;
 use super::replicated_value::CatalogHistoryEntry;
-use super::text::{CatalogText, TEXT_NOT_STORED, TextChange, TextHash, TextObstacle};
+use super::text::{CatalogText, TEXT_NOT_STORED, TextChange, TextHash, no_room_warning};
 use super::versions::SavedVersionRequest;
 use super::write::{Author, CatalogChange, CatalogWrite, CatalogWriteError, KeyedWrite, WriteOutcome, WriteReceipt};
 use crate::context::PeerContext;
@@ -138,8 +136,8 @@ impl CatalogHandle {
         }
     }
 
-    /// Adds the warning for a text that the leader has not seen: a leader of 0.2 ignores it, and the query for a very
-    /// large catalog leaves it out.
+    /// Adds the warning for a text that the leader has not seen, because the query for a very large catalog leaves it
+    /// out.
     fn warn_of_missing_text(&self, write: &CatalogWrite, receipt: &mut WriteReceipt) {
         let TextChange::Set(text) = &write.text else { return };
         if receipt
@@ -150,23 +148,11 @@ impl CatalogHandle {
             return;
         }
 
-        let state = self.context.state.load();
-        let leader_level = state.leader().and_then(|leader| state.levels.get(leader));
         let history = self.history();
-        let is_stored = match history.iter().rfind(|entry| entry.revision <= receipt.revision) {
-            Some(entry) if receipt.applied => entry.text == Some(text.hash()),
-            _ => leader_level.is_none_or(|level| level >= CatalogLevel::V0_3),
-        };
-        if is_stored {
-            return;
+        let entry = history.iter().rfind(|entry| entry.revision <= receipt.revision);
+        if receipt.applied && entry.is_some_and(|entry| entry.text != Some(text.hash())) {
+            receipt.warnings.push(no_room_warning());
         }
-
-        let obstacle = if state.leader() == Some(&self.context.own.id) || leader_level >= Some(CatalogLevel::V0_3) {
-            TextObstacle::NoRoom
-        } else {
-            TextObstacle::OutdatedPeer
-        };
-        receipt.warnings.push(obstacle.warning());
     }
 
     /// Makes the region of the peer `joiner` private, until a catalog has `private = false` for it. Fails with
@@ -181,8 +167,7 @@ impl CatalogHandle {
 
         // A region that a file has made private is recorded too, because the next file may lack it. But that must not
         // keep a peer from joining.
-        let can_record = state.leader().is_some() && common_level(&state) >= CatalogLevel::V0_3;
-        if state.applied.catalog.is_private(&region) && !can_record {
+        if state.applied.catalog.is_private(&region) && state.leader().is_none() {
             return Ok(());
         }
 

@@ -16,7 +16,7 @@ use self::propose::{ProposalOutcome, ProposedValue, new_receipt, propose_first_c
 use self::upcoming::wait_until_prepared;
 use super::applied::{AppliedCatalog, CatalogSource, RejectedCatalog};
 use super::json::JsonObject;
-use super::outdated_peers::{Readers, can_store_text};
+use super::outdated_peers::Readers;
 use super::read::{CommittedCatalog, LoadedCatalog, read_committed};
 use super::replicated_value::CatalogBody;
 use super::text::CatalogText;
@@ -315,11 +315,7 @@ impl CatalogPart {
 
         self.progress = WriteProgress::Making;
         let desired = Arc::clone(&self.setup.desired);
-        let text = if can_store_text(&step.state) {
-            self.setup.text.clone()
-        } else {
-            None
-        };
+        let text = self.setup.text.clone();
         let own_id = self.context.own.id.clone();
         let electors = step.state.election.electors.clone();
         let founders = electors.filter(|electors| self.setup.default_electors && electors.len() < 3);

@@ -12,7 +12,7 @@ use super::super::json::{Etag, JsonObject};
 use super::super::outdated_peers::Readers;
 use super::super::read::{CatalogContent, CommittedCatalog};
 use super::super::replicated_value::{CatalogBody, WriteEffect};
-use super::super::text::{CatalogText, TextObstacle};
+use super::super::text::CatalogText;
 use super::super::write::{CatalogWriteError, KeyedWrite, WriteReceipt};
 use crate::election::{
     ClusterValue, CompletedWrite, ElectionRequest, ElectionRequestError, IdempotencyId, LeaderLease, ProposalError,
@@ -153,13 +153,7 @@ async fn compute_effect(
     readers: Readers,
 ) -> Result<WriteEffect, CatalogWriteError> {
     let task = spawn_blocking(move || {
-        let write = write.write();
-        let effect = if !readers.know_texts() && body.gets_new_text(write) {
-            body.apply_write_without_text(write, TextObstacle::OutdatedPeer, revision.get(), &discovered)?
-        } else {
-            body.apply_write_with(write, revision.get(), &discovered)?
-        };
-
+        let effect = body.apply_write_with(write.write(), revision.get(), &discovered)?;
         if let WriteEffect::Changed { body: next, .. } = &effect {
             readers.check(&body, next)?;
         }

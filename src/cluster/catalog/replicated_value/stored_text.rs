@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use super::super::discovered::Discovered;
-use super::super::text::{CatalogText, TextChange, TextHash, TextObstacle};
+use super::super::text::{CatalogText, TextChange, TextHash, no_room_warning};
 use super::super::write::{CatalogChange, CatalogWrite, CatalogWriteError};
 use super::{CatalogBody, NEARLY_FULL_BYTES, WriteEffect};
 
@@ -29,16 +29,15 @@ impl CatalogBody {
             _ => false,
         };
         if lacks_room {
-            return self.apply_write_without_text(write, TextObstacle::NoRoom, revision, discovered);
+            return self.apply_write_without_text(write, revision, discovered);
         }
         effect
     }
 
     /// Applies a write so that the catalog has no text afterwards, and adds a warning with the reason.
-    pub(in crate::catalog) fn apply_write_without_text(
+    fn apply_write_without_text(
         &self,
         write: &CatalogWrite,
-        obstacle: TextObstacle,
         revision: u64,
         discovered: &Discovered,
     ) -> Result<WriteEffect, CatalogWriteError> {
@@ -48,13 +47,13 @@ impl CatalogBody {
         warnings.push(Warning {
             origin: ValueOrigin::Default,
             key: String::new(),
-            message: obstacle.warning(),
+            message: no_room_warning(),
         });
         Ok(effect)
     }
 
     /// Returns true if a write sets a text that the catalog does not have yet, or has only in a damaged form.
-    pub(in crate::catalog) fn gets_new_text(&self, write: &CatalogWrite) -> bool {
+    fn gets_new_text(&self, write: &CatalogWrite) -> bool {
         let TextChange::Set(text) = &write.text else {
             return false;
         };
@@ -67,7 +66,7 @@ impl CatalogBody {
         match (&write.text, &write.change) {
             (TextChange::Set(text), _) if self.gets_new_text(write) => Some(text),
             (TextChange::Remove, _) => None,
-            // A peer of 0.2 rolls back without a text. The stored text describes the catalog that is undone.
+            // The stored text describes the catalog that is undone.
             (TextChange::Keep, CatalogChange::Rollback { desired, .. }) if *desired != self.desired => None,
             _ => self.text.as_ref(),
         }
@@ -89,8 +88,8 @@ impl CatalogBody {
         self.text = Some(text);
     }
 
-    /// Accounts for leaders of 0.2, which keep the text as an unknown key, and write no hash into the history. The
-    /// text ends with their first change of the desired state, and stays through other changes such as drains.
+    /// Opens a catalog that a leader of 0.2 has stored, which kept the text as an unknown key and wrote no hash into
+    /// the history. The text ends with its first change of the desired state, and stays through changes such as drains.
     pub(super) fn reconcile_text_with_history(&mut self) {
         let Some(hash) = self.text_hash() else { return };
         let Some(last_with_text) = self.history.iter().rposition(|entry| entry.text == Some(hash)) else {
@@ -233,7 +232,7 @@ mod tests {
         let Ok(WriteEffect::Same { warnings, .. }) = nearly_full.apply_write(&set_text("# one"), 2) else {
             panic!("expected no revision");
         };
-        assert_eq!(warnings.last().unwrap().to_string(), TextObstacle::NoRoom.warning());
+        assert_eq!(warnings.last().unwrap().to_string(), no_room_warning());
 
         let numbers: String = (0..2_000).map(|number: u32| number.to_string()).collect();
         let mut full = apply_write(&sample_body(), &set_text(&numbers));

@@ -507,7 +507,6 @@ pub(super) fn static_values(settings: &GossipSettings) -> Vec<(String, String)> 
     let texts = [
         (keys::REGION, settings.region.as_str()),
         (keys::API, settings.api.as_str()),
-        // Keys arrive in this order, so a peer that knows the software can tell whether this one is missing.
         (keys::LEVEL, level.as_str()),
         (keys::SOFTWARE, concat!("evenkeel ", env!("CARGO_PKG_VERSION"))),
     ];

@@ -182,7 +182,7 @@ impl Gossip {
                     state: peer.state,
                     address: peer.sighting.address,
                     level: facts.level(),
-                    setup: facts.description().and_then(|description| description.setup),
+                    setup: facts.description().map(|description| description.setup),
                     api: facts.api,
                     software: facts.software,
                     public_addresses: facts.public_addresses,
@@ -205,15 +205,12 @@ impl Gossip {
 fn living_members(own: Member, is_transient: bool, rows: &[PeerRow]) -> Members {
     let living = || rows.iter().filter(|row| row.state != PeerState::Dead && !row.leaving);
 
-    // Earlier releases publish `software` but no `setup`. They expect every peer to run its share of the health checks,
-    // so no member is marked as transient while such a release is running.
-    let has_earlier_release = living().any(|row| row.software.is_some() && row.setup.is_none());
-    let mut transient = BTreeSet::new();
-    if !has_earlier_release {
-        transient.extend(living().filter(|row| row.is_transient).map(|row| row.id.clone()));
-        if is_transient {
-            transient.insert(own.id.clone());
-        }
+    let mut transient: BTreeSet<PeerId> = living()
+        .filter(|row| row.is_transient)
+        .map(|row| row.id.clone())
+        .collect();
+    if is_transient {
+        transient.insert(own.id.clone());
     }
 
     let others = living().filter_map(|row| {

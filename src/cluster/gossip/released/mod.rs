@@ -212,10 +212,10 @@ fn sample<T: Debug + PartialEq + 'static>(
     })
 }
 
-/// Returns a sample of the words with which a peer of 0.2 describes itself.
+/// Returns a sample of the words with which a peer of 0.3 describes itself.
 fn words_sample(name: &str, setup: PeerSetup) -> Sample {
     let description = PeerDescription {
-        level: CatalogLevel::V0_2,
+        level: CatalogLevel::V0_3,
         ..PeerDescription::new(setup)
     };
     let words = description.to_words();
@@ -346,19 +346,17 @@ fn gossip_keys_and_messages_stay_compatible_with_released_versions() {
             },
             |_, round| round.sightings[0].election.clone(),
         ),
-        // The value is the level of the version.
-        sample(&state, "logins", CatalogLevel::LOGINS, |reader, _| {
-            let mut facts = reader.peer_facts(&OBSERVER.parse().unwrap());
-            facts.software = Some(String::new());
-            facts.level()
-        })
-        .allow_other_encodings(),
+        // The value includes the level of the version.
         sample(
             &state,
             "about",
-            PeerDescription::new(PeerSetup::default()),
+            PeerDescription {
+                level: CatalogLevel::V0_3,
+                ..PeerDescription::new(PeerSetup::default())
+            },
             |reader, _| reader.peer_facts(&OBSERVER.parse().unwrap()).description().cloned(),
-        ),
+        )
+        .allow_other_encodings(),
         words_sample(
             "logins/founder",
             PeerSetup {

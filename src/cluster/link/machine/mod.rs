@@ -588,6 +588,9 @@ impl LinkMachine {
         if !newcomer.is_named {
             return Err(RejectReason::WrongId);
         }
+        if hello.software.is_too_old() {
+            return Err(RejectReason::Version);
+        }
 
         if hello.id == self.own.id {
             let is_this_process = hello.incarnation == self.own.incarnation;

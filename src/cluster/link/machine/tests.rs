@@ -666,3 +666,25 @@ fn the_gate_keeps_out_possible_founders_or_all_peers() {
     let links = test.machine.snapshot(test.now, |_, _| ());
     assert!(links.peers.is_empty() && links.refusals.is_empty(), "{links:?}");
 }
+
+#[test]
+fn peers_before_version_0_3_are_rejected() {
+    for (version, is_rejected) in [("0.1.0", true), ("0.2.0", true), ("0.3.0", false), ("0.10.0", false)] {
+        let mut test = TestMachine::new("ams-1");
+        let token = test.machine.new_token();
+        let hello = Hello {
+            software: format!("evenkeel {version}").parse().unwrap(),
+            ..hello("waw-1", 1)
+        };
+
+        test.receive_hello(token, ConnectionSide::Accepted, hello);
+
+        let reason = RejectReason::Version;
+        let expected = if is_rejected {
+            Output::Reject { token, reason }
+        } else {
+            Output::Accept { token }
+        };
+        assert_eq!(test.outputs()[0], expected, "{version}");
+    }
+}

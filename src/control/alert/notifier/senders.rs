@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use evenkeel_core::model::{AlertCondition, Member, Members, PeerId, ReceiverName, StableSort};
-use evenkeel_core::settings::CatalogLevel;
+use evenkeel_core::model::{Member, Members, PeerId, ReceiverName, StableSort};
 use evenkeel_core::sys::command::TIMEOUT_MAX;
 
 use crate::alert::handle::{AlertHandle, NoticeOutcome, NoticeRequest};
@@ -38,15 +37,7 @@ pub(super) async fn deliver_notice(
     receiver: &ReceiverName,
     notice: Notice,
 ) -> Result<(), DeliveryError> {
-    let senders = {
-        let state = handle.context().state.load();
-        // A peer of version 0.2 reads the condition of an alert about a problem as `unknown`, and sends a wrong key.
-        let mut outdated: Vec<&PeerId> = Vec::new();
-        if matches!(notice.alert.subject.condition, AlertCondition::Problem(_)) {
-            outdated.extend(state.levels.below(CatalogLevel::V0_3));
-        }
-        list_senders(&state.members, last_failed_sender, &outdated)
-    };
+    let senders = list_senders(&handle.context().state.load().members, last_failed_sender);
     let request = NoticeRequest {
         receiver: receiver.clone(),
         notice,
@@ -101,18 +92,11 @@ async fn send_through_peer(handle: &AlertHandle, sender: &PeerId, request: &Noti
 }
 
 /// Returns all living peers in the order in which they are asked to send a notification: this peer, those in other
-/// regions, and those in its own region, which probably reach the same receivers. The `outdated` peers follow all
-/// others. The order begins after `failed`, so they still get their turn if no other peer reaches the receiver.
-fn list_senders(members: &Members, failed: Option<&PeerId>, outdated: &[&PeerId]) -> Vec<PeerId> {
+/// regions, and those in its own region, which probably reach the same receivers. The order begins after `failed`.
+fn list_senders(members: &Members, failed: Option<&PeerId>) -> Vec<PeerId> {
     let own = members.own();
     let mut senders: Vec<&Member> = members.iter().collect();
-    senders.stable_sort_by_key(|member| {
-        (
-            member.id != own.id,
-            outdated.contains(&&member.id),
-            member.region == own.region,
-        )
-    });
+    senders.stable_sort_by_key(|member| (member.id != own.id, member.region == own.region));
     let next = senders
         .iter()
         .position(|member| Some(&member.id) == failed)
@@ -124,21 +108,6 @@ fn list_senders(members: &Members, failed: Option<&PeerId>, outdated: &[&PeerId]
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn outdated_peers_are_asked_after_all_others() {
-        let [own, old, new] = ["ams-1", "nyc-1", "ams-2"].map(|id| id.parse::<PeerId>().unwrap());
-        let member = |id: &PeerId, region: &str| Member {
-            id: id.clone(),
-            region: region.parse().unwrap(),
-        };
-        let members = Members::new(member(&own, "eu"), [member(&old, "us"), member(&new, "eu")]);
-
-        assert_eq!(list_senders(&members, Some(&own), &[&old])[0], new);
-        assert_eq!(list_senders(&members, Some(&new), &[&old])[0], old);
-        let senders = list_senders(&members, None, &[&old]);
-        assert_eq!(senders, [own, new, old]);
-    }
 
     #[test]
     fn each_try_begins_with_the_next_peer_and_other_regions_come_first() {
@@ -155,7 +124,7 @@ mod tests {
         let members = Members::new(member("ams-2", "eu"), others);
         let senders = |failed: Option<&str>| {
             let failed: Option<PeerId> = failed.map(|peer| peer.parse().unwrap());
-            let senders = list_senders(&members, failed.as_ref(), &[]);
+            let senders = list_senders(&members, failed.as_ref());
             senders
                 .iter()
                 .map(|peer| peer.as_str().to_owned())

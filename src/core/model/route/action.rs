@@ -18,8 +18,8 @@ use crate::model::http_check::parse_target;
 use crate::model::pool::warn_of_zero_max_body;
 use crate::model::{NodeId, PoolName, SecurityHeaders};
 use crate::settings::{
-    BYTES, Bool, CatalogLevel, SectionReader, SettingType, Switch, Text, duration, inline, one_or_more, optional_table,
-    quote, section, switched_table,
+    BYTES, Bool, SectionReader, SettingType, Switch, Text, duration, inline, one_or_more, optional_table, quote,
+    section, switched_table,
 };
 
 /// Setting type for the path of a request, without its query.
@@ -45,16 +45,14 @@ section! {
         /// Changes headers like `answer_headers`, and after them, but only in responses with a status below 400. Use it
         /// for `Cache-Control`, so that errors are not cached.
         success_fields: FieldChanges = optional_table(FieldChanges::read)
-            .since(CatalogLevel::V0_3)
             .map(Option::unwrap_or_default)
             .named("success_headers"),
         /// Adds flags to the cookies that nodes set. Can also be a list, for cookies with different flags.
-        cookies: Vec<CookieFlags> = one_or_more(ROUTE_VALUES_MAX, CookieFlags::read).since(CatalogLevel::V0_3),
+        cookies: Vec<CookieFlags> = one_or_more(ROUTE_VALUES_MAX, CookieFlags::read),
         /// Corrects a `Location` header that names the address of the node: it gets the scheme and the host that the
         /// client has used, and a `rewrite` with `prefix` is reversed.
         map_location: Option<bool> = Bool
-            .optional("as in the routes before, or true for nodes with a loopback address")
-            .since(CatalogLevel::V0_3),
+            .optional("as in the routes before, or true for nodes with a loopback address"),
         /// Changes the path before a node gets the request.
         rewrite: Option<Rewrite> = optional_table(Rewrite::read),
         /// Limits the number of requests in a period.
@@ -65,19 +63,19 @@ section! {
         max_body: Option<u64> = BYTES.optional("as in the routes before, or of the pool"),
         /// Time that a node may take from the end of the request to the response headers.
         response_timeout: Option<Duration> =
-            duration("10ms", "24h").optional("as in the routes before, or of the pool").since(CatalogLevel::V0_3),
+            duration("10ms", "24h").optional("as in the routes before, or of the pool"),
         /// Reads responses ahead of slow clients, see `buffer_responses` of a listener.
         buffer_responses: Option<bool> =
-            Bool.optional("as in the routes before, or of the listener").since(CatalogLevel::V0_3),
+            Bool.optional("as in the routes before, or of the listener"),
         /// Stores the responses of nodes in the memory of each peer. `true` is short for a section without keys, and
         /// `false` switches off the cache of an earlier route. See docs/manual/cache.md.
-        cache: Option<Switch<CachePolicy>> = switched_table(CachePolicy::read).since(CatalogLevel::V0_3),
+        cache: Option<Switch<CachePolicy>> = switched_table(CachePolicy::read),
         /// Lets only users pass who have logged in: with a password, at an OpenID provider, or with a JSON Web Token.
         /// If several matching routes have a login, each applies. See docs/manual/login.md.
-        login: Option<Login> = optional_table(Login::read).since(CatalogLevel::LOGINS),
+        login: Option<Login> = optional_table(Login::read),
         /// Shows the dashboard to the users of `login`, by their roles. Others get 403. Later routes with a priority
         /// below 65534 can still refuse or redirect these requests, but no route can serve them.
-        dashboard: Option<DashboardRoles> = optional_table(DashboardRoles::read).since(CatalogLevel::V0_2),
+        dashboard: Option<DashboardRoles> = optional_table(DashboardRoles::read),
         /// External authorization, like `auth_request` of nginx: asks a pool before the request goes on. With a 2xx
         /// response, the request goes on. 3xx and 4xx responses are sent to the client. Any other status, or a timeout,
         /// leads to 503. The pool gets a GET request with the headers of the original request and without its body.
@@ -94,7 +92,7 @@ section! {
         /// secret and a text that others can choose (BREACH attack).
         compression: Option<bool> = Bool.optional("as in the routes before, or `true`"),
         /// Compresses responses with the default settings if the listener has no `compression`.
-        default_compression: Option<bool> = Bool.optional("as in the routes before, or `false`").since(CatalogLevel::V0_3),
+        default_compression: Option<bool> = Bool.optional("as in the routes before, or `false`"),
         /// Security headers of responses, see `security_headers` of a listener.
         security_headers: Option<SecurityHeaders> =
             SecurityHeaders::SETTING.optional("as in the routes before, or of the listener"),

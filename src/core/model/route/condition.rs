@@ -11,8 +11,8 @@ use super::text_matchers::{NamedMatcher, PLAIN_NAME, USER_AGENT};
 use crate::model::bounds::{CONDITIONS_DEPTH_MAX, ROUTE_VALUES_MAX};
 use crate::model::{Cidr, FieldName, HostPattern, ListName, ListenerName, Method, PathPattern, RegionName, TimeWindow};
 use crate::settings::{
-    CatalogLevel, Choice, Field, OneOrMore, SectionReader, SettingType, Text, integer, one_or_more, optional_table,
-    parse_text, quote, section,
+    Choice, Field, OneOrMore, SectionReader, SettingType, Text, integer, one_or_more, optional_table, parse_text,
+    quote, section,
 };
 
 const HOST: Text<HostPattern> = Text::parsed(
@@ -69,7 +69,6 @@ section! {
         /// Claim of the bearer token, if a `[[jwt]]` of the peer accepts that. A dot selects a nested claim. Of a list,
         /// and of the words in `scope`, one must match.
         claims: Vec<NamedMatcher<Arc<str>>> = one_or_more(ROUTE_VALUES_MAX, |s| NamedMatcher::read(s, PLAIN_NAME))
-            .since(CatalogLevel::LOGINS)
             .named("claim"),
         /// Text that `User-Agent` contains.
         user_agents: Vec<Arc<str>> = any_of(USER_AGENT).named("user_agent"),

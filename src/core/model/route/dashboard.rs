@@ -4,7 +4,7 @@ use super::login::Login;
 use super::text_matchers::TEXT;
 use crate::model::TextPattern;
 use crate::model::bounds::LOGIN_NAMES_MAX;
-use crate::settings::{Bool, CatalogLevel, OneOrMore, SectionReader, SettingType, section};
+use crate::settings::{Bool, OneOrMore, SectionReader, SettingType, section};
 
 section! {
     /// The users of each role, or with OpenID their groups. The highest role that matches counts.
@@ -17,9 +17,9 @@ section! {
         /// Users who may only read. `"*"` is everybody who passes a login with a password.
         viewers: Vec<TextPattern> = OneOrMore(TEXT, LOGIN_NAMES_MAX).optional("none").map(Option::unwrap_or_default),
         /// Also serves the API at this host, over HTTPS, to programs with a token of `evenkeel tokens`.
-        api: bool = Bool.default(false).since(CatalogLevel::V0_3),
+        api: bool = Bool.default(false),
         /// Lets admins add, change and remove sites and users in the browser.
-        edit: bool = Bool.default(false).since(CatalogLevel::V0_3),
+        edit: bool = Bool.default(false),
     }
 }
 

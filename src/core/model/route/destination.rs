@@ -4,8 +4,7 @@ use super::local_response::{FixedResponse, Redirect, StaticFiles};
 use crate::model::bounds::{REGIONS_MAX, ROUTE_VALUES_MAX};
 use crate::model::{Cidr, NodeId, PoolName, RegionName, StatusRange};
 use crate::settings::{
-    Bool, CatalogLevel, Declaration, Field, OneOrMore, SectionReader, SettingType, ValueContent, integer,
-    optional_table, section,
+    Bool, Declaration, Field, OneOrMore, SectionReader, SettingType, ValueContent, integer, optional_table, section,
 };
 
 /// The final action of a route, which decides where the request goes.
@@ -193,12 +192,7 @@ section! {
 impl Fallback {
     fn read_key(s: &mut SectionReader<'_>, key: Declaration) -> Option<Option<Self>> {
         let is_for_files = s.is_set("files");
-        let field = optional_table(|s| Self::read(s, is_for_files));
-        if is_for_files {
-            field.since_if(CatalogLevel::V0_3, |_| true).read(s, key)
-        } else {
-            field.read(s, key)
-        }
+        optional_table(|s| Self::read(s, is_for_files)).read(s, key)
     }
 
     /// Returns whether a response with this status counts as a failure.

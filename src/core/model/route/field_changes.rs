@@ -6,8 +6,8 @@ use super::template::Template;
 use crate::model::FieldName;
 use crate::model::bounds::FIELD_CHANGES_MAX;
 use crate::settings::{
-    CatalogLevel, Custom, Field, ListOf, SectionReader, SettingType, Text, ValueError, format_entries, parse_entries,
-    parse_text, quote, section,
+    Custom, ListOf, SectionReader, SettingType, Text, ValueError, format_entries, parse_entries, parse_text, quote,
+    section,
 };
 
 /// Headers that only the proxy writes, because they control the length of a message, its destination or the
@@ -80,15 +80,6 @@ impl RemovedField {
         }
         Ok(Self::Prefixed(prefix))
     }
-
-    /// Returns the lowest level of the catalog that can remove these headers.
-    fn level(&self) -> CatalogLevel {
-        match self {
-            Self::Named(name) if is_forwarded_origin(name.as_str()) => CatalogLevel::V0_2,
-            Self::Named(name) if name.as_str() != FORWARDED_FOR => CatalogLevel::FIRST,
-            Self::Named(_) | Self::Prefixed(_) => CatalogLevel::V0_3,
-        }
-    }
 }
 
 /// Setting type for a table with the names and values of headers.
@@ -125,34 +116,17 @@ pub(super) fn is_forwarded_origin(name: &str) -> bool {
         .any(|header| name.eq_ignore_ascii_case(header))
 }
 
-/// Declares a key with the names and values of headers.
-fn headers<'f>() -> Field<'f, Vec<FieldValue>> {
-    HEADERS
-        .default_empty()
-        .since_if(CatalogLevel::V0_2, |fields| {
-            fields.iter().any(|field| is_forwarded_origin(&field.name))
-        })
-        .since_if(CatalogLevel::V0_3, |fields| {
-            fields
-                .iter()
-                .any(|field| field.is_forwarded_for() || field.value.is_since_v0_3())
-        })
-}
-
 section! {
     /// Changes of the headers of a message: first removed, then set, then added.
     #[derive(Clone, Debug, Default, Eq, PartialEq)]
     pub struct FieldChanges {
         /// Headers to remove.
-        remove: Vec<RemovedField> = ListOf(RemovedField::SETTING, FIELD_CHANGES_MAX)
-            .default_empty()
-            .since_if(CatalogLevel::V0_2, |all| all.iter().any(|removed| removed.level() == CatalogLevel::V0_2))
-            .since_if(CatalogLevel::V0_3, |all| all.iter().any(|removed| removed.level() == CatalogLevel::V0_3)),
+        remove: Vec<RemovedField> = ListOf(RemovedField::SETTING, FIELD_CHANGES_MAX).default_empty(),
         /// Headers to set. They replace all headers of the same name. If the request lacks a header or a certificate
         /// that a value names, that header is only removed.
-        set: Vec<FieldValue> = headers(),
+        set: Vec<FieldValue> = HEADERS.default_empty(),
         /// Headers to add. Headers of the same name are kept.
-        add: Vec<FieldValue> = headers(),
+        add: Vec<FieldValue> = HEADERS.default_empty(),
     }
     check: Self::check
 }

@@ -9,8 +9,8 @@ use super::template::Template;
 use crate::model::bounds::FIXED_ANSWER_BYTES_MAX;
 use crate::model::{FolderName, PoolName};
 use crate::settings::{
-    Bool, CatalogLevel, Field, SectionReader, SettingType, Text, ValueContent, ValueError, check_length, duration,
-    integer, quote, section,
+    Bool, Field, SectionReader, SettingType, Text, ValueContent, ValueError, check_length, duration, integer, quote,
+    section,
 };
 
 /// Setting type for the status of a redirect.
@@ -45,8 +45,7 @@ section! {
         /// URL to redirect to. `https://{host}{target}` is the same URL over TLS. After the host, `{1}` to `{9}` stand
         /// for the groups of `when.path_regex`.
         to: Template = Template::SETTING
-            .required("https://{host}{target}")
-            .since_if(CatalogLevel::V0_3, Template::is_since_v0_3),
+            .required("https://{host}{target}"),
         /// Status of the redirect. Clients remember 301 and 308, but not 302, 303 and 307. 307 and 308 keep the method.
         status: u16 = RedirectStatus.default(302),
     }
@@ -133,14 +132,13 @@ section! {
         /// its own path.
         not_found: Option<Arc<str>> = REQUEST_PATH
             .optional("the error page of the listener")
-            .since(CatalogLevel::V0_3)
             .only_with("no `fallback`", fallback.as_ref().map(Option::is_none)),
         /// Ending that is added to a path for which there is no file. With `".html"`, `/about` gets `about.html`, and
         /// the logins of both paths apply.
-        extension: Option<Arc<str>> = EXTENSION.optional("none").since(CatalogLevel::V0_3),
+        extension: Option<Arc<str>> = EXTENSION.optional("none"),
         /// Status of the redirect from the path of a folder to the same path with a slash at its end. Clients and search
         /// engines remember 301 and 308.
-        slash_status: u16 = RedirectStatus.default(307).since(CatalogLevel::V0_3),
+        slash_status: u16 = RedirectStatus.default(307),
         /// The pool for requests without a file, which is `fallback` of the route.
         otherwise: Option<Fallback> = Field::fixed(None),
     }

@@ -6,7 +6,7 @@ use super::subrequest::COPIED;
 use super::text_matchers::TEXT;
 use crate::model::bounds::LOGIN_NAMES_MAX;
 use crate::model::{FieldName, ProviderName, TextPattern};
-use crate::settings::{Bool, CatalogLevel, OneOrMore, SectionReader, SettingType, duration, section, table};
+use crate::settings::{Bool, OneOrMore, SectionReader, SettingType, duration, section, table};
 
 section! {
     /// The way in which users log in, and those who may pass.
@@ -27,7 +27,7 @@ section! {
             .only_with_keys("`oidc` or `jwt`", &["oidc", "jwt"]),
         /// Lets CORS preflight requests pass without a user, because browsers send them without credentials. The client
         /// gets only the status, `Access-Control-*` and `Vary` of the response.
-        preflight: bool = Bool.default(false).since(CatalogLevel::V0_2),
+        preflight: bool = Bool.default(false),
         /// Time after which a browser has to log in again.
         session: Duration = duration("1s", "30d").default("12h"),
         /// Headers that tell nodes who the user is. They are removed from the requests of all clients, on all routes.

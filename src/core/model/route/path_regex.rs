@@ -8,7 +8,7 @@ use std::sync::Arc;
 use regex::bytes::{Captures, Regex, RegexBuilder};
 
 use crate::model::bounds::{REGEX_BYTES_MAX, REGEX_MEMORY_BYTES_MAX, REGEXES_MAX};
-use crate::settings::{CatalogLevel, Field, SettingType, Text, check_length};
+use crate::settings::{Field, SettingType, Text, check_length};
 
 const EXPRESSION: Text<String> = Text::new(
     "a regular expression of at most 1024 bytes, in single quotes: '^/api/(v1|v2)/'",
@@ -47,7 +47,7 @@ impl RegexError {
 impl PathRegex {
     /// Declares the key `name`. `absent` describes what happens without it.
     pub(super) fn key(name: &'static str, absent: &'static str) -> Field<'static, Option<Self>> {
-        let text = EXPRESSION.optional(absent).since(CatalogLevel::V0_3);
+        let text = EXPRESSION.optional(absent);
         text.then(move |text, s| {
             let Some(text) = text else { return Some(None) };
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::model::bounds::{HOST_BYTES_MAX, PATTERN_STARS_MAX, TARGET_BYTES_MAX, TEXT_PATTERN_BYTES_MAX};
 use crate::model::{Host, NodeAddress};
-use crate::settings::{CatalogLevel, Field, SettingType, Text, ValueError, parse_text as parse_setting, quote};
+use crate::settings::{Field, SettingType, Text, ValueError, parse_text as parse_setting, quote};
 
 /// The reason why a text is not a valid pattern, method or header name.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -97,12 +97,7 @@ pattern! {
 
 /// Declares the key with which a pool, a route or a certificate names the site that it was made for.
 pub(in crate::model) fn site_key() -> Field<'static, Option<HostPattern>> {
-    Text::new("a host name", HostPattern::parse_or_any, quote)
-        .optional("none")
-        .since(CatalogLevel::V0_2)
-        .since_if(CatalogLevel::V0_3, |site| {
-            site.as_ref().is_some_and(HostPattern::is_any)
-        })
+    Text::new("a host name", HostPattern::parse_or_any, quote).optional("none")
 }
 
 impl HostPattern {

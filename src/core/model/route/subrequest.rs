@@ -8,8 +8,8 @@ use super::template::Template;
 use crate::model::bounds::EXTERNAL_CHECK_FIELDS_MAX;
 use crate::model::{FieldName, PoolName, http_check};
 use crate::settings::{
-    CatalogLevel, Custom, ListOf, SectionReader, SettingType, Text, ValueError, duration, format_entries,
-    parse_entries, quote, section,
+    Custom, ListOf, SectionReader, SettingType, Text, ValueError, duration, format_entries, parse_entries, quote,
+    section,
 };
 
 pub(super) const COPIED: Text<FieldName> = Text::new(FieldName::SETTING.allowed, parse_copied_header, quote);
@@ -37,7 +37,7 @@ section! {
         /// Pool whose nodes are asked.
         pool: PoolName = PoolName::SETTING.required("login").refers_to(&["pool"]),
         /// Path to request from them, optionally with a query.
-        path: Arc<str> = http_check::PATH.required("/check").since_if(CatalogLevel::V0_2, |path| path.contains('?')),
+        path: Arc<str> = http_check::PATH.required("/check"),
         /// Timeout of the whole check. If a node fails, another one is asked within this time, as often as `retries` of
         /// the pool allows.
         timeout: Duration = duration("10ms", "1m").default("2s"),
@@ -46,9 +46,9 @@ section! {
         copy: Vec<FieldName> = ListOf(COPIED, EXTERNAL_CHECK_FIELDS_MAX).default_empty(),
         /// Like `copy`, but the request gets each header under another name. The key is that name, and the value is the
         /// header of the check.
-        copy_as: Vec<CopiedField> = RENAMED.default_empty().since(CatalogLevel::V0_3),
+        copy_as: Vec<CopiedField> = RENAMED.default_empty(),
         /// URL to which clients are redirected if the check responds with 401, such as `/oauth2/sign_in?rd={url}`.
-        sign_in: Option<Template> = Template::SETTING.optional("the client gets the 401").since(CatalogLevel::V0_3),
+        sign_in: Option<Template> = Template::SETTING.optional("the client gets the 401"),
     }
     check: Self::check
 }

@@ -58,18 +58,6 @@ impl TemplateVariable {
         ("client_certificate", Self::ClientCertificate),
         ("client_certificate_pem", Self::ClientCertificatePem),
     ];
-
-    fn is_since_v0_3(self) -> bool {
-        matches!(
-            self,
-            Self::Query
-                | Self::Url
-                | Self::Port
-                | Self::RequestId
-                | Self::ClientCertificate
-                | Self::ClientCertificatePem
-        )
-    }
 }
 
 /// A part of a [`Template`].
@@ -202,15 +190,6 @@ impl Template {
             _ => None,
         });
         groups.max()
-    }
-
-    /// Returns true if peers before version 0.3 do not know one of the placeholders.
-    pub(super) fn is_since_v0_3(&self) -> bool {
-        self.0.iter().any(|piece| match piece {
-            TemplateSegment::Text(_) => false,
-            TemplateSegment::Variable(variable) => variable.is_since_v0_3(),
-            TemplateSegment::Header(_) | TemplateSegment::Capture(_) => true,
-        })
     }
 
     /// Returns the literal texts and placeholders of the template, in order.
