@@ -113,15 +113,7 @@ async fn test_receiver(OperationArgs { operation, request }: &OperationArgs<Test
 }
 
 const ALERT_COLUMNS: [Column<AlertResponse>; 5] = [
-    // Peers of earlier releases know only the time at which an alert was raised.
-    ("SINCE", |alert| {
-        if alert.since.is_empty() {
-            &alert.raised_at
-        } else {
-            &alert.since
-        }
-        .clone()
-    }),
+    ("SINCE", |alert| alert.since.clone()),
     ("RAISED", |alert| alert.raised_at.to_string()),
     ("LEVEL", |alert| alert.alert.level.name().to_owned()),
     ("ALERT", |alert| alert.alert.subject.condition.name().to_owned()),

@@ -93,7 +93,7 @@ pub(crate) async fn apply(args: &ApplyArgs) -> Result<(), CliError> {
     let difference = compared.difference;
     file.warnings.extend(compared.warnings);
 
-    // Other roles than admin, and peers before version 0.3, give no text.
+    // Other roles than admin get no text.
     let stored = fetch_text(&request.api, None)
         .await
         .and_then(|reply| reply.read_verbatim());

@@ -2,7 +2,6 @@
 
 use std::io::{self, IsTerminal, Write};
 
-use axum::http::StatusCode;
 use clap::{Args, Subcommand};
 use evenkeel_cluster::catalog::{CatalogDiff, TEXT_NOT_STORED, WriteReceipt};
 use serde_json::{Value, json};
@@ -11,10 +10,9 @@ use super::apply_command::{DiffArgs, show_difference};
 use super::text::{GetText, TextResponse};
 use super::{ChangeResponse, GetCatalog, GetRevision, ListRevisions, RevisionResponse, RollBack};
 use crate::api::client::{
-    ApiCallError, ApiConnection, CliError, Column, Reply, RequestArgs, confirm, describe_revision, format_list,
-    format_table, format_warnings, with_warnings,
+    ApiConnection, CliError, Column, Reply, RequestArgs, confirm, describe_revision, format_list, format_table,
+    format_warnings, with_warnings,
 };
-use crate::api::operation::Operation;
 use crate::config::catalog_text;
 
 #[derive(Clone, Debug, Subcommand)]
@@ -119,21 +117,9 @@ async fn show_text(revision: Option<u64>, request: &RequestArgs) -> Result<(), C
     Ok(())
 }
 
-/// Gets the text of a revision, or the current text. The error says so if the peer is too old for that.
+/// Gets the text of a revision, or the current text.
 pub(super) async fn fetch_text(api: &ApiConnection, revision: Option<u64>) -> Result<Reply<TextResponse>, CliError> {
-    let error = match api.try_call(&GetText { revision }).await {
-        Ok(reply) => return Ok(reply),
-        Err(error) => error,
-    };
-
-    let is_missing = matches!(error, ApiCallError::Rejected(StatusCode::NOT_FOUND, _));
-    if is_missing && api.call(&GetCatalog {}).await?.read()?.level.is_none() {
-        return Err(CliError::new(
-            "The peer runs a version before 0.3, which does not store the text of the catalog",
-            "Upgrade it. Until then, use `evenkeel catalog show --toml` and `evenkeel apply FILE`.",
-        ));
-    }
-    Err(error.into_cli_error(api, GetText::ROUTE.path))
+    api.call(&GetText { revision }).await
 }
 
 /// Replaces the control characters that could move the cursor of a terminal. Line breaks and tabs stay.

@@ -135,7 +135,6 @@ fn is_drain_finished(progress: &DrainResponse, waited: Duration) -> bool {
 
 /// Returns the peers that respond, but have not applied the drain yet.
 fn peers_without_drain(progress: &DrainResponse) -> Vec<PeerId> {
-    // Peers of earlier releases list only dead peers.
     let responds = |peer: &&PeerId| !progress.unreachable_peers.contains(peer) && !progress.dead_peers.contains(peer);
     progress.missing_peers.iter().filter(responds).cloned().collect()
 }

@@ -18,7 +18,7 @@ pub(super) fn format_changed_answers(before: &PeerReports, now: &PeerReports) ->
 fn format_answer(answer: &PeerSettingsAnswer) -> String {
     let lines = match &answer.report {
         Some(report) => describe_report(report),
-        None => vec!["no response; `evenkeel peers` shows whether it is down or older than 0.3".to_owned()],
+        None => vec!["no response; `evenkeel peers` shows whether it is down".to_owned()],
     };
 
     let mut text = String::new();

@@ -53,7 +53,7 @@ async fn show_common(request: &RequestArgs) -> Result<(), CliError> {
     if common.peers.is_empty() {
         return Err(CliError::new(
             "No peer with listeners has reported its settings",
-            "`evenkeel peers` shows which peers are down or older than 0.3.",
+            "`evenkeel peers` shows which peers are down.",
         ));
     }
     request.print(&json!(common), &common.to_toml())

@@ -188,9 +188,7 @@ impl CommonSettings {
         ));
         if !self.missing_peers.is_empty() {
             let missing = self.missing_peers.join(", ");
-            text += &comment(&format!(
-                "Incomplete: no response from {missing} (down, or older than 0.3)"
-            ));
+            text += &comment(&format!("Incomplete: no response from {missing}"));
         }
 
         for kind in SharedKind::ALL {

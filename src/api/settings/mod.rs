@@ -38,7 +38,7 @@ pub(crate) struct PeerReports {
 #[derive(Clone, Debug, Deserialize, JsonSchema, Serialize)]
 pub(crate) struct PeerSettingsAnswer {
     pub(crate) peer: String,
-    /// `null` if the peer is down, did not respond within 3 seconds, or is older than version 0.3.
+    /// `null` if the peer is down, or did not respond within 3 seconds.
     pub(crate) report: Option<SettingsReport>,
 }
 

@@ -104,8 +104,7 @@ pub enum CatalogChange {
     TargetElectors(Option<Electors>),
     /// Forgets the move of a failed node, so that its old server no longer counts as down. Only the leader writes this.
     EndEvacuation(PlanId),
-    /// Makes a new region private until the desired state has `private = false`. Leaders before version 0.3 cannot
-    /// read this and respond with an error.
+    /// Makes a new region private until the desired state has `private = false`.
     PrivateRegion(RegionName),
 }
 

@@ -12,7 +12,7 @@ use super::handle::DiscoveryHandle;
 use super::instance::{ListedInstance, Listing, Place, ProgramService, Source, to_name};
 use super::registered::{RegistrationError, is_of_machine};
 
-/// Time after which peers of 0.2 end a service without a renewal, in milliseconds. Others follow `hearing.rs`.
+/// The lease that the released format of a listing requires, in milliseconds. `hearing.rs` decides when a service ends.
 const TTL_MS: u64 = 10_000;
 /// Time for which the services of a silent private region stay. It is longer than the stall that a trunk outlasts.
 const STALL_MAX: Duration = Duration::from_secs(70);

@@ -51,7 +51,7 @@ pub(super) fn hold_back_mass_outage(
             && alert.count as usize > SEPARATE_OUTAGES_MAX
     };
     let is_mass_outage = of_sites.len() > SEPARATE_OUTAGES_MAX || active_alerts(inputs).any(is_mass_alert);
-    // Peers of earlier releases report no outages, and then nothing would take the place of the alerts.
+    // Until a peer reports an outage, nothing would take the place of the alerts.
     if !is_mass_outage || failing_pools.is_empty() {
         return;
     }

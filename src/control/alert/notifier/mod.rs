@@ -254,7 +254,7 @@ impl AlertRunner {
             self.leader_alerts_at = None;
             let report = self.handle.request_report(leader);
             let committed = self.committed.clone();
-            // A leader of an earlier release reports no alerts, so this peer shows them as they are in the catalog.
+            // Without a response, this peer shows the alerts as they are in the catalog.
             step.spawn(async { AlertEvent::FromLeader(report.await.unwrap_or_default().alerts, committed) });
         }
     }
