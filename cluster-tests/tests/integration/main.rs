@@ -29,6 +29,7 @@ mod fastest;
 mod first_process;
 mod fuzz_targets;
 mod grpc;
+mod header_spellings;
 mod http2;
 mod http2_hostile;
 mod http2_nodes;

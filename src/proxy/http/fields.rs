@@ -40,6 +40,9 @@ pub(crate) enum KnownField {
     /// variables (CGI and its successors) cannot tell the two apart, so the field would bypass the rules for the real
     /// one.
     Disguised,
+    /// A field with which some servers and frameworks serve another page than the one in the request line. Routes,
+    /// logins and the cache would then have decided about the wrong page.
+    PathOverride,
     Other,
 }
 
@@ -67,11 +70,16 @@ impl KnownField {
             6 => (Self::Expect, b"expect"),
             7 => (Self::Upgrade, b"upgrade"),
             9 if name[0] | 0x20 == b'f' => (Self::Forwarded, b"forwarded"),
+            9 if name[0] | 0x20 == b'p' => (Self::PathOverride, b"path-info"),
             9 => (Self::XRealIp, b"x-real-ip"),
             10 if name[0] | 0x20 == b'c' => (Self::Connection, b"connection"),
             10 => (Self::KeepAlive, b"keep-alive"),
+            11 => (Self::PathOverride, b"script-name"),
             12 => (Self::MaxForwards, b"max-forwards"),
+            13 if name[2] | 0x20 == b's' => (Self::PathOverride, b"x-script-name"),
+            13 => (Self::PathOverride, b"x-rewrite-url"),
             14 if name[0] | 0x20 == b'c' => (Self::ContentLength, b"content-length"),
+            14 if name[0] | 0x20 == b'x' => (Self::PathOverride, b"x-original-url"),
             14 => (Self::Http2Settings, b"http2-settings"),
             15 => (Self::XForwardedFor, b"x-forwarded-for"),
             16 if name[0] | 0x20 == b'p' => (Self::ProxyConnection, b"proxy-connection"),
@@ -95,7 +103,7 @@ impl KnownField {
     fn classify_unknown_name(name: &[u8]) -> Self {
         const FORWARDED: &[u8] = b"x-forwarded-";
 
-        let has_non_hyphen_separator = name.iter().any(|&byte| sign_to_hyphen(byte) != byte);
+        let has_non_hyphen_separator = has_non_hyphen_separator(name);
         let is_forwarded = name.len() > FORWARDED.len()
             && name
                 .iter()
@@ -121,7 +129,7 @@ impl KnownField {
         }
 
         match Self::from_listed_name(with_hyphens) {
-            Self::Other => Self::Other,
+            known @ (Self::Other | Self::PathOverride) => known,
             _ => Self::Disguised,
         }
     }
@@ -150,6 +158,10 @@ pub(crate) fn eq_ignore_case_and_separator(a: &[u8], b: &[u8]) -> bool {
         && a.iter()
             .zip(b)
             .all(|(&a, &b)| sign_to_hyphen(a).eq_ignore_ascii_case(&sign_to_hyphen(b)))
+}
+
+fn has_non_hyphen_separator(name: &[u8]) -> bool {
+    name.iter().any(|&byte| sign_to_hyphen(byte) != byte)
 }
 
 /// Returns a hyphen for any sign. In the names of variables, PHP writes `-` and `.` as `_`, and some CGI servers do
@@ -306,6 +318,14 @@ impl Fields {
     pub(crate) fn remove_field_and_variants(&mut self, name: &[u8]) {
         self.places
             .retain(|place| !eq_ignore_case_and_separator(&self.bytes[place.name()], name));
+    }
+
+    /// Returns true if `name` has another sign in place of a hyphen, such as `X_User`, beside the field `X-User`.
+    pub(crate) fn has_original_of(&self, name: &[u8]) -> bool {
+        let is_original = |field: Field<'_>| {
+            !field.dropped && eq_ignore_case_and_separator(field.name, name) && !has_non_hyphen_separator(field.name)
+        };
+        has_non_hyphen_separator(name) && self.iter().any(is_original)
     }
 
     /// Returns all fields of the message head, including dropped ones.

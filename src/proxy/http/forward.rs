@@ -5,7 +5,7 @@ use evenkeel_core::view::PickedNode;
 
 use super::body::Encoder;
 use super::client_connection::ConnectionContext;
-use super::fields::KnownField;
+use super::fields::{Field, KnownField};
 use super::head_writer::HeadWriter;
 use super::message::{HttpVersion, Length, RequestHead, ResponseHead};
 use super::origin::RequestOrigin;
@@ -83,22 +83,7 @@ pub(super) fn write_client_fields(
     for field in head.fields.iter() {
         has_content_length |= field.known == KnownField::ContentLength;
 
-        let passes = match field.known {
-            KnownField::Host => false,
-            KnownField::Expect => head.expects_continue,
-            KnownField::ContentLength | KnownField::Via => true,
-            KnownField::MaxForwards => head.max_forwards.is_none(),
-            // The chain of a trusted sender is left to `write_forwarded_fields`, which adds the sender.
-            KnownField::Forwarded | KnownField::XForwardedFor => false,
-            // Not forwarded even for a trusted sender, which may have passed on a field that it does not know.
-            KnownField::Disguised => false,
-            KnownField::XForwardedHost | KnownField::XForwardedProto | KnownField::XForwarded | KnownField::XRealIp => {
-                origin.trusted
-            }
-            known => !known.is_hop_by_hop(),
-        };
-        let is_removed_by_route = || edits.is_some_and(|edits| edits.removes(field.name));
-        if passes && !field.dropped && !is_removed_by_route() {
+        if reaches_node(field, head, origin, edits) {
             out.forwarded_field(field, head.client_version);
         }
     }
@@ -116,6 +101,33 @@ pub(super) fn write_client_fields(
         out.field(b"TE", b"trailers");
         out.connection_field(b"Connection", b"TE");
     }
+}
+
+/// Returns true if the node gets this field of a request as it is.
+#[inline]
+pub(super) fn reaches_node(
+    field: Field<'_>,
+    head: &RequestHead,
+    origin: RequestOrigin,
+    edits: Option<&FieldEdits<'_>>,
+) -> bool {
+    let passes = match field.known {
+        KnownField::Host => false,
+        KnownField::Expect => head.expects_continue,
+        KnownField::ContentLength | KnownField::Via => true,
+        KnownField::MaxForwards => head.max_forwards.is_none(),
+        // The chain of a trusted sender is left to `write_forwarded_fields`, which adds the sender.
+        KnownField::Forwarded | KnownField::XForwardedFor => false,
+        // Not forwarded even for a trusted sender, which may have passed on a field that it does not know.
+        KnownField::Disguised | KnownField::PathOverride => false,
+        KnownField::XForwardedHost | KnownField::XForwardedProto | KnownField::XForwarded | KnownField::XRealIp => {
+            origin.trusted
+        }
+        // A proxy that sets `X-User` may pass on its client's `X_User`, which some nodes would read in its place.
+        KnownField::Other => !(origin.trusted && head.fields.has_original_of(field.name)),
+        known => !known.is_hop_by_hop(),
+    };
+    passes && !field.dropped && !edits.is_some_and(|edits| edits.removes(field.name))
 }
 
 /// Writes the field that tells the node where the body ends, unless the client's `Content-Length` already does.

@@ -6,7 +6,7 @@ use evenkeel_core::model::FieldName;
 use evenkeel_core::rate_limit::Limiter;
 
 use super::exchange::Exchange;
-use super::fields::Fields;
+use super::fields::{Fields, eq_ignore_case_and_separator};
 use super::status_reply::StatusReply;
 use crate::request_limits;
 
@@ -35,11 +35,11 @@ pub(super) fn apply_limits(limiter: &Arc<Limiter>, exchange: &mut Exchange) -> R
 }
 
 /// Returns the value of a header field that occurs once and is not empty. If a field occurs twice, the node may use the
-/// other value, so no limit may count by it.
+/// other value, so no limit may count by it. For some nodes, `X_Api_Key` is a second `X-Api-Key`.
 pub(crate) fn single_value<'a>(fields: &'a Fields, name: &FieldName) -> Option<&'a [u8]> {
     let mut values = fields
         .iter()
-        .filter(|field| field.name.eq_ignore_ascii_case(name.as_str().as_bytes()));
+        .filter(|field| eq_ignore_case_and_separator(field.name, name.as_str().as_bytes()));
     match (values.next(), values.next()) {
         (Some(only), None) => Some(only.value).filter(|value| !value.is_empty()),
         _ => None,

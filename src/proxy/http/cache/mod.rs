@@ -49,16 +49,14 @@ pub(crate) use send::CachedReply;
 pub(super) use send::send_cached;
 pub use store::ResponseCache;
 
-/// Headers with which a request goes to a node. Some frameworks let all but the first two replace the method or the
-/// path, so that one client could store another page for all.
-const HEADERS_FOR_NODES: [&[u8]; 7] = [
+/// Headers with which a request goes to a node. Some frameworks let all but the first two replace the method, so
+/// that one client could store another response for all.
+const HEADERS_FOR_NODES: [&[u8]; 5] = [
     b"if-match",
     b"if-unmodified-since",
     b"x-http-method",
     b"x-http-method-override",
     b"x-method-override",
-    b"x-original-url",
-    b"x-rewrite-url",
 ];
 
 /// Answers a request from the cache, or through a fetch for it. Otherwise the request goes on to its pool.
