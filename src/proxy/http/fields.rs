@@ -218,6 +218,17 @@ pub(crate) struct ConnectionOptions {
 }
 
 impl Fields {
+    /// Reads the fields that this peer has written for HTTP/1.
+    pub(crate) fn from_written_lines(lines: &[u8]) -> Self {
+        let mut fields = Self::default();
+        for line in lines.split(|&byte| byte == b'\n') {
+            if let Some(colon) = memchr::memchr(b':', line) {
+                fields.push(&line[..colon], line[colon + 1..].trim_ascii());
+            }
+        }
+        fields
+    }
+
     /// Removes all fields of the message head, and keeps the memory.
     pub(crate) fn clear(&mut self) {
         self.bytes.clear();

@@ -361,3 +361,58 @@ fn no_client_gets_a_response_that_it_may_not_get() {
         "only {shared} of {requests} responses were shared"
     );
 }
+
+#[test]
+fn a_header_that_is_named_like_a_key_or_a_user_is_personal() {
+    let origin = Origin::numbering("");
+    let edits = "request_headers = { remove = ['X-Cdn-Secret'], set.X-Site-Token = 'same-for-all' }";
+    let peer = start_peer(&origin, &format!("cache.default = '1m'\n{edits}"));
+
+    assert_eq!(summary(&get(&peer, "/", "")), "miss: 1");
+    for name in [
+        "Private-Token",
+        "apikey",
+        "X_Auth",
+        "X-SessionId",
+        "X-Forwarded-User",
+        "X-User-Id",
+    ] {
+        assert_eq!(outcome(&get(&peer, "/", &format!("{name}: cy"))), "personal", "{name}");
+    }
+    for name in [
+        "User-Agent",
+        "Sec-Fetch-User",
+        "X-Cdn-Secret",
+        "X-Site-Token",
+        "Proxy-Authorization",
+    ] {
+        assert_eq!(summary(&get(&peer, "/", &format!("{name}: cy"))), "hit: 1", "{name}");
+    }
+}
+
+#[test]
+fn the_headers_of_the_site_restrict_the_cache_and_never_open_it() {
+    let origin = Origin::numbering("");
+    let site = "cache.default = '1m'
+        path = [
+            { path = '/cart', success_headers.add.Cache-Control = 'private' },
+            { path = '/bill', answer_headers.set.Cache-Control = 'no-store' },
+            { path = '/news', answer_headers.set.Cache-Control = 'no-cache' },
+            { path = '/logo', answer_headers.set.Cache-Control = 'public, max-age=600' },
+            { path = '/home', answer_headers.add.Vary = 'X-Tenant' },
+        ]";
+    let peer = start_peer(&origin, site);
+
+    for (target, headers, expected) in [
+        ("/cart", "", "private: 1"),
+        ("/cart", "", "private: 2"),
+        ("/bill", "", "no-store: 3"),
+        ("/news", "", "no-lifetime: 4"),
+        ("/logo", "Cookie: a=1", "personal: 5"),
+        ("/home", "X-Tenant: north", "miss: 6"),
+        ("/home", "X-Tenant: south", "miss: 7"),
+        ("/home", "X-Tenant: north", "hit: 6"),
+    ] {
+        assert_eq!(summary(&get(&peer, target, headers)), expected, "{target} {headers}");
+    }
+}

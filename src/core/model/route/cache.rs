@@ -26,7 +26,7 @@ section! {
     #[derive(Clone, Debug, Eq, PartialEq)]
     pub struct CachePolicy {
         /// Time for which a response is fresh if the node names none. It never applies to personal requests: those with
-        /// a cookie, a login, a `check`, `Authorization` or a client certificate.
+        /// a cookie, a login, a `check`, a client certificate, or a header such as `Authorization` or `X-Api-Key`.
         default_lifetime: Option<Duration> =
             duration("0s", "30d").optional("such responses are not stored").named("default"),
         /// Time after its end for which a response is still served when no node can answer.

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use evenkeel_core::route::CacheOutcome;
+
 use crate::http::fields::{Fields, is_token};
 
 /// The directives that decide how a shared cache treats a message.
@@ -41,6 +43,17 @@ impl Directives {
             no_store: general.no_store || targeted.no_store,
             is_targeted,
             ..if is_targeted { targeted } else { general }
+        }
+    }
+
+    /// Returns an error if the directives keep a response out of shared caches.
+    pub(super) fn check_storable(&self) -> Result<(), CacheOutcome> {
+        if self.is_private {
+            Err(CacheOutcome::Private)
+        } else if self.no_store {
+            Err(CacheOutcome::NoStore)
+        } else {
+            Ok(())
         }
     }
 

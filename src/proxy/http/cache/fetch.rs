@@ -196,6 +196,13 @@ fn handle_response(
     upstream: UpstreamRequest,
 ) -> HandledResponse {
     let ClientConnection { context, exchange, .. } = &mut *connection;
+    let status = exchange.response.status;
+    let confirmed = fetch.stale.clone().filter(|_| status == 304);
+    let page_status = confirmed.as_ref().map_or(status, |stale| stale.content.head.status);
+    fetch.route_fields = exchange
+        .routed
+        .added_response_fields(context.listener, &exchange.request, page_status);
+
     let now = sys::now();
     let arrival = ResponseArrival {
         is_personal: fetch.request.is_personal,
@@ -203,14 +210,13 @@ fn handle_response(
             .routed
             .decision
             .cache()
-            .map(|(policy, _)| RouteTimes::from(policy))
+            .map(|(policy, _)| RouteTimes::new(policy, &fetch.route_fields))
             .unwrap_or_default(),
         requested_at: fetch.requested_at,
         received_at: now,
         wall_clock: sys::wall_now(),
     };
 
-    let status = exchange.response.status;
     let fields = &mut exchange.response.fields;
     if fields.values(KnownField::Date).next().is_none() {
         context
@@ -219,9 +225,7 @@ fn handle_response(
     }
 
     let is_from_fallback = upstream.picked.pool().settings().name != *pool;
-    if status == 304
-        && let Some(stale) = fetch.stale.clone()
-    {
+    if let Some(stale) = confirmed {
         failure_record::record_response(context, exchange, &upstream.picked);
         count_response(status, &upstream.picked);
         drain_response(connection, upstream);
@@ -268,6 +272,7 @@ fn begin_storing(
     upstream: &UpstreamRequest,
     arrival: ResponseArrival,
 ) -> Result<(Arc<StoredResponse>, BodyWriter), CacheOutcome> {
+    Directives::from_response(&fetch.route_fields).check_storable()?;
     let freshness = Freshness::from_response(exchange.response.status, &exchange.response.fields, arrival)?;
     let writer = BodyWriter::new(storable_length(&exchange.response)?, &fetch.cache.memory)?;
     fetch.reserve_memory()?;
@@ -307,7 +312,12 @@ pub(super) fn offer_response(
         body,
         freshness,
     };
-    let response = Arc::new(StoredResponse::new(&fetch.request, content, &fetch.cache.memory)?);
+    let response = Arc::new(StoredResponse::new(
+        &fetch.request,
+        content,
+        &fetch.route_fields,
+        &fetch.cache.memory,
+    )?);
     fetch.begin_response(&response)?;
     Ok(response)
 }

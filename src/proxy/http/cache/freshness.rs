@@ -16,10 +16,16 @@ pub(super) struct RouteTimes {
     pub(super) stale: Duration,
 }
 
-impl From<&CachePolicy> for RouteTimes {
-    fn from(policy: &CachePolicy) -> Self {
+impl RouteTimes {
+    /// Returns the times of routes that add these fields to the response. With `no-cache` or a lifetime of zero, they
+    /// say that a copy may be outdated at once.
+    pub(super) fn new(policy: &CachePolicy, route_fields: &Fields) -> Self {
+        let directives = Directives::from_response(route_fields);
+        let lifetime = directives.shared_max_age.or(directives.max_age);
+        let is_never_fresh = directives.no_cache || lifetime == Some(Duration::ZERO);
+
         Self {
-            default_lifetime: policy.default_lifetime,
+            default_lifetime: policy.default_lifetime.filter(|_| !is_never_fresh),
             stale: policy.stale,
         }
     }
@@ -132,11 +138,9 @@ fn check_prohibitions(status: u16, fields: &Fields, directives: &Directives) -> 
     if is_about_request(status) {
         return Err(CacheOutcome::Request);
     }
-    if directives.is_private {
-        return Err(CacheOutcome::Private);
-    }
+    directives.check_storable()?;
     // RFC 6585 forbids it for 511.
-    if directives.no_store || status == 511 || (directives.must_understand && !may_get_default(status)) {
+    if status == 511 || (directives.must_understand && !may_get_default(status)) {
         return Err(CacheOutcome::NoStore);
     }
     if fields

@@ -2,12 +2,12 @@
 
 use std::io::Write;
 
-use evenkeel_core::model::PoolName;
+use evenkeel_core::model::{PoolName, is_credential_name};
 use evenkeel_core::route::{PurgeSubject, purge_hash, write_page_name};
 
 use crate::http::client_connection::ConnectionContext;
 use crate::http::exchange::Exchange;
-use crate::http::fields::{Fields, KnownField, list_elements};
+use crate::http::fields::{Fields, KnownField, eq_ignore_case_and_separator, list_elements};
 use crate::http::forward;
 use crate::http::head_writer::HeadWriter;
 use crate::http::message::HttpVersion;
@@ -137,30 +137,37 @@ impl CacheRequest {
         forward::write_client_fields(request, context.origin, edits.as_ref(), out);
         forward::write_forwarded_fields(request, context.origin, &context.sender, proxies, edits.as_ref(), out);
 
-        let mut fields = Fields::default();
-        for line in head.split(|&byte| byte == b'\n') {
-            if let Some(colon) = memchr::memchr(b':', line) {
-                fields.push(&line[..colon], line[colon + 1..].trim_ascii());
-            }
-        }
-        self.node_fields = Some(fields);
+        self.node_fields = Some(Fields::from_written_lines(&head));
     }
 }
 
 /// Returns true if a request has passed a login or a check, or if the node gets credentials or a cookie.
 fn is_personal(context: &ConnectionContext<'_>, exchange: &Exchange) -> bool {
     let Exchange { request, routed, .. } = exchange;
-    let edits = routed.request_edits(context.listener, request);
-    let reaches_node = |name: &'static str| {
-        let is_sent = request.fields.values_named(name).next().is_some();
-        match &edits {
-            Some(edits) => edits.adds(name.as_bytes()) || (is_sent && !edits.removes(name.as_bytes())),
-            None => is_sent,
-        }
-    };
+    if routed.requires_authorization || context.info.client_certificate.is_some() {
+        return true;
+    }
 
-    routed.requires_authorization
-        || context.info.client_certificate.is_some()
-        || reaches_node("cookie")
-        || reaches_node("authorization")
+    // Other headers that routes set are in the key, so a token of the site itself makes no request personal.
+    let edits = routed.request_edits(context.listener, request);
+    let edits = edits.as_ref();
+    if edits.is_some_and(|edits| edits.adds(b"cookie") || edits.adds(b"authorization")) {
+        return true;
+    }
+
+    let mut fields = request.fields.iter();
+    fields.any(|field| identifies_client(field.name) && forward::reaches_node(field, request, context.origin, edits))
+}
+
+/// Returns true if a header is named like a credential, or like the user whom a proxy in front has logged in.
+fn identifies_client(name: &[u8]) -> bool {
+    const USER_ENDINGS: [&[u8]; 6] = [b"user", b"user-id", b"userid", b"user-name", b"username", b"email"];
+
+    let ends_with = |ending: &[u8]| {
+        let start = name.len().saturating_sub(ending.len());
+        eq_ignore_case_and_separator(&name[start..], ending)
+    };
+    // Browsers send `Sec-Fetch-User` after each click on a link.
+    let names_user = USER_ENDINGS.into_iter().any(ends_with) && !name.eq_ignore_ascii_case(b"sec-fetch-user");
+    names_user || is_credential_name(name)
 }

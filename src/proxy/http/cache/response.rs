@@ -106,15 +106,21 @@ pub(super) struct StoredResponse {
 }
 
 impl StoredResponse {
-    /// Creates the response to a request, unless `Vary` or a lack of memory prevent that.
+    /// Creates the response to a request, unless `Vary` or a lack of memory prevent that. `route_fields` are the
+    /// headers that routes add to it.
     pub(super) fn new(
         request: &CacheRequest,
         content: Content,
+        route_fields: &Fields,
         memory: &Arc<CacheMemory>,
     ) -> Result<Self, CacheOutcome> {
         let fields = &content.head.fields;
         let request_fields = request.node_fields.as_ref().ok_or(CacheOutcome::VaryAll)?;
-        let variation = Variation::from_response(fields, request_fields)?;
+        let mut sent_fields = fields.clone();
+        for names in route_fields.values_named("vary") {
+            sent_fields.push(b"Vary", names);
+        }
+        let variation = Variation::from_response(&sent_fields, request_fields)?;
         let tags = hash_tags(fields);
 
         let bytes = request.key.memory_bytes()

@@ -288,6 +288,7 @@ impl ResponseCache {
             stale: lookup.stored,
             was_too_large: page.marked_reason(request, now) == Some(CacheOutcome::TooLarge),
             requested_at: now,
+            route_fields: Fields::default(),
             reservation,
         }))
     }
@@ -323,6 +324,8 @@ pub(super) struct Fetch {
     /// True if a recent response to such a request did not fit.
     pub(super) was_too_large: bool,
     pub(super) requested_at: Instant,
+    /// The headers that routes add to the response. Empty until its status is known.
+    pub(super) route_fields: Fields,
     /// `None` for as long as the fetch would end with its client. It then costs no more than any other request.
     reservation: Option<Reservation>,
 }

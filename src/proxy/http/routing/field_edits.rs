@@ -4,9 +4,9 @@ use evenkeel_core::model::{FieldChanges, FieldValue, RemovedField, Route, Securi
 use evenkeel_core::route::{RouteDecision, lacks_value, render, render_for_cache};
 
 use super::{HttpRequestFacts, RoutingResult};
-use crate::http::fields::eq_ignore_case_and_separator;
+use crate::http::fields::{Fields, eq_ignore_case_and_separator};
 use crate::http::head_writer::HeadWriter;
-use crate::http::message::RequestHead;
+use crate::http::message::{HttpVersion, RequestHead};
 use crate::listen::OpenListener;
 use crate::settings::HttpSettings;
 
@@ -92,6 +92,21 @@ impl RoutingResult {
             cookies: self.cookies(),
             security_headers: NO_SECURITY_HEADERS,
         })
+    }
+
+    /// Returns the fields that routes add to a response with this status.
+    pub(crate) fn added_response_fields(&self, listener: &OpenListener, request: &RequestHead, status: u16) -> Fields {
+        let edits = FieldEdits {
+            decision: &self.decision,
+            head: EditedHead::from_status(status),
+            facts: self.facts(listener, request),
+            cookies: NO_COOKIES,
+            security_headers: NO_SECURITY_HEADERS,
+        };
+
+        let mut lines = Vec::new();
+        edits.write_added_fields(&mut HeadWriter::new(HttpVersion::Http1, &mut lines));
+        Fields::from_written_lines(&lines)
     }
 
     /// Returns the cookies that authorization servers and this peer set.
