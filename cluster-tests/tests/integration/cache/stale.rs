@@ -152,3 +152,29 @@ fn a_site_outlives_its_node_and_the_outage_is_still_reported() {
         assert!(matches!(get(&peer, target, "").status, 502 | 503), "{target}");
     }
 }
+
+#[test]
+fn a_confirmation_of_another_version_renews_nothing() {
+    const MONDAY: &str = "Last-Modified: Mon, 04 Jan 2027 08:00:00 GMT";
+    const SUNDAY: &str = "Last-Modified: Sun, 03 Jan 2027 08:00:00 GMT";
+
+    for (stored, confirmed, expected) in [
+        ("ETag: \"v7\"", "ETag: \"v8\"", ["expired: 3", "hit: 3"]),
+        (MONDAY, SUNDAY, ["expired: 3", "hit: 3"]),
+        ("ETag: W/\"v7\"", "ETag: \"v7\"", ["revalidated: 1", "hit: 1"]),
+    ] {
+        let origin = Origin::start(move |call| {
+            let conditions = ["if-none-match", "if-modified-since"];
+            let is_conditional = conditions.iter().any(|name| call.head.field(name).is_some());
+            match call.number {
+                1 => call.respond(200, &format!("{EXPIRED} | {stored}"), "1"),
+                _ if is_conditional => call.send_head(304, &format!("{ONE_MINUTE} | {confirmed}")),
+                number => call.respond(200, &format!("{ONE_MINUTE} | {confirmed}"), number.to_string()),
+            }
+        });
+        let peer = start_peer(&origin, "cache = true");
+
+        get(&peer, "/", "");
+        assert_eq!([(); 2].map(|()| summary(&get(&peer, "/", ""))), expected, "{stored}");
+    }
+}

@@ -30,7 +30,7 @@ use crate::http::access_log_record::add_trace_context_for_copies;
 use crate::http::client_connection::{ClientConnection, ConnectionContext};
 use crate::http::exchange::{Exchange, UpstreamRequest, count_response};
 use crate::http::failure_record;
-use crate::http::fields::KnownField;
+use crate::http::fields::{Fields, KnownField};
 use crate::http::message::{Length, Method, ResponseHead};
 use crate::http::reply::Reply;
 use crate::http::request_steps::forward_with_fallback;
@@ -98,14 +98,18 @@ fn copy_request(exchange: &mut Exchange, fetch: &Fetch) -> Exchange {
     // If the response is probably not stored, the client may as well get a 304 from the node.
     let fields = &mut copy.request.fields;
     if fetch.is_shared() || fetch.stale.is_some() {
-        for name in ["if-none-match", "if-modified-since", "if-range", "range"] {
-            fields.remove_field_and_variants(name.as_bytes());
-        }
+        ask_for_whole_response(fields);
     }
     if let Some(stale) = &fetch.stale {
         stale.content.head.add_conditions(fields);
     }
     copy
+}
+
+fn ask_for_whole_response(fields: &mut Fields) {
+    for name in ["if-none-match", "if-modified-since", "if-range", "range"] {
+        fields.remove_field_and_variants(name.as_bytes());
+    }
 }
 
 async fn run_fetch(
@@ -126,7 +130,7 @@ async fn run_fetch(
         }
     };
     let forwarded = tokio::select! {
-        forwarded = forward_with_fallback(&mut connection, &target) => forwarded,
+        forwarded = forward_fetch(&mut connection, &target, fetch.stale.as_deref()) => forwarded,
         () = is_abandoned => return,
     };
 
@@ -153,6 +157,30 @@ async fn run_fetch(
 
     if let Some(fill) = fill {
         fill.run(context.settings.stream_idle_timeout).await;
+    }
+}
+
+/// Sends the request of a fetch. If the node confirms another version than the `stale` one, asks for that version.
+async fn forward_fetch(
+    connection: &mut ClientConnection<'_>,
+    target: &UpstreamTarget<'_>,
+    mut stale: Option<&StoredResponse>,
+) -> ControlFlow<Reply> {
+    loop {
+        let forwarded = forward_with_fallback(connection, target).await;
+        let response = &connection.exchange.response;
+        let is_other_version = stale
+            .take()
+            .is_some_and(|stale| response.status == 304 && !stale.content.head.is_confirmed_by(&response.fields));
+
+        match forwarded {
+            Break(Reply::Node(upstream)) if is_other_version => {
+                count_response(304, &upstream.picked);
+                drain_response(connection, upstream);
+                ask_for_whole_response(&mut connection.exchange.request.fields);
+            }
+            forwarded => return forwarded,
+        }
     }
 }
 
@@ -197,7 +225,10 @@ fn handle_response(
 ) -> HandledResponse {
     let ClientConnection { context, exchange, .. } = &mut *connection;
     let status = exchange.response.status;
-    let confirmed = fetch.stale.clone().filter(|_| status == 304);
+    let confirmed = fetch
+        .stale
+        .clone()
+        .filter(|stale| status == 304 && stale.content.head.is_confirmed_by(&exchange.response.fields));
     let page_status = confirmed.as_ref().map_or(status, |stale| stale.content.head.status);
     fetch.route_fields = exchange
         .routed

@@ -40,6 +40,21 @@ impl StoredHead {
         }
     }
 
+    /// Returns true unless a 304 with these fields is about another version of the page (RFC 9111 section 4.3.4).
+    pub(super) fn is_confirmed_by(&self, confirmation: &Fields) -> bool {
+        // Servers that compress make the tag of a body weak, and often not that of a 304.
+        fn opaque_tag(fields: &Fields) -> Option<&[u8]> {
+            let tag = fields.first_value(b"etag")?;
+            Some(tag.strip_prefix(b"W/").unwrap_or(tag))
+        }
+
+        if let Some(tag) = opaque_tag(confirmation) {
+            return opaque_tag(&self.fields) == Some(tag);
+        }
+        let dates = [&self.fields, confirmation].map(|fields| fields.first_value(b"last-modified"));
+        !matches!(dates, [Some(stored), Some(confirmed)] if stored != confirmed)
+    }
+
     /// Returns the head of the response after a node has confirmed it with a 304 that has these fields.
     pub(super) fn updated_by(&self, confirmation: &Fields) -> ResponseHead {
         // These describe the stored bytes, which stay the same.
