@@ -57,7 +57,7 @@ outcomes! {
     VaryAll = "vary", "fwd=miss", "The response had Vary: *, or too many names in Vary.";
     NoLifetime = "no-lifetime", "fwd=miss", "The response had no lifetime, and no default applied.";
     TooLarge = "too-large", "fwd=miss", "The response was larger than a 32nd of peer.cache_memory.";
-    Stream = "stream", "fwd=miss", "The response was a stream of events, had trailers, or did not mark its end.";
+    Stream = "stream", "fwd=miss", "The response was a live stream, had trailers, or did not mark its end.";
     Fallback = "fallback", "fwd=miss", "The response came from the fallback pool.";
     Purged = "purged", "fwd=miss", "A purge came while the response was fetched.";
     Memory = "memory", "fwd=miss", "Running fetches and slow clients used all free memory of the cache.";

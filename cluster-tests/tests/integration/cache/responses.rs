@@ -181,3 +181,23 @@ fn hits_and_the_reasons_of_misses_are_in_the_log_the_metrics_the_command_and_the
             .all(|text| page.contains(text))
     });
 }
+
+#[test]
+fn live_streams_and_responses_that_are_not_for_surrogates_are_not_stored() {
+    const CASES: [(&str, &str); 4] = [
+        ("Content-Type: multipart/x-mixed-replace; boundary=image", "stream"),
+        ("Content-Type: text/plain | X-Accel-Buffering: no", "stream"),
+        ("Surrogate-Control: content=\"ESI/1.0\", no-store", "no-store"),
+        ("Surrogate-Control: content=\"ESI/1.0\"", "hit"),
+    ];
+    let origin = Origin::start(|call| {
+        let case: usize = call.head.target()[1..].parse().expect("a number");
+        call.respond_in_chunks(CASES[case].0, b"frame")
+    });
+    let peer = start_peer(&origin, "cache.default = '5m'");
+
+    for (case, (headers, expected)) in CASES.into_iter().enumerate() {
+        let [_, second] = [(); 2].map(|()| summary(&get(&peer, &format!("/{case}"), "")));
+        assert_eq!(second, format!("{expected}: frame"), "{headers}");
+    }
+}

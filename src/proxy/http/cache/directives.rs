@@ -34,13 +34,14 @@ impl Directives {
     pub(super) fn from_response(fields: &Fields) -> Self {
         let general = Self::from_field(fields, "cache-control");
         let targeted = Self::from_field(fields, "cdn-cache-control");
+        let for_surrogates = Self::from_field(fields, "surrogate-control");
 
         // A prohibition counts wherever it stands. Frameworks add one to a page that has used the session, and do not
         // know of a header that their server adds to all pages.
         let is_targeted = is_dictionary(fields, "cdn-cache-control");
         Self {
             is_private: general.is_private || targeted.is_private,
-            no_store: general.no_store || targeted.no_store,
+            no_store: general.no_store || targeted.no_store || for_surrogates.no_store,
             is_targeted,
             ..if is_targeted { targeted } else { general }
         }

@@ -34,6 +34,7 @@ use crate::http::fields::{Fields, KnownField};
 use crate::http::message::{Length, Method, ResponseHead};
 use crate::http::reply::Reply;
 use crate::http::request_steps::forward_with_fallback;
+use crate::http::response::read_ahead::is_stream;
 use crate::http::response_head::adapt_node_response;
 use crate::http::upstream::drain_response;
 use crate::settings::Protocol;
@@ -316,9 +317,7 @@ fn begin_storing(
 
 /// Returns the announced length of a body, or an error if the body cannot be stored whatever its length is.
 fn storable_length(response: &ResponseHead) -> Result<Option<u64>, CacheOutcome> {
-    let media_type = response.fields.first_value(b"content-type").unwrap_or_default();
-    let is_event_stream = media_type.to_ascii_lowercase().starts_with(b"text/event-stream");
-    if is_event_stream || response.fields.first_value(b"trailer").is_some() {
+    if is_stream(response) || response.fields.first_value(b"trailer").is_some() {
         return Err(CacheOutcome::Stream);
     }
 

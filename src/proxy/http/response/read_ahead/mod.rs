@@ -136,7 +136,7 @@ impl ReadAhead {
 }
 
 /// Returns true if the client of a response should set the pace of its node.
-fn is_stream(response: &ResponseHead) -> bool {
+pub(crate) fn is_stream(response: &ResponseHead) -> bool {
     let value = |name: &[u8]| response.fields.first_value(name).unwrap_or_default();
     let media_type = value(b"content-type").split(|&byte| byte == b';').next();
     let media_type = media_type.unwrap_or_default().trim_ascii();
