@@ -70,6 +70,7 @@ mod restarts;
 mod restarts_in_place;
 mod retries;
 mod route_keys;
+mod route_secrets;
 mod routes;
 mod scale_up;
 mod server_names;

@@ -264,7 +264,7 @@ pub(crate) async fn restore(args: &RestoreArgs) -> Result<(), CliError> {
     let loses_nothing = cluster_state.catalog.is_empty() && plan.only_adds();
     let mut unprinted_warnings = String::new();
     if loses_nothing {
-        // The difference would be the whole catalog, which says little and may have tokens in the headers of routes.
+        // The difference would be the whole catalog, which says little.
         print_preview(request, &format!("+ the catalog\n{}", plan.describe()))?;
         unprinted_warnings = format_warnings(&warnings);
     } else {

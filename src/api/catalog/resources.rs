@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use axum::http::{HeaderValue, StatusCode, header};
 use evenkeel_cluster::catalog::{
     AppliedCatalog, CatalogChange, Etag, JsonObject, PutMode, ResourceKind, ResourceName, WriteReceipt, find_resource,
-    hide_pool_secrets, list_resources,
+    hide_resource_secrets, list_resources,
 };
 use evenkeel_control::failover::OperationAction;
 use evenkeel_core::model::Server;
@@ -342,10 +342,11 @@ impl Operation for ListResources {
             }
         }
 
+        let sees_secrets = call.sees_secrets();
         Ok(call.paginate(
             resources,
             |(id, _)| (*id).to_owned(),
-            |(_, resource)| Definition(resource.into_owned()),
+            |(_, resource)| Definition::new(self.kind, resource.into_owned(), sees_secrets),
         ))
     }
 }
@@ -373,8 +374,9 @@ impl Operation for GetResource {
                 .map(|(id, ..)| id);
             return Err(ApiError::unknown(name.kind.key(), &name.id, ids));
         };
-        call.set_etag(Some(Etag::of(resource)));
-        Ok(Definition(resource.clone()))
+        let definition = Definition::new(name.kind, resource.clone(), call.sees_secrets());
+        call.set_etag(Some(Etag::of(&definition.0)));
+        Ok(definition)
     }
 }
 
@@ -428,6 +430,15 @@ fn describe_discovered(server: &Server) -> JsonObject {
 #[derive(Serialize)]
 struct Definition(JsonObject);
 
+impl Definition {
+    fn new(kind: ResourceKind, mut resource: JsonObject, sees_secrets: bool) -> Self {
+        if !sees_secrets {
+            hide_resource_secrets(kind, &mut resource);
+        }
+        Self(resource)
+    }
+}
+
 impl JsonSchema for Definition {
     /// Generated clients have a type for the list, whose name ends with this.
     fn schema_name() -> Cow<'static, str> {
@@ -465,10 +476,9 @@ impl<S> ResourceResponse<S> {
     pub(crate) fn new(call: &mut Call, applied: Option<&AppliedCatalog>, name: &ResourceName, shown: S) -> Self {
         let mut desired = applied.and_then(|applied| Some(find_resource(applied.desired(), name)?.1.clone()));
         if let Some(resource) = &mut desired
-            && name.kind == ResourceKind::Pool
             && !call.sees_secrets()
         {
-            hide_pool_secrets(resource);
+            hide_resource_secrets(name.kind, resource);
         }
 
         call.set_etag(desired.as_ref().map(Etag::of));

@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use evenkeel_cluster::catalog::{
-    AppliedCatalog, CatalogChange, CatalogWriteError, Etag, JsonObject, ResourceKind, find_etag, hide_secrets,
+    AppliedCatalog, CatalogChange, CatalogWriteError, Etag, JsonObject, KINDS_WITH_SECRETS, find_etag, hide_secrets,
 };
 use evenkeel_control::history::{HistoryPage, TimelineEvent, TimelinePosition};
 
@@ -37,7 +37,9 @@ pub(crate) fn required_etag(
     applied: &AppliedCatalog,
 ) -> Result<Option<Etag>, CatalogWriteError> {
     let resource = change.resource();
-    let may_have_secrets = resource.as_ref().is_none_or(|name| name.kind == ResourceKind::Pool);
+    let may_have_secrets = resource
+        .as_ref()
+        .is_none_or(|name| KINDS_WITH_SECRETS.contains(&name.kind));
     if !may_have_secrets {
         return Ok(sent);
     }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::{CompatObject, pool_of_region};
+use crate::api::catalog::visible::visible_catalog;
 use crate::api::operation::{Admin, ApiError, ApiRoute, Call, Operation};
 use crate::peer::BoundListener;
 
@@ -337,7 +338,8 @@ impl Operation for ListRules {
 
     async fn run(self, call: &mut Call) -> Result<Self::Response, ApiError> {
         let applied = call.handles.catalog.applied();
-        let mut rules: Vec<Value> = list_resources(applied.desired(), ResourceKind::Route)
+        let desired = visible_catalog(call.caller.as_ref(), applied.desired());
+        let mut rules: Vec<Value> = list_resources(&desired, ResourceKind::Route)
             .into_iter()
             .map(|(id, _, route)| rule_from_route(id, route))
             .collect();

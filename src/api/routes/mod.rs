@@ -8,6 +8,7 @@ use evenkeel_core::model::{Route, StableSort};
 use maud::{Markup, html};
 use serde_json::Value;
 
+use super::catalog::visible::visible_catalog;
 use super::dashboard::{PageContext, table_head};
 use super::overview::groups::pool_link;
 
@@ -19,7 +20,8 @@ const VALUE_CHARS_SHOWN: usize = 200;
 /// `GET /ui/routes`: the routes.
 pub(crate) async fn show(page: PageContext) -> Response {
     let applied = page.dashboard.handles.catalog.applied();
-    let written = list_resources(applied.desired(), ResourceKind::Route).into_iter();
+    let desired = visible_catalog(Some(&page.visitor.caller), applied.desired());
+    let written = list_resources(&desired, ResourceKind::Route).into_iter();
     let written: BTreeMap<&str, &JsonObject> = written.map(|(name, _, route)| (name, route)).collect();
     let mut routes: Vec<&Route> = applied.catalog.routes().iter().collect();
     routes.stable_sort_by_key(|route| route.priority);

@@ -1,6 +1,7 @@
 //! Comparison of two catalog documents, by resource and by key, with the changes by operators and the cluster that
 //! remain in effect on top.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
@@ -13,7 +14,7 @@ use serde_json::Value;
 use super::json::{JsonObject, encode_canonical};
 use super::managed::ManagedState;
 use super::resource::{ResourceKind, ResourceName, SharedKeyPath, list_resources, list_shared_items};
-use super::secret::is_secret;
+use super::secret::{hide_resource_secrets, is_secret};
 
 /// Difference between two catalog documents.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema, PartialEq, Serialize)]
@@ -290,21 +291,40 @@ fn compare_keys(before: &JsonObject, after: &JsonObject, kind: Option<ResourceKi
     keys.sort_unstable();
     keys.dedup();
 
-    let redact = |key: &str, value: &Value| {
-        if is_secret(key) {
+    keys.retain(|key| old.get(*key) != new.get(*key));
+    if keys.is_empty() {
+        return Vec::new();
+    }
+
+    let [mut shown_before, mut shown_after] = [before, after].map(|object| collect_shown_values(object, kind));
+    keys.into_iter()
+        .map(|key| KeyDiff {
+            key: key.clone(),
+            before: shown_before.remove(key),
+            after: shown_after.remove(key),
+        })
+        .collect()
+}
+
+/// Returns the values of a resource by their paths, with its secrets hidden.
+fn collect_shown_values(object: &JsonObject, kind: Option<ResourceKind>) -> BTreeMap<String, Value> {
+    // In a route, the path of a value does not tell whether it is a secret.
+    let mut shown = Cow::Borrowed(object);
+    if kind == Some(ResourceKind::Route) {
+        hide_resource_secrets(ResourceKind::Route, shown.to_mut());
+    }
+
+    let mut values = BTreeMap::new();
+    collect_key_paths(&shown, "", kind, &mut values);
+    let redact = |(key, value): (String, &Value)| {
+        let value = if is_secret(&key) {
             Value::from(NOT_SHOWN)
         } else {
             value.clone()
-        }
+        };
+        (key, value)
     };
-    keys.into_iter()
-        .filter(|key| old.get(*key) != new.get(*key))
-        .map(|key| KeyDiff {
-            key: key.clone(),
-            before: old.get(key).map(|value| redact(key, value)),
-            after: new.get(key).map(|value| redact(key, value)),
-        })
-        .collect()
+    values.into_iter().map(redact).collect()
 }
 
 /// Collects the keys of a resource with their paths, including those of nested tables. The name of the resource and

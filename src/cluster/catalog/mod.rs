@@ -77,7 +77,7 @@ pub use part::{CatalogSetup, UpcomingCatalog};
 pub use read::{load_committed, load_with_file};
 pub use replicated_value::{CatalogBody, CatalogHistoryEntry, ResolvedCatalog, WriteEffect};
 pub use resource::{PutMode, ResourceError, ResourceKind, ResourceName, find_etag, find_resource, list_resources};
-pub use secret::{hide_pool_secrets, hide_secrets};
+pub use secret::{KINDS_WITH_SECRETS, hide_resource_secrets, hide_secrets};
 pub use text::{CatalogText, EditCondition, TEXT_BYTES_MAX, TEXT_NOT_STORED, TextChange, TextHash, TextTooLargeError};
 pub use versions::VersionStore;
 pub use write::{

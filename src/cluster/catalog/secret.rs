@@ -1,11 +1,11 @@
 //! Secrets in a catalog, and how they are hidden from users who may not change it.
 
-use evenkeel_core::model::SharedKind;
+use evenkeel_core::model::{SharedKind, is_credential_name};
 use evenkeel_core::settings::{DocumentFault, NOT_SHOWN, ValueOrigin};
 use serde_json::Value;
 
 use super::json::JsonObject;
-use super::resource::{ResourceKind, SharedKeyPath, list_shared_items};
+use super::resource::{ResourceKind, SharedKeyPath, list_resources, list_shared_items};
 use super::write::CatalogWriteError;
 
 /// Keys of a pool that may contain a secret, each with the name of its table. The table may also be a list of tables.
@@ -17,6 +17,9 @@ const SECRET: [(&str, &str); 5] = [
     ("health", "request_headers"),
     ("speed_test", "password"),
 ];
+
+/// The kinds of resources that may contain secrets.
+pub const KINDS_WITH_SECRETS: [ResourceKind; 2] = [ResourceKind::Pool, ResourceKind::Route];
 
 /// Returns true if a key of a pool or shared item may contain a secret. The key has the form that differences use:
 /// `health.password`, `health[2].request_headers.Authorization`.
@@ -35,9 +38,9 @@ pub(super) fn is_secret(key: &str) -> bool {
 /// Returns the desired state of a catalog with its secrets hidden.
 pub fn hide_secrets(desired: &JsonObject) -> JsonObject {
     let mut shown = desired.clone();
-    if let Some(Value::Array(pools)) = shown.get_mut(ResourceKind::Pool.key()) {
-        for pool in pools.iter_mut().filter_map(Value::as_object_mut) {
-            hide_pool_secrets(pool);
+    for kind in KINDS_WITH_SECRETS {
+        for resource in list_tables(shown.get_mut(kind.key())).filter_map(Value::as_object_mut) {
+            hide_resource_secrets(kind, resource);
         }
     }
 
@@ -51,20 +54,58 @@ pub fn hide_secrets(desired: &JsonObject) -> JsonObject {
     shown
 }
 
-/// Hides the secrets in the settings of a pool.
-pub fn hide_pool_secrets(pool: &mut JsonObject) {
-    for (table, key) in SECRET {
-        hide_in_tables(pool.get_mut(table), key);
+/// Hides the secrets in the settings of a resource.
+pub fn hide_resource_secrets(kind: ResourceKind, resource: &mut JsonObject) {
+    if kind == ResourceKind::Pool {
+        for (table, key) in SECRET {
+            hide_in_tables(resource.get_mut(table), key);
+        }
+    } else if kind == ResourceKind::Route {
+        visit_route_secrets(resource, &mut hide);
     }
 }
 
-/// Hides the value of a key in a table, or in each table of a list.
-fn hide_in_tables(tables: Option<&mut Value>, key: &str) {
+/// Calls `visit` for the values of the headers that a route sends to nodes, and for the credentials that it compares.
+fn visit_route_secrets(route: &mut JsonObject, visit: &mut dyn FnMut(&mut Value)) {
+    if let Some(then) = route.get_mut("then") {
+        for path in ["/request_headers/set", "/request_headers/add"] {
+            if let Some(headers) = then.pointer_mut(path) {
+                visit(headers);
+            }
+        }
+    }
+    visit_compared_credentials(route.get_mut("when"), visit);
+}
+
+/// Calls `visit` for the value in conditions such as `header = { name = "X-Deploy-Token", value = "..." }`.
+fn visit_compared_credentials(conditions: Option<&mut Value>, visit: &mut dyn FnMut(&mut Value)) {
+    for when in list_tables(conditions) {
+        for key in ["header", "cookie", "query"] {
+            for matcher in list_tables(when.get_mut(key)) {
+                let name = matcher["name"].as_str().unwrap_or_default();
+                if is_credential_name(name.as_bytes())
+                    && let Some(value) = matcher.get_mut("value")
+                {
+                    visit(value);
+                }
+            }
+        }
+        visit_compared_credentials(when.get_mut("not"), visit);
+    }
+}
+
+/// Returns a table, or the tables of a list.
+fn list_tables(tables: Option<&mut Value>) -> impl Iterator<Item = &mut Value> {
     let tables = match tables {
         Some(Value::Array(tables)) => tables.iter_mut().collect(),
         table => Vec::from_iter(table),
     };
-    for secret in tables.into_iter().filter_map(|table| table.get_mut(key)) {
+    tables.into_iter()
+}
+
+/// Hides the value of a key in a table, or in each table of a list.
+fn hide_in_tables(tables: Option<&mut Value>, key: &str) {
+    for secret in list_tables(tables).filter_map(|table| table.get_mut(key)) {
         hide(secret);
     }
 }
@@ -79,17 +120,31 @@ fn hide(secret: &mut Value) {
     }
 }
 
-/// Rejects shared items with the placeholder for a hidden secret. Users who write back a catalog that they have read
-/// would lose the secret.
+/// Rejects routes and shared items with the placeholder for a hidden secret. Users who write back a catalog that they
+/// have read would lose the secret.
 pub(super) fn reject_hidden_secrets(desired: &JsonObject) -> Result<(), CatalogWriteError> {
+    let reject = |key: String, why: &str| {
+        let fault = DocumentFault::new(ValueOrigin::Catalog, key, why)
+            .with_hint("write the secret itself, or read the catalog as an admin");
+        Err(CatalogWriteError::invalid(fault.into()))
+    };
+
     for kind in SharedKind::ALL {
         for (label, item) in list_shared_items(desired, kind) {
             if let Some(key) = kind.secret_keys().iter().find(|key| is_hidden(&item[**key])) {
-                let why = "this is the placeholder for a hidden secret";
-                let fault = DocumentFault::new(ValueOrigin::Catalog, format!("{label} {key}"), why)
-                    .with_hint("write the secret itself, or read the catalog as an admin");
-                return Err(CatalogWriteError::invalid(fault.into()));
+                return reject(format!("{label} {key}"), "this is the placeholder for a hidden secret");
             }
+        }
+    }
+
+    for (name, _, route) in list_resources(desired, ResourceKind::Route) {
+        let mut has_placeholder = false;
+        visit_route_secrets(&mut route.clone(), &mut |secret| has_placeholder |= is_hidden(secret));
+        if has_placeholder {
+            return reject(
+                format!("route {name:?}"),
+                &format!("it has {NOT_SHOWN:?}, the placeholder for a hidden secret"),
+            );
         }
     }
     Ok(())

@@ -221,11 +221,11 @@ impl CatalogBody {
         discovered: &Discovered,
     ) -> Result<WriteEffect, CatalogWriteError> {
         self.check_conditions(write)?;
-        if let CatalogChange::Apply { desired } = &write.change {
-            reject_hidden_secrets(desired)?;
+        let (desired, mut managed) = self.apply_request(write, revision, discovered)?;
+        if matches!(write.change, CatalogChange::Apply { .. } | CatalogChange::Put { .. }) {
+            reject_hidden_secrets(&desired)?;
         }
 
-        let (desired, mut managed) = self.apply_request(write, revision, discovered)?;
         let ParsedCatalog {
             mut catalog,
             mut warnings,
