@@ -32,6 +32,35 @@ impl<'a> ProxyUserName<'a> {
             session: session.map(|keyword| part_from(keyword.value_start)),
         }
     }
+
+    /// Returns true if a name without a region seems to be meant to have one: `ada-regoin-us`, `ada_us`. `is_region`
+    /// says whether a word is the name of a region. `is_user_known`: the user has logged in, so that part is right.
+    pub fn has_misspelled_region(&self, is_user_known: bool, is_region: impl Fn(&str) -> bool) -> bool {
+        if self.region.is_some() {
+            return false;
+        }
+
+        // A session is any text, so the name of a region in it means nothing.
+        let is_in_user = || has_region_keyword(self.user) || has_word(self.user, is_region);
+        self.session.is_some_and(has_region_keyword) || (!is_user_known && is_in_user())
+    }
+}
+
+/// Returns true if a text has the word `region` with at most one typing error, and something after it.
+fn has_region_keyword(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
+    let mut words = text.rsplit(|sign: char| !sign.is_ascii_alphanumeric()).skip(1);
+    words.any(|word| word.len().abs_diff("region".len()) <= 1 && strsim::osa_distance(word, "region") <= 1)
+}
+
+/// Returns true if `matches` accepts a word of the text, or its end from a word on, such as `eu-west` in `ada.eu-west`.
+fn has_word(text: &str, matches: impl Fn(&str) -> bool) -> bool {
+    let text = text.to_ascii_lowercase();
+    let is_separator = |sign: char| !sign.is_ascii_alphanumeric();
+    let mut ends = text
+        .match_indices(is_separator)
+        .map(|(at, sign)| &text[at + sign.len()..]);
+    matches(&text) || ends.any(&matches) || text.split(is_separator).any(&matches)
 }
 
 /// The position of `region-` or `session-` in a user name.

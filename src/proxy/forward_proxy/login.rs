@@ -1,10 +1,13 @@
 //! The login of a client, whose user name chooses the exit.
 
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use evenkeel_core::balance::hash::hash_bytes;
 use evenkeel_core::login::{ProxyUserName, UserKind, is_named_in};
 use evenkeel_core::model::RegionName;
+use evenkeel_core::view::View;
 use zeroize::Zeroizing;
 
 use super::error::ProxyError;
@@ -59,5 +62,23 @@ pub(super) async fn authenticate(
             return Err(ProxyError::NO_ACCESS);
         }
     }
+
+    // Any exit would do for such a name, so its traffic would leave from another country without a notice.
+    let is_misspelled = worker.with_view(|view| {
+        let regions = LazyCell::new(|| list_regions(view));
+        name.has_misspelled_region(!settings.users.is_empty(), |word| regions.contains(word))
+    });
+    if is_misspelled {
+        return Err(ProxyError::BAD_USER_NAME);
+    }
     ExitChoice::from_name(name)
+}
+
+/// Returns the regions that have nodes.
+fn list_regions(view: &View) -> BTreeSet<&str> {
+    let nodes = view.pools().flat_map(|pool| &pool.settings().nodes);
+    nodes
+        .filter_map(|node| node.region.as_ref())
+        .map(RegionName::as_str)
+        .collect()
 }

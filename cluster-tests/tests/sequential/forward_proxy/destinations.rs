@@ -132,3 +132,20 @@ fn rules_of_the_controller_choose_the_exit() {
         assert_eq!(rule.map(|rule| &rule["condition"]), Some(&condition), "{rules}");
     }
 }
+
+#[test]
+fn a_name_with_a_misspelled_region_gets_no_exit() {
+    let peer = start("");
+    let proxy = peer.listener("exits");
+    for (user, expected) in [
+        ("cy-reigon-se", "rejected"),
+        ("cy-Region-fr", "rejected"),
+        ("cy_region_se", "rejected"),
+        ("cy-country-SE", "rejected"),
+        ("cy-session-4-regio-se", "rejected"),
+        ("cy-session-4-region-se", "se a.test:443"),
+        ("sales-regional-office", "jp a.test:443"),
+    ] {
+        assert_eq!(read(connect(proxy, user, "a.test:443")), expected, "{user}");
+    }
+}
